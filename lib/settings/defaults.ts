@@ -1,9 +1,10 @@
+/**
+ * The only place that defines the defaults of the module's options. `resolveOptions` fills in missing options from
+ * here. A test checks docs/configuration.md and the doc comments of the options against these values.
+ */
 import { DEFAULT_BACKOFF } from '../jobs/backoff.js';
 
-/**
- * What an option is when it is not given, each said once: `resolveOptions` fills in from here, the TSDoc of the options
- * and docs/configuration.md are checked against it.
- */
+/** The default values of the options of `RatchetModule`. The object is frozen. */
 export const DEFAULTS = Object.freeze({
   worker: true,
   schema: 'ratchet',

@@ -1,5 +1,8 @@
-/** Lanes as the options configure them: how they are read, what a node then serves, and what the boot says of them. */
-import { nearest, showValue } from '../errors/wording.js';
+/**
+ * Reads the lane options of the module, and works out which lanes and buckets a node serves. lib/nest calls this to
+ * resolve the options and to log about lanes at startup. The worker calls it to plan its buckets.
+ */
+import { counted, nearest, showValue } from '../errors/wording.js';
 import type { OptionSection } from '../support/input/option-section.js';
 import { isPlainObject, textFault } from '../support/input/reader.js';
 import { parseInteger } from '../support/input/values.js';
@@ -12,23 +15,30 @@ const MOST_SLOTS = 10_000;
 const MOST_BUCKETS = 50;
 const MOST_BUFFERED = 10_000;
 
-/** The options `serveLanes`, `lanes` and `buckets`: which lanes are served, and what they are given of the `concurrency` of the node. */
+/**
+ * Reads the options `serveLanes`, `lanes` and `buckets`, and checks that the lanes fit into the `concurrency` of the
+ * node.
+ */
 export function readLanes(
   options: OptionSection,
   concurrency: number,
   bufferSize: number,
 ): Pick<WorkerSettings, 'lanes' | 'serveLanes'> {
   const serveLanes = readServeLanes(options);
-  // Nodes of different sizes may share one `lanes`: what a node does not serve need not fit its slots.
+  // Nodes of different sizes may share one `lanes` option, so only the lanes that this node serves must fit its slots.
   const serves = (name: string): boolean => serveLanes?.includes(name) ?? true;
   const read = new Map<string, LaneSettings>();
   const shared = options.has('buckets');
   const addLane = (name: string, lane: OptionSection): void => {
     const fault = textFault(name, JOB_LIMITS.laneLength);
-    if (fault) options.refuse('lanes', `${showValue(name)} is no name of a lane; allowed: ${fault}`);
+    if (fault)
+      options.refuse(
+        'lanes',
+        `contains the invalid lane name ${showValue(name)}. A lane name must be ${fault}.`,
+      );
     const short = shared && name === 'default';
     if (short && lane.has('buckets')) {
-      lane.refuse('buckets', 'is given twice, here and as the top-level buckets; give one of them');
+      lane.refuse('buckets', 'cannot be combined with the top-level option buckets. Set only one of them.');
     }
     const slots = serves(name) ? concurrency : MOST_SLOTS;
     read.set(name, readLane(lane, short ? options : lane, slots, bufferSize));
@@ -43,13 +53,16 @@ export function readLanes(
     const each = reserving.map(([name]) => `lanes.${name}.reserved`);
     options.refuse(
       'lanes',
-      `${each.join(' + ')} are ${reserved}, more than the ${concurrency} slots of the node; raise concurrency, or lower them`,
+      `reserves ${reserved} slots (${each.join(' + ')}), but the node has only ${counted(concurrency, 'slot')}. ` +
+        'Raise concurrency, or reserve fewer slots.',
     );
   } else if (reserved === concurrency && reserving.length !== serveLanes?.length) {
-    // Without `serveLanes` the default lane is served, and so is any that starves.
+    // All slots may be reserved only if `serveLanes` lists just the reserving lanes. Without `serveLanes`, the node
+    // also serves the default lane, and opens fallback buckets for lanes that no node serves.
     options.refuse(
       'lanes',
-      `all ${concurrency} slots of the node are reserved, so that other lanes and fallback buckets would never run a job; raise concurrency, or lower what is reserved`,
+      `reserves every slot of the node (concurrency is ${concurrency}), so other lanes and fallback buckets could ` +
+        'never run a job. Raise concurrency, or reserve fewer slots.',
     );
   }
   return { lanes: read, ...(serveLanes && { serveLanes }) };
@@ -58,7 +71,7 @@ export function readLanes(
 function readServeLanes(options: OptionSection): readonly string[] | undefined {
   const given = options.peek('serveLanes');
   if (given === undefined) return undefined;
-  // Trimmed, since they are often split from a variable of the environment.
+  // The names are trimmed, because they often come from splitting an environment variable at its commas.
   const names = Array.isArray(given)
     ? Array.from(given, (name: unknown) => (typeof name === 'string' ? name.trim() : ''))
     : [];
@@ -66,7 +79,9 @@ function readServeLanes(options: OptionSection): readonly string[] | undefined {
     return [...new Set(names)];
   options.wrong(
     'serveLanes',
-    `a list of names of lanes, of 1 to ${JOB_LIMITS.laneLength} characters each, such as ['default', 'mail']; a process that serves none has worker: false`,
+    `a non-empty array of lane names with 1 to ${JOB_LIMITS.laneLength} characters each, ` +
+      `such as ['default', 'mail']. ` +
+      'If this process should serve no lane, set worker: false.',
   );
   return undefined;
 }
@@ -87,13 +102,15 @@ function readLane(
   if (read.concurrency > slots) {
     lane.refuse(
       'concurrency',
-      `${read.concurrency} is more than the ${slots} slots of the node; raise concurrency, or lower this`,
+      `must be at most ${slots}, the concurrency of the node, but it is ${read.concurrency}. ` +
+        'Lower this value, or raise the top-level concurrency.',
     );
   }
   if (read.reserved > read.concurrency) {
     lane.refuse(
       'reserved',
-      `${read.reserved} is more than the lane's concurrency (${read.concurrency}); lower it, or raise that`,
+      `must be at most ${read.concurrency}, the concurrency of the lane, but it is ${read.reserved}. ` +
+        'Lower this value, or raise the concurrency of the lane.',
     );
   }
   return read;
@@ -104,7 +121,11 @@ function readBuckets(owner: OptionSection): LaneSettings['buckets'] {
   if (!isPlainObject(value)) {
     if (value === undefined || typeof parseInteger(value) === 'number')
       return owner.whole('buckets', DEFAULTS.lane.buckets, 1, MOST_BUCKETS);
-    owner.wrong('buckets', `a whole number from 1 to ${MOST_BUCKETS}, or one from 0 for each priority`);
+    owner.wrong(
+      'buckets',
+      `a whole number from 1 to ${MOST_BUCKETS}, or an object with a number from 0 to ${MOST_BUCKETS} for ` +
+        'each priority',
+    );
     return DEFAULTS.lane.buckets;
   }
   const each = {} as Record<JobPriority, number>;
@@ -112,19 +133,22 @@ function readBuckets(owner: OptionSection): LaneSettings['buckets'] {
     for (const priority of JOB_PRIORITIES) each[priority] = given.whole(priority, 1, 0, MOST_BUCKETS);
   });
   if (Object.values(each).every((count) => count === 0)) {
-    owner.refuse('buckets', 'switches every priority off; leave at least one, or leave the lane out');
+    owner.refuse(
+      'buckets',
+      'cannot be 0 for every priority. Give at least one priority a bucket, or remove the lane.',
+    );
   }
   return each;
 }
 
-/** A bucket that a node is to have. */
+/** A bucket that the node should open. */
 export interface PlannedBucket {
   readonly lane: string;
-  /** Of jobs of this priority alone; absent: of all. */
+  /** The only priority that the bucket serves. If absent, the bucket serves all priorities. */
   readonly priority?: PriorityRank;
 }
 
-/** A lane that a node serves, with what it is given. */
+/** A lane that this node serves, with its settings and the buckets to open for it. */
 export interface ServedLane extends LaneSettings {
   readonly lane: string;
   readonly planned: readonly PlannedBucket[];
@@ -137,12 +161,15 @@ interface Settings {
   readonly maxCrashRedeliveries?: number;
 }
 
-/** Who allows no second run after a crash must not get one unasked: a job that was claimed ahead has its first crash free. */
+/**
+ * Returns the default `bufferSize` of a lane. The first crash of a job that was claimed ahead is not counted, so such a
+ * job could run twice. An app that forbids this with `maxCrashRedeliveries: 0` therefore gets no buffer by default.
+ */
 export function defaultBufferSize(maxCrashRedeliveries: number | undefined): number {
   return maxCrashRedeliveries === 0 ? 0 : DEFAULTS.lane.bufferSize;
 }
 
-/** What a lane is given on this node, named by the configuration or not. */
+/** Returns the settings of a lane on this node. A lane that is not in the `lanes` option gets the defaults. */
 export function laneSettings(
   { concurrency, lanes, maxCrashRedeliveries }: Settings,
   lane: string,
@@ -153,8 +180,9 @@ export function laneSettings(
 }
 
 /**
- * Those of `serveLanes`. Without it the default lane, the configured ones, and every lane that a handler's definition names: a lane in a definition works
- * without configuration. A node without handlers serves nothing.
+ * Returns the lanes that this node serves. If `serveLanes` is set, these are exactly the listed lanes. Otherwise they
+ * are the default lane, the configured lanes, and the lanes of all handlers, so a lane in a definition works without
+ * configuration. A node without handlers serves no lane.
  */
 export function lanesOfNode(settings: Settings, handlerLanes: readonly string[]): readonly ServedLane[] {
   if (handlerLanes.length === 0) return [];
@@ -165,7 +193,7 @@ export function lanesOfNode(settings: Settings, handlerLanes: readonly string[])
   });
 }
 
-/** Most urgent first. */
+/** Returns the buckets to open for a lane, with the highest priority first. */
 function plannedBuckets(lane: string, buckets: LaneSettings['buckets']): readonly PlannedBucket[] {
   if (typeof buckets === 'number') return Array.from({ length: buckets }, () => ({ lane }));
   return JOB_PRIORITIES.toReversed().flatMap((priority) =>
@@ -173,7 +201,7 @@ function plannedBuckets(lane: string, buckets: LaneSettings['buckets']): readonl
   );
 }
 
-/** The priorities that a node has switched off, by lane. */
+/** Returns the priorities that have 0 buckets on this node, by lane. */
 export function disabledPriorities(
   lanes: readonly Pick<ServedLane, 'lane' | 'buckets'>[],
 ): Readonly<Record<string, readonly PriorityRank[]>> {
@@ -186,19 +214,28 @@ export function disabledPriorities(
   return disabled;
 }
 
-/** What `serveLanes` means for this node; undefined without it. */
+/**
+ * Returns the startup log line that says which lanes this node serves. Returns `undefined` if `serveLanes` is not set.
+ */
 export function servedOnlyLine(
   { lanes, serveLanes }: Settings,
   handlerLanes: readonly string[],
 ): string | undefined {
   if (!serveLanes) return undefined;
-  if (handlerLanes.length === 0) return 'serveLanes: this node has no handlers, and serves no lane';
+  if (handlerLanes.length === 0)
+    return 'serveLanes is set, but this node has no handlers, so it serves no lane.';
   const shown = (names: readonly string[]): string => names.map((name) => showValue(name)).join(', ');
   const left = [...new Set([...handlerLanes, ...lanes.keys()])].filter((lane) => !serveLanes.includes(lane));
-  return `serveLanes: this node serves ${shown(serveLanes)} only${left.length > 0 ? `; it leaves ${shown(left)} to other nodes` : ''}`;
+  return (
+    `serveLanes limits this node to ${shown(serveLanes)}.` +
+    (left.length > 0 ? ` Other nodes must run the jobs of ${shown(left)}.` : '')
+  );
 }
 
-/** One line for each lane of the configuration that no handler of this node names: it may be misspelt. */
+/**
+ * Returns a startup warning for each lane name that may be misspelled: a configured lane that no handler of this node
+ * uses, or a handler's lane that is very similar to a configured lane.
+ */
 export function doubtedLanes(
   { lanes, serveLanes }: Settings,
   handlerLanes: readonly string[],
@@ -211,11 +248,12 @@ export function doubtedLanes(
     .filter((lane) => lane !== 'default' && !lanes.has(lane))
     .flatMap((lane) => {
       const near = nearest(lane, configured);
-      // Where the configured one has a handler of its own as well; else the line below says it.
+      // Warn here only if a handler also uses the similar configured lane. Otherwise `unusedLaneWarnings` reports the
+      // pair.
       if (near === undefined || !named.includes(near)) return [];
       return [
-        `a handler of this node names the lane ${showValue(lane)}, which the option lanes does not; misspelt? did you mean ${showValue(near)}? ` +
-          'It is served all the same, with what lanes have by default',
+        `A handler of this node uses the lane ${showValue(lane)}, which is not in the option lanes. ` +
+          `Did you mean ${showValue(near)}? The node still serves ${showValue(lane)}, with the default lane settings.`,
       ];
     });
   return [...unlike, ...unnamedLanes(configured, named, (lane) => `lanes.${lane}`)];
@@ -231,9 +269,9 @@ function unnamedLanes(
     .map((lane) => {
       const near = nearest(lane, named);
       return (
-        `${optionOf(lane)}: no handler of this node names the lane ${showValue(lane)}; misspelt?` +
-        (near === undefined ? '' : ` did you mean ${showValue(near)}?`) +
-        ' It is served all the same, for jobs whose enqueue names it'
+        `${optionOf(lane)}: No handler of this node uses the lane ${showValue(lane)}, so the name may be misspelled.` +
+        (near === undefined ? '' : ` Did you mean ${showValue(near)}?`) +
+        ` The node still runs jobs that are enqueued with the lane ${showValue(lane)}.`
       );
     });
 }

@@ -1,46 +1,52 @@
-/** The options that the worker reads, with defaults filled in and durations in milliseconds. */
+/**
+ * The types of the settings that the worker runs on. `resolveOptions` in lib/nest builds them from the module's
+ * options. The types live here so that lower layers can use them without importing lib/nest.
+ */
 import type { ResolvedBackoff } from '../jobs/backoff.js';
 import type { JobPriority } from '../jobs/priority.js';
 
-/** What the worker needs of the module's options, resolved: milliseconds, no undefined. Made by `resolveOptions`. */
+/** The module options that the worker needs, with defaults filled in and durations in milliseconds. */
 export interface WorkerSettings {
-  /** `drain`: it executes nothing, and takes back the work of nodes that stopped. */
+  /** Whether this process runs jobs. With `'drain'`, it runs no jobs, but still rescues the jobs of stopped nodes. */
   readonly worker: boolean | 'drain';
-  /** The lanes that the configuration names. */
+  /** The settings of the lanes in the `lanes` option, by lane name. */
   readonly lanes: ReadonlyMap<string, LaneSettings>;
-  /** The only lanes that the node serves; absent: the default lane, those of `lanes` and those of its handlers. */
+  /**
+   * The only lanes that the node serves. If absent, the node serves the default lane, the lanes in `lanes`, and the
+   * lanes of its handlers.
+   */
   readonly serveLanes?: readonly string[];
-  /** The slots of the node, in all its lanes. */
+  /** The number of slots of the node, shared by all lanes. */
   readonly concurrency: number;
   readonly maxRetries: number;
   readonly backoff: ResolvedBackoff;
-  /** Of jobs that have none of their own. */
+  /** The timeout for jobs that do not set their own. */
   readonly timeoutMs?: number | undefined;
   readonly priorityBoostMs: number;
   readonly poll: PollSettings;
   readonly heartbeat: {
-    /** The wait between two, before it is fitted to the cluster. */
+    /** The configured interval between heartbeats, before it is adjusted to the cluster. */
     readonly baseMs: number;
-    /** It is not the default: somebody expects it. */
+    /** True if the user set `heartbeat.interval`. The startup log then says if the interval had to be adjusted. */
     readonly baseIsGiven?: boolean;
-    /** A node without one for longer counts as dead. */
+    /** A node that sends no heartbeat for longer than this counts as dead. */
     readonly graceMs: number;
-    /** It goes on so long after the event loop's last sign of life. */
+    /** How long heartbeats continue while the event loop is blocked. */
     readonly stallMs: number;
   };
-  /** Due jobs that nobody serves for longer get a fallback bucket. */
+  /** If no node serves a due job for longer than this, a node opens a fallback bucket for the job's lane. */
   readonly fallbackAfterMs: number;
   readonly maxCrashRedeliveries: number;
   readonly drainTimeoutMs: number;
   /** The longest time for which a handler keeps its permits after a timeout or cancel. */
   readonly permitGraceMs: number;
-  /** SIGTERM and SIGINT that nobody else listens to begin a drain. */
+  /** If true, SIGTERM and SIGINT start a drain, unless other code listens to these signals. */
   readonly shutdownSignals: boolean;
   readonly recurring: {
-    /** An annotated schedule that no live node has had for longer is removed. */
+    /** A `@Recurring` schedule is removed when no live node has declared it for longer than this. */
     readonly convergenceMs: number;
   };
-  /** Of jobs whose definition does not say. */
+  /** Whether log lines are stored for jobs whose definition does not set `keepLogs`. */
   readonly keepLogs?: boolean;
   readonly limits: {
     readonly payloadBytes: number;
@@ -58,19 +64,25 @@ export interface WorkerSettings {
   };
 }
 
-/** What one lane is given on this node. */
+/** The settings of one lane on this node. */
 export interface LaneSettings {
-  /** The most executions at once. */
+  /** The maximum number of jobs of this lane that run at the same time on this node. */
   readonly concurrency: number;
-  /** Slots of the node that other lanes leave alone. */
+  /** The number of slots of the node that only this lane may use. */
   readonly reserved: number;
-  /** A number: so many, each for all priorities. By priority: so many for that one alone; with 0 it is switched off. */
+  /**
+   * The number of buckets. With a plain number, each bucket serves all priorities. With an object, each priority gets
+   * its own buckets, and 0 turns a priority off.
+   */
   readonly buckets: number | Readonly<Record<JobPriority, number>>;
-  /** Jobs that each bucket may claim ahead of its free slots. */
+  /** The maximum number of jobs that each bucket may claim beyond its free slots. */
   readonly bufferSize: number;
 }
 
-/** How often a bucket looks for work that nobody told it of. Milliseconds; `burst <= min <= max <= deepIdle`. */
+/**
+ * The intervals at which a bucket polls for jobs, in case a wakeup was lost. The order is always
+ * `burstMs <= minMs <= maxMs <= deepIdleMs`.
+ */
 export interface PollSettings {
   readonly burstMs: number;
   readonly minMs: number;
@@ -79,7 +91,7 @@ export interface PollSettings {
   readonly deepIdleAfterMs: number;
 }
 
-/** Which of the app's enhancers stand before handlers. */
+/** Whether the app's Nest interceptors and guards run for handlers. */
 export interface EnhancerSettings {
   readonly interceptors: boolean;
   readonly guards: boolean;

@@ -1,13 +1,25 @@
-/** Until a map has had so many deletions beyond twice its size, it is not worth a copy. */
+/**
+ * Collections for entries that are added and deleted all the time, such as running jobs and pending promises.
+ * The worker and the enqueue path use them, because a plain `Map` would keep deleted entries in memory for too long.
+ */
+
+/**
+ * The map is copied once the number of deletions exceeds twice its size plus this number. The extra deletions keep a
+ * small map from being copied too often.
+ */
 const SPARED = 64;
 
 /**
- * A map for entries that come and go without end. When V8 makes a map's table anew, because of what was deleted from it, the old table
- * keeps its entries and points to the new one. Once one such table has become old in the sense of the garbage collector, each later
- * one is held by it, with all that it contained, until the next full collection (`node --trace-gc` shows it, where much is deleted from a
- * `Map` that never gets empty). A copy has a table that no other points to. What that is worth: `npm run bench -- --only drain24`.
+ * A map that replaces itself with a copy after many deletions, so that deleted entries can be garbage-collected early.
  *
- * Nothing may be deleted while it is walked through, but what has been reached.
+ * After many deletions, V8 rebuilds the hash table of a `Map`. The old table keeps its entries and points to the new
+ * table. Once one table has moved to the old generation of the heap, it keeps all later tables and their entries alive
+ * until the next full collection. `node --trace-gc` shows this for a `Map` that has many deletions and never becomes
+ * empty. A copy breaks the chain, because no old table points to the copy. To measure the effect, run
+ * `npm run bench -- --only drain24`.
+ *
+ * While you iterate, delete only entries that the iterator has already returned, because the iterator does not follow a
+ * copy.
  */
 export class RenewedMap<K, V> {
   #map = new Map<K, V>();
@@ -40,11 +52,14 @@ export class RenewedMap<K, V> {
   }
 }
 
-/** Promises that have not settled yet, for whoever must wait for them before it closes. */
+/** A set of unsettled promises. A service uses this to wait for its pending work before it closes. */
 export class Outstanding implements Iterable<Promise<unknown>> {
   readonly #promises = new RenewedMap<Promise<unknown>, true>();
 
-  /** Returns what it was given. A rejection that nobody else looks at is not an unhandled one. */
+  /**
+   * Tracks a promise until it settles, and returns the same promise. A tracked promise never causes an unhandled
+   * rejection.
+   */
   add<T>(promise: Promise<T>): Promise<T> {
     this.#promises.set(promise, true);
     const done = (): void => void this.#promises.delete(promise);

@@ -1,10 +1,13 @@
+/** A sorted set, which the memory store uses to keep its jobs and key queues in order. */
+
 /** A chunk with more items is split in two. */
 const MAX_CHUNK_LENGTH = 512;
 
 /**
- * A set that keeps its items in order. It stores them in short arrays, so a change is cheap at any size.
- * No two items may compare as equal. An item must keep its place in the order while it is in the list, and the list must not be changed
- * while it is iterated.
+ * A set that keeps its items sorted. The items are stored in short arrays (chunks), so a change is cheap at any size.
+ *
+ * No two items may compare as equal. The sort key of an item must not change while the item is in the list, and the
+ * list must not be changed during an iteration.
  */
 export class SortedList<Item> implements Iterable<Item> {
   readonly #chunks: Item[][] = [];
@@ -45,7 +48,10 @@ export class SortedList<Item> implements Iterable<Item> {
     return this.from(() => true);
   }
 
-  /** Yields the items that pass the test, in order. Every item after one that passes must pass too. */
+  /**
+   * Yields the items for which `isReached` is true, in order. If the test is true for an item, it must be true for all
+   * later items.
+   */
   *from(isReached: (item: Item) => boolean): Generator<Item, undefined> {
     for (let [at, index] = this.#find(isReached); at < this.#chunks.length; at += 1, index = 0) {
       const chunk = this.#chunks[at] ?? [];
@@ -53,7 +59,7 @@ export class SortedList<Item> implements Iterable<Item> {
     }
   }
 
-  /** Yields the items that {@link SortedList.from} leaves out, the last one first. */
+  /** Yields the items for which `isReached` is false, in reverse order. These are the items that `from` skips. */
   *before(isReached: (item: Item) => boolean): Generator<Item, undefined> {
     for (let [at, index] = this.#find(isReached); at >= 0; at -= 1, index = Infinity)
       yield* (this.#chunks[at] ?? []).slice(0, index).reverse();

@@ -1,4 +1,9 @@
-/** Splits a list, in order, into parts of at most `maxSize` in sum and at most `maxItems`. An item that is larger gets a part of its own. */
+/** Splits a list so that each part fits into one SQL statement or coordinator message. */
+
+/**
+ * Splits a list into consecutive parts. Each part has at most `maxItems` items, whose sizes add up to at most
+ * `maxSize`. An item that is larger than `maxSize` gets a part of its own.
+ */
 export function splitBySize<Item>(
   items: readonly Item[],
   sizeOf: (item: Item) => number,

@@ -1,9 +1,10 @@
 /**
- * A list of names in one string, as filters take it on the command line and in the dashboard: `mail, video`. White space around an
- * item does not count. A backslash protects a comma, and white space at either end of an item. The dashboard's page imports this file.
+ * Writes and parses comma-separated lists of names, such as `mail, video`, for the filters of the command line and the
+ * dashboard. White space around an item is ignored. A backslash escapes a comma, or white space at either end of an
+ * item. The dashboard's page imports this file, so it must also run in a browser.
  */
 
-/** A name as one item of such a list. {@link splitList} gives any name back unchanged. */
+/** Escapes a name for use in a comma-separated list, so that `splitList` returns the name unchanged. */
 export function listItem(name: string): string {
   return name
     .replaceAll(',', '\\,')

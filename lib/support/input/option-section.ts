@@ -1,13 +1,20 @@
+/**
+ * Reads and validates the options of modules and factory functions, such as `RatchetModule.forRoot`. `OptionSection`
+ * collects all problems into one `InvalidOptionError`, so that a user can fix them in one go.
+ */
 import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
 import { listOf, nearest, wrongValue } from '../../errors/wording.js';
 import { accept, Input, type InputRefusal, type InputRule, isPlainObject, readInput } from './reader.js';
 import { type Duration, DURATION_FORMS, durationMs } from './values.js';
 
-/** The error for one wrong option of a module. */
+/** Creates the error for a single invalid option of `RatchetModule`. */
 export const optionRefusal: InputRefusal = (option, value, allowed) =>
   new InvalidOptionError([{ option, problem: problemWith(value, allowed) }]);
 
-/** Reads options that a module is given through a function, such as those of `fromPrisma`. */
+/**
+ * Reads the options of a helper function such as `fromPrisma`, whose result is passed to a module. Throws at the first
+ * problem.
+ */
 export function readOption<T>(value: unknown, option: string, rule: InputRule<T>): T {
   return readInput(value, option, optionRefusal, (input) => rule(input.acceptingStrings()));
 }
@@ -16,14 +23,17 @@ function problemWith(value: unknown, allowed: string): string {
   const problem = wrongValue(value, allowed);
   const isEmpty = typeof value === 'string' && value.trim() === '';
   return isEmpty
-    ? `${problem} If the value comes from an environment variable, set that variable. To use the default, leave the option out.`
+    ? `${problem} If the value comes from an environment variable, set that variable. To use the default, ` +
+        'leave the option out.'
     : problem;
 }
 
 /**
- * One level of the module's options. It applies the reader's rules key by key, since defaults and bounds depend on other options.
- * A refusal is noted and the default stands in, so that a user mends everything in one go.
- * Options often come from environment variables, so a string may stand for a number or a boolean.
+ * Reads one level of a module's options. Keys are read one by one, because the default and the bounds of an option can
+ * depend on other options. An invalid value is recorded as a problem and replaced by its default, so that reading can
+ * continue.
+ *
+ * Options often come from environment variables, so a string is accepted for a number or a boolean.
  */
 export class OptionSection {
   readonly #asked = new Set<string>();
@@ -34,7 +44,10 @@ export class OptionSection {
     private readonly prefix: string,
   ) {}
 
-  /** @throws InvalidOptionError with everything that `read` found wrong. */
+  /**
+   * Reads the options of `RatchetModule`. `read` must call `refuseUnasked` itself if unknown keys should be rejected.
+   * @throws InvalidOptionError with all problems that `read` found.
+   */
   static collect<T>(given: Readonly<Record<string, unknown>>, read: (options: OptionSection) => T): T {
     const problems: OptionProblem[] = [];
     const result = read(new OptionSection(given, problems, ''));
@@ -42,7 +55,11 @@ export class OptionSection {
     return result;
   }
 
-  /** The whole options of another module or function, under its name. Keys that `read` does not ask for are unknown. */
+  /**
+   * Reads the options of another module or function. Keys that `read` does not read are rejected as unknown.
+   * @param owner - The name of the module or function, for the message.
+   * @throws InvalidOptionError with all problems that were found.
+   */
   static of<T>(owner: string, given: unknown, read: (options: OptionSection) => T): T {
     const problems: OptionProblem[] = isPlainObject(given)
       ? []
@@ -66,7 +83,7 @@ export class OptionSection {
     }
   }
 
-  /** Reads the options below a key. Those that `read` does not ask for are unknown. */
+  /** Reads the nested options under `key`. Nested keys that `read` does not read are rejected as unknown. */
   section<T>(key: string, read: (section: OptionSection) => T): T {
     const given = this.get(key, accept.when(isPlainObject, 'an object')) ?? {};
     const section = new OptionSection(given, this.problems, `${this.prefix}${key}.`);
@@ -103,9 +120,11 @@ export class OptionSection {
     return this.get(key, accept.when(isFit, allowed));
   }
 
-  /** Gives milliseconds. */
+  /** Reads a duration, and returns it in milliseconds. */
   duration(key: string, fallback: Duration, min: Duration = 0, max?: Duration): number {
-    const allowed = `a duration of ${min ? `at least ${min} and ` : ''}at most ${max ?? '100 years'} (${DURATION_FORMS})`;
+    const allowed =
+      `a duration of ${min ? `at least ${min} and ` : ''}at most ${max ?? '100 years'} ` +
+      `(${DURATION_FORMS})`;
     const rule = accept.durationIn(durationMs(min) ?? 0, durationMs(max) ?? Infinity, allowed);
     return this.get(key, rule) ?? durationMs(fallback) ?? 0;
   }
@@ -114,7 +133,7 @@ export class OptionSection {
     return this.peek(key) !== undefined;
   }
 
-  /** The value as it was given. */
+  /** Returns the value of a key without validating it, and marks the key as known. */
   peek(key: string): unknown {
     this.#asked.add(key);
     return Object.hasOwn(this.given, key) ? this.given[key] : undefined;
@@ -124,16 +143,24 @@ export class OptionSection {
     return Object.keys(this.given);
   }
 
-  /** Notes a problem in the caller's words, which need not show the value: it may be a password. */
+  /**
+   * Records a problem without showing the value, which may be a password.
+   * @param problem - A sentence without its subject, such as `must name at least one user.` The message puts the key
+   * before it.
+   */
   refuse(key: string, problem: string): void {
     this.problems.push({ option: this.prefix + key, problem });
   }
 
+  /** Records an invalid value, and shows the value in the message. See `wrongValue` for the forms of `allowed`. */
   wrong(key: string, allowed: string): void {
     this.refuse(key, problemWith(this.peek(key), allowed));
   }
 
-  /** @param elsewhere - says of some keys why they are not among the options. */
+  /**
+   * Records a problem for each key that has not been read.
+   * @param elsewhere - May return a more helpful problem for a key, instead of "is not a known option".
+   */
   refuseUnasked(elsewhere?: (key: string) => string | undefined): void {
     for (const key of this.keys()) {
       if (this.#asked.has(key) || this.given[key] === undefined) continue;

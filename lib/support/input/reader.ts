@@ -1,14 +1,16 @@
 /**
- * The reader of all arguments and options. They arrive from JavaScript, files and URLs too, so their types promise nothing.
+ * Validates the arguments and options that users pass to Ratchet. They can come from JavaScript, files or URLs, so
+ * their TypeScript types cannot be trusted.
  *
- * A rule takes an {@link Input} and returns what it means, or refuses it. Options are a table of rules, one line each, which
- * also says what keys there are and what types they have:
+ * A rule takes an `Input`, and either returns the parsed value or throws. An options object is read with a table that
+ * has one rule for each key. The table also defines which keys exist, and the type of each:
  *
  * ```ts
  * const { limit = 50, timeout } = input.fields({ limit: accept.integer(1, 1_000), timeout: accept.positiveDuration });
  * ```
  *
- * A call fails at its first mistake. The boot tells all at once: `OptionSection` collects the refusals of the same rules.
+ * A call fails at its first invalid value. For module options, `OptionSection` uses the same rules but reports all
+ * problems at once.
  */
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetError } from '../../errors/ratchet-error.js';
@@ -17,13 +19,16 @@ import { DURATION_WORDS, durationMs, parseBoolean, parseInteger } from './values
 
 export type InputRule<T> = (input: Input) => T;
 
-/** A rule for each key of `Options`: with `satisfies`, an option that nobody reads does not compile. */
+/**
+ * A table with a rule for each key of `Options`. Use it with `satisfies`, so that an option without a rule does not
+ * compile.
+ */
 export type RulesFor<Options> = Record<keyof Options, InputRule<unknown>>;
 
-/** What a table of rules makes of an object. What was not given has no key. */
+/** The result of reading an object with a table of rules. Keys that the caller left out are absent. */
 export type ReadFields<Rules extends RulesFor<Rules>> = { [Key in keyof Rules]?: ReturnType<Rules[Key]> };
 
-/** Makes the error of a call for what is wrong at a path. */
+/** Creates the error for an invalid value at `path`. See `wrongValue` for the forms of `allowed`. */
 export type InputRefusal = (
   path: string,
   value: unknown,
@@ -31,22 +36,23 @@ export type InputRefusal = (
   options?: { cause: unknown },
 ) => RatchetError;
 
-/** Where an object is read otherwise than usual. */
+/** Options that change how `Input.object` and `Input.fields` check an object. */
 interface ObjectForm {
-  /** What to say of a value that is no object, instead of listing the keys. */
+  /** Describes the expected value if the input is not an object. By default, the message lists the keys. */
   readonly allowed?: string;
-  /** Further keys, which somebody else reads. */
+  /** Additional keys that are accepted here, and that other code reads. */
   readonly also?: readonly string[];
-  /** Keys that are refused when set to `undefined`. Usually none: they count as left out. */
+  /** The keys that are rejected even when their value is `undefined`. By default, such keys count as left out. */
   readonly refuseUndefined?: 'unknown keys' | 'all keys';
-  /** Refuses an unknown key, instead of suggesting the nearest. */
+  /** Throws a custom error for an unknown key, instead of the error that suggests a similar key. */
   readonly onUnknown?: (input: Input, key: string) => never;
 }
 
 /**
- * Reads one argument of a call. What its getters or a proxy throw becomes a refusal too; Ratchet's own errors go through.
+ * Reads one argument of a call with `rule`. If a getter or a proxy in the argument throws, the argument is rejected
+ * through `refusal`. A `RatchetError` is rethrown unchanged.
  *
- * @param prefix - of the paths of its keys.
+ * @param prefix - Goes before the keys of the argument in error messages, such as `options.`.
  */
 export function readInput<T>(
   value: unknown,
@@ -64,61 +70,65 @@ export function readInput<T>(
   }
 }
 
-/** A value that a caller gave, and where in the call it stands. */
+/** A value that a user passed, together with its path in the call, for error messages. */
 export class Input {
   constructor(
     readonly value: unknown,
     readonly path: string,
     private readonly refusal: InputRefusal,
     private readonly prefix = `${path}.`,
-    /** The object that has it as a key. */
+    /** The object that contains this value, if the value was read from a key. */
     private readonly holder?: unknown,
-    /** Whether a string may stand for a number or a boolean, as in the options of a module. */
+    /** True if a string is accepted for a number or a boolean, as in the options of a module. */
     private readonly acceptsStrings = false,
   ) {}
 
+  /** Throws the error for this value. See `wrongValue` for the forms of `allowed`. */
   refuse(allowed: string): never {
     throw this.refusal(this.path, this.value, allowed);
   }
 
-  /** The same value, in which strings may stand for numbers and booleans, at any depth. */
+  /** Returns a copy of this input that accepts strings for numbers and booleans, at any depth. */
   acceptingStrings(): Input {
     return new Input(this.value, this.path, this.refusal, this.prefix, this.holder, true);
   }
 
-  /** The value as `parse` converts it, if strings are accepted here. */
+  /** Converts the value with `parse` if this input accepts strings. Otherwise returns this input unchanged. */
   parsedBy(parse: (value: unknown) => unknown): Input {
     return this.acceptsStrings ? this.with(parse(this.value)) : this;
   }
 
-  /** One key of an object. */
+  /** Returns the input for one key of this object. */
   at(key: string, value = (this.value as Record<string, unknown>)[key]): Input {
     const path = this.prefix + key;
     return new Input(value, path, this.refusal, `${path}.`, this.value, this.acceptsStrings);
   }
 
-  /** What was given for another key of the same object. */
+  /** Returns the unvalidated value of another key in the object that contains this value. */
   beside(key: string): unknown {
     return isPlainObject(this.holder) ? this.holder[key] : undefined;
   }
 
-  /** One item of an array. */
+  /** Returns the input for one item of this array. */
   item(index: number, value: unknown): Input {
     const path = `${this.path}[${index}]`;
     return new Input(value, path, this.refusal, `${path}.`, undefined, this.acceptsStrings);
   }
 
-  /** Another value in the same place. */
+  /** Returns an input with the same path but another value. */
   with(value: unknown): Input {
     return new Input(value, this.path, this.refusal, this.prefix, undefined, this.acceptsStrings);
   }
 
-  /** For an object that may be left out. */
+  /** Replaces `undefined` with `{}`. Use this for an object that the caller may leave out. */
   orEmpty(): Input {
     return this.value === undefined ? this.with({}) : this;
   }
 
-  /** An object with no other keys than those of the table, each read by its rule if it is given or `required`. */
+  /**
+   * Reads an object with a table of rules, and rejects keys that are not in the table. A rule runs only if its key has
+   * a value or is listed in `required`.
+   */
   fields<Rules extends RulesFor<Rules>, Needed extends keyof Rules & string = never>(
     rules: Rules,
     form: ObjectForm & { readonly required?: readonly Needed[] } = {},
@@ -133,7 +143,7 @@ export class Input {
     return fields as Required<ReadFields<Rules>>;
   }
 
-  /** An object with no other keys than these, as it was given. */
+  /** Checks that the value is an object without unknown keys, and returns the object. Its values are not validated. */
   object(
     keys: readonly string[],
     { allowed, also = [], refuseUndefined, onUnknown }: ObjectForm = {},
@@ -155,14 +165,20 @@ export class Input {
   }
 }
 
-/** Longest list of alternatives: beyond it a condition by tag, name or time says the same in less. */
+/**
+ * The maximum number of values in one condition of a filter. Larger sets of jobs are better selected by tag, name or
+ * time.
+ */
 const MAX_VALUES = 10_000;
-/** The last year with four digits. JavaScript and databases write later ones differently. */
+/** The latest accepted date. JavaScript and databases use different formats for years with more than four digits. */
 const MAX_TIME_MS = Date.UTC(9999, 11, 31);
 
-/** The common rules. `allowed` replaces the usual words of the refusal. */
+/**
+ * The common rules. Where a rule takes `allowed`, that string describes the valid values in the error (see
+ * `wrongValue`).
+ */
 export const accept = {
-  /** What is judged elsewhere. */
+  /** Accepts any value. Use this for a value that other code validates. */
   anything: (input: Input): unknown => input.value,
   flag: flagOr([], 'true or false'),
   duration: durationIn(0, Infinity, DURATION_WORDS),
@@ -184,7 +200,7 @@ function when<T>(fits: (value: unknown) => value is T, allowed: string): InputRu
   return (input) => (fits(input.value) ? input.value : input.refuse(allowed));
 }
 
-/** A boolean, or one of these words. */
+/** Accepts a boolean or one of `words`. */
 function flagOr<const Word extends string = never>(
   words: readonly Word[],
   allowed: string,
@@ -227,7 +243,7 @@ function choices(values: readonly (string | boolean)[]): string {
   return listOf(shown, 'or');
 }
 
-/** Gives milliseconds. */
+/** Accepts a duration from `minMs` to `maxMs`, and returns it in milliseconds. */
 function durationIn(minMs: number, maxMs: number, allowed: string): InputRule<number> {
   return (input) => {
     const ms = durationMs(input.value);
@@ -238,7 +254,7 @@ function durationIn(minMs: number, maxMs: number, allowed: string): InputRule<nu
   };
 }
 
-/** Gives a copy: the caller can still change its own Date. */
+/** Accepts a Date from 1970 until `maxMs`. Returns a copy, because the caller could change its own Date later. */
 function dateUntil(maxMs: number, allowed: string): InputRule<Date> {
   return (input) => {
     const ms = isDate(input.value) ? input.value.getTime() : Number.NaN;
@@ -246,16 +262,16 @@ function dateUntil(maxMs: number, allowed: string): InputRule<Date> {
   };
 }
 
-/** One value or a list of them; gives a list without duplicates. */
+/** Accepts one value or an array of values, and returns an array without duplicates. */
 function oneOrMore<T>(rule: InputRule<T>): InputRule<readonly T[]> {
   return (input) => {
     const { value } = input;
     if (!Array.isArray(value)) return [rule(input)];
-    // An empty list means nothing or everything, depending on whom one asks.
+    // An empty array is ambiguous: some callers would expect it to match nothing, and others everything.
     if (value.length === 0) input.refuse('cannot be an empty array. To match any value, leave the key out.');
     if (value.length > MAX_VALUES)
       input.refuse(`must have at most ${MAX_VALUES} values, but it has ${value.length}.`);
-    // By `from`, which also visits holes.
+    // Unlike `map`, `Array.from` also visits the holes of a sparse array, so they are validated too.
     return [...new Set(Array.from(value, (each, index) => rule(input.item(index, each))))];
   };
 }
@@ -268,17 +284,20 @@ export function isPlainObject(value: unknown): value is Record<string, unknown> 
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-/** By its tag: a Date may come from another realm. */
+/** True for a Date. This checks the tag instead of using `instanceof`, because a Date may come from another realm. */
 export function isDate(value: unknown): value is Date {
   return Object.prototype.toString.call(value) === '[object Date]';
 }
 
-/** Whether every store can keep a string as it is. Databases reject NUL, and surrogates without their other half. */
+/** True if every store can save the string unchanged. Databases reject NUL characters and unpaired surrogates. */
 export function isStorableText(value: string): boolean {
   return !value.includes('\0') && !/\p{Cs}/u.test(value);
 }
 
-/** What a name, key, lane or tag should have been; `undefined` when it is right. */
+/**
+ * Validates a string such as a name, key, lane or tag. Returns `undefined` if the value is valid, and otherwise a noun
+ * phrase that describes the valid values.
+ */
 export function textFault(value: unknown, maxLength: number): string | undefined {
   const expected = `a string of 1 to ${maxLength} characters`;
   if (typeof value !== 'string' || value === '' || value.length > maxLength) return expected;

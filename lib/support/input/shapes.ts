@@ -1,4 +1,7 @@
-/** Recognises the objects of other packages by their shape, without importing those packages. */
+/**
+ * Recognizes objects of other packages, such as database and broker clients, by their properties. Those packages are
+ * optional, so Ratchet cannot import them for an `instanceof` check.
+ */
 
 /** Returns the value at the end of a path of properties, or `undefined`. */
 export function at(value: unknown, ...path: PropertyKey[]): unknown {

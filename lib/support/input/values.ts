@@ -1,9 +1,13 @@
-/** Small kinds of values that callers give, and how each is recognised: durations, numbers and booleans in strings, ids, paths, abort signals. */
+/**
+ * Parses and checks simple values from users: durations, numbers and booleans in strings, ids, URL paths and abort
+ * signals. Most folders use this file, and so does the dashboard's page, so it must also run in a browser.
+ */
 import { at, hasMethods } from './shapes.js';
 
 /**
- * Milliseconds, or a string with a unit from milliseconds to weeks: `500`, `'30s'`, `'5 min'`, `'1.5h'`, `'2 days'`. A string may
- * have several parts, with the largest unit first: `'1h30m'`, `'1 hour 30 minutes'`. Only `'0'` needs no unit.
+ * A length of time: a number of milliseconds, or a string with a unit from milliseconds to weeks, such as `'30s'`,
+ * `'5 min'`, `'1.5h'` or `'2 days'`. A string may have several parts, with the largest unit first: `'1h30m'`,
+ * `'1 hour 30 minutes'`. The only string that needs no unit is `'0'`.
  */
 export type Duration =
   | number
@@ -15,13 +19,19 @@ export type Duration =
 type UnitWord =
   'msec' | 'millisecond' | 'sec' | 'second' | 'min' | 'minute' | 'hr' | 'hour' | 'day' | 'wk' | 'week';
 
-/** The compiler checks only that two numbers have a unit, because a type of all combinations is too large. The rest is checked at run time. */
+/**
+ * A duration with several parts, such as `'1h30m'`. The compiler checks only that two numbers have a unit, because a
+ * type of all combinations would be too large. The rest is checked at run time.
+ */
 type DurationInParts =
   `${number}${UnitInitial}${string}${0 | 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9}${'' | ' '}${Exclude<UnitInitial, 'w'>}${string}`;
 
 type UnitInitial = 's' | 'm' | 'h' | 'd' | 'w';
 
-/** Those in which durations are written for people, the largest first. */
+/**
+ * The units for showing durations to people, the largest first. Each entry has the symbol, the milliseconds and the
+ * name.
+ */
 export const TIME_UNITS = [
   ['d', 86_400_000, 'day'],
   ['h', 3_600_000, 'hour'],
@@ -40,28 +50,34 @@ const UNIT_SPELLINGS: readonly (readonly [spelling: RegExp, ms: number])[] = [
   [/^(w|wks?|weeks?)$/i, 604_800_000],
 ];
 
-/** A number and its unit, and then a separator if another part follows. */
+/** Matches one part of a duration: a number, its unit, and a separator if another part follows. */
 const DURATION_PART = /(\d+(?:\.\d+)?|\.\d+)\s*([a-z]+)(?:(?:,?\s+and\s+|,\s*|\s+)(?=[\d.]))?/giy;
 
-/** A hundred years: what is longer is a mistake, and would leave the range of a database's timestamps. */
+/**
+ * The maximum duration is 100 years. A longer duration is a mistake, and could exceed the range of a database's
+ * timestamps.
+ */
 export const MAX_DURATION_MS = 100 * 365 * 86_400_000;
 
-/** How errors word the forms of a duration. For a value with a maximum of its own. */
+/** Describes the formats of a duration in error messages. Use this when the option has its own maximum. */
 export const DURATION_FORMS = "a number of milliseconds, or a string such as '30s', '5 min', '1h30m' or '7d'";
 
-/** How errors word what a duration may be. */
+/** Describes a valid duration in error messages, including the general maximum. */
 export const DURATION_WORDS = `a duration of at most 100 years (${DURATION_FORMS})`;
 
 /**
- * Milliseconds of a duration, or `undefined` when the value is none (not finite, negative, misspelt, over 100 years).
- * The caller knows what the value is called and throws.
+ * Converts a duration to milliseconds. Returns `undefined` if the value is malformed, negative, not finite or over 100
+ * years. The caller throws the error, because only the caller knows the name of the option.
  */
 export function durationMs(value: unknown): number | undefined {
   const ms = typeof value === 'string' ? sumOfParts(value.trim()) : value;
   return typeof ms === 'number' && ms >= 0 && ms <= MAX_DURATION_MS ? Math.round(ms) : undefined;
 }
 
-/** Each unit must be smaller than the one before it, so that a slip such as `'1m 500m'` is rejected. */
+/**
+ * Adds up the parts of a duration string. Each unit must be smaller than the previous unit, so that a typo such as
+ * `'1m 500m'` is rejected.
+ */
 function sumOfParts(text: string): number | undefined {
   if (text === '0') return 0;
   let sumMs = 0;
@@ -84,39 +100,45 @@ const BOOLEAN_WORDS = new Map([
   ['0', false],
 ]);
 
-/** The boolean that a string such as `'false'` or `'1'` stands for. Any other value is returned as it is. */
+/** Converts a string such as `'false'` or `'1'` to a boolean. Any other value is returned unchanged. */
 export function parseBoolean(value: unknown): unknown {
   return (typeof value === 'string' ? BOOLEAN_WORDS.get(value.trim().toLowerCase()) : undefined) ?? value;
 }
 
-/** The integer that a string such as `'20'` or `'10_000'` stands for. Any other value is returned as it is, also the ambiguous `'1.000'`. */
+/**
+ * Converts a string such as `'20'` or `'10_000'` to an integer. Any other value, including the ambiguous `'1.000'`, is
+ * returned unchanged.
+ */
 export function parseInteger(value: unknown): unknown {
   if (typeof value !== 'string' || !/^[+-]?\d+(_\d+)*$/.test(value.trim())) return value;
   const integer = Number(value.replaceAll('_', ''));
   return Number.isSafeInteger(integer) ? integer : value;
 }
 
-/** The number that a string such as `'0.2'` stands for. Any other value is returned as it is. */
+/** Converts a string such as `'0.2'` to a number. Any other value is returned unchanged. */
 export function parseDecimal(value: unknown): unknown {
   return typeof value === 'string' && /^[+-]?(\d+|\d*\.\d+)$/.test(value.trim()) ? Number(value) : value;
 }
 
 const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/i;
 
-/** Whether it can be a job's id at all. What cannot is nobody's, and is not worth a question to the database. */
+/** True if the value is a UUID. Every job id is a UUID, so callers can skip the database query for any other value. */
 export function isUuid(id: unknown): id is string {
   return typeof id === 'string' && UUID.test(id);
 }
 
-/** Longest id that the node table takes. */
+/** The maximum length of a node id, which the node table imposes. */
 export const NODE_ID_LENGTH = 64;
 
-/** The path of a URL with one slash before each part, and none at the end. */
+/** Normalizes a URL path, so that it has exactly one slash before each segment and no trailing slash. */
 export function plainPath(path: string): string {
   return `/${path.trim().split('/').filter(Boolean).join('/')}`;
 }
 
-/** By shape: a signal of another realm is as good. */
+/**
+ * True for an AbortSignal. This checks the properties instead of using `instanceof`, because a signal may come from
+ * another realm.
+ */
 export function isAbortSignal(value: unknown): value is AbortSignal {
   return (
     typeof value === 'object' &&
@@ -125,7 +147,7 @@ export function isAbortSignal(value: unknown): value is AbortSignal {
   );
 }
 
-/** A signal that throws when it is asked is no good for going on: it counts as aborted. */
+/** True if the signal is aborted. A signal whose `aborted` getter throws is unusable, so it also counts as aborted. */
 export function isAborted(signal: AbortSignal | undefined): boolean {
   try {
     return signal?.aborted ?? false;
@@ -134,7 +156,7 @@ export function isAborted(signal: AbortSignal | undefined): boolean {
   }
 }
 
-/** Why it was aborted, or why it does not say. */
+/** Returns the abort reason of a signal. If the `reason` getter throws, returns that error instead. */
 export function abortReason(signal: AbortSignal): unknown {
   try {
     return signal.reason as unknown;

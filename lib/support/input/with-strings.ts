@@ -1,10 +1,14 @@
-/** The type that lets options come from environment variables. `OptionSection` reads such strings at run time. */
+/**
+ * Defines the type that lets module options come from environment variables. `OptionSection` converts the strings at
+ * run time.
+ */
 
 /**
- * The options `T`, in which each number, boolean and duration may also be a string, at any depth. The exported option types stay
- * narrow, so that code which reads them needs no conversion.
+ * The options `T`, in which each number, boolean and duration may also be a string, at any depth. This lets you pass
+ * environment variables directly. The exported option types stay narrow, so code that reads them needs no conversion.
  *
- * @typeParam Kept - the keys whose values are not options but objects of the app, which stay as they are.
+ * @typeParam Kept - The keys whose values are objects of your app instead of nested options. Their types are not
+ * changed.
  */
 export type WithStrings<T, Kept extends PropertyKey = never> = {
   [Key in keyof T]: Key extends Kept ? T[Key] : ValueOrString<T[Key], Kept>;

@@ -1,34 +1,45 @@
-/** Checks the name of a time zone, and says what was probably meant by a wrong one. */
+/**
+ * Validates the name of a time zone, and suggests a correct name for an invalid one. Recurring schedules and the module
+ * option `recurring.timeZone` use this.
+ */
 import { InvalidTimeZoneError } from '../../errors/recurring-errors.js';
 import { nearest } from '../../errors/wording.js';
 
-/** The names of three letters that IANA has; ICU knows more, and takes BST for Bangladesh and IST for India. */
+/**
+ * The three-letter zone names that IANA defines. `Intl` accepts more, but reads them in surprising ways: BST as
+ * Bangladesh, and IST as India.
+ */
 const SHORT = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '));
 const known = new Set<string>();
 
 /**
- * The name of a time zone, in the letter case of the data. An alias stays what the user wrote: which of Asia/Kolkata and
- * Asia/Calcutta is the canonical one differs between versions of Node, and nodes of one cluster must store the same.
+ * Validates a time zone, and returns its name in the official letter case. An alias is not resolved, because all nodes
+ * must store the same name, and versions of Node.js disagree on whether Asia/Kolkata or Asia/Calcutta is canonical.
  *
- * @throws InvalidTimeZoneError - it is no zone, an offset, or an abbreviation.
+ * @throws InvalidTimeZoneError if the value is an unknown zone, an offset or an abbreviation.
  */
 export function zoneName(value: unknown, owner: string): string {
   if (typeof value !== 'string') {
-    throw new InvalidTimeZoneError(owner, value, 'is no IANA time zone; give a name such as "Europe/Lisbon"');
+    throw new InvalidTimeZoneError(
+      owner,
+      value,
+      'is not an IANA time zone. Use a name such as "Europe/Lisbon".',
+    );
   }
   if (known.has(value)) return value;
   if (value.trim() === '') {
     throw new InvalidTimeZoneError(
       owner,
       value,
-      'is empty; give an IANA time zone such as "Europe/Lisbon", or leave it out',
+      'is empty. Use an IANA time zone such as "Europe/Lisbon", or leave the option out.',
     );
   }
   if (value === 'Etc/Unknown') {
     throw new InvalidTimeZoneError(
       owner,
       value,
-      'is what Node.js calls the zone of a process whose TZ is empty; set TZ, or give a name such as "UTC"',
+      'is not a real time zone. Node.js reports this name when the environment variable TZ is empty. ' +
+        'Set TZ, or use a name such as "UTC".',
     );
   }
   if (/^(UTC|GMT)?[+-]\d/i.test(value) && !/^GMT[+-]0$/i.test(value)) throw offsetRefused(owner, value);
@@ -36,11 +47,12 @@ export function zoneName(value: unknown, owner: string): string {
     throw new InvalidTimeZoneError(
       owner,
       value,
-      'is an abbreviation, which may mean several zones; give an IANA time zone such as "America/Los_Angeles"',
+      'is an abbreviation, which can mean several time zones. Use an IANA time zone such as "America/Los_Angeles".',
     );
   }
   const name = resolved(value);
-  if (name === undefined) throw new InvalidTimeZoneError(owner, value, `is no IANA time zone${hint(value)}`);
+  if (name === undefined)
+    throw new InvalidTimeZoneError(owner, value, `is not an IANA time zone. ${hint(value)}`);
   known.add(name);
   return name;
 }
@@ -56,22 +68,22 @@ function resolved(value: string): string | undefined {
 
 function offsetRefused(owner: string, value: string): InvalidTimeZoneError {
   const hours = /^(?:UTC|GMT)?([+-])0?(\d{1,2})(?::?00)?$/i.exec(value);
-  // The signs of these names are turned round: Etc/GMT-2 is two hours ahead of Greenwich.
+  // The `Etc/GMT` names have inverted signs: Etc/GMT-2 is two hours ahead of UTC.
   const fixed = hours && `Etc/GMT${hours[1] === '+' ? '-' : '+'}${hours[2] ?? ''}`;
   const exists = fixed ? resolved(fixed) !== undefined : false;
   return new InvalidTimeZoneError(
     owner,
     value,
-    'is an offset, which knows no daylight saving; give an IANA time zone such as "Europe/Lisbon"' +
-      (exists ? `, or ${JSON.stringify(fixed)} for just that offset` : ''),
+    'is an offset, which does not follow daylight saving time. Use an IANA time zone such as "Europe/Lisbon"' +
+      (exists ? `, or use ${JSON.stringify(fixed)} if you want this fixed offset.` : '.'),
   );
 }
 
 function hint(value: string): string {
-  // Names are shorter than that; comparing a longer text with each of them takes seconds.
-  if (value.length > 50) return '; give a name such as "Europe/Lisbon"';
+  // No zone name has more than 50 characters, and comparing a long string with every name could take seconds.
+  if (value.length > 50) return 'Use a name such as "Europe/Lisbon".';
   const word = value.trim().replaceAll(' ', '_').toLowerCase();
   const names = Intl.supportedValuesOf('timeZone');
   const near = names.find((name) => name.toLowerCase().endsWith(`/${word}`)) ?? nearest(word, names);
-  return near ? `; did you mean ${JSON.stringify(near)}?` : '; give a name such as "Europe/Lisbon"';
+  return near ? `Did you mean ${JSON.stringify(near)}?` : 'Use a name such as "Europe/Lisbon".';
 }

@@ -1,23 +1,27 @@
 /**
- * Every log line of Ratchet's own passes through here. A line has no credentials in its URLs, cannot steer a terminal, and stays one line.
- * Whoever puts an error text into a line hides its other secrets first, with the functions of `redact-error.ts`.
+ * The logger for all of Ratchet's own log lines. It removes credentials from URLs, escapes control characters, and
+ * keeps each message on one line. Other secrets are not removed from a message here, so code that logs an error must
+ * first redact the error with the functions in `redact-error.ts`.
  */
 import { Logger } from '@nestjs/common';
 import { withoutUrlCredentials } from '../../errors/credentials.js';
 import { escapeControls } from '../../errors/wording.js';
 import { redactErrorText } from './redact-error.js';
 
-/** What the engine says to people. */
+/** The logger that Ratchet writes its own log lines to. */
 export interface LineLogger {
-  /** Steps that people look at when something is wrong. */
+  /** Logs details that help with troubleshooting. */
   debug?(message: string): void;
   log(message: string): void;
   warn(message: string): void;
-  /** Pass a stack as the second argument, because the line breaks of a message become spaces. */
+  /** Logs an error. Pass the stack as the second argument, because line breaks in `message` become spaces. */
   error(message: string, stack?: string): void;
 }
 
-/** A way to tell people something, made unable to throw: one that fails must not stop a bucket, a drain, or the process. */
+/**
+ * Wraps a callback that logs or reports something, and ignores its errors. A broken logger or listener must not stop a
+ * bucket, a drain or the process.
+ */
 export function neverThrowing<Told extends unknown[]>(
   tell: (...told: Told) => void,
 ): (...told: Told) => void {
@@ -25,20 +29,20 @@ export function neverThrowing<Told extends unknown[]>(
     try {
       tell(...told);
     } catch {
-      // There is nobody left to tell.
+      // The error is dropped, because the callback that would report it is the one that failed.
     }
   };
 }
 
-/** The application's logger, made unable to throw. A level that it lacks is silent. */
+/** Wraps a logger so that it never throws. Calls to a level that the logger does not have are ignored. */
 export function guardedLogger(logger: Partial<LineLogger>): Required<LineLogger> {
-  // Only the arguments that were given go on: Nest prints an `undefined` as a line of its own.
+  // Forward only the arguments that were passed, because Nest prints an `undefined` argument as an extra line.
   const say = (level: keyof LineLogger) =>
     neverThrowing((...line: [message: string]) => logger[level]?.(...line));
   return { debug: say('debug'), log: say('log'), warn: say('warn'), error: say('error') };
 }
 
-/** Nest's logger under a context. It cannot throw, and cleans what it logs. */
+/** Returns a Nest logger for `context` that cleans every message and never throws. */
 export function loggerOf(context: string): Required<LineLogger> {
   const logger = new Logger(context);
   return guardedLogger({
@@ -49,14 +53,20 @@ export function loggerOf(context: string): Required<LineLogger> {
   });
 }
 
-/** A line break before a frame, or before a cause that `errorText` has added. */
+/**
+ * Matches the line breaks to keep in a stack: before a stack frame, and before a cause or inner error that `errorText`
+ * added.
+ */
 const STACK_BREAK = /\n(?= +at |caused by | {2}holds | {2}and \d+ more$)/;
 
 function cleanLine(message: string): string {
   return oneLine(withoutUrlCredentials(message));
 }
 
-/** A stack begins with the error's message, whose line breaks could forge a line of the log. */
+/**
+ * Redacts a stack and removes unexpected line breaks. A stack starts with the error's message, whose line breaks could
+ * forge a log line.
+ */
 function cleanStack(stack: string): string {
   return redactErrorText(stack).split(STACK_BREAK).map(oneLine).join('\n');
 }

@@ -1,29 +1,40 @@
 /**
- * The `redact` hook and its default. The default reads what users wrote, so its time must be linear: every pattern begins at a
- * fixed text or at the start of a word, and none reads on without bound where another match may begin.
+ * Defines the `redact` hook and its default, `redactSecrets`, which hides secrets in the dashboard, the command line
+ * and logs. The input is untrusted, so redaction must run in linear time. Every pattern must start at a fixed string or
+ * at the start of a word, and must not scan without a bound over text in which another match could start.
  */
 import { REDACTED, TOKEN_PREFIX, withoutUrlCredentials } from '../../errors/credentials.js';
 
-/** What a {@link Redact} hook is told of a value. */
+/** Describes the value that a {@link Redact} hook receives. */
 export interface RedactContext {
-  /** `error`, `log` and `sentence` (of explanations and findings, which quote errors and queries) are strings. */
+  /**
+   * The kind of value. For `error`, `log` and `sentence`, the value is a string. A `sentence` is part of an explanation
+   * or finding, and may quote errors and queries.
+   */
   readonly field: 'payload' | 'result' | 'progress' | 'metadata' | 'error' | 'log' | 'sentence';
-  /** Of the job's definition, where the value belongs to a job. */
+  /** The name of the job, if the value belongs to a job. */
   readonly name?: string | undefined;
 }
 
-/** Returns what people may see of a value. It must be synchronous; if it throws, they see nothing of that value. */
+/**
+ * A hook that returns the version of a value that people may see. The hook must be synchronous. If it throws, the whole
+ * value is hidden.
+ */
 export type Redact = (value: unknown, context: RedactContext) => unknown;
 
-/** What lies deeper is hidden unread. */
+/** Objects that are nested deeper than this are replaced with `[redacted]` without being read. */
 const MAX_DEPTH = 64;
 
 /**
- * A copy of a JSON value with `[redacted]` in place of what looks secret: values of keys like `password`, `api_key` or
- * `X-Auth-Token`, and in strings bearer tokens, JWTs, private keys, passwords in URLs, and such keys in query strings or JSON.
+ * Returns a copy of a JSON value in which everything that looks like a secret is replaced with `[redacted]`. This is
+ * the default `redact` hook.
+ *
+ * In objects, it hides the values of keys such as `password`, `api_key` or `X-Auth-Token`. In strings, it hides bearer
+ * tokens, JWTs, private keys, passwords in URLs, and the values of secret keys in query strings or JSON.
  *
  * @example
- * redact: (value, { name, field }) => (name === 'payroll.run' && field === 'payload' ? '[private]' : redactSecrets(value))
+ * redact: (value, { name, field }) => (name === 'payroll.run' && field === 'payload' ? '[private]' :
+ * redactSecrets(value))
  */
 export function redactSecrets(value: string): string;
 export function redactSecrets(value: unknown): unknown;
@@ -33,9 +44,9 @@ export function redactSecrets(value: unknown): unknown {
 
 /** The state of one call of `redactSecrets`. */
 interface Walk {
-  /** The objects that hold the current value. */
+  /** The objects that contain the current value. They are tracked to detect cycles and to limit the depth. */
   readonly above: Set<object>;
-  /** The rows of a list repeat their field names, so each name is examined once. */
+  /** Caches the result for each field name, because the objects in an array usually repeat the same names. */
   readonly fields: Map<string, { readonly shown: string; readonly isSecret: boolean }>;
 }
 
@@ -50,7 +61,10 @@ function redactValue(value: unknown, walk: Walk): unknown {
   return copy;
 }
 
-/** Headers come as pairs or as names and values in turn, and the arguments of a program as `['--password', '…']`. */
+/**
+ * Redacts an array, including items that follow a secret name. Headers come as `[name, value, name, value]` or as
+ * pairs, and program arguments as `['--password', '…']`.
+ */
 function redactList(list: readonly unknown[], walk: Walk): unknown[] {
   return list.map((item, index) => {
     const before = list[index - 1];
@@ -66,9 +80,10 @@ function redactObject(object: object, walk: Walk): unknown {
   return Object.fromEntries(
     Object.entries(object).map(([field, value]: [string, unknown]) => {
       const { shown, isSecret } = examineField(field, walk);
-      // As in `{ name: 'DB_PASSWORD', value: '…' }`.
+      // A `value` field is secret if the name next to it is secret, as in `{ name: 'DB_PASSWORD', value: '…' }`.
       const isNamedSecret = field.toLowerCase() === 'value' && [name, key, Name, Key].some(isSecretName);
-      // That a password is missing is often the very fault, and `maxTokens` is a count.
+      // Empty values and booleans stay visible, because a missing password is often the cause of a failure. A number
+      // such as `maxTokens` is a count, not a secret.
       const isHarmless = !value || value === true || (typeof value === 'number' && /tokens$/i.test(field));
       return [shown, (isSecret || isNamedSecret) && !isHarmless ? REDACTED : redactValue(value, walk)];
     }),
@@ -81,7 +96,7 @@ function examineField(field: string, { fields }: Walk): { shown: string; isSecre
   return known;
 }
 
-/** `undefined` unless the text is JSON with a secret in it. */
+/** Redacts a string that contains JSON. Returns `undefined` if the string is not JSON, or has no secret. */
 function redactJson(text: string, walk: Walk): string | undefined {
   if (!/^\s*[[{]/.test(text) || !text.includes('"')) return undefined;
   try {
@@ -96,7 +111,10 @@ const SECRET_ANYWHERE =
   /passw(?:or)?[dt]|passphrase|passcode|secret(?!ar)|credential|authori[sz]ation|cookie|(?:api|private|access|account|signing|encryption|master|license|auth|session|ssh|subscription)key|connectionstring|cardnumber|creditcard/;
 const SECRET_AT_END =
   /(?:token(?:s|value|hash|string)?|signature|sess(?:ion)?id|authheader|(?:otp|auth|recovery)codes?)$/;
-/** Too short to look for inside other words: `compass`, `author`. */
+/**
+ * These words must match the whole last word of a key, because they also occur inside harmless words such as `compass`
+ * or `author`.
+ */
 const SECRET_LAST_WORD = /(?:^| )(?:pass|pwd?|auth|bearer|jwt|t?otp|pin|cv[vc]|ssn|sig|hmac|dsn)$/;
 
 function isSecretKey(key: string): boolean {
@@ -113,20 +131,24 @@ function isSecretName(value: unknown): value is string {
   return typeof value === 'string' && /^[\w.-]{1,64}$/.test(value) && isSecretKey(value);
 }
 
-/** What follows `://user:`. Digits before a path or a query are a port. */
+/** Patterns for the password after `://user:` in a URL. Digits before a path or a query are a port, not a password. */
 const PASSWORD_SHAPES = [
-  // The password has a bare `/`, and perhaps a bare `@` too.
+  // Matches a password with an unescaped `/`, and perhaps an unescaped `@`.
   String.raw`(?!\d+[/?#])[^\s"?,/]{0,100}/[^\s"?,]{0,100}[^\s"?,/](?=@)`,
-  // The usual password. A text that was cut may end with `…` before the `@`.
+  // Matches a normal password. A truncated string may end with `…` before the `@`.
   String.raw`(?!\d+(?:\?\w+=| ?…))[^\s/"]+(?=@| ?…)`,
-  // The password has a bare `/` and other punctuation.
+  // Matches a password with an unescaped `/` and other punctuation.
   String.raw`(?!\d+[/?#])[^\s@"]{1,200}(?=@)`,
 ];
 
-/** Secrets that are known by their form. The first group stays. */
+/**
+ * Patterns for secrets that can be recognized by their format. The first group is kept, and the rest of the match is
+ * redacted.
+ */
 const SECRET_FORMS = [
   /()-----BEGIN [A-Z ]{0,20}PRIVATE KEY[^]*?(?:-----END [A-Z ]{1,40}-----|$)/g,
-  // What may be a token in place of a URL's user, or may be its password. `withoutUrlCredentials` has removed the clear cases.
+  // The next two patterns match a possible token or password in a URL. `withoutUrlCredentials` has already removed the
+  // certain cases.
   /(:\/\/)[\w.-]{20}[\w.-]*(?=:?@)/g,
   new RegExp(String.raw`(:\\?/\\?/[^\s:/?#"[]*:)(?:${PASSWORD_SHAPES.join('|')})`, 'g'),
   /([?&](?:key|code)=)[^\s&#"'\\]+/gi,
@@ -134,29 +156,32 @@ const SECRET_FORMS = [
   /(\bBasic )(?![A-Z]?[a-z]+\b)[A-Za-z\d+/]{8}[A-Za-z\d+/=]*/g,
   /()(?<![\w-])eyJ[\w-]+\.[\w-]*\.[\w.-]*/g,
   new RegExp(String.raw`()(?<![\w-])${TOKEN_PREFIX}[\w-]{12}[\w-]*`, 'g'),
-  // SQL, XML, and the flags of a command.
+  // The next four patterns match secrets in SQL, in XML and in command-line flags.
   /(\bpassword +E?')[^']*(?:''[^']*){0,20}/gi,
   /(<[\w:]{0,30}(?:password|secret|token|apikey)>)[^<]+/gi,
   /(--[a-z-]{0,30}(?:password|secret|token|api-key) +)\S+/gi,
   /(\bcurl [^\n]{0,200}?(?<= )(?:-u|--user) ["']?[^\s:]{0,64}:)[^\s"']+/g,
-  // Keys of two words, in the errors of services.
+  // Matches two-word key names such as `API key provided: …`, which appear in the errors of web services.
   /(\b(?:api|access|secret|private) key(?: provided)?: *)\S+/gi,
 ];
 
-/** What stands before a value. The first group is its key. */
+/** Patterns for a key that is followed by its value, such as `key=` or `"key": `. The first group captures the key. */
 const KEY_FORMS = [
   /(?<![\w.-])([\w.-]+)(?:\\{0,7}["'])?\]?[ \t]{0,40}(?:=>|[:=])(?:\s*(?=["'])|[ \t]*)/g,
-  // As a logger prints a pair, and `{ name, value }`.
+  // The next two patterns match `['key', 'value']` and `{ name: 'key', value: … }`, as a logger prints them.
   /\[ ?["']([\w.-]+)["'], ?(?=["'])/g,
   /\b(?:name|key)"?: ?["']([\w.-]+)["'],\s*"?value"?: ?/gi,
-  // The detail of a violated constraint.
+  // Matches the detail of a PostgreSQL constraint violation: `Key (token)=(…)`.
   /\bKey \(([\w ,"]+)\)=\(/g,
 ];
 
-/** In a stack, a colon also follows the class of the error and the names of files. */
+/** Matches error classes and file names. In a stack they are followed by a colon, but they are not keys. */
 const NO_KEY = /(?:Error|Exception|\.[cm]?[jt]sx?)$/;
 
-/** Most strings match no form at all. These two patterns find that out much faster than a pass for each form does. */
+/**
+ * All secret and key patterns, combined into one case-sensitive and one case-insensitive pattern. Most strings match
+ * nothing, and two tests find that out much faster than one test for each pattern.
+ */
 const ANY_FORM = ['', 'i'].map((flags) => {
   const forms = [...SECRET_FORMS, ...KEY_FORMS].filter(({ ignoreCase }) => ignoreCase === (flags === 'i'));
   return new RegExp(forms.map(({ source }) => source).join('|'), flags);
@@ -184,7 +209,10 @@ function redactAfterKeys(text: string, keys: RegExp): string {
   return redacted + text.slice(copied);
 }
 
-/** Where the value of a key begins and ends, without its quotes. One that was cut off ends with the text. */
+/**
+ * Returns the start and end index of the value after a key, without its quotes. A truncated value ends at the end of
+ * the string.
+ */
 function valueAt(text: string, start: number, key: string): [from: number, until: number] {
   const [quote] = /^\\*["'`]/.exec(text.slice(start, start + 8)) ?? [];
   if (quote) {
@@ -194,7 +222,7 @@ function valueAt(text: string, start: number, key: string): [from: number, until
     return [from, until < 0 ? text.length : until];
   }
   if (text[start] === '{' || text[start] === '[') return [start, endOfBrackets(text, start)];
-  // The value of these headers has several words.
+  // The value of an Authorization or Cookie header contains spaces, so the value ends only at the end of the line.
   const usual = /(?:authorization|cookie)$/i.test(key)
     ? /[\r\n]/g
     : /[\s"]|&[\w.%;[\]-]{1,64}=|[,;](?:\s|")/g;

@@ -1,9 +1,13 @@
+/**
+ * Keeps repeated messages from flooding the log. Code that could log the same warning many times checks a `Throttle`
+ * first.
+ */
 import type { Clock } from '../timing/clock.js';
 
-/** Keys that are made up of ids must not fill the memory. */
+/** The throttle forgets all keys when it has this many, so that keys that contain ids cannot fill the memory. */
 const MOST_KEYS = 10_000;
 
-/** Limits how often something is said: each key once in `gapMs`, or once for good. */
+/** Limits how often a message is logged. Each key is allowed once every `gapMs`, or only once if no `rate` is given. */
 export class Throttle {
   readonly #saidMs = new Map<string, number>();
   #heldBack = 0;
@@ -12,7 +16,7 @@ export class Throttle {
     private readonly rate?: { readonly clock: Pick<Clock, 'monotonicMs'>; readonly gapMs: number },
   ) {}
 
-  /** Whether it may be said now. If so, it counts as said. */
+  /** True if the message for `key` may be logged now. The throttle then counts the message as logged. */
   allows(key = ''): boolean {
     const nowMs = this.rate?.clock.monotonicMs() ?? 0;
     const saidMs = this.#saidMs.get(key);
@@ -25,12 +29,12 @@ export class Throttle {
     return true;
   }
 
-  /** It is news again. True if it had been said. */
+  /** Allows the next message for `key` at once. Returns true if a message for that key had been logged. */
   forget(key = ''): boolean {
     return this.#saidMs.delete(key);
   }
 
-  /** How often it said no since this was last asked. */
+  /** Returns the number of messages that were suppressed since the last call, and resets the count. */
   takeHeldBack(): number {
     const count = this.#heldBack;
     this.#heldBack = 0;

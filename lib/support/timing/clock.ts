@@ -1,24 +1,35 @@
 /**
- * Time inside this process: the `Clock` port, an alarm that can be set again, waits with a limit, and the empty async context
- * in which timers and loops run. Due times are never decided here: the database compares those.
+ * The timing helpers that all of Ratchet uses: the `Clock`, a resettable timer, waits with a timeout, and the empty
+ * async context in which timers and loops run. This clock must never decide whether a job is due. Only the clock of the
+ * database decides that.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { performance } from 'node:perf_hooks';
 import { clearTimeout, setTimeout } from 'node:timers';
 
-/** Timers and log stamps. Never used to compare with times of the database or of another node. */
+/**
+ * The source of timers and log timestamps in this process. Replace it with the `clock` option. Ratchet never compares
+ * this clock with the time of the database or of another node.
+ */
 export abstract class Clock {
-  /** Monotonic milliseconds. */
+  /** Returns a time in milliseconds that never goes backwards. Only the difference between two values has a meaning. */
   abstract monotonicMs(): number;
-  /** Wall clock, for logs only. */
+  /** Returns the current date and time. Ratchet uses this only for logs. */
   abstract now(): Date;
-  /** Calls back once after `ms` (any length: longer than 2^31 ms works). Returns the function that cancels. Timers do not keep the process alive when `background`. */
+  /**
+   * Calls `callback` once after `ms` milliseconds. Any delay must work, even above the 2^31 ms limit of `setTimeout`.
+   * @param background - If true, the timer does not keep the process alive.
+   * @returns A function that cancels the timer.
+   */
   abstract timer(ms: number, callback: () => void, background?: boolean): () => void;
 }
 
 const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
 
-/** Node's own timers. Like the database's clock, they go on under the fake timers of a test runner. */
+/**
+ * The default {@link Clock}, which uses the real timers of Node.js. Like the clock of the database, it keeps running
+ * when a test uses fake timers.
+ */
 export class SystemClock extends Clock {
   override monotonicMs(): number {
     return performance.now();
@@ -40,15 +51,21 @@ export class SystemClock extends Clock {
   }
 }
 
-/** For what knows no other time, whatever the clock of the jobs does: sockets, the server, code of the application. */
+/**
+ * The system clock. Use this for waits that must follow real time even if the app has replaced the `Clock`, such as
+ * timeouts for sockets, the database server or application code.
+ */
 export const realTime: Clock = new SystemClock();
 
-/** One timer that can be set again. It rings in nobody's async context, whoever set it. */
+/**
+ * A single timer that can be reset. Its callback runs in an empty async context, not in the context of the code that
+ * set the timer.
+ */
 export class Alarm {
   #cancel: (() => void) | undefined;
   #atMs = Infinity;
 
-  /** @param options - `background`: it does not keep the process alive. */
+  /** @param options - With `background`, the timer does not keep the process alive. */
   constructor(
     private readonly clock: Clock,
     private readonly options: { readonly background?: boolean } = {},
@@ -58,7 +75,7 @@ export class Alarm {
     return this.#cancel !== undefined;
   }
 
-  /** The earlier setting is forgotten. With `Infinity` it never rings. */
+  /** Calls `ring` after `ms`, and cancels the previous timer. With `Infinity`, `ring` is never called. */
   set(ms: number, ring: () => void, { background } = this.options): void {
     this.clear();
     if (ms === Infinity) return;
@@ -71,7 +88,7 @@ export class Alarm {
     this.#cancel = this.clock.timer(ms, rings, background);
   }
 
-  /** As {@link Alarm.set}, unless it rings by then anyway. */
+  /** Sets the alarm, unless it is already set to fire within `ms`. */
   setIfSooner(ms: number, ring: () => void): void {
     if (this.clock.monotonicMs() + ms < this.#atMs) this.set(ms, ring);
   }
@@ -83,7 +100,10 @@ export class Alarm {
   }
 }
 
-/** Waits for `work`, but no longer than `ms`. False: the time was up (the work goes on). A rejection counts as done. */
+/**
+ * Waits at most `ms` for `work`. Resolves to true if `work` resolved or rejected in time, and to false otherwise. A
+ * timeout does not stop the work.
+ */
 export function within(clock: Clock, ms: number, work: Promise<unknown>): Promise<boolean> {
   return new Promise((resolve) => {
     const cancel = clock.timer(ms, () => resolve(false));
@@ -96,8 +116,8 @@ export function within(clock: Clock, ms: number, work: Promise<unknown>): Promis
 }
 
 /**
- * What `work` comes to, or the error of `late` after `ms` or when `signal` is aborted meanwhile. The work goes on, and its end is
- * told to nobody.
+ * Returns the result of `work`. Rejects with the error from `late` if `ms` passes or `signal` is aborted during the
+ * wait. The work is not stopped then, and its later result or error is ignored.
  */
 export function inTime<T>(
   clock: Clock,
@@ -122,7 +142,10 @@ export function inTime<T>(
   });
 }
 
-/** Resolves after `ms`, or as soon as `signal` is aborted. Never rejects. In the `background` it keeps no process alive. */
+/**
+ * Resolves after `ms`, or as soon as `signal` is aborted. Never rejects. With `background`, the timer does not keep the
+ * process alive.
+ */
 export function sleep(
   clock: Clock,
   ms: number,
@@ -141,11 +164,11 @@ export function sleep(
   });
 }
 
-/** Those who wait for something to be so. */
+/** Lets callers wait for a condition. The code that makes the condition true calls `notify`. */
 export class Waiters {
   #resolves: (() => void)[] = [];
 
-  /** Resolves now if it is so, else when they are told. */
+  /** Resolves at once if the argument is true, and otherwise at the next call of `notify`. */
   wait(isSo = false): Promise<void> {
     return isSo ? Promise.resolve() : new Promise((resolve) => this.#resolves.push(resolve));
   }
@@ -155,13 +178,13 @@ export class Waiters {
   }
 }
 
-/** Taken when this module is loaded, at the top of the program: whatever a caller's request holds is not in it. */
+/** This async context is captured when the module is loaded at program start, so it has no data from any request. */
 const run = AsyncLocalStorage.snapshot();
 
 /**
- * Runs `work`, and all that it starts, in an async context that inherits nothing of whoever happens to call: no tenant, no
- * trace, no ambient transaction. The worker's loops are set off by enqueues of other requests; without this, a job would
- * run, and write, in the context of the request that came last.
+ * Runs `work`, and everything that it starts, in an async context that inherits no tenant, trace or transaction from
+ * the caller. An enqueue in any request can wake the worker's loops. Without this function, a job would run and write
+ * in the context of that request.
  */
 export function inOwnContext<T>(work: () => T): T {
   return run(work);

@@ -1,22 +1,30 @@
+/**
+ * The base class of the loops that work on demand, such as the worker's loops that claim jobs and record outcomes. A
+ * loop runs one round at a time, and an error in a round must never end the loop.
+ */
 import { setImmediate } from 'node:timers';
 import { Alarm, type Clock, inOwnContext } from './clock.js';
 
-/** After a round that broke: it must neither end the loop nor spin. */
+/** The pause after a round that threw. The loop continues after an error, and the pause keeps it from spinning. */
 const BROKEN_ROUND_MS = 1_000;
 
 /**
- * - `resting`: until it is poked, or until the time that its last round named.
- * - `due`: a round follows at the end of this turn of the event loop, so that what happens together is served together.
- * - `busy`: a round is under way. Another follows it, so a poke has nothing to add.
+ * The state of a `Loop`.
+ * - `resting`: the loop waits for `poke`, or for the delay that its last round returned.
+ * - `due`: a round starts at the end of this tick of the event loop, so that one round handles all pokes of the tick.
+ * - `busy`: a round is running. Another round always follows, so `poke` does nothing.
+ * - `stopped`: no further round starts.
  */
 export type LoopState = 'resting' | 'due' | 'busy' | 'stopped';
 
-/** Works in rounds, one at a time, for as long as there is something to do. Rounds run in nobody's async context. */
+/**
+ * Runs one round after another for as long as there is work. Rounds run in an empty async context (see `inOwnContext`).
+ */
 export abstract class Loop {
   #state: LoopState = 'resting';
   readonly #alarm: Alarm;
 
-  /** @param onError - hears what a round threw. Must not throw. */
+  /** @param onError - Receives the error of a round that threw. Must not throw. */
   constructor(
     clock: Clock,
     private readonly onError: (error: unknown) => void,
@@ -28,7 +36,7 @@ export abstract class Loop {
     return this.#state;
   }
 
-  /** There may be something to do. */
+  /** Wakes the loop, because there may be work. Does nothing unless the loop is resting. */
   readonly poke = (): void => {
     if (this.#state !== 'resting') return;
     this.#state = 'due';
@@ -40,17 +48,21 @@ export abstract class Loop {
     this.#alarm.clear();
   }
 
-  /** Returns the work that it has begun or, when there is none, for how many milliseconds to rest. */
+  /**
+   * Starts one round, and returns the promise of its work. If there is no work, returns the number of milliseconds to
+   * rest.
+   */
   protected abstract round(): Promise<unknown> | number;
 
   async #run(): Promise<void> {
-    // Resting while it looks: what it sets off on the way may poke it.
+    // The state is `resting` during the call of `round()`, so that a `poke` from inside that call is not lost.
     if (!this.#move('due', 'resting')) return;
     try {
       const work = this.round();
       if (typeof work === 'number') return this.#rest(work);
       if (this.#state !== 'stopped') this.#state = 'busy';
-      // The next round leaves before the process turns to what this one has brought, but never within the same turn of the event loop.
+      // The next round starts as soon as the work resolves, so its request goes out before the process handles the
+      // results of this round. Waiting for `setImmediate` as well keeps two rounds from starting in the same tick.
       await Promise.all([work, new Promise(setImmediate)]);
       if (this.#move('busy', 'due')) void this.#run();
     } catch (error) {

@@ -1,17 +1,24 @@
+/**
+ * Runs a background task at an interval. The worker and the client use this for their periodic work. Two runs of the
+ * same task never overlap.
+ */
 import { Alarm, type Clock } from './clock.js';
 
 export interface PeriodicTaskOptions {
   readonly clock: Clock;
-  /** From the end of one run to the next; a function is asked each time. */
+  /** The pause between the end of one run and the start of the next. A function is called again before each pause. */
   readonly everyMs: number | (() => number);
   readonly run: () => Promise<void> | void;
-  /** Hears what a run threw. Must not throw. */
+  /** Receives the error of a run that threw. Must not throw. */
   readonly onError: (error: unknown) => void;
-  /** Its timer does not keep the process alive. */
+  /** If true, the timer of the task does not keep the process alive. */
   readonly background?: boolean;
 }
 
-/** Runs a task every so often, never twice at once. A run that fails does not end it. Survives a double start or stop. */
+/**
+ * Runs a task repeatedly, one run at a time. A failed run does not stop later runs. Calling `start` or `stop` twice is
+ * harmless.
+ */
 export class PeriodicTask {
   readonly #alarm: Alarm;
   #started = false;
@@ -21,33 +28,33 @@ export class PeriodicTask {
     this.#alarm = new Alarm(options.clock, options);
   }
 
-  /** Whether a run is under way. */
+  /** True while a run is in progress. */
   get isRunning(): boolean {
     return this.#run !== undefined;
   }
 
-  /** The first run comes after `firstInMs`, or after the usual wait. */
+  /** Starts the task. The first run happens after `firstInMs`, which defaults to `everyMs`. */
   start(firstInMs?: number): void {
     if (this.#started) return;
     this.#started = true;
     this.#arm(firstInMs);
   }
 
-  /** The first run begins within this call. */
+  /** Starts the task, and starts the first run synchronously. */
   startNow(): void {
     if (this.#started) return;
     this.#started = true;
     this.#runAndArm();
   }
 
-  /** No further run. Resolves when the one under way has ended. */
+  /** Cancels all future runs. Resolves when the current run, if any, has ended. */
   async stop(): Promise<void> {
     this.#started = false;
     this.#alarm.clear();
     await this.#run;
   }
 
-  /** Runs now, or joins the run that is under way. Never rejects. */
+  /** Runs the task now. If a run is already in progress, returns the promise of that run. Never rejects. */
   runOnce(): Promise<void> {
     this.#run ??= this.#attempt().finally(() => (this.#run = undefined));
     return this.#run;

@@ -1,18 +1,28 @@
-/** Trying again, with growing waits. */
+/**
+ * Retry loops and backoff delays for Ratchet's own operations, such as database statements and reconnects. The backoff
+ * of failed jobs is in jobs/backoff.ts.
+ */
 import { type Clock, sleep } from './clock.js';
 
-/** Waits that double from failure to failure. */
+/**
+ * The settings of an exponential backoff. The delay starts at `firstMs`, and doubles after each failure up to `maxMs`.
+ */
 export interface RetryPace {
   readonly firstMs: number;
   readonly mostMs: number;
-  /** The part of a wait that chance may take off, so that nodes do not come back in step. */
+  /**
+   * The largest fraction (0 to 1) that is randomly taken off a delay, so that nodes do not all retry at the same time.
+   */
   readonly jitter: number;
 }
 
-/** Stays below the five seconds in which work resumes after the database is back, with time left to connect. */
+/**
+ * The backoff after database errors. Work must resume within five seconds after the database is back, so the maximum
+ * delay leaves some of that time for connecting.
+ */
 const AFTER_FAULTS: RetryPace = { firstMs: 100, mostMs: 3_500, jitter: 0.5 };
 
-/** How long to wait after the n-th failure in a row (from 1). */
+/** Returns the delay after `failures` failures in a row. The first failure is 1. */
 export function retryDelayMs(
   { firstMs, mostMs, jitter }: RetryPace,
   failures: number,
@@ -21,12 +31,15 @@ export function retryDelayMs(
   return Math.min(mostMs, firstMs * 2 ** Math.min(failures - 1, 30)) * (1 - jitter * (1 - random()));
 }
 
-/** The same for a statement that the database did not carry out. */
+/** Returns the delay before a failed database statement is retried, after `failures` failures in a row. */
 export function faultDelayMs(failures: number, random?: () => number): number {
   return retryDelayMs(AFTER_FAULTS, failures, random);
 }
 
-/** The n-th of these waits (from 1), of which chance takes off up to half; `undefined` when they are used up. */
+/**
+ * Returns the delay from `delaysMs` for the given failure, randomly reduced by up to half. The first failure is 1.
+ * Returns `undefined` when the list is used up.
+ */
 export function listedDelayMs(
   delaysMs: readonly number[],
   failures: number,
@@ -36,20 +49,23 @@ export function listedDelayMs(
   return ms === undefined ? undefined : ms * (0.5 + random() / 2);
 }
 
-/** `ms`, give or take that part of it, so that nodes do not act in step. */
+/**
+ * Randomly changes `ms` by up to the fraction `part` in either direction, so that nodes do not all act at the same
+ * time.
+ */
 export function spread(ms: number, part: number, random: () => number = Math.random): number {
   return ms * (1 + part * (2 * random() - 1));
 }
 
 export interface RetryOptions {
   readonly clock: Clock;
-  /** The wait after the n-th failure (from 1); `undefined` gives up with that error. */
+  /** Returns the delay before the next attempt, or `undefined` to give up and throw `error`. `failures` starts at 1. */
   readonly delayMs: (error: unknown, failures: number) => number | undefined;
-  /** Its abort ends the wait, and its reason is thrown in place of the next try. */
+  /** Aborting this signal ends the delay, and `retry` then throws the abort reason instead of trying again. */
   readonly signal?: AbortSignal;
 }
 
-/** Repeats a step until it resolves. */
+/** Calls `step` until it resolves, `delayMs` gives up, or `signal` is aborted. */
 export async function retry<T>(step: () => Promise<T>, { clock, delayMs, signal }: RetryOptions): Promise<T> {
   for (let failures = 1; ; failures += 1) {
     signal?.throwIfAborted();

@@ -1,8 +1,13 @@
-/** Work of one key runs in the order of its calls. */
+/**
+ * A mutex for each key. The worker and the PostgreSQL store use it for calls that must not overlap, such as the
+ * statements on one transaction.
+ */
+
+/** Runs work with the same key one after another, in the order of the calls. */
 export class Turns {
   readonly #tails = new Map<unknown, Promise<void>>();
 
-  /** Rejects as `work` does. */
+  /** Runs `work` after all earlier work for `key` has settled, and returns its result or error. */
   run<T>(key: unknown, work: () => Promise<T>): Promise<T> {
     const turn = (this.#tails.get(key) ?? Promise.resolve()).then(work);
     const leave = (): void => {
@@ -13,12 +18,15 @@ export class Turns {
     return turn;
   }
 
-  /** Resolves when the work so far is done, in whatever way; undefined when there is none. */
+  /**
+   * Returns a promise that resolves when all work queued so far for `key` has settled, or `undefined` if there is no
+   * such work.
+   */
   done(key: unknown): Promise<void> | undefined {
     return this.#tails.get(key);
   }
 
-  /** Nobody waits for the work so far any more. */
+  /** Lets new work for `key` start without waiting for earlier work. The earlier work is not canceled. */
   forget(key: unknown): void {
     this.#tails.delete(key);
   }
