@@ -1,3 +1,8 @@
+/**
+ * Runs one periodic maintenance task under a lease, so that normally only one node of the cluster runs the task at a
+ * time. `Maintenance` creates one instance for each task. The lease only avoids duplicate work, so the task must stay
+ * correct even if two nodes run it at the same time.
+ */
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { NodeRef } from '../../store/membership.js';
 import type { LockStore } from '../../store/lock-store.js';
@@ -5,7 +10,10 @@ import type { UpkeepTask } from '../../store/store-upkeep.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 
-/** A node that dies in a round blocks the others for so long at most; one that lives renews the lease while it works. */
+/**
+ * If a node dies during a run, its lease blocks the other nodes for at most this long. A live node renews the lease
+ * while the task runs.
+ */
 const LEASE_MS = 5 * 60_000;
 const RENEW_MS = LEASE_MS / 3;
 
@@ -18,14 +26,14 @@ export interface LeasedTaskParts extends UpkeepTask {
 }
 
 /**
- * Work that one node of the cluster does at a time: at start, then every `everyMs`. The lease only saves work; the work
- * must be right when two nodes do it at once. A round that loses its lease is called off; one that fails is told, and the
- * next one comes all the same.
+ * Runs a task at startup and then every `everyMs`. A run that loses its lease is aborted. A run that fails is reported
+ * to `onError`, and the next run still starts on schedule.
  */
 export class LeasedTask {
   readonly #rounds: PeriodicTask;
   #stopped = false;
   #calling: AbortController | undefined;
+  /** True if the node has kept the lease after its last run (see `keepMs`). */
   #kept = false;
 
   constructor(private readonly parts: LeasedTaskParts) {
@@ -42,17 +50,18 @@ export class LeasedTask {
     if (!this.#stopped) this.#rounds.startNow();
   }
 
-  /** No further round; calls the running one off and resolves when it has ended. */
+  /** Stops scheduling runs, aborts the current run, and resolves when that run has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#calling?.abort(new Error('the node stops'));
-    // Sent before anything that the caller does next: its next task may want the lease.
+    this.#calling?.abort(new Error('The node is stopping.'));
+    // Send the release before the first `await`, because the caller may start a new task right away that needs the same
+    // lease.
     const given = this.#rounds.isRunning ? undefined : this.#giveUpKept();
     await this.#rounds.stop();
     await (given ?? this.#giveUpKept());
   }
 
-  /** One round. Never rejects. */
+  /** Runs the task once. Never rejects. */
   runOnce(): Promise<void> {
     return this.#rounds.runOnce();
   }
@@ -66,7 +75,7 @@ export class LeasedTask {
     }
     const calling = new AbortController();
     this.#calling = calling;
-    if (this.#stopped) calling.abort(new Error('the node stops'));
+    if (this.#stopped) calling.abort(new Error('The node is stopping.'));
     const renewals = this.#keepLease(calling);
     try {
       await work(calling.signal);
@@ -81,7 +90,7 @@ export class LeasedTask {
 
   #failed(error: unknown): void {
     const { name, events, onError } = this.parts;
-    // A round that the node's end cut off is no news.
+    // Errors are expected when a shutdown interrupts the run, so they are not logged.
     if (!this.#stopped) onError(name, error);
     events.emit('maintenance', { task: name, outcome: 'failed' });
   }
@@ -90,7 +99,7 @@ export class LeasedTask {
     if (!this.#kept) return;
     this.#kept = false;
     const { name, node, locks } = this.parts;
-    // It expires anyway.
+    // A failed release does no harm, because the lease expires by itself.
     await locks.release(name, node).catch(() => undefined);
   }
 
@@ -102,9 +111,10 @@ export class LeasedTask {
       run: async () => {
         if (await locks.renew(name, LEASE_MS, node)) return;
         void renewals.stop();
-        calling.abort(new Error('another node took the lease'));
+        calling.abort(new Error('Another node has taken over the lease.'));
       },
-      // A database that does not answer takes the lease from nobody; whoever takes it later is seen then.
+      // A database error does not mean that the lease is lost. If another node takes the lease, a later renewal detects
+      // that.
       onError: () => undefined,
       background: true,
     });

@@ -1,4 +1,7 @@
-/** Runs the periodic tasks that one node does for the whole cluster. The worker node starts and stops them, and each task runs under a lease. */
+/**
+ * Runs the periodic maintenance tasks, such as retention, that one node does for the whole cluster. `WorkerNode` starts
+ * and stops the tasks, and each task runs under its own lease.
+ */
 import type { LaneWatch } from '../../cluster/lane-watch.js';
 import { taken, tellRescued } from '../buckets/rescuer.js';
 import { counted } from '../../errors/wording.js';
@@ -14,10 +17,16 @@ import type { NodeBasics } from '../node-basics.js';
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-/** Just under the sweeps' interval: when the holder is gone, the next sweep of another node finds the lease free. */
+/**
+ * How long a node keeps the lease after a sweep. This is slightly less than the sweep interval, so that if this node
+ * dies, the lease has expired by the time the next sweep is due.
+ */
 const SWEEP_KEPT_MS = 0.9 * MINUTE_MS;
 
-/** Longer than the pauses of a service that is deployed, or scaled to nothing over night. */
+/**
+ * A failure handler is unregistered when no node has had it for this long. The time must be longer than the downtime of
+ * a service that is being deployed, or is scaled to zero overnight.
+ */
 const FAILURE_HANDLER_AGE_MS = 24 * HOUR_MS;
 
 export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger'> {
@@ -28,7 +37,7 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
   readonly locks: LockStore;
   readonly lanes: Pick<LaneWatch, 'sweep'>;
   readonly buckets?: Pick<BucketStore, 'agreeOnPriorities'>;
-  /** Of recurring schedules. */
+  /** The maintenance of recurring schedules (see `ScheduleSweep`). */
   readonly schedules?: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
   readonly retention: RetentionRequest;
   readonly maxCrashRedeliveries: number;
@@ -36,9 +45,12 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
 }
 
 /**
- * The housekeeping of the store, each task on one node at a time: the store's own upkeep, retention every hour, and every
- * minute a look for jobs in lanes that nobody serves, for claims of buckets that do not exist, for priorities that the nodes of a lane have
- * switched off, and for recurring schedules that no node has any more.
+ * Runs these tasks, each on one node at a time:
+ *
+ * - The store's own maintenance tasks.
+ * - Every hour: retention, and the removal of failure handlers that no node has any more.
+ * - Every minute: the sweeps. They check for jobs in lanes that no node serves, running jobs whose bucket is missing,
+ *   priorities that all nodes of a lane have disabled, and recurring schedules that no node declares any more.
  */
 export class Maintenance {
   readonly #tasks: readonly LeasedTask[];
@@ -49,7 +61,7 @@ export class Maintenance {
       ...(parts.upkeep?.tasks ?? []),
       {
         name: 'ratchet:retention',
-        // Not once a day: a burst may fill what a bound in bytes allows within hours.
+        // Daily retention would be too rare, because a burst of jobs can exceed `retention.historyBytes` within hours.
         everyMs: HOUR_MS,
         work: (signal) =>
           inTurn(
@@ -59,7 +71,7 @@ export class Maintenance {
       },
       { name: 'ratchet:failure-handlers', everyMs: HOUR_MS, work: () => this.#forgetFailureHandlers() },
       {
-        // One lease for them, and one node for all: idle nodes should cost little.
+        // All sweeps share one lease, which one node keeps between runs, so that idle nodes send few queries.
         name: 'ratchet:sweeps',
         everyMs: MINUTE_MS,
         keepMs: SWEEP_KEPT_MS,
@@ -83,17 +95,24 @@ export class Maintenance {
     await Promise.all(this.#tasks.map((task) => task.stop()));
   }
 
-  /** Otherwise jobs would pile up that no node can run. */
+  /**
+   * Unregisters the failure handlers that no node has any more. Otherwise each failure would enqueue a job for such a
+   * handler, and no node could run those jobs.
+   */
   async #forgetFailureHandlers(): Promise<void> {
     const forgotten = await this.parts.nodes.forgetFailureHandlers(FAILURE_HANDLER_AGE_MS);
     for (const name of forgotten) {
       this.parts.logger.warn(
-        `no node has had an @OnJobFailure handler of "${name}" for a day: failures of it no longer call one, until a node has it again`,
+        `No node has had an @OnJobFailure handler for job "${name}" for a day, so the handler was unregistered. ` +
+          'Failures of this job will not call a failure handler until a node with such a handler starts again.',
       );
     }
   }
 
-  /** No request of ours removes a bucket that holds jobs, and no other look would ever find them. */
+  /**
+   * Rescues running jobs whose bucket no longer exists. Ratchet never deletes a bucket that holds jobs, so this is a
+   * safety net. No other check would find these jobs.
+   */
   async #orphans(signal: AbortSignal): Promise<void> {
     const { nodes, events, logger, maxCrashRedeliveries } = this.parts;
     const report = await nodes.rescueOrphans(maxCrashRedeliveries, signal);
@@ -102,8 +121,10 @@ export class Maintenance {
     if (found === 0) return;
     tellRescued(events, report);
     logger.error(
-      `${counted(found, 'job')} found running in ${counted(buckets, 'bucket')} without a row: ${recovered + unbegun} to run again, ${failed} ` +
-        'over the crash budget and in the dead letter; nobody may delete rows of the table "bucket", and if nobody did, please report it',
+      `Found ${counted(found, 'running job')} in ${counted(buckets, 'bucket')} whose database row is missing. ` +
+        `${counted(recovered + unbegun, 'job')} will run again, and ${counted(failed, 'job')} exceeded ` +
+        'maxCrashRedeliveries and went to the dead letter. Never delete rows from the table "bucket". ' +
+        'If nobody has deleted any, please report this as a bug.',
     );
   }
 
@@ -113,12 +134,14 @@ export class Maintenance {
     const { deadLettersDeleted, payloadsDeleted, failed = [] } = result;
     if (upkeep?.logRetention) upkeep.logRetention(result, retention);
     else if (deadLettersDeleted + payloadsDeleted > 0)
-      logger.log(`retention: ${deadLettersDeleted} dead letters and ${payloadsDeleted} payloads deleted`);
+      logger.log(
+        `Retention deleted ${counted(deadLettersDeleted, 'dead letter')} and ${counted(payloadsDeleted, 'payload')}.`,
+      );
     for (const { what, error } of failed) onError(`ratchet:retention of ${what}`, error);
   }
 }
 
-/** Runs every step, also after one has failed, and then throws the first failure. */
+/** Runs all functions one after another, even if some fail, and then throws the first error. */
 async function inTurn(...steps: (() => Promise<unknown>)[]): Promise<void> {
   const failures: unknown[] = [];
   for (const step of steps) await step().catch((error: unknown) => void failures.push(error));

@@ -1,22 +1,24 @@
 /**
- * Gives a handler its answers (the results and failures of steps, and the ends of waits) one at a time, in a fixed order. Each new answer
- * gets a number that is stored with its record, and a replay follows these numbers. Parallel branches therefore take turns in a replay
- * exactly as they did the first time, and `Promise.race` has the same winner.
+ * Delivers answers to a handler one at a time, in a fixed order. An answer is the result or last failure of a step, or
+ * the end of a wait. Each new answer gets a number that is stored in its record, and a replay follows these numbers. So
+ * parallel branches interleave in every replay as they did in the first run, and `Promise.race` has the same winner.
+ * Each `Replay` owns one instance.
  *
- * An answer is given only after the promise callbacks of the answer before it have run. Otherwise the order in which two branches continue
- * would depend on how many `await`s each of them has.
+ * An answer is delivered only after the promise callbacks of the previous answer have run. Otherwise the order in which
+ * two branches continue would depend on how many `await`s each branch has.
  */
 import { setImmediate } from 'node:timers';
 
 export interface Answer {
-  /** Fetches what `settle` needs. It never rejects. */
+  /** Fetches the large result that `settle` needs. Never rejects. */
   load?: (() => Promise<void>) | undefined;
+  /** Resolves or rejects the promise that the handler is awaiting. */
   readonly settle: () => void;
 }
 
 export interface RecordedAnswer {
   readonly no: number;
-  /** The handler may not ask for this answer again, so no later answer waits for it. */
+  /** True if the handler may never ask for this answer again. Later answers then do not wait for this one. */
   readonly isOptional: boolean;
 }
 
@@ -25,16 +27,18 @@ interface Slot {
   answer?: Answer;
 }
 
-/** A long replay lets the event loop run after so many answers. */
+/** After this many answers in one tick, a replay yields to the event loop, so that it does not block the node. */
 const MAX_ANSWERS_PER_TICK = 200;
 
-/** This reference is taken at import, before a test can replace the function with a fake timer. */
+/** The real `process.nextTick`, saved at import time, before a test can replace it with a fake timer. */
 const nextTick = process.nextTick.bind(process);
 
 export class Answers {
-  /** A map keeps the order of insertion, which is the order of the numbers. */
+  /**
+   * The undelivered answers by number. They are inserted in ascending order, so the first entry is the next to deliver.
+   */
   readonly #slots = new Map<number, Slot>();
-  /** Answers without a place in the order. They go first. */
+  /** The answers that have no position in the order. They are delivered before all numbered answers. */
   readonly #unordered: Answer[] = [];
   #lastNo = 0;
   #recordedCount = 0;
@@ -43,25 +47,29 @@ export class Answers {
   #state: 'resting' | 'pausing' | 'loading' | 'closed' = 'resting';
   #pausesInTick = 0;
 
-  /** @param onRest - is called when no further answer can be given for now. */
+  /** @param onRest - Called whenever no further answer can be delivered for the moment. */
   constructor(private readonly onRest: () => void) {}
 
-  /** An answer is on its way, whatever the handler does. */
+  /** True if an answer is being written, loaded or delivered, so that progress does not depend on the handler. */
   get isFlowing(): boolean {
     return this.#state !== 'closed' && (this.#state !== 'resting' || this.#reservedCount > 0);
   }
 
-  /** An answer is held back, because the handler has not asked for an earlier one yet. */
+  /** True if an answer is ready but held back, because the handler has not asked for an earlier answer yet. */
   get isHolding(): boolean {
     return this.#state === 'resting' && this.#readyCount > 0 && this.#first()?.kind === 'recorded';
   }
 
-  /** The replay has recorded answers left to give. */
+  /** True if the replay still has recorded answers to deliver, not counting optional answers. */
   get hasRecorded(): boolean {
     return this.#recordedCount > 0;
   }
 
-  /** @param recorded - sorted by number. */
+  /**
+   * Sets up the order of a replay.
+   *
+   * @param recorded - The recorded answers, sorted by number.
+   */
   expect(recorded: readonly RecordedAnswer[], lastNo: number): void {
     for (const { no, isOptional } of recorded) {
       this.#slots.set(no, { kind: isOptional ? 'optional' : 'recorded' });
@@ -70,7 +78,10 @@ export class Answers {
     this.#lastNo = lastNo;
   }
 
-  /** Returns the number for an answer that is about to be written. Later answers wait until `give` or `drop` is called with it. */
+  /**
+   * Returns the number for an answer that is about to be written. Later answers are held back until `give` or `drop` is
+   * called with this number.
+   */
   reserve(): number {
     this.#lastNo += 1;
     if (this.#state === 'closed') return this.#lastNo;
@@ -79,6 +90,7 @@ export class Answers {
     return this.#lastNo;
   }
 
+  /** Frees a reserved number whose answer will never be delivered, so that later answers can proceed. */
   drop(no: number | undefined): void {
     const slot = no === undefined ? undefined : this.#slots.get(no);
     if (no === undefined || slot?.kind !== 'new') return;
@@ -86,7 +98,7 @@ export class Answers {
     this.#giveNext();
   }
 
-  /** Returns false when the handler gets no more answers. */
+  /** Queues an answer for delivery. Returns false if `close` was called, so that the handler gets no more answers. */
   give(no: number | undefined, answer: Answer): boolean {
     if (this.#state === 'closed') return false;
     const slot = no === undefined ? undefined : this.#slots.get(no);
@@ -101,7 +113,10 @@ export class Answers {
     return true;
   }
 
-  /** Stops waiting for the recorded answers that the handler has not asked for. It gets them at once if it asks later. */
+  /**
+   * Stops waiting for the handler to ask for the remaining recorded answers. If the handler asks for such an answer
+   * later, the answer is delivered immediately.
+   */
   giveUpOrder(): void {
     for (const [no, slot] of this.#slots) if (slot.kind !== 'new' && !slot.answer) this.#remove(no, slot);
     this.#giveNext();
@@ -152,8 +167,9 @@ export class Answers {
   }
 
   /**
-   * Waits until all pending promise callbacks have run. A tick that is queued from such a callback runs right after them, which is much
-   * faster on a busy node than a turn of the event loop for each answer. The immediate takes over when the ticks are used up.
+   * Delays the next answer until all pending promise callbacks have run. A `process.nextTick` that is queued from a
+   * promise callback runs right after those callbacks. On a busy node, that is much faster than one `setImmediate` for
+   * each answer. After `MAX_ANSWERS_PER_TICK` answers, delivery resumes from `setImmediate` instead.
    */
   #pause(): void {
     this.#state = 'pausing';

@@ -1,4 +1,8 @@
-/** Runs the function of one step, or of one compensation, until its result or its last failure is recorded. */
+/**
+ * Runs and retries the function of a step or a compensation, until its result or its last failure is recorded.
+ * `JobSteps` calls this for steps, and `Undo` for compensations. "Busy work" is work that the execution must wait for
+ * before it ends (see `Replay.busy`).
+ */
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepFailedError } from '../../errors/step-errors.js';
@@ -27,13 +31,16 @@ export interface AttemptParts extends StepTransactionParts {
   readonly resultBytes: number;
   readonly stepBytes: number | undefined;
   readonly timeoutMs: number | undefined;
-  /** The node has used half of the time for its drain, so a new step would probably be cut off. */
+  /** Returns true once half of the drain time has passed. A step that starts after that would probably be cut off. */
   readonly isDrainHalfOver: () => boolean;
 }
 
 /**
- * `signal` is made when it is asked for, and is its own, so that a spread takes it along. Not an object literal with a getter: V8 makes
- * those in the old heap, where they keep their whole execution from being collected young.
+ * The argument that a step's function receives. `signal` is a getter, so that the `AbortSignal` is created only on
+ * demand. The getter is an own property, so that `{ ...step }` copies the signal.
+ *
+ * This is a class, because V8 allocates object literals with getters in the old generation. From there they would keep
+ * the whole execution alive until the next major garbage collection.
  */
 class AttemptContext implements StepContext {
   static readonly #SIGNAL = {
@@ -56,7 +63,10 @@ class AttemptContext implements StepContext {
 }
 
 const MAX_MESSAGE_BYTES = 2_000;
-/** The part of its timeout that an execution spends on pauses between attempts; then it leaves for them. */
+/**
+ * The share of the job's timeout that an execution may spend sleeping between the attempts of its steps. Once this
+ * share is used up, the job leaves its handler and frees its slot until the next attempt is due.
+ */
 const PAUSES_OF_TIMEOUT = 0.1;
 
 const isAscii = (text: string): boolean => Buffer.byteLength(text) === text.length;
@@ -65,12 +75,15 @@ export class Attempts {
   readonly #keys: IdempotencyKeys;
   #transactions: StepTransactions | undefined;
   #pausedMs = 0;
-  /** A step has failed inside a transaction of the app, which may have broken that transaction for the other steps. */
+  /**
+   * True once a step has failed inside a transaction of the app. That failure may have aborted the transaction for the
+   * other steps too.
+   */
   #hasFailedInTransaction = false;
-  /** The calls of step functions that are running inside a transaction of the app. */
+  /** The pending calls of step functions that run inside a transaction of the app. */
   #callsInTransaction: Set<Promise<unknown>> | undefined;
 
-  /** @param onEnded - is called with each record that ends a step. */
+  /** @param onEnded - Called with the final record of each step. */
   constructor(
     private readonly parts: AttemptParts,
     private readonly replay: Replay,
@@ -81,16 +94,17 @@ export class Attempts {
     this.#keys = new IdempotencyKeys(parts.job.id, replay);
   }
 
-  /** All busy work of the execution is steps that wait for a transaction to start. */
+  /** True if the only work in progress is transactional steps that are waiting for their transaction to start. */
   get awaitsTransactionOnly(): boolean {
     const waitingCount = this.#transactions?.waitingCount ?? 0;
     return waitingCount > 0 && waitingCount === this.replay.busyCount;
   }
 
   /**
-   * Resolves with the record that ends the step. Its `answerNo` is reserved, so the caller has to give or drop that answer.
+   * Runs the step until it succeeds or fails permanently, and returns its final record. The record's `answerNo` is
+   * reserved, so the caller must pass it to `Answers.give` or `Answers.drop`.
    *
-   * @throws Halt
+   * @throws Halt if the execution ends first.
    */
   async run(step: Step, kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
@@ -106,7 +120,7 @@ export class Attempts {
     }
   }
 
-  /** Resolves with undefined when another attempt is to follow. */
+  /** Runs one attempt. Returns the step's final record, or undefined if the step will be retried. */
   async #attempt(step: Step, kind: WorkKind): Promise<StepRecord | undefined> {
     const { replay } = this;
     const { job, node } = this.parts;
@@ -117,7 +131,8 @@ export class Attempts {
     const compensates = step.compensate !== undefined;
     let record = known ? { ...known, needsCommit: false } : records.begin(name, 'step', compensates);
     if (record.state !== 'open') record = await this.#reopened(record);
-    // This check comes before the effect, because a step whose record the database refuses would run again and again.
+    // Check the name before the step runs. If the database rejected the record afterwards, the step would repeat its
+    // effect in every execution.
     if (!known && !isAscii(name)) await node.store.requireStorable(job.name, name);
     const entered =
       surroundingTransaction !== undefined && !transactional ? await this.#enter(step) : undefined;
@@ -125,12 +140,14 @@ export class Attempts {
     let key = this.#keys.keyOf(name);
     if (typeof key !== 'string') key = await key;
     const undo = compensates ? 'owed' : undefined;
-    // If the process dies after the effect, the undo must know that there may have been one. A transactional step leaves no such effect.
+    // Record the start of the step, so that the undo knows about a possible effect even if the process dies during the
+    // step. A transactional step does not need this, because its effect and its record commit together.
     if (compensates && !transactional && !known) await replay.write({ records: [record], undo });
     if (replay.isOver()) throw new Halt();
     const waited = retryOf(name, record.tries);
     const forget = record.tries > 0 && records.get(waited) ? [waited] : [];
-    // A step that may be rolled back must not reset the failures of its job, or a handler that always fails would never run out of retries.
+    // A step inside the app's transaction may still be rolled back, so it must not reset the job's failure count.
+    // Otherwise a handler that always fails would never run out of retries.
     return this.#callAndRecord(step, record, key, { forget, undo, advances: !entered }, entered);
   }
 
@@ -165,7 +182,8 @@ export class Attempts {
       hasReturned = !replay.isOver();
       succeeded = success(result);
     } catch (error) {
-      // The effect has happened, so the step must not count as failed, which is never undone. It stays open for a redrive.
+      // The function has returned, but its result cannot be stored. The effect has happened, and a failed step is never
+      // compensated. So fail the job instead, and leave the step open for a redrive.
       if (hasReturned && step.compensate) this.#failJob(error);
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       const failing = { ...record, tookMs: tookMs() };
@@ -187,7 +205,10 @@ export class Attempts {
     calling.then(forget, forget);
   }
 
-  /** After a failed statement the database rejects all later ones and turns the commit into a rollback, so the handler must not go on there. */
+  /**
+   * Records the failure of a step that ran inside the app's transaction. If the failure has aborted that transaction,
+   * the execution ends, because the database would reject all later statements and turn the commit into a rollback.
+   */
   async #failedInTransaction(
     step: Step,
     record: StepRecord,
@@ -201,19 +222,26 @@ export class Attempts {
       () => false,
       (fault: unknown) => (this.#transactionBroke(fault), true),
     );
-    // The step that broke the transaction is charged. A step that only ran into it is not.
+    // Only the step that aborted the transaction uses a retry. A step that failed because the transaction was already
+    // aborted does not.
     if (isBroken && !isFirstFailure && this.parts.node.surrounding.isAborted(error)) throw new Halt();
     return this.#failed(step, record, error, forget);
   }
 
-  /** After the failure of a step, the next execution goes on in a new transaction. Any other cause counts as a failure of the job. */
+  /**
+   * Ends the execution because the app's transaction is unusable. If a step has failed in that transaction, the job is
+   * released and continues in a new transaction. Any other cause is passed to `Replay.fail`.
+   */
   #transactionBroke(error: unknown): void {
-    const why = 'a failed step has broken the transaction around the handler';
+    const why = 'a failed step aborted the transaction around the handler';
     if (this.#hasFailedInTransaction) this.replay.end({ left: 'released', why });
     else this.replay.fail(error);
   }
 
-  /** Returns the record with which a rolled back step runs again. The store replaces a success only with a record that has more tries. */
+  /**
+   * Returns an open record for a step that was rolled back and must run again. `tries` is increased, because the store
+   * overwrites a succeeded record only with a record that has more tries.
+   */
   async #reopened(record: StepRecord): Promise<StepRecord> {
     const { value } = await this.loader().withResult(record);
     const note: AttemptNote = { earlier: { value } };
@@ -226,14 +254,19 @@ export class Attempts {
     };
   }
 
-  /** @throws Halt */
+  /**
+   * Checks that the step may start, and ends the execution if the node is draining or `limits.stepBytes` is reached.
+   *
+   * @throws Halt if the step must not start.
+   */
   #requireMayStart({ name, surroundingTransaction }: Step, isNew: boolean): void {
     const { replay } = this;
     const { job, stepBytes, isDrainHalfOver } = this.parts;
     if (replay.isOver()) throw new Halt();
-    // A release would roll back the steps that have run inside the app's transaction, so such a handler gets the whole drain.
+    // Steps inside the app's transaction may start during the whole drain, because releasing the job would roll back
+    // the earlier steps of that transaction.
     if (surroundingTransaction === undefined && isDrainHalfOver()) {
-      const why = `the node shuts down, so step "${name}" was not started`;
+      const why = `step "${name}" was not started because the node is shutting down`;
       replay.end({ left: 'released', why }, new RatchetAbort('shutdown', job.name, job.id));
       throw new Halt();
     }
@@ -246,7 +279,12 @@ export class Attempts {
     throw new Halt();
   }
 
-  /** Returns undefined when the record of the step does not depend on the surrounding transaction. @throws Halt */
+  /**
+   * Makes the step's record depend on the commit of the surrounding transaction. Returns undefined if that is
+   * unnecessary or impossible.
+   *
+   * @throws Halt if the transaction has already failed.
+   */
   async #enter({ name, surroundingTransaction }: Step): Promise<EnteredStep | undefined> {
     const { node, job, log } = this.parts;
     const entered = await node.surrounding
@@ -257,8 +295,9 @@ export class Attempts {
       });
     if (entered === 'impossible' && isFirstWarning(node, job.name, 'foreign transaction')) {
       log.warn(
-        'Its steps run inside a transaction of another database, so Ratchet cannot tell whether their rows were committed. ' +
-          'A retry skips a step whose rows were rolled back. Open the transactions inside the steps instead.',
+        'The steps of this job run inside a transaction on another database, so Ratchet cannot tell whether ' +
+          'their writes were committed. After a rollback, a retry skips these steps although their writes are lost. ' +
+          'Open the transactions inside the steps instead.',
       );
     }
     return typeof entered === 'string' ? undefined : entered;
@@ -281,12 +320,17 @@ export class Attempts {
     if (scope.transaction) Object.assign(given, { transaction: scope.transaction });
     const source = { subject: `Step "${name}"`, log, abortedBy: given };
     const call = (): Promise<unknown> => context.runInStep(scope, () => runLazy(run(given), source));
-    // The record of a transactional step outlives a rollback around it, so nothing that the step writes may go into that transaction.
+    // Run a transactional step outside the app's surrounding transaction. The step's record survives a rollback of that
+    // transaction, so the step's writes must survive too.
     const leavesTransaction = scope.transaction !== undefined && surroundingTransaction !== undefined;
     return leavesTransaction ? node.surrounding.captureContext(surroundingTransaction)(call) : call();
   }
 
-  /** A last failure is recorded like a result. Otherwise a replay might succeed, and take another way than the handler has. */
+  /**
+   * Records a failed attempt. Returns the final record if the step has no retries left, and otherwise undefined. The
+   * last failure is recorded like a result, because a replay that ran the step again could succeed and take a different
+   * path through the handler.
+   */
   async #failed(
     step: Step,
     record: StepRecord,
@@ -305,7 +349,8 @@ export class Attempts {
     };
     const { name, message, code } = describeError(error);
     if (next.delayMs === undefined) {
-      // This failure probably makes the handler roll back. What the steps beside it wrote after that would commit by itself.
+      // This failure will probably make the handler roll back its transaction, so wait for the parallel steps first.
+      // Anything that those steps wrote after the rollback would be committed outside the transaction.
       if (record.needsCommit) await Promise.allSettled([...(this.#callsInTransaction ?? [])]);
       const value = JSON.stringify({
         name: cleanText(name, 200),
@@ -313,12 +358,13 @@ export class Attempts {
         code: code && cleanText(code, 200),
         earlier,
       });
-      // The new number lets a redrive tell what started after the failure, and may build on it, from what only ran beside the step.
-      // A step that is still to be undone keeps its place in the undo.
+      // A failed step gets a new number, so that a redrive can tell the steps that started after the failure, and may
+      // depend on it, from the steps that only ran in parallel. A step whose earlier success must still be undone keeps
+      // its number, because the number sets the order of the undo.
       const no = earlier ? record.no : replay.records.nextNo();
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
       log.warn(
-        `step "${step.name}" failed permanently (attempt ${failed.failures}, ${name}: ${redactedMessage(error).slice(0, 500)})`,
+        `Step "${step.name}" failed permanently on attempt ${failed.failures} with ${name}: ${redactedMessage(error).slice(0, 500)}`,
       );
       return ended;
     }
@@ -332,14 +378,18 @@ export class Attempts {
       : undefined;
     await replay.write({ forget, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(
-      `step "${step.name}" is tried again in ${delayMs} ms (${name}: ${redactedMessage(error).slice(0, 500)})`,
+      `Step "${step.name}" will be retried in ${delayMs} ms. It failed with ${name}: ${redactedMessage(error).slice(0, 500)}`,
     );
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
     return undefined;
   }
 }
 
-/** What a handler gets of a record that has ended. @throws StepFailedError */
+/**
+ * Returns the result that the handler gets for an ended record.
+ *
+ * @throws StepFailedError if the step has failed.
+ */
 export function resultOf({ name, state, value, error = '', failures }: StepRecord): unknown {
   const parsed: unknown = value === undefined ? undefined : JSON.parse(value);
   if (state !== 'failed') return parsed;

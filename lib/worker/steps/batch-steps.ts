@@ -1,4 +1,7 @@
-/** What `ctx.all` does for one execution: it sends the children of a batch, waits for their end, and records the counts. The undo stops batches here. */
+/**
+ * Implements `ctx.all` for one execution: enqueues the child jobs of a batch, waits until they have ended, and records
+ * the counts. `JobSteps` calls this to run a batch, and `Undo` calls it to stop a batch.
+ */
 import { BatchFailedError } from '../../errors/step-errors.js';
 import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
@@ -8,7 +11,7 @@ import type { OpenWaits } from './open-waits.js';
 import { endOf } from './records.js';
 import { Halt, type Replay, type WorkKind } from './replay.js';
 
-/** The value of a batch's record. It has the counts once the batch has ended. */
+/** The value of a batch's record. The counts are added when the batch has ended. */
 type BatchNote = { readonly batchId: string } & Partial<BatchCounts>;
 
 export class BatchSteps {
@@ -18,7 +21,11 @@ export class BatchSteps {
     private readonly waits: () => OpenWaits,
   ) {}
 
-  /** Resolves with the record that ends the batch. Its `answerNo` is reserved. @throws Halt */
+  /**
+   * Enqueues the child jobs, waits for the batch to end, and returns its final record with a reserved `answerNo`.
+   *
+   * @throws Halt if the execution ends first.
+   */
   async run(name: string, send: ReturnType<ChildBatches['prepare']>): Promise<StepRecord> {
     const { replay } = this;
     const open = await replay.busy(() => this.#send(name, send));
@@ -28,14 +35,18 @@ export class BatchSteps {
     return replay.busy(() => replay.writeAnswer(ended, { forget: [endOf(name)], advances: true }));
   }
 
-  /** Returns what the handler gets for an ended batch. @throws BatchFailedError */
+  /**
+   * Returns the result that the handler gets for an ended batch.
+   *
+   * @throws BatchFailedError if the batch has failed.
+   */
   resultOf({ name, state, value = '' }: StepRecord): BatchResult {
     const { batchId, ...counts } = JSON.parse(value) as Required<BatchNote>;
     if (state === 'failed') throw new BatchFailedError(batchId, counts, name);
     return this.parts.node.batches.result(batchId, counts);
   }
 
-  /** Cancels the live children of an open batch, and waits for their end. */
+  /** Cancels the live child jobs of an open batch, and waits until they have ended. */
   async stop(name: string): Promise<void> {
     const exists = await this.replay.busy(() => this.parts.node.batches.stop(this.#idOf(name)), 'own');
     if (exists) await this.#awaitEnd(name, 'own');
@@ -51,14 +62,17 @@ export class BatchSteps {
     };
     if (!known) await replay.write({ records: [open], undo: 'owed' });
     if (replay.records.get(endOf(name))) return open;
-    // The payloads are read as a step, because no replay reads them again and so would never reach a step among them.
+    // Read the payloads inside a step scope, so that the iterable cannot call `ctx.step`. Later replays do not read the
+    // iterable again, so they would never reach such a step.
     const sending = () => send(this.#idOf(name), job, () => replay.isEnding);
     if (await context.runInStep({ name, isOver: false }, sending)) return open;
     if (replay.isEnding) throw new Halt();
     return replay.lose();
   }
 
-  /** The redrive of a child may open the batch again at any time. */
+  /**
+   * Waits until the batch has ended. This is a loop, because redriving a child job can reopen the batch at any time.
+   */
   async #awaitEnd(
     name: string,
     kind: WorkKind,

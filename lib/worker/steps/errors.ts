@@ -1,13 +1,20 @@
-/** The conditions that only a running workflow meets. Apps tell them apart by `code`, so the package does not export these classes. */
+/**
+ * The errors that only the step engine in this folder throws. Apps recognize these errors by their `code`, so the
+ * package does not export the classes.
+ */
 import { RatchetError } from '../../errors/ratchet-error.js';
 
-/** A wait was called inside a transaction of the app. A wait leaves the handler, so that transaction would never end. */
+/**
+ * The handler called a wait inside a transaction of the app. A job leaves its handler at a wait, so the transaction
+ * would never end.
+ */
 export class WaitInTransactionError extends RatchetError {
   override readonly code = 'WAIT_IN_TRANSACTION';
 
   constructor(call: string, owner: string) {
     super(
-      `WAIT_IN_TRANSACTION: ${owner} called ${call} inside a database transaction. A job cannot wait there, because the transaction would never commit. ` +
+      `WAIT_IN_TRANSACTION: ${owner} called ${call} inside a database transaction. ` +
+        'A job cannot wait inside a transaction, because the transaction would never commit. ' +
         'Move @Transactional() from the handler to the methods that its steps call, and then redrive the job.',
     );
   }
@@ -20,12 +27,13 @@ export class ExecutionEndedError extends RatchetError {
   constructor(jobName: string, why: string) {
     super(
       `EXECUTION_ENDED: This execution of job "${jobName}" has ended, because ${why}. ` +
-        'The step has not failed. Rethrow this error: nothing that the handler does now changes the outcome of the job.',
+        'The step itself has not failed. Rethrow this error, because the handler can no longer change ' +
+        'the outcome of the job.',
     );
   }
 }
 
-/** The records of a job are larger than `limits.stepBytes` allows, or than the heap of the node can hold. */
+/** The step records of a job are larger than `limits.stepBytes` allows, or too large for the heap of the node. */
 export class StepsTooLargeError extends RatchetError {
   override readonly code = 'STEPS_TOO_LARGE';
 

@@ -1,30 +1,32 @@
 /**
- * Holds the promises that a handler has got from `ctx.step`, the waits and their relatives. When the execution stops before they have an
- * answer, this class decides what becomes of them. A rejected promise lets the handler's `catch` and `finally` run. A parked promise never
- * settles, which is how a job leaves its handler at a wait.
+ * Tracks the promises that `ctx.step`, `ctx.all`, the waits and similar calls have returned to a handler. Each `Replay`
+ * owns one instance. If the execution stops while calls are pending, each call is halted, which means that it is either
+ * rejected or parked. A rejection lets the handler's `catch` and `finally` blocks run. A parked promise never settles,
+ * which is how a job leaves its handler at a wait.
  */
 import { setImmediate } from 'node:timers';
 import { realTime } from '../../support/timing/clock.js';
 
 /**
- * Which calls reject when the execution stops. Calls inside a transaction of the app always reject, because the transaction would otherwise
- * stay open for ever.
+ * Selects the calls that are rejected when the execution stops. All other calls are parked. Calls inside a transaction
+ * of the app are always rejected, because the transaction would otherwise stay open forever.
  */
 export type Rejected = 'all calls' | 'steps' | 'calls in a transaction';
 
 export interface CallKind {
   readonly isWait: boolean;
-  /** The transaction of the app that is open around the call. */
+  /** The app's transaction that is open around the call, or undefined. */
   readonly transaction: unknown;
 }
 
 /**
- * A handler may catch every rejection and call again. After this many rounds its execution ends without it, and it has to pause. It then gets
- * twice as many rounds, and so on. A loop over a list thus reaches its `finally`, and an endless loop does not spin.
+ * Limits a handler that catches every rejection and calls `ctx` again. After this many rounds of rejections, the
+ * execution ends without waiting for the handler, and the next rejection is delayed by `PAUSE_MS`. The limit doubles
+ * after each pause. So a loop over a list still reaches its `finally`, while an endless loop does not hog the CPU.
  */
 const FIRST_ROUNDS = 20;
 const PAUSE_MS = 5_000;
-/** No job has more steps, so a loop that goes on after this is parked. */
+/** Calls are parked after this many rounds. No job can have more steps than this, so the loop is probably endless. */
 const MAX_ROUNDS = 10_000;
 
 export class Call<T = unknown> {
@@ -43,10 +45,13 @@ export class Call<T = unknown> {
 export type AnyCall = Pick<Call, 'kind' | 'reject'> & { readonly promise: Promise<unknown> };
 
 export class HandlerCalls {
-  /** The handler has been told that its execution is over, so its own end says nothing about the job. */
+  /**
+   * True once a halted call has been rejected. The handler's own result or error then no longer decides the job's
+   * outcome.
+   */
   hasRejected = false;
   hasParked = false;
-  /** When a call inside a transaction last got its answer, unless the handler has started a wait since. */
+  /** The monotonic time at which a call inside a transaction was last answered. Starting a wait resets this field. */
   answeredInTransactionMs = -Infinity;
   readonly #pending = new Set<AnyCall>();
   #halted: AnyCall[] = [];
@@ -56,8 +61,8 @@ export class HandlerCalls {
   #spoiled: Map<unknown, Promise<void>> | undefined;
 
   /**
-   * @param onRound - is called after halted calls were rejected or parked.
-   * @param spoil - makes the commit of a transaction fail, before a call inside it is rejected.
+   * @param onRound - Called after halted calls have been rejected or parked.
+   * @param spoil - Makes the commit of a transaction fail. Called before a call inside that transaction is rejected.
    */
   constructor(
     private readonly onRound: () => void,
@@ -68,12 +73,15 @@ export class HandlerCalls {
     return this.#stop !== undefined;
   }
 
-  /** Some calls are about to be rejected or parked. */
+  /** True if some calls are about to be rejected or parked. */
   get isHalting(): boolean {
     return this.#halted.length > 0;
   }
 
-  /** The handler goes on calling whatever happens, so nobody waits for its end. */
+  /**
+   * True if the handler has kept calling after `FIRST_ROUNDS` rejections. The execution then stops waiting for the
+   * handler.
+   */
   get isExhausted(): boolean {
     return this.#pauseAfterRounds > FIRST_ROUNDS;
   }
@@ -82,7 +90,7 @@ export class HandlerCalls {
     return [...this.#pending].some(({ kind }) => kind.transaction !== undefined);
   }
 
-  /** What the handler was stopped with, once a call has rejected. */
+  /** The error with which halted calls are rejected. Undefined until the first rejection. */
   get rejection(): Error | undefined {
     return this.#stop?.reason;
   }
@@ -94,7 +102,9 @@ export class HandlerCalls {
     return call;
   }
 
-  /** The call rejects with what `answer` throws. */
+  /**
+   * Resolves the call with the value that `answer` returns, or rejects the call with the error that `answer` throws.
+   */
   settle<T>(call: Call<T>, answer: () => T): void {
     if (!this.#pending.delete(call)) return;
     if (call.kind.transaction !== undefined) this.answeredInTransactionMs = realTime.monotonicMs();
@@ -105,12 +115,18 @@ export class HandlerCalls {
     }
   }
 
-  /** From now on no call starts anything. The reason is made only when a call is rejected, because most executions end without that. */
+  /**
+   * Marks the execution as stopped, so that later calls start no work. `makeReason` runs only when a call is rejected,
+   * because most executions end without a rejection and do not need the error.
+   */
   stop(rejected: Rejected, makeReason: () => Error): void {
     this.#stop = { rejected, makeReason };
   }
 
-  /** The call will get no answer. Its promise is rejected in a later turn of the event loop, so that a catching loop cannot block the node. */
+  /**
+   * Rejects or parks a call that will get no answer. This happens in a later tick of the event loop, so that a handler
+   * that catches the error and calls again cannot block the node.
+   */
   halt(call: AnyCall): void {
     if (!this.#pending.delete(call) || this.#halted.push(call) > 1) return;
     if (this.#rounds < this.#pauseAfterRounds) return void setImmediate(() => this.#round());
@@ -133,7 +149,7 @@ export class HandlerCalls {
         continue;
       }
       this.hasRejected = true;
-      // A handler need not await every call, and this rejection is not a fault of the handler.
+      // Prevent an unhandled rejection. A handler does not have to await every call, and did not cause this error.
       call.promise.catch(() => undefined);
       const reason = (this.#stop.reason ??= this.#stop.makeReason());
       const { transaction } = call.kind;

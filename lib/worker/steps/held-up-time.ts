@@ -1,4 +1,7 @@
-/** Adds up the time for which the engine itself has held an execution up. The timeout of the job is extended by that time. */
+/**
+ * Measures how long Ratchet itself has delayed an execution, for example by holding back an answer in a replay.
+ * `Replay` and `RecordLoader` report the delays, and the execution extends the job's timeout by the total.
+ */
 import { realTime } from '../../support/timing/clock.js';
 
 export class HeldUpTime {
@@ -13,7 +16,7 @@ export class HeldUpTime {
     }
   }
 
-  /** Returns the whole milliseconds that were added since the last call. */
+  /** Returns the delay in whole milliseconds since the previous call, and resets the total. */
   take(): number {
     const isHeldUp = this.#sinceMs !== undefined;
     this.set(false);

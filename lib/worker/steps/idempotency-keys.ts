@@ -1,15 +1,19 @@
 /**
- * Makes the idempotency keys of one job's steps. A key must fit into an HTTP header, must belong to one step only, and must never change
- * while its step is under way, because a changed key charges twice.
+ * Creates the idempotency keys for the steps of one job. `Attempts` calls this. A key must be valid in an HTTP header,
+ * must be unique to its step, and must never change between attempts, because a changed key could charge a customer
+ * twice. A job restarts when it is redriven after a complete undo. There are two formats:
  *
- * - A readable key is `<job id>:<step name>`. After an older release has restarted the job, it ends with `:<restarts>`.
- * - A hashed key is `<job id>.<restarts>.<hash of the name>`. It is used when the readable key does not survive a header, and after a restart,
- *   where `charge` would get the key that `charge:1` had. Older releases do not know this format, so the job is marked before it is used.
+ * - A readable key is `<job id>:<step name>`. If an older release has restarted the job, the key ends with
+ *   `:<restarts>`.
+ * - A hashed key is `<job id>.<restarts>.<hash of the name>`. It is used if the readable key is not safe in a header.
+ *   It is also used after a restart, where the step `charge` would otherwise get the former key of a step named
+ *   `charge:1`. Older releases do not know this format, so the job is first marked to keep their nodes from claiming
+ *   it.
  */
 import { createHash } from 'node:crypto';
 import type { Replay } from './replay.js';
 
-/** `fetch` and `node:http` send these characters unchanged, but trim the whitespace at the end. */
+/** Matches header values that `fetch` and `node:http` send unchanged. Both would trim whitespace at the end. */
 const HEADER_SAFE = /^[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff]$/;
 
 export class IdempotencyKeys {
@@ -20,7 +24,10 @@ export class IdempotencyKeys {
     private readonly replay: Replay,
   ) {}
 
-  /** Must be called inside busy work, before the first record of the step. Returns a promise only when the job has to be marked first. */
+  /**
+   * Returns the step's idempotency key. The result is a promise only if the job must first be marked for hashed keys.
+   * Call this inside `Replay.busy`, before the step's first record is written.
+   */
   keyOf(name: string): string | Promise<string> {
     const { records } = this.replay;
     const { restarts, hashesAllKeys, keptKeys } = records.round;
@@ -31,6 +38,7 @@ export class IdempotencyKeys {
     return keptKeys ? hashed : (this.#marking ??= this.#mark()).then(() => hashed);
   }
 
+  /** Marks the job for hashed keys. Steps that an older release has already started keep their readable keys. */
   #mark(): Promise<void> {
     const { records } = this.replay;
     const keptKeys = records.openSteps().filter((name) => !HEADER_SAFE.test(name));

@@ -1,6 +1,7 @@
 /**
- * What `ctx.step` and its relatives do in one execution. A call that has a record is answered from it, and any other call starts new work.
- * docs/steps-reference.md says what handlers may rely on.
+ * Implements `ctx.step`, the waits, `ctx.all`, `ctx.commit` and `ctx.changed` for one execution. The execution creates
+ * this object, and the job context forwards the handler's calls to it. A call with a finished record is answered from
+ * that record, and any other call starts new work. docs/steps-reference.md lists the guarantees that must hold.
  */
 import { propertyOf } from '../../errors/describe-error.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
@@ -21,22 +22,22 @@ import { type Branch, readStep } from './step-arguments.js';
 import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
 
-/** Each replay reads all records of its job. */
+/** A job with this many records gets a warning, because every replay reads all records of the job. */
 const MANY_RECORDS = 1_000;
 const MAX_RECORDS = 10_000;
 
 export interface JobStepsParts extends AttemptParts, Pick<ReplayParts, 'timeLeftMs' | 'onAdvance' | 'onEnd'> {
-  /** Is called with each record that ends a step or a batch. */
+  /** Called with the final record of each step or batch. */
   readonly onEnded: (record: StepRecord) => void;
 }
 
-/** What the handler gets for the branch that ended a wait. */
+/** Converts the signal or timer that ended a wait into the value that the handler gets. */
 export type WaitResult<T> = (ended: { readonly key: string; readonly value: unknown }) => T;
 
-/** One call of the handler, with its name checked. */
+/** One call from the handler, such as `ctx.step`, after its name has been validated. */
 interface Request extends CallKind {
   readonly name: string;
-  /** `ctx.step("charge")`, for errors. */
+  /** The call as error messages show it, such as `ctx.step("charge")`. */
   readonly label: string;
   readonly record: StepRecord | undefined;
 }
@@ -50,17 +51,21 @@ export class JobSteps {
   readonly #warnings: StepWarnings;
   readonly #names = new Set<string>();
   #waits: OpenWaits | undefined;
-  /** These two exist in an execution that started with records. */
+  /** Created when the execution resumes a job that has records, or when a large result must be fetched. */
   #loader: RecordLoader | undefined;
+  /** Only set if the job already had records when the execution started. */
   #lines: RepeatedLines | undefined;
   #undo: Undo | undefined;
-  /** The records that the job had, and those that its calls have started since. */
+  /** The number of records that were loaded, plus the number that the handler's calls have started since. */
   #recordCount = 0;
-  /** The steps that failed the handler, or failed after it did. */
+  /**
+   * The names of the failed steps whose errors the handler did not catch, or that failed while the execution was
+   * ending.
+   */
   #escaped: Set<string> | undefined;
-  /** The write of the last `commit`. */
+  /** The promise of the write for the most recent `ctx.commit`. */
   #committing: Promise<unknown> | undefined;
-  /** `ctx.changed` has found that the job was started by older code. */
+  /** True once `ctx.changed` has found that an older version of the handler started this job. */
   #metOlderCode = false;
 
   constructor(private readonly parts: JobStepsParts) {
@@ -86,17 +91,22 @@ export class JobSteps {
     return this.#attempts.awaitsTransactionOnly;
   }
 
-  /** What the handler was stopped with, once one of its calls has rejected for that reason. */
+  /**
+   * The error with which the handler's calls are rejected after the execution has stopped. Undefined until the first
+   * such rejection.
+   */
   get stopReason(): Error | undefined {
     return this.#replay.calls.rejection;
   }
 
-  /** Returns the time for which the engine has held the execution up since the last call. */
+  /** Returns how many milliseconds Ratchet itself has delayed the execution since the previous call of this method. */
   takeHeldUpMs(): number {
     return this.#replay.heldUp.take();
   }
 
-  /** For a job that has records: loads them, and calls the handler, to go on or to be undone. */
+  /**
+   * Resumes a job that has records. Loads the records, and then calls the handler to continue the job or to undo it.
+   */
   resume(invokeHandler: () => void): void {
     const replay = this.#replay;
     replay.handler = 'not awaited';
@@ -107,7 +117,12 @@ export class JobSteps {
     });
   }
 
-  /** @param isSnoozed - the handler has returned early on purpose. */
+  /**
+   * Called when the handler has returned or thrown.
+   *
+   * @param isSnoozed - True if the handler called `ctx.snooze`, and so may have returned before it reached all its
+   * records.
+   */
   handlerEnded(end: HandlerEnd, isSnoozed: boolean): void {
     if (this.#undo) return this.#undo.handlerEnded(end);
     this.#warnings.wentOn('error' in end ? 'threw an error' : 'returned');
@@ -122,13 +137,16 @@ export class JobSteps {
     this.#replay.abort(reason);
   }
 
-  /** The execution is over. */
+  /** Frees the memory of the replay. Called when the execution has ended. */
   close(): void {
     this.#loader?.close();
     this.#lines = undefined;
   }
 
-  /** Writes a line of `ctx.logger` from outside of a step, unless an earlier execution has written it. */
+  /**
+   * Writes a `ctx.logger` line that was logged outside any step, unless an earlier execution has already written the
+   * line.
+   */
   log(write: () => void): void {
     if (this.#lines) this.#lines.write(write);
     else write();
@@ -178,7 +196,7 @@ export class JobSteps {
         const record: StepRecord = { ...replay.records.begin(request.name, 'commit'), state: 'succeeded' };
         return replay.writeAnswer(record, { undo, advances: true });
       };
-      // What starts next waits for the commit, whether or not the handler does.
+      // Later steps wait for this commit to be written, even if the handler does not await `ctx.commit`.
       return this.#fresh(request, nothing, () => (this.#committing = replay.busy(write)));
     });
   }
@@ -237,7 +255,12 @@ export class JobSteps {
     }
   }
 
-  /** Every call of the handler goes through here. @throws InvalidStepError */
+  /**
+   * Runs the checks that all step and wait calls share, and then passes the call to `answer`.
+   *
+   * @throws InvalidStepError if the name is invalid or already used, the call is inside a step, or the job has too many
+   * steps.
+   */
   #call<T>(
     method: string,
     givenName: unknown,
@@ -249,7 +272,8 @@ export class JobSteps {
     const callKind = { isWait: kind === 'wait' || kind === 'batch', transaction };
     const scope = this.parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
-    // A call inside a step is never parked, because the execution waits for that step.
+    // A call inside a step must throw below instead of being parked. The execution waits for that step, which would
+    // then never end.
     if (replay.calls.isStopped && !outer) {
       this.#warnings.wentOn(`called ctx.${method}`);
       return this.#refuse(callKind);
@@ -257,12 +281,14 @@ export class JobSteps {
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
     const label = `ctx.${method}(${JSON.stringify(name)})`;
     if (outer) {
-      const allowed = `a call in the handler itself, not inside the step "${outer.name}"`;
+      const allowed =
+        `cannot be used inside the step "${outer.name}", because a step cannot contain other steps or waits. ` +
+        'Move this call into the handler itself.';
       throw new InvalidStepError(label, 'name', name, allowed);
     }
     const record = this.#meet(name, label);
     if (!record || record.kind === kind) return answer({ ...callKind, name, label, record });
-    replay.changed(name, `has ctx.${method} in the place of`);
+    replay.changed(name, `calls ctx.${method} in place of`);
     return this.#refuse(callKind);
   }
 
@@ -272,14 +298,18 @@ export class JobSteps {
     return call.promise;
   }
 
-  /** @throws InvalidStepError */
+  /**
+   * Notes that the handler has used a step name, and returns the record with that name if there is one.
+   *
+   * @throws InvalidStepError if the name was already used, or the job has too many steps.
+   */
   #meet(name: string, label: string): StepRecord | undefined {
     if (this.#names.has(name))
       throw new InvalidStepError(
         label,
         'name',
         name,
-        'each name once in a job; in a loop, add the index or an id',
+        'cannot be used twice in one job. In a loop, add the index or an id to the name.',
       );
     this.#names.add(name);
     const isNewGround = !this.#replay.isCatchingUp && !this.#replay.records.get(name) && !this.#undo;
@@ -287,22 +317,29 @@ export class JobSteps {
     else this.#lines?.forget();
     const record = this.#replay.meet(name);
     if (record || this.#undo) return record;
-    const fix = 'use ctx.all, or enqueue a job for the rest';
+    const fix = 'Use ctx.all, or enqueue another job for the remaining work.';
     if (this.#recordCount >= MAX_RECORDS)
-      throw new InvalidStepError(label, 'name', name, `at most ${MAX_RECORDS} steps in a job; ${fix}`);
+      throw new InvalidStepError(
+        label,
+        'name',
+        name,
+        `cannot be added, because a job can have at most ${MAX_RECORDS} steps. ${fix}`,
+      );
     this.#recordCount += 1;
     if (this.#names.size === MANY_RECORDS)
-      this.parts.log.warn(`it has ${MANY_RECORDS} steps, and each replay reads them all; ${fix}`);
+      this.parts.log.warn(
+        `This job has ${MANY_RECORDS} steps, and every replay has to read all of them. ${fix}`,
+      );
     return undefined;
   }
 
-  /** Answers a call from its record, when its turn has come. */
+  /** Answers a call from its record, in the recorded order. */
   #replayed<T>(request: Request, record: StepRecord, answerOf: AnswerOf<T>): Promise<T> {
     const { calls } = this.#replay;
     if (this.#undo?.hasSeenEnough) return calls.open<T>(request).promise;
     if (record.answerNo === undefined && !this.#loader?.isPiecewise && record.unloadedBytes === undefined) {
-      // A record of an older release has no order. It is answered after as many promise callbacks as in that release, so that parallel
-      // branches take the same turns as in the replays before the upgrade.
+      // Records from older releases have no answer number. Answer after the same number of microtasks as those releases
+      // did, so that parallel branches interleave as they did before the upgrade.
       const ready =
         record.kind === 'step' || record.kind === 'batch' ? Promise.resolve().then() : Promise.resolve();
       return ready.then(() => answerOf(record));
@@ -313,8 +350,9 @@ export class JobSteps {
   }
 
   /**
-   * Starts work that has no answer yet. An error of that work ends the execution past the handler: the error is not recorded, so a `catch`
-   * would take a way that the next replay may not take.
+   * Starts the work for a call that has no recorded answer. If `work` rejects, the execution ends, and the handler does
+   * not get that error. The error is not recorded, so a `catch` block could take a path that the next replay does not
+   * take.
    */
   #fresh<T>(request: Request, answerOf: AnswerOf<T>, work: () => Promise<StepRecord>): Promise<T> {
     const replay = this.#replay;
@@ -361,8 +399,9 @@ export class JobSteps {
   }
 
   /**
-   * The job has passed this line under older code if the handler cannot reach its records without this answer. A parallel branch may only be
-   * slow, so the first such call waits for the grace.
+   * Decides and records the result of `ctx.changed`. The result is false if the handler cannot reach its remaining
+   * records without that result, because older code must then have passed this line already. A parallel branch may just
+   * be slow, so the first such call waits up to `graceMs` before it decides.
    */
   async #recordChange(name: string): Promise<StepRecord> {
     const replay = this.#replay;
@@ -374,13 +413,16 @@ export class JobSteps {
       value: String(isNew),
     };
     if (isNew) return replay.writeAnswer(record);
-    // This answer comes before recorded ones, so it has no number.
+    // A false result is delivered ahead of answers that are already recorded, so it gets no answer number.
     this.#metOlderCode = true;
     await replay.write({ records: [record] });
     return record;
   }
 
-  /** A deploy has given a recorded step a compensation, so a failure or a cancel of the job now needs an undo. */
+  /**
+   * Records that a deploy has added a compensation to a recorded step. From then on, a permanent failure or a cancel of
+   * the job needs an undo.
+   */
   #noteCompensation(record: StepRecord): void {
     const { records } = this.#replay;
     if (!records.isUndoable(record)) return;
@@ -388,12 +430,13 @@ export class JobSteps {
     this.#writeInBackground({ records: [], compensable: [record.name], undo: 'owed' });
   }
 
-  /** A redrive runs the steps again whose failures the handler did not catch. */
+  /** Records which failed steps the handler did not catch, so that a redrive runs those steps again. */
   #noteEscaped(names: readonly string[]): void {
     const { records, isOver } = this.#replay;
     const failed = names.filter((name) => records.get(name)?.state === 'failed');
     if (failed.length === 0 || isOver()) return;
-    // The set also holds the names from earlier executions, and those whose write is on its way.
+    // Each write replaces the whole list, so the set also keeps the names from earlier executions and from writes that
+    // are still in flight.
     const escaped = (this.#escaped ??= new Set(records.valueOf(ESCAPED) as string[] | undefined));
     for (const name of failed) escaped.add(name);
     const note = records.get(ESCAPED) ?? records.begin(ESCAPED, 'note');
@@ -420,7 +463,7 @@ export class JobSteps {
   }
 }
 
-/** The steps whose failures an error stands for, also as its causes. */
+/** Returns the names of the steps that an error refers to, including the errors nested in `cause` and `errors`. */
 function failedStepsIn(error: unknown, depth = 5): string[] {
   if (error === undefined || depth === 0) return [];
   const step = propertyOf(error, 'step');

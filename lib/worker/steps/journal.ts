@@ -1,4 +1,9 @@
-/** The third loop of a node, for jobs with steps: it loads their records, writes new ones, and checks and ends their waits. */
+/**
+ * The journal is the loop that sends a node's step requests to the store. It loads and writes records, and checks and
+ * ends waits. `Replay`, `RecordLoader` and `OpenWaits` call it. Requests of many jobs share one round trip, and each
+ * job's requests of one kind stay in order. The journal runs separately from the recorder, which is the loop that
+ * records the outcomes of jobs.
+ */
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
@@ -19,19 +24,30 @@ import { type Clock, realTime } from '../../support/timing/clock.js';
 import { Loop } from '../../support/timing/loop.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 
-/** One round trip carries at most so much, unless a single write is larger. */
+/** No more requests are added to a round trip once it has reached this size. */
 const MOST_BYTES = 1_000_000;
-/** What a request counts against that limit, where the size of its record or its reply is not known beforehand. */
+/**
+ * The estimated size of a record, for `MAX_ROUND_TRIP_BYTES`. The next two constants are the estimates for a wait and a
+ * load.
+ */
 const RECORD_BYTES = 200;
 const WAIT_BYTES = 2_000;
 const LOAD_BYTES = 5_000;
-/** Between two tries for a job that somebody has locked: a wake or a cancel does for a moment. */
+/**
+ * The delays between retries while another session has locked the job's row. Waking or canceling a job holds that lock
+ * briefly.
+ */
 const WHILE_HELD_MS = [1, 2, 5, 20, 100];
-/** After so many faults of the server a request goes alone, because a large neighbour may be all that does not fit. */
+/**
+ * After this many tries, a request that the server keeps rejecting is sent alone. The server may lack resources only
+ * for a large request in the same round trip.
+ */
 const SERVER_FAULTS_TOGETHER = 4;
 const WARN_EVERY_MS = 10_000;
 
-/** The claim stands no more, or nobody knows what was written: the execution must not go on. */
+/**
+ * The reply that means that the claim is lost, or that the node cannot know what was written. The execution must stop.
+ */
 export const LOST = Symbol('lost');
 
 export interface JobWrite extends ClaimRef {
@@ -40,15 +56,17 @@ export interface JobWrite extends ClaimRef {
 
 interface Request<Asked extends ClaimRef, Answer> {
   readonly asked: Asked;
-  /** Nobody needs its answer any more. */
+  /** Returns true if the execution has ended, so that the request need not be retried. */
   readonly isOver: () => boolean;
   readonly resolve: (answer: Answer | typeof LOST) => void;
   readonly reject: (error: unknown) => void;
   tries: number;
   notBeforeMs: number;
-  /** Its round trip was refused, perhaps for another one's record. */
+  /**
+   * True if the request must be sent alone. Its shared round trip was rejected, possibly because of another request.
+   */
   goesAlone: boolean;
-  /** Its last try failed because of the server's state. */
+  /** True if the last try failed because the server was unreachable, read-only or out of resources. */
   awaitsServer?: boolean;
 }
 
@@ -59,11 +77,17 @@ interface SharedStatement<Asked> {
 
 interface QueueOptions<Asked> {
   readonly bytesOf: (asked: Asked) => number;
-  /** Requests of one job share a round trip when they touch different records. Without this function they never do. */
+  /**
+   * Returns the names of the records that a request touches. Requests of one job share a round trip only if they touch
+   * different records. Without this function, a round trip has at most one request for each job.
+   */
   readonly namesOf?: (asked: Asked) => readonly string[];
 }
 
-/** Requests of one kind, which may all be repeated. The requests of a job keep their order. */
+/**
+ * Batches and retries requests of one kind. Every request must be safe to repeat. The requests of each job are sent in
+ * order.
+ */
 class Queue<Asked extends ClaimRef, Answer> {
   #waiting: Request<Asked, Answer>[] = [];
   #sent: readonly Request<Asked, Answer>[] = [];
@@ -87,12 +111,18 @@ class Queue<Asked extends ClaimRef, Answer> {
     );
   }
 
-  /** The work that it has begun, or when there will be some. */
+  /**
+   * Sends the requests that are due, and returns the promise of that round trip. If no request is due, returns the
+   * milliseconds until the next one is.
+   */
   round(nowMs: number): Promise<void> | number {
     if (this.#waiting.length === 0) return Infinity;
     const taken: Request<Asked, Answer>[] = [];
     const left: Request<Asked, Answer>[] = [];
-    /** For each job, its requests in this round trip; or null, once one of its requests has to wait. */
+    /**
+     * For each job, the requests that are in this round trip. Null means that one of the job's requests must wait, so
+     * its later requests must wait too.
+     */
     const jobs = new Map<string, SharedStatement<Asked> | null>();
     let bytes = 0;
     let restMs = Infinity;
@@ -125,15 +155,18 @@ class Queue<Asked extends ClaimRef, Answer> {
     return true;
   }
 
-  /** Claims and outcomes may still pass, so no other loop would log this. */
+  /**
+   * Warns that steps cannot be recorded. Claims and outcomes may still succeed, so no other loop would log the problem.
+   */
   #warn(error: unknown): void {
     if (!this.#warnings.allows()) return;
     loggerOf('RatchetSteps').warn(
-      `Jobs wait at their steps until the database can record them. This does not use a retry. ${redactedMessage(error)}`,
+      'The database cannot record steps at the moment, so jobs with steps wait until it can. ' +
+        `This does not use a retry. The cause: ${redactedMessage(error)}`,
     );
   }
 
-  /** Never rejects. */
+  /** Sends one round trip, and then resolves, rejects or requeues each request. Never rejects. */
   async #serve(requests: readonly Request<Asked, Answer>[]): Promise<void> {
     const again: Request<Asked, Answer>[] = [];
     const later = (request: Request<Asked, Answer>, ms: number): void => {
@@ -165,15 +198,17 @@ class Queue<Asked extends ClaimRef, Answer> {
     }
     this.#sent = [];
     this.#waiting.unshift(...again);
-    // Before the answered jobs end and poke the recorder. So the records of their successors, for which slots wait, leave ahead of
-    // their outcomes, and the database writes those while the node is busy with the next answers.
+    // Call `setImmediate` now, before the jobs that got a reply can end and wake the recorder. The journal's next round
+    // trip then goes out first, with step records that running jobs are waiting for. The outcomes follow, and the
+    // database writes them while the node handles the next replies.
     await new Promise(setImmediate);
   }
 }
 
 /**
- * What all jobs have asked for since the last round travels together, as outcomes do. While the database is away it tries again for as
- * long as an execution lasts. Its promises reject only with what the database refuses for that one job.
+ * Sends the step requests of all jobs of a node in shared round trips. While the database is unreachable, a request is
+ * retried for as long as its execution lasts. A promise rejects only if the database rejects that request when it is
+ * sent alone.
  */
 export class Journal extends Loop {
   readonly #clock: Clock;
@@ -183,7 +218,7 @@ export class Journal extends Loop {
   readonly #endings: Queue<WaitEndings, ReadonlyMap<string, string>>;
 
   constructor(store: Pick<StepStore, 'load' | 'write' | 'checkWaits' | 'endWaits'>, clock: Clock) {
-    // No round throws: its queues answer each request instead.
+    // The loop needs no error handler, because the queues pass each error to the request that caused it.
     super(clock, () => undefined);
     this.#clock = clock;
     const write = async (writes: JobWrite[]) => ({
@@ -219,13 +254,16 @@ export class Journal extends Loop {
     return this.#checks.add(check, isOver);
   }
 
-  /** Resolves with the recorded values, by the names of the waits. */
+  /** Ends the given waits, and returns their recorded values by wait name. */
   endWaits(endings: WaitEndings, isOver: () => boolean): Promise<ReadonlyMap<string, string> | typeof LOST> {
     this.poke();
     return this.#endings.add(endings, isOver);
   }
 
-  /** Whether a request of the job is being repeated because the server lacks resources, is read-only or is away. */
+  /**
+   * Returns true if a request of the job is being retried because the server is unreachable, read-only or out of
+   * resources.
+   */
   awaitsServer(jobId: string): boolean {
     return [this.#loads, this.#writes, this.#checks, this.#endings].some((queue) =>
       queue.awaitsServer(jobId),
@@ -242,7 +280,10 @@ export class Journal extends Loop {
   }
 }
 
-/** A job that a read does not answer has lost its claim. */
+/**
+ * Converts the result of a read into the reply format of `Queue`. A job that is missing from the result has lost its
+ * claim.
+ */
 function readFor<Answer>(
   claims: readonly ClaimRef[],
   answers: ReadonlyMap<string, Answer>,
@@ -264,7 +305,10 @@ function namesOfWrite({
   return [...records.map(({ name }) => name), ...forget, ...unawait, ...compensable];
 }
 
-/** The store takes each job once, so the writes of its parallel branches become one. */
+/**
+ * Merges the writes of each job's parallel branches into one write, because `StepStore.write` accepts each job only
+ * once.
+ */
 function mergedByJob(all: readonly JobWrite[]): StepWrite[] {
   const byJob = new Map<string, JobWrite[]>();
   for (const one of all) {

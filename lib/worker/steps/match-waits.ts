@@ -1,6 +1,7 @@
 /**
- * Decides which open waits of a job end, and with what. Whatever came first wins, however late the job checks: a signal that was sent after
- * the timer expired has lost. A job takes each signal once, and the wait that started first gets it. This file does no I/O.
+ * Decides which open waits of a job end, and with which signal or timer. `OpenWaits` calls this, and it does no I/O.
+ * The earliest event wins, no matter how late the job checks. So a signal that was sent after a timer expired loses to
+ * that timer. A job receives each signal only once, in the wait that started first.
  */
 import type { Moment, OpenBranch, SentSignal, SourceSignals } from '../../store/step-store.js';
 
@@ -9,7 +10,10 @@ export interface Match {
   readonly signal?: SentSignal | undefined;
 }
 
-/** A timer or the end of a batch has one branch. A signal has all branches of its source, with the first one last. */
+/**
+ * An event that can end a wait. For a timer or the end of a batch, `branches` has one entry. For a signal, `branches`
+ * has every branch that waits for the signal, in reverse order, so that `pop` returns the oldest wait.
+ */
 interface Arrival {
   readonly moment: Moment;
   readonly branches: OpenBranch[];
@@ -19,11 +23,11 @@ interface Arrival {
 const byTime = (a: Moment, b: Moment): number => a.at - b.at || a.rank - b.rank;
 
 /**
- * Returns the matches in the order of arrival.
+ * Returns the branches that end a wait, in the order in which their events happened.
  *
- * @param branches - in the order in which their waits started.
- * @param taken - the identities of signals that the job has taken since `sources` were read.
- * @param knownUntil - nothing later than this is used, because a signal that is not in `sources` may have come before it.
+ * @param branches - The open branches, in the order in which their waits started.
+ * @param taken - The identities of the signals that the job has received since `sources` was read.
+ * @param knownUntil - Events after this moment are ignored, because an earlier signal may be missing from `sources`.
  */
 export function matchWaits(
   branches: readonly OpenBranch[],
@@ -47,7 +51,11 @@ export function matchWaits(
   return matches;
 }
 
-/** The moment up to which `sources` are complete. @param isFresh - no signal can have come since they were read. */
+/**
+ * Returns the moment up to which `sources` contains every signal, or undefined if there is no such limit.
+ *
+ * @param isFresh - True if `sources` was read by the current check, so that no newer signal needs to be considered.
+ */
 export function completeUntil(
   sources: ReadonlyMap<string, SourceSignals>,
   isFresh: boolean,
@@ -76,7 +84,7 @@ function arrivalsOf(
     ofSource.reverse();
     const identities = new Set<string>();
     for (const signal of sources.get(source)?.signals ?? []) {
-      // The waits cannot take more signals than this.
+      // Each wait takes at most one signal, so more signals than branches are never needed.
       if (identities.size === branches.length) break;
       if (taken.has(signal.identity) || identities.has(signal.identity)) continue;
       identities.add(signal.identity);

@@ -1,4 +1,7 @@
-/** Puts together what the steps of all jobs of one node share. The module and the test kits both call it. */
+/**
+ * Creates the objects and settings that all jobs with steps share on one node. The Nest module
+ * (nest/worker-providers.ts) and the test kit (testing/test-steps.ts) call `nodeSteps`.
+ */
 import { RenewedMap } from '../../support/collections/renewed-map.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
 import type { StepStore } from '../../store/step-store.js';
@@ -14,19 +17,32 @@ export interface NodeSteps {
   readonly batches: ChildBatches;
   readonly surrounding: SurroundingTransactions;
   readonly largeReplays: LargeReplays;
-  /** A job has started to wait, so the node has to sweep for signals whose sender did not wake anybody. */
+  /**
+   * Called when a job starts to wait. The node must then sweep for signals whose sender failed to wake the waiting
+   * jobs.
+   */
   readonly onWait: () => void;
-  /** The executions that have busy work. */
+  /** The executions that have work in progress (see `Replay.busy`). */
   readonly busy: RenewedMap<Replay, true>;
-  /** The warnings that are given once for each job name, and have been given. */
+  /**
+   * The warnings that were already logged, as `<topic> <job name>`. Each of these warnings is logged once per job name.
+   */
   readonly warnings: Set<string>;
-  /** How long a replay waits for its handler to ask for a recorded step, and an undo for a step of its job that still runs. */
+  /**
+   * How long a replay waits for the handler to reach a recorded step. An undo also waits up to this long for steps that
+   * an earlier execution of the job is still running.
+   */
   readonly graceMs: number;
-  /** A retry within this time keeps the slot. For a later retry the job leaves its handler. */
+  /**
+   * A step whose retry is due within this time keeps the job's slot. For a longer delay, the job leaves its handler.
+   */
   readonly inPlaceMs: number;
 }
 
-/** @param pace - for the test kits, whose clocks stand still. */
+/**
+ * @param pace - Overrides the default timings. The test kit needs this, because its virtual clock does not advance by
+ * itself.
+ */
 export function nodeSteps(
   parts: {
     readonly store: StepStore;
@@ -50,7 +66,7 @@ export function nodeSteps(
   };
 }
 
-/** True the first time that the node meets this topic for this job name. */
+/** Returns true only for the first call with this job name and topic on the node. */
 export function isFirstWarning({ warnings }: NodeSteps, jobName: string, topic: string): boolean {
   const key = `${topic} ${jobName}`;
   return !warnings.has(key) && warnings.add(key).has(key);

@@ -1,9 +1,10 @@
 /**
- * Ends the open waits of one execution: sleeps, signals, batches and the long retries of steps. While steps are running, it polls, so that a
- * wait ends on time beside them. When nothing else is left to do and nothing has arrived, the job leaves its handler.
+ * Opens and ends the waits of one execution: sleeps, signals, batches and the long retries of steps. `JobSteps` creates
+ * this object at the first wait. While steps are running, it polls the database, so that a parallel wait ends on time.
+ * When the handler has nothing else to do and no wait can end, the job leaves its handler.
  *
- * The job may leave only after a check that started later than the last write of a wait. A signal that this check misses finds the wait in
- * the database, and wakes the job.
+ * The job may leave only after a check that started after its last wait was written. If that check misses a signal, the
+ * signal's sender finds the wait in the database and wakes the job.
  */
 import type { OpenBranch, OpenWaitsState, StepRecord, StepWrite } from '../../store/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
@@ -14,16 +15,28 @@ import { isOwn } from './records.js';
 import { Halt, type Replay, type ReplayParts, type WorkKind } from './replay.js';
 import type { Branch } from './step-arguments.js';
 
-/** The time between two checks beside running steps. A job whose check is slow uses a multiple of it. */
+/**
+ * The interval between checks of the waits while steps are running. If a check is slow, a multiple of this interval is
+ * used.
+ */
 const POLL_MS = 100;
 const MAX_POLL_MS = 2_000;
-/** Signals that were read ahead are used for this long. Each read has to skip all signals that the job has taken, so a loop must not read for every wait. */
+/**
+ * How long prefetched signals stay usable. Each read must skip all signals that the job has already received, so
+ * reading again for every wait in a loop would be slow.
+ */
 const READ_AHEAD_MS = 250;
 const MIN_SIGNALS_AHEAD = 10;
 const MAX_SIGNALS_AHEAD = 1_000;
-/** A branch that has just had an answer inside a transaction gets this long to commit and to reach its next step, before the job leaves. */
+/**
+ * After a step inside a transaction has ended, the job waits this long before it leaves its handler. This gives that
+ * branch of the handler time to commit and to reach its next step.
+ */
 const COMMIT_MS = 1_000;
-/** One request ends so many waits, because its reply holds their payloads. */
+/**
+ * The maximum number of waits that one request ends. The limit is needed because the reply contains the signals'
+ * payloads.
+ */
 const MAX_ENDINGS = 100;
 
 export interface OpenWaitsParts extends Pick<ReplayParts, 'job' | 'onAdvance'> {
@@ -32,7 +45,7 @@ export interface OpenWaitsParts extends Pick<ReplayParts, 'job' | 'onAdvance'> {
 
 interface ReadAhead {
   readonly sources: OpenWaitsState['sources'];
-  /** The sources that were read, including those without signals. */
+  /** All signal sources that the read included, even sources that had no signals. */
   readonly covered: ReadonlySet<string | undefined>;
   readonly taken: Set<string>;
   readonly expiresMs: number;
@@ -46,7 +59,7 @@ export class OpenWaits {
   #readAhead: ReadAhead | undefined;
   #signalsAhead = MIN_SIGNALS_AHEAD;
 
-  /** @param onLeave - is called when the job is about to leave its handler at these waits. */
+  /** @param onLeave - Called with the names of the open waits, just before the job leaves its handler. */
   constructor(
     private readonly parts: OpenWaitsParts,
     private readonly replay: Replay,
@@ -57,7 +70,11 @@ export class OpenWaits {
     return this.#waiting.size;
   }
 
-  /** Opens a wait unless it is recorded, and resolves as {@link OpenWaits.ended} does. @throws Halt */
+  /**
+   * Records a new wait unless it is already recorded, and resolves with the final record when the wait ends.
+   *
+   * @throws Halt if the execution ends before the wait is recorded.
+   */
   async wait(name: string, branches: readonly Branch[], kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
     if (!replay.records.get(name))
@@ -66,7 +83,10 @@ export class OpenWaits {
     return this.ended(name);
   }
 
-  /** Returns the parts of the write that opens a wait. `shown` tells people what the wait is for. */
+  /**
+   * Returns the record and the branches to write for a new wait. `shown` is stored in the record, so that users can see
+   * what the job is waiting for.
+   */
   opening(
     name: string,
     branches: readonly Branch[],
@@ -79,7 +99,10 @@ export class OpenWaits {
     };
   }
 
-  /** Resolves with the record that ends a written wait, or never if the job leaves. It must not be called inside busy work. */
+  /**
+   * Resolves with the final record of a wait that is already written. Never resolves if the job leaves its handler
+   * first. Do not call this inside `Replay.busy`, because the job could then never leave.
+   */
   ended(name: string): Promise<StepRecord> {
     const record = this.replay.records.get(name);
     if (record && record.state !== 'open') return Promise.resolve(record);
@@ -104,13 +127,13 @@ export class OpenWaits {
     this.#readAhead = undefined;
   }
 
-  /** Never rejects. */
+  /** Checks the open waits, and ends those whose signal or timer has arrived. Never rejects. */
   async #check(): Promise<void> {
     const { replay } = this;
     this.#isChecking = true;
     this.#poll.clear();
     try {
-      // The other branches of the same turn open their waits first, and share this check.
+      // Yield once, so that parallel branches can register their waits in the same tick and share this check.
       await Promise.resolve();
       this.#needsCheck = false;
       const matches = (await this.#matchReadAhead()) ?? (await this.#matchFresh());
@@ -151,7 +174,10 @@ export class OpenWaits {
     return matches;
   }
 
-  /** A wait whose write is still on its way is left out. Its caller asks for another check. */
+  /**
+   * Reads the state of the open waits from the store. A wait whose write is still in flight is left out, because
+   * `ended` requests another check for that wait.
+   */
   async #read(signalsAhead: number | undefined): Promise<OpenWaitsState> {
     const { replay } = this;
     const { id, claimSeq } = this.parts.job;
@@ -175,7 +201,10 @@ export class OpenWaits {
     this.replay.end({ left: 'waiting' });
   }
 
-  /** All jobs of the node poll at the same moments, so that their checks share a request. */
+  /**
+   * Schedules the next check. All jobs of the node poll at multiples of `POLL_MS`, so that their checks share one
+   * request.
+   */
   #pollLater(branches: readonly OpenBranch[], tookMs: number): void {
     const everyMs = Math.min(POLL_MS * Math.max(1, Math.ceil((tookMs * 5) / POLL_MS)), MAX_POLL_MS);
     const pollMs = everyMs - (realTime.monotonicMs() % POLL_MS);
@@ -187,7 +216,7 @@ export class OpenWaits {
   }
 
   async #record(matches: readonly Match[]): Promise<void> {
-    // The other waits need a timer again.
+    // The current check has cleared the poll timer, so request another check for the waits that stay open.
     this.#needsCheck = true;
     for (let from = 0; from < matches.length && !this.replay.isEnding; from += MAX_ENDINGS)
       await this.#recordSome(matches.slice(from, from + MAX_ENDINGS));

@@ -1,6 +1,7 @@
 /**
- * Loads the records of one job for its replay. Large results are fetched piece by piece, shortly before the handler asks for them, and are
- * dropped once it has them. So a job with large records neither fills the heap nor delays the other jobs of its node.
+ * Loads the records of one job for a replay. `JobSteps` creates the loader. Large results are fetched in pieces,
+ * shortly before the handler needs them, and are dropped once the handler has received them. So a job with large
+ * records neither fills the heap nor delays the other jobs of its node.
  */
 import { getHeapStatistics } from 'node:v8';
 import type { ClaimedJob } from '../../store/exchange.js';
@@ -14,23 +15,32 @@ import { type Journal, LOST } from './journal.js';
 import { Halt, type Replay } from './replay.js';
 
 const PIECE_BYTES = 2_000_000;
-/** The part of the heap limit that V8 keeps for young objects, which cannot hold results. */
+/** The part of the heap limit that V8 reserves for the young generation. Long-lived results cannot use this space. */
 const YOUNG_HEAP_BYTES = 64_000_000;
-/** A replay that has fetched a tenth of the heap stops when the heap is this full. */
+/**
+ * A replay fails if the heap is fuller than this fraction and the replay itself has fetched at least a tenth of the
+ * heap's size.
+ */
 const MAX_HEAP_USE = 0.8;
-/** A replay that waits for its share checks this often whether it was aborted. */
+/** How often a replay that waits for its share of memory checks whether it was aborted. */
 const CHECK_ABORT_MS = 250;
 
 export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} MB`;
 
-/** Bounds the large replays of one node. A handler may keep the results that it gets, so a replay counts with all of its bytes. */
+/**
+ * Limits the memory that large replays use on one node at the same time. Each replay counts with the total size of its
+ * large results, because the handler may keep every result in memory.
+ */
 export class LargeReplays {
   readonly #maxBytes = getHeapStatistics().heap_size_limit / 8;
   readonly #freed = new Waiters();
   readonly #reads = new Turns();
   #usedBytes = 0;
 
-  /** Resolves with the function that returns the share. One replay takes half of all bytes at most, so that it does not block the others. */
+  /**
+   * Waits until `bytes` fit into the memory budget, reserves them, and returns a function that releases them. One
+   * replay reserves at most half of the budget, so that it does not block all other replays.
+   */
   async takeShare(bytes: number, isOver: () => boolean): Promise<() => void> {
     const share = Math.min(bytes, Math.floor(this.#maxBytes / 2));
     while (this.#usedBytes + share > this.#maxBytes) {
@@ -44,7 +54,10 @@ export class LargeReplays {
     };
   }
 
-  /** Sends one read at a time, because rescues share their connection. */
+  /**
+   * Runs the reads of large replays one at a time, because they use the same connection as rescues and must not delay
+   * those.
+   */
   inTurn<T>(read: () => Promise<T>): Promise<T> {
     return this.#reads.run(this, () => inOwnContext(read));
   }
@@ -60,7 +73,9 @@ export interface RecordLoaderParts {
 }
 
 export class RecordLoader {
-  /** The results that are not fetched yet, with their sizes, in the order in which the handler will ask for them. */
+  /**
+   * The sizes of the results that are not fetched yet, by step name, in the order in which the handler will need them.
+   */
   readonly #unfetched = new Map<string, number>();
   readonly #fetched = new Map<string, string | undefined>();
   #totalBytes = 0;
@@ -72,12 +87,18 @@ export class RecordLoader {
     private readonly replay: Replay,
   ) {}
 
-  /** Some records were loaded without their results. */
+  /**
+   * True if the results are too large to load at once, so that `load` has returned some records without their results.
+   */
   get isPiecewise(): boolean {
     return this.#totalBytes > PIECE_BYTES;
   }
 
-  /** @throws Halt */
+  /**
+   * Loads all records of the job.
+   *
+   * @throws Halt if the claim is lost or the execution has ended.
+   */
   async load(): Promise<readonly StepRecord[]> {
     const { job, node } = this.parts;
     const small = await node.journal.load(job, this.replay.isOver);
@@ -100,7 +121,11 @@ export class RecordLoader {
     return whole;
   }
 
-  /** Returns the record with its `value`. @throws Halt */
+  /**
+   * Returns the record with its `value`, and fetches the value first if it was not loaded.
+   *
+   * @throws Halt if the claim is lost, the execution has ended, or the heap is nearly full.
+   */
   async withResult(record: StepRecord): Promise<StepRecord> {
     const { name, unloadedBytes } = record;
     if (unloadedBytes === undefined) return record;
@@ -111,7 +136,10 @@ export class RecordLoader {
     return { ...record, value, unloadedBytes: undefined };
   }
 
-  /** The replay is over. A later `withResult` fetches one result only. */
+  /**
+   * Drops the prefetched results and releases the memory budget. After this call, `withResult` fetches only the
+   * requested result.
+   */
   close(): void {
     this.#unfetched.clear();
     this.#fetched.clear();
@@ -148,21 +176,25 @@ export class RecordLoader {
     this.#fetchedBytes += bytes;
   }
 
-  /** A handler that keeps all of its results would end the process, and with it all other jobs of the node. */
+  /**
+   * Fails the job if its replay is about to fill the heap. A handler that keeps all results in memory would otherwise
+   * crash the process, together with all other jobs of the node.
+   */
   #requireRoom(): void {
     const { heap_size_limit: limit, used_heap_size: used } = getHeapStatistics();
     const usable = Math.max(limit - YOUNG_HEAP_BYTES, limit / 2);
     if (this.#fetchedBytes < usable / 10 || used < usable * MAX_HEAP_USE || this.#unfetched.size === 0)
       return;
     const error = new StepsTooLargeError(
-      `This node cannot replay the job. Its steps have recorded ${megabytes(this.#totalBytes)}, and the heap of ${megabytes(limit)} was nearly full ` +
-        `after ${megabytes(this.#fetchedBytes)}. Nothing was undone. Redrive the job on a node with a larger --max-old-space-size.`,
+      `This node does not have enough memory to replay the job. The job's steps have recorded ${megabytes(this.#totalBytes)}, ` +
+        `and the heap of ${megabytes(limit)} was nearly full after loading ${megabytes(this.#fetchedBytes)}. ` +
+        'No steps were undone. Redrive the job on a node with a larger --max-old-space-size.',
     );
     this.replay.end({ left: 'failed', text: `${error.name}: ${error.message}` }, error);
     throw new Halt();
   }
 
-  /** Tries again for as long as the database is away and the execution lasts. */
+  /** Runs a read, and retries it during a database outage until the execution ends. */
   async #read<T>(read: () => Promise<T | undefined>): Promise<T> {
     const { replay } = this;
     const unlessOver = (): Promise<T | undefined> => (replay.isOver() ? Promise.reject(new Halt()) : read());

@@ -1,40 +1,61 @@
-/** The records of one job as an execution knows them: which it has met again, what is owed an undo, and what a redrive forgets. No I/O. */
+/**
+ * Holds the step records of one job in memory during an execution. It tracks which records the replay has not reached
+ * yet, which steps an undo must compensate, and which records a redrive deletes. `Replay` owns the instance. This file
+ * does no I/O, so callers must store the writes that its methods return.
+ */
 import type { StepKind } from '../../jobs/steps.js';
 import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/step-store.js';
 import type { RecordedAnswer } from './answers.js';
 
-/** The names of the records that belong to a step. */
+/** Returns the record name for a step's compensation. */
 export const undoOf = (step: string): string => `${NOTES.undo} ${step}`;
+/** Returns the record name for the wait before a step's next attempt. */
 export const retryOf = (step: string, tries: number): string => `${RETRY_WAIT}${tries} ${step}`;
+/** Returns the record name for the wait for the end of a batch. */
 export const endOf = (step: string): string => `@end ${step}`;
 
-/** The failed steps whose errors the handler did not catch. */
+/** The name of the internal record that lists the failed steps whose errors the handler did not catch. */
 export const ESCAPED = '@escaped';
-/** What redrives have left: a {@link Round}. */
+/** The name of the internal record that stores the job's `Round`. */
 const ROUND = '@round';
 
+/** The state that a job keeps across redrives. */
 export interface Round {
-  /** How often the job began anew after an undo. Steps that run again then must not be taken for repeats by other systems. */
+  /**
+   * How many times the job has started over after an undo. The count is part of the idempotency keys, so that other
+   * systems do not ignore the repeated steps as duplicates.
+   */
   readonly restarts: number;
-  /** Records of these numbers came after a failure that is forgotten, so the handler may not come to them again. */
+  /**
+   * The ranges of record numbers that came after a record which a redrive has reset. The handler may take a different
+   * path after the redrive, so it does not have to reach these records again.
+   */
   readonly optional: readonly (readonly [after: number, upTo: number])[];
-  /** Every step has a hashed key. A restart by an older release does not set this. */
+  /**
+   * True if every step gets a hashed idempotency key. A restart sets this flag, unless an older release did the
+   * restart.
+   */
   readonly hashesAllKeys?: boolean;
-  /** Present once the job has hashed keys. It lists the steps that an older release had started, and that keep their keys. */
+  /**
+   * The steps that an older release had already started, and that therefore keep their readable idempotency keys. Only
+   * set once the job is marked for hashed keys.
+   */
   readonly keptKeys?: readonly string[];
 }
 
-/** A larger result is dropped from memory once it is written, because the handler gets it only once. */
+/**
+ * A result that is longer than this is dropped from memory after it is written, because the handler needs it only once.
+ */
 const MAX_KEPT_RESULT_LENGTH = 1_000;
 
 export type UndoCause = { readonly canceled: true } | { readonly error: string; readonly crashed?: true };
 
-/** The record is one of Ratchet's own, which no handler asks for. */
+/** Returns true for Ratchet's internal records, which a handler never asks for. */
 export const isOwn = ({ name }: Pick<StepRecord, 'name'>): boolean => name.startsWith('@');
 
 export class Records {
   readonly #all = new Map<string, StepRecord>();
-  /** Loaded, and the handler has not come to them yet. */
+  /** The names of the loaded records that the handler must reach in this replay, but has not reached yet. */
   readonly #unmet = new Set<string>();
   #lastNo = 0;
   #lastCommitNo = 0;
@@ -43,7 +64,8 @@ export class Records {
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
-    // A node of an older release replays without the order, and the steps that it adds build on that. So the order counts only after them.
+    // An older release ignores the answer numbers when it replays, and the steps that it adds depend on the order that
+    // it used instead. So drop the numbers of all records that ended before the last record from an older release.
     const unorderedUntil = Math.max(0, ...loaded.filter(isOfOlderRelease).map(({ endedAt = 0 }) => endedAt));
     const lastWaitNo = Math.max(
       0,
@@ -53,7 +75,8 @@ export class Records {
       const { answerNo = 0, endedAt = Infinity, isRolledBack, wroteRows, state, no } = record;
       this.#lastAnswerNo = Math.max(this.#lastAnswerNo, answerNo);
       if (endedAt < unorderedUntil) record = { ...record, answerNo: undefined };
-      // The handler caught this rollback and went on to a wait. A step that lost no writes must not repeat its effect after every wait.
+      // The handler caught this step's rollback and continued to a wait. The step lost no writes, so treat it as
+      // committed. Otherwise the step would repeat its effect after every wait.
       if (isRolledBack && !wroteRows && state === 'succeeded' && no < lastWaitNo)
         record = { ...record, isRolledBack: false };
       this.put(record);
@@ -65,7 +88,7 @@ export class Records {
     return this.#all.size;
   }
 
-  /** The size of all values and errors. */
+  /** The approximate total size of the values and errors in all records. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -74,12 +97,12 @@ export class Records {
     return this.#all.has(NOTES.undo);
   }
 
-  /** The job left its handler at a wait, so an earlier execution has run all code up to there. */
+  /** True if a wait is open. An earlier execution has then already run the handler's code up to that wait. */
   get hasOpenWait(): boolean {
     return this.#names(({ kind, state }) => kind === 'wait' && state === 'open').length > 0;
   }
 
-  /** The first that the replay has yet to come to. */
+  /** The name of the first record that the replay has not reached yet, or undefined if it has reached all records. */
   get firstUnmet(): string | undefined {
     return this.#unmet.size === 0 ? undefined : this.#unmet.values().next().value;
   }
@@ -92,7 +115,7 @@ export class Records {
     return (this.valueOf(ROUND) ?? { restarts: 0, optional: [] }) as Round;
   }
 
-  /** Returns the record that stores `round`. */
+  /** Returns the internal record in which to store `round`. */
   roundRecord(round: Round): StepRecord {
     return { ...(this.get(ROUND) ?? this.begin(ROUND, 'note')), value: JSON.stringify(round) };
   }
@@ -101,7 +124,10 @@ export class Records {
     return this.#names(({ kind, state }) => kind === 'step' && state === 'open');
   }
 
-  /** Returns the answers that a replay gives in order. A step that was rolled back runs again, and its new result takes the same place. */
+  /**
+   * Returns the recorded answers in the order in which a replay must deliver them. A step that was rolled back is
+   * included, because it runs again and its new result takes the same position.
+   */
   recordedAnswers(): { readonly answers: RecordedAnswer[]; readonly lastNo: number } {
     const { round } = this;
     const answers: RecordedAnswer[] = [];
@@ -122,6 +148,7 @@ export class Records {
     return text === undefined ? undefined : JSON.parse(text);
   }
 
+  /** Marks a record as reached by the handler, and returns the record. */
   meet(name: string): StepRecord | undefined {
     this.#unmet.delete(name);
     return this.#all.get(name);
@@ -131,7 +158,7 @@ export class Records {
     return (this.#lastNo += 1);
   }
 
-  /** One that is open, with the next number. It is not kept before it is `put`. */
+  /** Creates an open record with the next number. The record is not added to this collection until `put` is called. */
   begin(name: string, kind: StepKind, compensates = false): StepRecord {
     return { name, no: this.nextNo(), kind, state: 'open', tries: 0, failures: 0, compensates };
   }
@@ -143,7 +170,7 @@ export class Records {
     if (record.kind === 'commit') this.#lastCommitNo = Math.max(this.#lastCommitNo, record.no);
   }
 
-  /** As `put`, but a large result is not kept in memory. */
+  /** Adds a record that has been written to the store. Unlike `put`, this does not keep a large result in memory. */
   putWritten(record: StepRecord): void {
     const { value, state, kind } = record;
     const isResult = state === 'succeeded' && (kind === 'step' || kind === 'wait');
@@ -156,7 +183,10 @@ export class Records {
     this.#all.delete(name);
   }
 
-  /** The step started after the last `ctx.commit`, and has not failed in every run. */
+  /**
+   * Returns true if the step started after the last `ctx.commit` and may have had an effect. A failed step qualifies
+   * only if an earlier run succeeded and was rolled back.
+   */
   isUndoable(record: StepRecord): boolean {
     const { kind, state, no } = record;
     if (kind !== 'step' || no <= this.#lastCommitNo || isOwn(record)) return false;
@@ -164,8 +194,10 @@ export class Records {
   }
 
   /**
-   * Returns what a step answers in the replay of an undo, or undefined for no answer. The undo follows the recorded way even through steps
-   * that were rolled back, and whose second run has not succeeded, because the later compensations lie on that way.
+   * Returns the record with which to answer a step when the handler is replayed for an undo, or undefined if the step
+   * gets no answer. A rolled back step whose second run has not succeeded is answered with its first result, unless the
+   * handler caught the second run's failure. The handler then follows its original path, which leads to the later
+   * compensations.
    */
   answerInUndo(record: StepRecord): StepRecord | undefined {
     const { earlier } = attemptNoteOf(record);
@@ -175,12 +207,18 @@ export class Records {
     return { ...record, state: 'succeeded', value: earlier.value };
   }
 
-  /** Some step could be undone, if a deploy has given it a compensation. */
+  /**
+   * Returns true if any step could still be undone. Steps recorded without a compensation count too, because a deploy
+   * may have added one.
+   */
   hasUndoableSteps(): boolean {
     return this.#names((record) => this.isUndoable(record) && !this.#isUndone(record)).length > 0;
   }
 
-  /** The steps since the last commit that have a compensation to run, or may have once they are run again; the last one first. */
+  /**
+   * Returns the steps since the last `ctx.commit` whose compensation has yet to run, the latest step first. This
+   * includes unfinished steps, which the undo runs again first.
+   */
   owed(): StepRecord[] {
     return [...this.#all.values()]
       .filter((record) => record.compensates && this.isUndoable(record) && !this.#isUndone(record))
@@ -191,7 +229,11 @@ export class Records {
     return [...this.#all.values()].filter(({ kind, state }) => kind === 'batch' && state === 'open');
   }
 
-  /** Ends those of the handler, and of the retries of its steps: an undo does not sit out their backoff. Undefined: there is none. */
+  /**
+   * Returns the write that closes the waits which an undo does not need, or undefined if there are no such waits. These
+   * are the handler's own waits and the retry delays of its steps. The retry delays of compensations and the waits for
+   * open batches stay open.
+   */
   endWaitsBesideUndo(): Pick<StepWrite, 'records' | 'forget' | 'unawait'> | undefined {
     const owed = this.owed().map(({ name }) => retryOf(undoOf(name), this.get(undoOf(name))?.tries ?? 0));
     const kept = new Set([...owed, ...this.openBatches().map(({ name }) => endOf(name))]);
@@ -204,8 +246,13 @@ export class Records {
   }
 
   /**
-   * Takes a redrive in, and returns the write that makes it last; undefined when there was none. An undo that failed goes on. Otherwise
-   * the steps that failed the job run again; and after an undo so does all from the first step that was undone, since what followed built on it.
+   * Applies a pending redrive to the records, and returns the write that stores the changes. Returns undefined if the
+   * job was not redriven.
+   *
+   * - After a failed undo, the undo continues.
+   * - Otherwise the steps that made the job fail run again.
+   * - After a complete undo, everything from the first undone step also runs again, because later steps depended on
+   *   that step.
    */
   takeRedrive(): Pick<StepWrite, 'records' | 'forget' | 'undo' | 'hashesKeys'> | undefined {
     if (!this.#all.has(NOTES.redriven)) return undefined;
@@ -213,7 +260,7 @@ export class Records {
     const { round } = this;
     const lastNo = this.#lastNo;
     const undoGoesOn = this.#all.has(NOTES.undo) && !this.#all.has(NOTES.undone);
-    // Their branches went with the live job.
+    // Delete the open waits, because the store deleted their branches when the job went to the dead letter.
     const gone = [NOTES.redriven, ...this.#names(({ kind, state }) => kind === 'wait' && state === 'open')];
     const records: StepRecord[] = [];
     if (undoGoesOn)
@@ -229,7 +276,8 @@ export class Records {
         ({ state, no, name }) =>
           state === 'failed' && no < undoneFrom && (no > lastGood || escaped.includes(name)),
       );
-      // A batch keeps its jobs: they are redriven by themselves. One that an undo has stopped is sent anew.
+      // A failed batch is reopened and keeps its child jobs, which the user redrives separately. A batch that an undo
+      // has stopped is enqueued again from scratch.
       const again = failed.filter(({ kind }) => kind === 'batch');
       const stopped = this.#all.has(NOTES.undone) ? this.openBatches() : [];
       const anew = [
@@ -272,7 +320,10 @@ export class Records {
     return this.get(undoOf(name))?.state === 'succeeded';
   }
 
-  /** The steps of a transaction that was rolled back run again and may give other results, so the handler need not ask for them. */
+  /**
+   * Collects the records that the handler must reach in this replay. Rolled back steps are left out, because they run
+   * again and may return different results, which can lead the handler along a different path.
+   */
   #expectAll(): void {
     this.#unmet.clear();
     this.#lastCommitNo = 0;
@@ -289,7 +340,10 @@ export class Records {
   }
 }
 
-/** The step has not ended, or the transaction around it was rolled back. A permanent failure stays, also after a rollback. */
+/**
+ * Returns true if the step has not ended, or succeeded in a transaction that was rolled back. A permanent failure stays
+ * final even after a rollback.
+ */
 export function needsRun({ state, isRolledBack }: StepRecord): boolean {
   return state === 'open' || (state === 'succeeded' && isRolledBack === true);
 }
@@ -303,18 +357,24 @@ function isOptional({ no }: StepRecord, { optional }: Round): boolean {
   return optional.some(([after, upTo]) => no > after && no <= upTo);
 }
 
-/** Every answer of this release has a number, except a false `ctx.changed`. */
+/**
+ * Returns true if an older release wrote the record. The current release gives every answer a number, except a false
+ * result of `ctx.changed`.
+ */
 function isOfOlderRelease(record: StepRecord): boolean {
   return (
     record.answerNo === undefined && record.state !== 'open' && record.kind !== 'changed' && !isOwn(record)
   );
 }
 
-/** What the value of a step holds while the step is open, and beside its failure. */
+/** The data in a record's `value` while the step is open. A failed step stores `earlier` next to its error details. */
 export interface AttemptNote {
-  /** For how long its service has been down, by the waits so far. */
+  /** How long the service that the step calls has been down, measured as the sum of the retry delays so far. */
   readonly outageMs?: number | undefined;
-  /** The step succeeded once, in a transaction that was rolled back. Its effect outside the database still has to be undone. */
+  /**
+   * Set if the step succeeded earlier in a transaction that was rolled back. An undo must still compensate the step's
+   * effects outside the database.
+   */
   readonly earlier?: { readonly value?: string | undefined } | undefined;
 }
 

@@ -1,6 +1,8 @@
 /**
- * Keeps `ctx.logger` from repeating its lines in every replay. The code between the steps is silent for as long as it repeats what an
- * earlier execution has run. If the handler ends there, or reaches a new step, the lines since its last step were no repeats, and are written after all.
+ * Keeps `ctx.logger` from repeating its lines in every replay. `JobSteps` passes in the lines that the handler logs
+ * between steps. While the replay repeats code that an earlier execution has run, those lines are held back, and the
+ * next recorded step discards them. If the handler ends or reaches a new step instead, the held lines are new and are
+ * written.
  */
 import type { Replay } from './replay.js';
 
@@ -8,7 +10,10 @@ const MAX_HELD_LINES = 100;
 
 export class RepeatedLines {
   #held: (() => void)[] = [];
-  /** The job left at a wait, so all code up to that wait has run, including the code after its last recorded answer. */
+  /**
+   * True from the start of a replay with an open wait until the handler gets a new answer. An earlier execution has run
+   * all code up to that wait, including the code after the last recorded answer.
+   */
   #awaitsNewAnswer: boolean;
 
   constructor(private readonly replay: Replay) {
@@ -22,12 +27,15 @@ export class RepeatedLines {
     else if (this.#held.push(line) > MAX_HELD_LINES) this.#held.shift();
   }
 
-  /** The handler has reached its next step, so the lines before it were repeats. */
+  /**
+   * Discards the held lines. Called when the handler reaches a step that shows that an earlier execution has logged
+   * those lines.
+   */
   forget(): void {
     this.#held.length = 0;
   }
 
-  /** The handler gets an answer that it never had before. */
+  /** Called when the handler gets an answer that no earlier execution has received. */
   goOn(): void {
     if (this.#awaitsNewAnswer) this.forget();
     this.#awaitsNewAnswer = false;

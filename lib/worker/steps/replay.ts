@@ -1,10 +1,14 @@
 /**
- * The course of one execution that has steps: when new work may start, and how the execution ends. It knows nothing about what steps do.
+ * Controls one execution of a job with steps: when new work may start, and how the execution ends. `JobSteps` creates
+ * it. An answer is what a call such as `ctx.step` resolves or rejects with (see answers.ts). The execution has four
+ * phases:
  *
- * - Catching up: new work waits until the handler has asked for everything that is recorded. If it never does, its code has changed.
- * - Running: the execution does not end while work is *busy*, whatever the handler does.
- * - Ending: the first end counts. Nothing new starts, and the calls that have no answer are rejected or parked (handler-calls.ts).
- * - Over: nothing is busy, and a handler whose calls were rejected has had time to clean up. `onEnd` has been called.
+ * - Catching up: New work waits until the handler has reached all its records. If the handler never does, its code has
+ *   changed, and the job fails.
+ * - Running: The execution cannot end while work inside `busy` is in progress, even if the handler ends.
+ * - Ending: The first end decides the outcome. No new work starts, and unanswered calls are rejected or parked (see
+ *   handler-calls.ts).
+ * - Over: No work is in progress, and a handler whose calls were rejected has had time to clean up. `onEnd` is called.
  */
 import { setImmediate } from 'node:timers';
 import type { RenewedMap } from '../../support/collections/renewed-map.js';
@@ -30,24 +34,33 @@ export type ReplayEnd =
   | HandlerEnd
   /** The job leaves its handler at a wait or a long retry. */
   | { readonly left: 'waiting' }
-  /** The claim is lost, or the node does not know what was written. The job is released, and the next replay reads the truth. */
+  /**
+   * The claim is lost, or the node does not know what was written. The job is released, and the next replay reads the
+   * records from the store.
+   */
   | { readonly left: 'lost' }
   /** The job is released between two steps. This does not count as an attempt. */
   | { readonly left: 'released'; readonly why: string }
-  /** The database or the app's pool was out of reach. The job comes back later, and this does not count as an attempt. */
+  /**
+   * The database or the app's connection pool was unavailable. The job runs again later, and this does not count as an
+   * attempt.
+   */
   | { readonly left: 'outage'; readonly cause: unknown }
-  /** The undo is complete. */
+  /** The job was canceled, and its undo is complete. */
   | { readonly left: 'canceled' }
-  /** The job fails permanently, without a further undo. */
+  /** The job fails permanently, and no further undo starts. */
   | { readonly left: 'failed'; readonly text: string };
 
-/** Thrown inside work whose execution is ending, so that the work stops. It never reaches a handler. */
+/** An internal error that stops the engine's work when the execution is ending. A handler never sees this error. */
 export class Halt extends Error {}
 
 /**
- * - `new` work waits until the replay has caught up, and does not start once the execution is ending.
- * - A `rerun` of a step that was rolled back does not wait, because the handler needs its result to reach the later records.
- * - `own` work of the engine always starts at once.
+ * Decides when work that is passed to `Replay.busy` may start.
+ *
+ * - `new` work waits until the replay has reached all records. It does not start if the execution is ending.
+ * - A `rerun` of a rolled back step does not wait, because the handler needs the step's result to reach the later
+ *   records.
+ * - `own` work is Ratchet's internal work, and always starts immediately.
  */
 export type WorkKind = 'new' | 'rerun' | 'own';
 
@@ -59,17 +72,21 @@ export interface ReplayParts {
   readonly node: {
     readonly journal: Pick<Journal, 'write'>;
     readonly surrounding: Pick<SurroundingTransactions, 'spoil'>;
-    /** How long the replay waits for the handler to ask for a recorded step, as in a parallel branch that does something else first. */
+    /**
+     * How long the replay waits for the handler to reach a recorded step. A parallel branch may do slow work before its
+     * next step.
+     */
     readonly graceMs: number;
-    /** The executions of this node that have busy work. */
+    /** The executions on this node that have work in progress. */
     readonly busy: RenewedMap<Replay, true>;
   };
   readonly log: { warn(line: string): void };
   readonly context: { abort(reason: Error): void };
-  /** The time until the timeout of the job. */
+  /** Returns the milliseconds until the job times out. */
   readonly timeLeftMs: () => number;
+  /** Called when the job has made progress that resets its failure count. */
   readonly onAdvance: () => void;
-  /** Called once. */
+  /** Called once, when the execution is over. */
   readonly onEnd: (end: ReplayEnd) => void;
 }
 
@@ -81,17 +98,25 @@ export class Replay {
     (transaction) => this.parts.node.surrounding.spoil(transaction, this.parts.job),
   );
   readonly heldUp = new HeldUpTime();
-  /** Set by the first wait of the execution (open-waits.ts). */
+  /** The open waits of the execution (see open-waits.ts). Undefined until the first wait. */
   waits: { readonly size: number; advance(): void; close(): void } | undefined;
-  /** Rises with everything that makes a check of the waits out of date. */
+  /**
+   * A counter that increases whenever work or a wait starts. A check of the waits compares it to detect that its result
+   * is stale.
+   */
   changes = 0;
-  /** The execution ends only after a `running` handler has ended or was parked. The undo waits for its handler by itself. */
+  /**
+   * While this is `running`, the execution may wait for the handler before it ends. An undo leaves this at
+   * `not awaited`, because `Undo` waits for the handler itself.
+   */
   handler: 'running' | 'not awaited' = 'not awaited';
   #busyCount = 0;
   #rerunCount = 0;
-  /** These wait for the replay to catch up: new work, calls of `ctx.changed`, and the end of a handler that has returned. */
+  /** The number of pieces of new work that are waiting for the replay to reach all records. */
   #waitingWorkCount = 0;
+  /** The callbacks of the `ctx.changed` calls that are waiting for the replay to reach all records. */
   #questions: ((hasCaughtUp: boolean) => void)[] = [];
+  /** The result of a handler that returned before the replay had reached all records. */
   #returned: HandlerEnd | undefined;
   #caughtUp: Waiters | undefined;
   #idle: Waiters | undefined;
@@ -99,22 +124,24 @@ export class Replay {
   #stall: Alarm | undefined;
   #cleanupTime: Alarm | undefined;
   #isAborted = false;
-  /** A drain lets the running steps finish, and only then aborts the signal. */
+  /**
+   * The reason with which to abort `ctx.signal` once no step is running. A drain lets the running steps finish first.
+   */
   #abortWhenIdle: Error | undefined;
   #end: ReplayEnd | undefined;
   #hasEnded = false;
 
   constructor(private readonly parts: ReplayParts) {}
 
-  /** Nothing new starts. */
+  /** True once the execution has started to end or was aborted. No new steps start after that. */
   get isEnding(): boolean {
     return this.#end !== undefined || this.#isAborted;
   }
 
-  /** Nobody waits for the database on behalf of this execution. */
+  /** Returns true once the execution was aborted or has ended. Its database requests are then no longer retried. */
   readonly isOver = (): boolean => this.#isAborted || this.#hasEnded;
 
-  /** The handler is still repeating what an earlier execution has done. */
+  /** True while the handler is still repeating what an earlier execution has done. */
   get isCatchingUp(): boolean {
     return this.records.firstUnmet !== undefined || this.answers.hasRecorded;
   }
@@ -123,24 +150,36 @@ export class Replay {
     return this.#busyCount;
   }
 
-  /** Only an open wait can make the handler go on. */
+  /**
+   * True if no work is in progress and no answer is being delivered, so that only the end of a wait can continue the
+   * handler.
+   */
   get isIdle(): boolean {
     return (
       this.#busyCount === 0 && !this.answers.isFlowing && (!this.answers.isHolding || this.#rerunCount > 0)
     );
   }
 
-  /** A wait that ends is a new answer, so it has to follow the recorded ones. */
+  /**
+   * True if open waits may end now. The end of a wait is a new answer, so it normally must wait until the handler has
+   * reached all records.
+   */
   get mayEndWaits(): boolean {
     return this.records.firstUnmet === undefined || this.#rerunCount > 0 || this.records.isUndoing;
   }
 
-  /** The grace, shortened so that waiting for the handler does not make the job time out. */
+  /**
+   * How long to wait for the handler: `graceMs`, but at most half of the time until the timeout, so that the waiting
+   * does not make the job time out.
+   */
   get patienceMs(): number {
     return Math.min(this.parts.node.graceMs, this.parts.timeLeftMs() / 2);
   }
 
-  /** Ends the execution past its handler. The pending calls of the handler reject with `reason`, or with an error that describes the end. */
+  /**
+   * Ends the execution without waiting for the handler's result. Pending calls that are not parked reject with
+   * `reason`, or else with an `ExecutionEndedError`.
+   */
   end(end: ReplayEnd, reason?: Error): void {
     const isLost = 'left' in end && end.left === 'lost';
     if (!this.isEnding) {
@@ -148,19 +187,22 @@ export class Replay {
       const rejected = isWaiting || this.records.isUndoing ? 'calls in a transaction' : 'all calls';
       this.calls.stop(rejected, () => reason ?? reasonOf(end, this.parts.job));
     }
-    // A lost claim replaces an earlier end, because nothing else can be recorded.
+    // A lost claim overrides an earlier end, because no other outcome can be recorded without the claim.
     if (!this.#end || isLost) this.#end = end;
     if (reason && describeError(reason).code === 'JOB_ABORTED') this.#abortWhenIdle ??= reason;
     this.answers.close();
     this.#stopWaiting();
   }
 
-  /** Ends the execution for an error of the engine's own work. */
+  /** Ends the execution because of an error outside a step's function, such as a failed write of a record. */
   fail(error: unknown): void {
     this.end(isOutage(error) ? { left: 'outage', cause: error } : { error });
   }
 
-  /** The job was canceled, has timed out, has lost its claim, or its node shuts down. */
+  /**
+   * Stops the execution because the job was canceled, timed out or lost its claim, or because the node is shutting
+   * down.
+   */
   abort(reason: Error): void {
     if (!this.#isAborted) this.calls.stop('all calls', () => reason);
     this.#isAborted = true;
@@ -168,7 +210,10 @@ export class Replay {
     this.#stopWaiting();
   }
 
-  /** The database has said that the claim is lost. The steps that run beside this one are aborted, because nothing of them can be recorded. */
+  /**
+   * Ends the execution because the database has reported that the claim is lost. Running steps are aborted, because
+   * their results can no longer be recorded. Always throws `Halt`.
+   */
   lose(): never {
     const { job, context } = this.parts;
     const reason = new RatchetAbort('lost', job.name, job.id);
@@ -179,8 +224,9 @@ export class Replay {
   }
 
   /**
-   * The call will get no answer. As a rule its promise settles when the other steps have ended too. Otherwise the handler would end its
-   * transaction under a step that still writes. After an abort, which a step may ignore for long, a call outside of a transaction does not wait.
+   * Rejects or parks a call that will get no answer. Normally this is delayed until all running steps have ended,
+   * because the handler could otherwise end its transaction while a step is still writing. After an abort, a call
+   * outside a transaction is not delayed, because a running step may ignore the abort for a long time.
    */
   halt(call: AnyCall): void {
     const waitsForOthers = !this.#isAborted || call.kind.transaction !== undefined;
@@ -188,13 +234,18 @@ export class Replay {
     else this.advance();
   }
 
-  /** Fails the job, because its handler no longer fits the recorded `step`. */
+  /** Fails the job with `STEPS_CHANGED`, because the handler's code no longer matches the recorded `step`. */
   changed(step: string, how: string, waitedMs?: number): void {
     const { message } = new StepsChangedError(this.parts.owner, step, how, waitedMs);
     this.end({ left: 'failed', text: `StepsChangedError: ${message}` });
   }
 
-  /** @param isComplete - the handler should have asked for every record. A branch that it no longer awaits may still be on its way. */
+  /**
+   * Called when the handler has returned or thrown.
+   *
+   * @param isComplete - True if the handler returned normally, and so should have reached all records. If it has not,
+   * the end is delayed, because a branch that the handler did not await may still reach them.
+   */
   handlerEnded(end: HandlerEnd, isComplete: boolean): void {
     this.handler = 'not awaited';
     if (isComplete && !this.isEnding && this.records.firstUnmet !== undefined) this.#returned = end;
@@ -202,7 +253,10 @@ export class Replay {
     this.advance();
   }
 
-  /** Earlier executions of the job on this node whose steps still run after a cancel or a timeout. Each promise resolves when they have ended. */
+  /**
+   * Returns one promise for each earlier execution of this job that still runs steps on this node, for example after a
+   * cancel or a timeout. Each promise resolves when those steps have ended.
+   */
   stragglers(): Promise<void>[] {
     const { node, job } = this.parts;
     return [...node.busy.keys()]
@@ -210,23 +264,26 @@ export class Replay {
       .map((other) => (other.#idle ??= new Waiters()).wait());
   }
 
-  /** Resolves when the handler has asked for a step, has got its answers, or has ended. */
+  /** Resolves at the next change of state, for example when the handler calls a step, receives its answers, or ends. */
   whenChanged(): Promise<void> {
     return (this.#progress ??= new Waiters()).wait();
   }
 
-  /** The handler has asked for a name. */
+  /** Notes that the handler has reached the step or wait with this name, and returns its record if there is one. */
   meet(name: string): StepRecord | undefined {
     const record = this.records.meet(name);
     this.#progress?.tell();
     if (!record) return undefined;
     this.#stall?.clear();
-    // The caller gives the recorded answer, or starts the work, within this turn.
+    // Continue in a microtask, so that the caller can first queue the recorded answer or start the step.
     void Promise.resolve().then(() => this.#met());
     return record;
   }
 
-  /** Resolves with whether the handler asks for all of its records, although the caller does not go on. A patient caller waits for the grace. */
+  /**
+   * Resolves to true if the handler reaches all its records while the calling branch is blocked. With `isPatient`, the
+   * handler has `graceMs` to reach each next record. Otherwise the handler has only one tick of the event loop.
+   */
   async catchesUp(isPatient: boolean): Promise<boolean> {
     if (!isPatient) await new Promise(setImmediate);
     const hasCaughtUp = this.records.firstUnmet === undefined;
@@ -237,7 +294,10 @@ export class Replay {
     });
   }
 
-  /** Runs work that the execution does not end before. The work starts within this call when it has nothing to wait for. */
+  /**
+   * Runs work that must finish before the execution can end. If the work has nothing to wait for, it starts
+   * synchronously.
+   */
   async busy<T>(work: () => Promise<T>, kind: WorkKind = 'new'): Promise<T> {
     const { busy } = this.parts.node;
     this.#busyCount += 1;
@@ -257,7 +317,10 @@ export class Replay {
     }
   }
 
-  /** Runs all attempts of a step that was rolled back. The handler is not expected to reach its later records in that time. */
+  /**
+   * Runs all attempts of a step that was rolled back. In the meantime, the handler is not expected to reach its later
+   * records.
+   */
   async rerun<T>(work: () => Promise<T>): Promise<T> {
     this.#rerunCount += 1;
     try {
@@ -267,7 +330,11 @@ export class Replay {
     }
   }
 
-  /** Must be called inside busy work. @throws Halt, and what the database refuses. */
+  /**
+   * Writes records to the store, and then updates the records in memory. Must be called inside `busy`.
+   *
+   * @throws Halt if the claim is lost, or the store's error if the database rejects the write.
+   */
   write(write: Write): Promise<void> {
     const { job, node } = this.parts;
     return node.journal
@@ -275,15 +342,20 @@ export class Replay {
       .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
   }
 
+  /** Applies a write that the store has committed to the records in memory. */
   written({ records, forget = [], advances }: Write): void {
     for (const name of forget) this.records.forget(name);
     for (const record of records) this.records.putWritten(record);
     if (advances) this.parts.onAdvance();
   }
 
-  /** Gives an ended record its place among the answers. The caller must pass that number to `answers.give` or `answers.drop`. */
+  /**
+   * Returns the ended record with its answer number. The caller must pass that number to `answers.give` or
+   * `answers.drop`.
+   */
   numbered(record: StepRecord): StepRecord {
-    // What followed a rolled back step was built on the order of that time, including the idempotency keys that other systems have seen.
+    // A rolled back step keeps its original number. Later steps depended on the original order, and other systems have
+    // already seen the idempotency keys of those steps.
     const keepsPlace = record.isRolledBack && record.answerNo !== undefined;
     return {
       ...record,
@@ -292,7 +364,7 @@ export class Replay {
     };
   }
 
-  /** Writes a record that the handler gets as an answer, and returns it with its number. */
+  /** Writes a record that the handler will get as an answer, and returns the record with its answer number. */
   async writeAnswer(record: StepRecord, rest: Omit<Write, 'records'> = {}): Promise<StepRecord> {
     const numbered = this.numbered(record);
     try {
@@ -304,7 +376,10 @@ export class Replay {
     return numbered;
   }
 
-  /** Is called after every change, and decides what follows. */
+  /**
+   * Moves the execution on by ending it, checking for a stalled replay, or checking the waits. Call this after every
+   * change of state.
+   */
   advance(): void {
     this.#progress?.tell();
     if (this.#hasEnded) return;
@@ -329,7 +404,10 @@ export class Replay {
     this.advance();
   }
 
-  /** Steps that still run give their answers. After an error, the next call of their branch rejects, so that the branch can clean up. */
+  /**
+   * Ends the execution with the handler's own result or error. Steps that are still running deliver their answers.
+   * After an error, the next step of each remaining branch rejects, so that the branch can clean up.
+   */
   #endByHandler(end: HandlerEnd): void {
     if (!this.#isAborted) {
       const rejected = 'error' in end ? 'steps' : 'calls in a transaction';
@@ -357,19 +435,23 @@ export class Replay {
     (this.#stall ??= new Alarm(realTime)).setIfSooner(this.parts.node.graceMs, () => this.#stalled());
   }
 
-  /** The handler has not asked for its next record in time. Whatever may be holding it up gives way, the most harmless thing first. */
+  /**
+   * Called when the handler has not reached its next record within `graceMs`. Tries the least harmful fix first: answer
+   * pending `ctx.changed` calls with false, or else give up the recorded order, or else fail the job.
+   */
   #stalled(): void {
     const { firstUnmet } = this.records;
     const { node, log } = this.parts;
     if (this.#questions.length > 0) for (const answer of this.#questions.splice(0)) answer(false);
     else if (this.answers.isHolding) {
       log.warn(
-        'The handler did not ask for its recorded steps in their recorded order, so this replay answers them in the order in which it asks. ' +
-          'This is expected after a deploy that reorders steps. Otherwise, move the slow work between two steps into a step.',
+        'The handler did not call its steps in the recorded order, so this replay returns their results in the order ' +
+          'of the calls. This is expected after a deploy that reorders steps. Otherwise the handler probably does ' +
+          'slow work between two steps. Move that work into a step.',
       );
       this.answers.giveUpOrder();
     } else if (firstUnmet !== undefined && !this.answers.isFlowing && this.#rerunCount === 0) {
-      const how = this.#returned ? 'has returned without coming to' : 'no longer comes to';
+      const how = this.#returned ? 'returned without reaching' : 'no longer reaches';
       this.changed(firstUnmet, how, this.#returned ? undefined : node.graceMs);
     }
     this.advance();
@@ -388,7 +470,10 @@ export class Replay {
     void Promise.resolve().then(() => inOwnContext(() => this.parts.onEnd(end)));
   }
 
-  /** An aborted handler keeps its slot until it ends, as a handler without steps does. Any other handler gets a limited time to clean up. */
+  /**
+   * Returns true if the execution must keep waiting for the handler. An aborted handler keeps its slot until it ends,
+   * like a handler without steps. Any other handler whose calls were rejected gets `patienceMs` to clean up.
+   */
   #awaitsHandler(): boolean {
     const { calls } = this;
     if (this.handler !== 'running' || calls.isExhausted) return false;
@@ -403,12 +488,12 @@ export class Replay {
 }
 
 function reasonOf(end: ReplayEnd, { name }: ClaimedJob): Error {
-  if (!('left' in end)) return new ExecutionEndedError(name, 'it has failed');
+  if (!('left' in end)) return new ExecutionEndedError(name, "an error occurred outside the step's function");
   const why = {
-    lost: 'a record of its steps may not have been written',
+    lost: 'a step record may not have been saved',
     waiting: 'the job has to wait',
     released: 'the job was released',
-    outage: 'the database is out of reach',
+    outage: 'the database is unavailable',
     canceled: 'the job was canceled',
     failed: 'the job has failed',
   };

@@ -1,4 +1,7 @@
-/** Reads what a handler gives to `ctx.step` and to its waits. */
+/**
+ * Validates the arguments of `ctx.step`, `ctx.defer`, `ctx.timer` and the waits. `JobSteps` and the job context call
+ * these functions, which throw `InvalidStepError` for an invalid argument.
+ */
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
 import { readRetry } from '../../jobs/retry-option.js';
@@ -72,7 +75,7 @@ export function readBranches(call: string, waits: unknown): Branch[] {
   return readStepInput(call, 'waits', waits, (input) => {
     const names = isPlainObject(waits) ? Object.keys(waits) : [];
     if (names.length === 0 || names.length > MOST_BRANCHES)
-      input.refuse(`an object of 1 to ${MOST_BRANCHES} waits by name`);
+      input.refuse(`an object with 1 to ${MOST_BRANCHES} named signals or timers`);
     return names.map((name) => ({
       branch: accept.text(JOB_LIMITS.nameLength)(input.at(name, name)),
       ...readWait(input.at(name)),
@@ -80,7 +83,7 @@ export function readBranches(call: string, waits: unknown): Branch[] {
   });
 }
 
-/** `signal`, and `timeout` if it has one. */
+/** Returns the branches for `ctx.waitForSignal`: one named `signal`, and one named `timeout` if that option is set. */
 export function readSignalBranches(call: string, signal: unknown, options: unknown): Branch[] {
   const rules = { ...SIGNAL_RULES, timeout: accept.duration } satisfies RulesFor<WaitForSignalOptions>;
   const { key, since, timeout } = readStepInput(call, 'options', options, (input) => {
@@ -89,7 +92,9 @@ export function readSignalBranches(call: string, signal: unknown, options: unkno
   });
   const wait = readStepInput(call, 'signal', signal, (input) => {
     const read = readWait(input);
-    return read.signal === undefined ? input.refuse('what defineSignal() returned, or its for(key)') : read;
+    return read.signal === undefined
+      ? input.refuse('a signal from defineSignal(), or the result of its for(key) method')
+      : read;
   });
   return [
     { branch: 'signal', ...wait, key: key ?? wait.key, sinceMs: since ?? wait.sinceMs },
@@ -108,5 +113,5 @@ function readWait(input: Input): Omit<Branch, 'branch'> {
   if (isDate(until)) return { until };
   return typeof delayMs === 'number'
     ? { delayMs }
-    : input.refuse('what Signal.for(key) or ctx.timer() returned');
+    : input.refuse('a signal from defineSignal(), the result of its for(key) method, or a ctx.timer()');
 }

@@ -1,6 +1,7 @@
 /**
- * Runs one attempt of a transactional step: its function and its record in one transaction of the app. The step is charged only for what
- * its function did. A transaction that cannot start releases the job, and a conflict of Ratchet's own statements repeats the attempt.
+ * Runs one attempt of a transactional step, so that the step's writes and its record commit in one transaction.
+ * `Attempts` calls this. Only the step's own errors may use a retry. If the database is unavailable, the job runs again
+ * later. If Ratchet's own statements hit a conflict, the attempt is repeated.
  */
 import { describeError } from '../../errors/describe-error.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
@@ -16,7 +17,10 @@ import type { ExecutionLog, SettlementMaker } from '../execution/outcome.js';
 import { Halt, type Replay, type Write } from './replay.js';
 import type { StepsContext, StepScope } from './step.js';
 
-/** The pauses before an attempt is repeated without a charge. The next fault after these counts as a failure of the step. */
+/**
+ * The delays before an attempt is repeated without using a retry. When the list is used up, the next error counts as a
+ * failure of the step.
+ */
 const UNCHARGED_DELAYS_MS = [5, 10, 20, 50, 100, 200, 400, 800];
 
 export interface StepTransactionParts {
@@ -32,19 +36,21 @@ export interface StepTransactionParts {
 export interface TransactionalAttempt {
   readonly name: string;
   readonly settings: TransactionSettings;
-  /** Calls the function of the step, and returns the record of its success. */
+  /** Calls the step's function, and returns a succeeded record with the result. */
   readonly call: (scope: StepScope) => Promise<StepRecord>;
-  /** What is written together with that record. */
+  /** The other changes to write together with the step's record. */
   readonly write: Omit<Write, 'records'>;
 }
 
-/** The transaction was rolled back for a reason that is not the step's. */
+/**
+ * Wraps an error that rolled back the transaction, but that the step did not cause. Such an error does not use a retry.
+ */
 class Excused {
   constructor(readonly error: unknown) {}
 }
 
 export class StepTransactions {
-  /** How many steps are waiting for their transaction to start. */
+  /** The number of steps that are waiting for their transaction to start. */
   waitingCount = 0;
   #hasCommitted = false;
 
@@ -54,15 +60,16 @@ export class StepTransactions {
   ) {}
 
   /**
-   * Returns the committed record. Must be called inside busy work.
+   * Runs the attempt, and returns the committed record. Must be called inside `Replay.busy`.
    *
-   * @throws Halt, or the failure of the step once its transaction is rolled back for certain.
+   * @throws Halt if the execution ends, or the step's error once the transaction has definitely been rolled back.
    */
   async run(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { transactions, context, job } = this.parts;
     if (!transactions.mayBeStrict?.(attempt.settings)) return this.#untilCharged(attempt);
-    // Above READ COMMITTED, any change to the job's row during the transaction makes the write of the record fail. Under SERIALIZABLE, a
-    // change by the transaction itself conflicts with other jobs. So the row is changed before and after, and progress reports wait.
+    // Above READ COMMITTED, writing the record fails if another session changes the job's row during the transaction.
+    // Under SERIALIZABLE, a change by the transaction itself conflicts with other jobs. So update the row only before
+    // and after the transaction, and hold back progress reports in between.
     const { undo, forget = [], advances } = attempt.write;
     const releaseProgress = context.holdProgress();
     try {
@@ -79,7 +86,10 @@ export class StepTransactions {
     }
   }
 
-  /** The step has succeeded, so an error here must not become its failure. */
+  /**
+   * Writes the changes that had to wait for the commit. The step has already succeeded, so an error here ends the
+   * execution instead of failing the step.
+   */
   async #writeAfterCommit(write: Write): Promise<void> {
     try {
       await this.replay.write(write);
@@ -89,6 +99,7 @@ export class StepTransactions {
     }
   }
 
+  /** Repeats the attempt until it succeeds, or fails with an error that uses a retry. */
   async #untilCharged(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { log, context } = this.parts;
     for (let tries = 1; ; tries += 1) {
@@ -97,7 +108,7 @@ export class StepTransactions {
       const delayMs = listedDelayMs(UNCHARGED_DELAYS_MS, tries);
       if (delayMs === undefined) throw ended.error;
       log.debug(
-        `Step "${attempt.name}" was rolled back and runs again. This does not use a retry. The cause: ${redactedMessage(ended.error)}`,
+        `Step "${attempt.name}" was rolled back and will run again. This does not use a retry. The cause: ${redactedMessage(ended.error)}`,
       );
       await sleep(realTime, delayMs, context.signal);
       if (this.replay.isOver()) throw new Halt();
@@ -107,7 +118,8 @@ export class StepTransactions {
   async #once(attempt: TransactionalAttempt): Promise<StepRecord | Excused> {
     const { signal } = this.parts.context;
     const transaction = await this.#begin(attempt);
-    // The locks must not be kept from the next execution, however long the function goes on.
+    // Roll back as soon as the job is aborted. The step's function may keep running, and its locks must not block the
+    // next execution.
     const rollBack = (): void => void transaction.rollBack(signal.reason as Error);
     signal.addEventListener('abort', rollBack);
     let hasReturned = false;
@@ -151,7 +163,8 @@ export class StepTransactions {
       );
     } catch (error) {
       if (error instanceof Halt || replay.isOver()) throw new Halt();
-      // The function has not run, so nothing is undone. After a fault of the set-up, a redrive goes on at this step.
+      // The step's function has not run, so this is not a failure of the step. A configuration error fails the job
+      // without an undo, and a redrive continues at this step.
       if (describeError(error).code === 'STORE_FAULT') replay.end({ left: 'outage', cause: error });
       else replay.end({ left: 'failed', text: outcome.errorOf(error) });
       throw new Halt();
@@ -175,7 +188,7 @@ export class StepTransactions {
         async () => ((await node.store.loadResults(job, [record.name])) ?? replay.lose()).has(record.name),
       );
       if (!isCommitted) {
-        // The claim may still be held, so the steps beside this one may finish.
+        // Use `end` instead of `lose`, because the claim may still be held. Parallel steps can then finish.
         replay.end({ left: 'lost' });
         throw new Halt();
       }

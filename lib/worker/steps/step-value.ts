@@ -1,18 +1,23 @@
 /**
- * Encodes the result of a step. The handler goes on with what is stored, so a result is never replaced by a note, as the result of a job
- * may be. A result that cannot be stored fails the step, and a result that loses something gets one warning.
+ * Encodes the result of a step as JSON for `Attempts`. The handler continues with the stored value, so a step's result
+ * is never replaced by a placeholder, as a job's result can be. A result that cannot be stored fails the step. A result
+ * that loses data in JSON causes one warning.
  */
 import { types } from 'node:util';
 import { InvalidStepError } from '../../errors/step-errors.js';
+import { withFullStop } from '../../errors/wording.js';
 import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '../../jobs/json-writer.js';
 import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
 
-/** Step names that are made of ids without digits look like different steps. They must not fill the log or the memory. */
+/**
+ * Limits the warnings about lost data. Step names that contain ids without digits all look like different steps, and
+ * would otherwise fill the log and the memory.
+ */
 const MAX_WARNINGS_PER_JOB_NAME = 50;
 
 export interface StepValueParts {
   readonly job: { readonly name: string };
-  /** Each node warns once. */
+  /** Identifies the node, so that each node logs a warning only once. */
   readonly node: object;
   readonly log: { warn(line: string): void };
   readonly resultBytes: number;
@@ -23,10 +28,14 @@ interface Loss {
   readonly problem: string;
 }
 
-/** @throws InvalidStepError when the result is too large, is nested too deep, or cannot be read. */
+/**
+ * Returns the result as JSON text, or undefined if the result is undefined.
+ *
+ * @throws InvalidStepError if the result is too large, is nested too deeply, or cannot be read.
+ */
 export function encodeStepValue(step: string, result: unknown, parts: StepValueParts): string | undefined {
   if (result === undefined) return undefined;
-  // `runLazy` has already warned about a function.
+  // `runLazy` has already warned that the step returned a function.
   if (typeof result === 'function') return 'null';
   let loss: Loss | undefined;
   const writer = new JsonWriter('clean', 'result', parts.resultBytes, (change, value, path) => {
@@ -49,11 +58,15 @@ export function encodeStepValue(step: string, result: unknown, parts: StepValueP
 function refusalOf(step: string, error: unknown, maxBytes: number): unknown {
   const call = `ctx.step(${JSON.stringify(step)})`;
   if (error instanceof JsonTooLarge) {
-    const allowed = 'JSON within limits.resultBytes; store it elsewhere and return its id';
+    const allowed =
+      `is larger than the ${maxBytes} bytes that limits.resultBytes allows. ` +
+      'Store the data elsewhere, and return its id from the step.';
     return new InvalidStepError(call, 'result', `larger than ${maxBytes} bytes`, allowed);
   }
   if (!(error instanceof JsonFault)) return error;
-  const allowed = 'a value that can be written as JSON; return only the plain data that the handler needs';
+  const allowed =
+    `is not storable as JSON, because it ${withFullStop(error.problem)} ` +
+    'Return only the plain data that the handler needs.';
   return new InvalidStepError(call, error.path, error.problem, allowed, { cause: error.cause });
 }
 
@@ -68,37 +81,41 @@ const PROBLEMS: Readonly<Record<Exclude<JsonChange, 'instance'>, string>> = {
   circular:
     'refers to an object that contains it, and comes back as "[circular]". Return the data without that reference.',
   collection:
-    'is a Map or a Set, and comes back as an array. Return [...value], and build it again after the step.',
+    'is a Map or a Set, and comes back as an array. Return [...value], and rebuild the collection after the step.',
   error:
-    'is an Error, of which only the name and the message are recorded. Throw it, or return the fields that you need.',
+    'is an Error, so only its name and message are recorded. Throw the error, or return the fields that you need.',
   date: 'is an invalid Date, and comes back as null. Return a valid Date or null.',
   bytes:
     'is a Buffer or a typed array, and comes back as a plain object. Return it as base64, or as an array.',
   request:
-    'belongs to an HTTP request, which may hold credentials and is recorded as null. Return the data of the response.',
-  body: 'is a Response of fetch, whose body is not recorded. Read the body inside the step, for example with response.json().',
+    'is part of an HTTP request and may contain credentials, so it is recorded as null. Return only the data of the response.',
+  body: 'is a fetch Response, whose body is not recorded. Read the body inside the step, for example with response.json().',
 };
 
-/** Returns undefined when nothing was lost. */
+/** Describes the data that a change has lost, and how to avoid the loss. Returns undefined if no data was lost. */
 function problemOf(change: JsonChange, value: unknown): string | undefined {
   return change === 'instance' ? instanceProblemOf(value as object) : PROBLEMS[change];
 }
 
-/** Methods do not count as a loss, because `Recorded` leaves them out. */
+/**
+ * Describes the data that a class instance loses in JSON, if any. Methods do not count as lost, because the type
+ * `Recorded` already omits them.
+ */
 function instanceProblemOf(instance: object): string | undefined {
   if (isObservable(instance))
-    return 'is an Observable, which nothing subscribes to. Return it directly, or combine several with forkJoin.';
-  if (types.isPromise(instance)) return 'is a promise, which nothing awaits. Await it inside the step.';
+    return 'is an Observable that is never subscribed to. Return the Observable directly, or combine several with forkJoin.';
+  if (types.isPromise(instance)) return 'is a promise that is never awaited. Await it inside the step.';
   const tag = Object.prototype.toString.call(instance).slice(8, -1);
   if (tag !== 'Object' && Object.keys(instance).length === 0)
     return `is an instance of ${tag}, and comes back as an empty object. Return its content as plain data.`;
   const getter = firstGetterOf(instance);
-  // The handle of `ctx.enqueue` has a getter, and it is recorded with all that a handler needs.
+  // Do not warn about the `saved` getter of the handle that `ctx.enqueue` returns. The recorded fields are all that a
+  // handler needs.
   if (getter === undefined || (getter === 'saved' && hasMethod(instance, 'result'))) return undefined;
   return `has the getter "${getter}", which is not recorded. Return a plain object with that value, or give the class a toJSON method.`;
 }
 
-/** By prototype, since a result often holds many instances of one class. */
+/** Caches the getter names of each prototype, because a result often contains many instances of the same class. */
 const gettersByPrototype = new WeakMap<object, readonly string[]>();
 
 function firstGetterOf(instance: object): string | undefined {
@@ -120,10 +137,13 @@ function gettersOf(prototype: object | null): readonly string[] {
   return getters;
 }
 
-/** By node, and then by job name. */
+/** The warnings that were already logged, by node and then by job name. */
 const warnings = new WeakMap<object, Map<string, Set<string>>>();
 
-/** The steps of a loop, such as `pay 1` and `pay 2`, count as one step as long as they have the same problem. */
+/**
+ * Returns true if the node has not warned about this loss yet. Steps whose names differ only in a number or an id, such
+ * as `pay 1` and `pay 2`, share one warning for each problem.
+ */
 function isFirstLoss(step: string, { problem }: Loss, { node, job }: StepValueParts): boolean {
   const byJobName = warnings.get(node) ?? new Map<string, Set<string>>();
   const keys = byJobName.get(job.name) ?? new Set<string>();

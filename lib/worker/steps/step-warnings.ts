@@ -1,4 +1,7 @@
-/** Warns about what a handler does that is allowed, but that its author probably did not intend. */
+/**
+ * Logs warnings about handler code that is allowed, but is probably a mistake. `JobSteps` creates one instance for each
+ * execution. The warnings never change how the job runs.
+ */
 import { RETRY_WAIT } from '../../store/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import { isFirstWarning } from './node-steps.js';
@@ -13,7 +16,10 @@ export class StepWarnings {
   #hasWarnedOfSize = false;
   #hasLeft = false;
   #answerCount = 0;
-  /** For each signal and key, the last wait for it, and how many new answers the handler had got by then. */
+  /**
+   * For each signal and key, the name of the latest wait, and the number of new answers that the handler had received
+   * when that wait started.
+   */
   #signalWaits: Map<string, { readonly name: string; readonly answerCount: number }> | undefined;
 
   constructor(
@@ -25,8 +31,8 @@ export class StepWarnings {
     if (this.replay.records.bytes <= MANY_BYTES || this.#hasWarnedOfSize) return;
     this.#hasWarnedOfSize = true;
     this.parts.log.warn(
-      `The steps of this job have recorded more than ${megabytes(MANY_BYTES)}, and every replay reads all of it. ` +
-        'Store large results elsewhere, and return their ids from the steps. The option limits.stepBytes sets a hard limit.',
+      `The steps of this job have recorded more than ${megabytes(MANY_BYTES)}, and every replay has to read all of it. ` +
+        'Store large results elsewhere, and return their ids from the steps. To enforce a limit, set limits.stepBytes.',
     );
   }
 
@@ -34,7 +40,10 @@ export class StepWarnings {
     this.#answerCount += 1;
   }
 
-  /** A handler that has moved on while its earlier wait for the same signal is still open has probably lost that wait in a race. */
+  /**
+   * Warns if the handler has moved on and waits for a signal again, while an earlier wait for that signal is still
+   * open. The earlier wait has probably lost a `Promise.race`.
+   */
   waitsFor(name: string, branches: readonly Branch[]): void {
     for (const { signal, key } of branches) {
       if (signal === undefined) continue;
@@ -45,13 +54,17 @@ export class StepWarnings {
       if (this.replay.records.get(earlier.name)?.state !== 'open') continue;
       this.#warnOnce(
         'lost race',
-        `The wait "${earlier.name}" is still open, so it takes the next signal "${signal}" before the wait "${name}" does. ` +
-          'A wait that loses a Promise.race stays open. Use ctx.waitForAny, or the timeout of ctx.waitForSignal, instead.',
+        `The wait "${earlier.name}" is still open, so it will receive the next signal "${signal}" instead of the wait "${name}". ` +
+          'A wait that loses a Promise.race stays open. Instead of Promise.race, use ctx.waitForAny or the timeout ' +
+          'option of ctx.waitForSignal.',
       );
     }
   }
 
-  /** The job leaves its handler at these waits. Inside a transaction its calls reject instead, so the handler does clean up. */
+  /**
+   * Called when the job leaves its handler at these waits. Warns that a long retry skips `catch` and `finally`. Calls
+   * inside a transaction need no warning, because they reject, so those blocks do run.
+   */
   leftAt(waits: readonly string[]): void {
     const { records, calls } = this.replay;
     if (records.isUndoing || calls.hasCallInTransaction) return;
@@ -61,18 +74,22 @@ export class StepWarnings {
     const step = retry.slice(retry.indexOf(' ', RETRY_WAIT.length) + 1);
     this.#warnOnce(
       'long retry',
-      `Step "${step}" will be retried later, so the job leaves its handler until then. The catch and finally blocks around the step do not run. ` +
-        'If the handler holds a lock or a connection, release it with ctx.defer.',
+      `Step "${step}" will be retried later. Until then, the job leaves its handler without running the catch and ` +
+        'finally blocks around the step. If the handler holds a lock or a connection, release it with ctx.defer.',
     );
   }
 
-  /** The handler has done something. After the job has left it, that means that async work outside of a step was still running. */
+  /**
+   * Called when the handler returns, throws or calls `ctx` after a stop. Warns if the job has already left the handler,
+   * because async work outside any step must then still have been running.
+   */
   wentOn(what: string): void {
     if (!this.#hasLeft) return;
     this.#warnOnce(
       'cut off',
-      `The handler ${what} after the job had left it at a wait or a long retry, because it was still awaiting something outside of a step. ` +
-        'That part runs again only when the job goes on. Move that work into a step. A wait that lost a Promise.race stays open, and has the same effect.',
+      `The handler ${what} after the job had already stopped at a wait or a long retry, because the handler was still ` +
+        'awaiting async work outside any step. That code runs again only when the job continues. Move the async work ' +
+        'into a step. A wait that lost a Promise.race stays open, and can also cause this warning.',
     );
   }
 

@@ -1,4 +1,7 @@
-/** The types that the parts of the step engine share: a step as the handler gave it, and what the engine needs from the job's context. */
+/**
+ * The types that the files of the step engine share: a step with its validated options, and the part of the job context
+ * that the engine uses.
+ */
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import type { StepContext } from '../../jobs/steps.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
@@ -13,14 +16,14 @@ export interface Step {
   readonly transactional: TransactionSettings | undefined;
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
-  /** The transaction of the app that was open around the call of `ctx.step`. */
+  /** The app's transaction that was open when the handler called `ctx.step`, or undefined. */
   readonly surroundingTransaction: unknown;
 }
 
-/** One call of a step's function, and everything that the function starts. */
+/** The async scope of one call of a step's function, including all async work that the function starts. */
 export interface StepScope {
   readonly name: string;
-  /** These two are set for a transactional step. */
+  /** The step's own transaction. `transaction` and `children` are set only for a transactional step. */
   readonly transaction?: unknown;
   readonly children?: HandlerChildren;
   isOver: boolean;
@@ -28,11 +31,11 @@ export interface StepScope {
 
 export interface StepsContext {
   readonly signal: AbortSignal;
-  /** The step of this job that the calling code is a part of. */
+  /** Returns the scope of the step in which the calling code runs, or undefined outside any step of this job. */
   currentStep(): StepScope | undefined;
   runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>>;
   /** Aborts `signal`. */
   abort(reason: Error): void;
-  /** Stops the reports of `ctx.progress` until the returned function is called. */
+  /** Holds back `ctx.progress` reports until the returned function is called. */
   holdProgress(): () => void;
 }

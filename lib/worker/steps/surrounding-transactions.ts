@@ -1,6 +1,7 @@
 /**
- * The transactions that an app opens around calls of `ctx.step`, for example with `@Transactional()` on a handler. The module option
- * `transaction` makes them visible. A step inside one counts only if that transaction commits, and a compensation must stay out of it.
+ * Handles transactions that the app opens around calls of `ctx.step`, for example with `@Transactional()` on a handler.
+ * The step engine finds them through the module option `transaction`. A step inside such a transaction counts as done
+ * only if the transaction commits, and a compensation must run outside the transaction.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
@@ -12,7 +13,10 @@ import { isReadOnlyFault } from '../../store/store-fault.js';
 import type { Transactions } from '../../store/transactions.js';
 import { realTime, within } from '../../support/timing/clock.js';
 
-/** The methods that steps use of the client's `Intake`. */
+/**
+ * The methods that steps need from `Intake`, which is the client's class for inserting jobs, also inside transactions
+ * of the app.
+ */
 export interface AmbientIntake {
   readonly transactions?: Pick<Transactions, 'faultIn'>;
   within<T>(handle: unknown, work: (inside: unknown) => Promise<T>): Promise<T>;
@@ -21,13 +25,20 @@ export interface AmbientIntake {
 
 /** A step that runs in a transaction of the app. */
 export interface EnteredStep {
-  /** Tells whether the step may have changed rows since it entered. @throws when a statement has made the transaction fail. */
+  /**
+   * Returns true if the step may have changed rows since it started.
+   *
+   * @throws if a failed statement has aborted the transaction.
+   */
   hasWritten(): Promise<boolean>;
 }
 
 export type InContext = <T>(work: () => T) => T;
 
-/** A handler is stopped after this time, even if its connection is busy. */
+/**
+ * The longest time that `spoil` waits for the transaction's connection. After this time, the handler is stopped even if
+ * the connection is still busy.
+ */
 const MAX_SPOIL_MS = 1_000;
 
 const OVER = new Set(['TRANSACTION_NOT_ACTIVE', 'TRANSACTION_RELEASED']);
@@ -38,7 +49,10 @@ export class SurroundingTransactions {
     private readonly store: Pick<StepStore, 'isWritable' | 'noteWithin'>,
   ) {}
 
-  /** The transaction that the calling code runs in. An option that throws outside of a request means that there is none. */
+  /**
+   * Returns the app's transaction in which the calling code runs, or undefined. The `transaction` option may throw
+   * outside a request, which also means that there is no transaction.
+   */
   current(): unknown {
     try {
       return this.intake.ambientTransaction?.();
@@ -48,10 +62,10 @@ export class SurroundingTransactions {
   }
 
   /**
-   * Makes the record of a step depend on the commit of the transaction. That is needless for a transaction that is over or read-only, and
-   * impossible for one on another database.
+   * Makes a step's record count only if the transaction commits. Returns `needless` if the transaction has ended or is
+   * read-only, and `impossible` if the transaction is on another database.
    *
-   * @throws when an earlier statement has made the transaction fail.
+   * @throws if an earlier failed statement has aborted the transaction.
    */
   async enter(
     handle: unknown,
@@ -74,13 +88,16 @@ export class SurroundingTransactions {
       return { hasWritten };
     } catch (error) {
       if (describeError(error).code === 'FOREIGN_TRANSACTION') return 'impossible';
-      // A transaction on a replica writes nothing that a rollback could take back.
+      // A transaction on a replica cannot write, so a rollback cannot lose any of the step's work.
       if (isOver(error) || (!isWritable && isReadOnlyFault(error))) return 'needless';
       throw error;
     }
   }
 
-  /** Makes the commit fail, in case the handler catches the rejection of its step and goes on. Never rejects. */
+  /**
+   * Makes the transaction's commit fail, in case the handler catches the rejection of its step and continues. Never
+   * rejects.
+   */
   async spoil(handle: unknown, claim: ClaimRef): Promise<void> {
     const spoiling = this.intake.within(handle, async (inside) => {
       if (await this.store.isWritable(inside)) await this.store.noteWithin(inside, claim, STOPPED);
@@ -89,9 +106,12 @@ export class SurroundingTransactions {
   }
 
   /**
-   * Captures the current async context, without the transaction `handle`. nestjs-cls keeps the tenant and the transaction in one store, which
-   * `cls.set` changes in place, and a nested `@Transactional()` keeps its copy of the handle after the rollback. So each store from which the
-   * option `transaction` reads is copied now, without the entry that holds the handle.
+   * Captures the current async context without the transaction `handle`, and returns a function that runs work in that
+   * context.
+   *
+   * A plain snapshot is not enough. nestjs-cls keeps the tenant and the transaction in one store that `cls.set` changes
+   * in place, and a nested `@Transactional()` keeps its copy of the handle after a rollback. So this method copies each
+   * store that the `transaction` option reads, and leaves out the entry that holds the handle.
    */
   captureContext(handle: unknown): InContext {
     let capture = (): InContext => AsyncLocalStorage.snapshot();
@@ -102,7 +122,7 @@ export class SurroundingTransactions {
     return capture();
   }
 
-  /** Whether an error only says that an earlier error has ended the transaction. */
+  /** Returns true if the error only reports that an earlier error has aborted the transaction. */
   isAborted(error: unknown): boolean {
     return this.intake.transactions?.faultIn?.(error) === 'aborted';
   }
@@ -110,7 +130,10 @@ export class SurroundingTransactions {
 
 const isOver = (error: unknown): boolean => OVER.has(describeError(error).code ?? '');
 
-/** Node has no way to list the storages of a context, so this watches which ones a synchronous call reads. */
+/**
+ * Returns the `AsyncLocalStorage` instances that `read` uses. Node.js cannot list the storages of a context, so this
+ * patches `getStore` for the duration of the synchronous call.
+ */
 function storagesReadBy(read: () => unknown): Set<AsyncLocalStorage<unknown>> {
   const storages = new Set<AsyncLocalStorage<unknown>>();
   const prototype = AsyncLocalStorage.prototype as {
@@ -129,7 +152,10 @@ function storagesReadBy(read: () => unknown): Set<AsyncLocalStorage<unknown>> {
   return storages;
 }
 
-/** An instance of a class may not survive a copy, so it is copied only when it holds the handle. */
+/**
+ * Returns a shallow copy of an async store without `handle`. A class instance is copied only if it holds the handle,
+ * because a copy may not work like the original.
+ */
 function copyWithout(store: unknown, handle: unknown): unknown {
   if (store === handle) return undefined;
   if (typeof store !== 'object' || store === null) return store;

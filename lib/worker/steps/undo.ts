@@ -1,8 +1,10 @@
 /**
- * Undoes one job, in an execution of its own. It stops the job's children, replays the handler to learn the compensations, finishes the
- * steps that were cut off, and runs the compensations in reverse. Each of these is recorded, so a crash repeats at most one.
+ * Undoes a job that failed permanently or was canceled. `JobSteps` runs the undo in a separate execution. The undo
+ * stops the job's batches, replays the handler to collect the compensations, finishes interrupted steps, and runs the
+ * compensations in reverse order. Each compensation is recorded, so a crash repeats at most one.
  *
- * A compensation runs in the async context of its `ctx.step` call, but never inside a transaction that the handler opened around that call.
+ * A compensation runs in the async context of its `ctx.step` call, but never inside a transaction that the handler
+ * opened around that call.
  */
 import { setImmediate } from 'node:timers';
 import { slowBranchMend, UndoFailedError } from '../../errors/step-errors.js';
@@ -18,7 +20,10 @@ import { Halt, type HandlerEnd, type Replay, type ReplayEnd, type Write } from '
 import type { Compensate, Step } from './step.js';
 import type { InContext } from './surrounding-transactions.js';
 
-/** How long the undo waits for a handler to end when no transaction is known to be open around it. */
+/**
+ * The longest time that the undo waits for the replayed handler to end, unless the handler is known to have opened a
+ * transaction.
+ */
 const HANDLER_END_MS = 1_000;
 
 interface UndoableStep {
@@ -29,9 +34,12 @@ interface UndoableStep {
 
 export class Undo {
   readonly #steps = new Map<string, UndoableStep>();
-  /** The steps that have to be undone, and that the replay has not reached yet. */
+  /** The names of the steps that must be undone, but that the replay has not reached yet. */
   readonly #missing: Set<string>;
-  /** The handler's own code may be what crashes the process, so it runs no further than the undo needs. */
+  /**
+   * True after crashes. The handler's own code may be what crashes the process, so the replay stops at the last step
+   * that must be undone.
+   */
   readonly #isWary: boolean;
   #handlerEnd: HandlerEnd | undefined;
   #isBlocked = false;
@@ -54,12 +62,15 @@ export class Undo {
     );
   }
 
-  /** The handler gets no further answers. */
+  /** True if the replay must stop early and has found all compensations. The handler then gets no further answers. */
   get hasSeenEnough(): boolean {
     return this.#isWary && this.#missing.size === 0;
   }
 
-  /** The replay has reached a step. Must be called within the handler's call of `ctx.step`. */
+  /**
+   * Remembers the compensation of a step that the replay has reached. Must be called synchronously from `ctx.step`,
+   * because it captures the handler's async context.
+   */
   reached(step: Step): void {
     const { name, compensate, surroundingTransaction } = step;
     this.#sawTransaction ||= surroundingTransaction !== undefined;
@@ -69,7 +80,10 @@ export class Undo {
     this.#missing.delete(name);
   }
 
-  /** A branch of the handler has asked for something that has no answer. */
+  /**
+   * Notes that a branch of the handler cannot continue, because it has called a step or wait that has no recorded
+   * answer.
+   */
   blocked(): void {
     this.#isBlocked = true;
   }
@@ -79,7 +93,12 @@ export class Undo {
     this.replay.advance();
   }
 
-  /** @throws Halt, or the error with which the handler's own code failed during the replay. */
+  /**
+   * Runs the undo, and returns how the execution ends.
+   *
+   * @throws Halt if the execution ends first, or the handler's own error if the handler throws before all compensations
+   * are found.
+   */
   async run(invokeHandler: () => void): Promise<ReplayEnd> {
     const { replay, cause } = this;
     const { records } = replay;
@@ -94,7 +113,7 @@ export class Undo {
     if (missing !== undefined) {
       const { owner, node } = this.parts;
       return this.#failure(
-        `${owner} no longer comes to the step "${missing}" and its compensate. ${slowBranchMend(node.graceMs)}`,
+        `${owner} no longer reaches the step "${missing}" with its compensate function. ${slowBranchMend(node.graceMs)}`,
       );
     }
     const failure = await this.#compensateAll();
@@ -103,7 +122,10 @@ export class Undo {
     return 'error' in cause ? { left: 'failed', text: cause.error } : { left: 'canceled' };
   }
 
-  /** Without this wait, the effects of steps that still run would come after the compensations. */
+  /**
+   * Waits for steps that earlier executions of the job are still running on this node. Otherwise those steps could have
+   * their effects after the compensations have run.
+   */
   async #awaitStragglers(): Promise<void> {
     const { replay } = this;
     const stragglers = replay.stragglers();
@@ -112,7 +134,10 @@ export class Undo {
     this.#haltIfEnding();
   }
 
-  /** The replay goes up to the last record, because a deploy may have given any recorded step a compensation. */
+  /**
+   * Replays the handler to collect the compensations. The replay continues to the last record, because a deploy may
+   * have added a compensation to any recorded step.
+   */
   async #replayHandler(invokeHandler: () => void): Promise<void> {
     const { replay } = this;
     const { answers } = replay;
@@ -121,7 +146,8 @@ export class Undo {
       const isMissing = this.#missing.size > 0;
       if (!isMissing && !replay.isCatchingUp && !answers.isFlowing) break;
       const changed = replay.whenChanged();
-      // A branch that has failed the handler may have overtaken the others, so these get the grace.
+      // One branch may fail or block the handler while other branches are still running. Those branches get `graceMs`
+      // to reach their steps.
       const isStuck = this.#isBlocked || this.#handlerEnd !== undefined;
       if (answers.isFlowing || answers.isHolding || (isMissing && !isStuck)) await changed;
       else if (!(await within(realTime, isMissing ? this.parts.node.graceMs : replay.patienceMs, changed)))
@@ -130,15 +156,19 @@ export class Undo {
     this.#haltIfEnding();
     const ownEnd = this.#handlerEnd;
     await this.#endHandler();
-    // The next execution may get past this error.
+    // The handler threw before all compensations were found. Rethrow the error, because a later execution may get
+    // further.
     if (this.#missing.size > 0 && ownEnd && 'error' in ownEnd) throw ownEnd.error;
   }
 
-  /** Rejects the steps that have no answer. That rolls back a transaction around them, and frees a lock that a compensation may need. */
+  /**
+   * Ends the replayed handler by rejecting its unanswered steps. This rolls back a transaction around those steps, and
+   * frees locks that a compensation may need.
+   */
   async #endHandler(): Promise<void> {
     const { replay } = this;
     const { calls } = replay;
-    // The code after the last answer runs up to its next call.
+    // Let the handler run from its last answer up to its next `ctx` call.
     await new Promise(setImmediate);
     this.#haltIfEnding();
     replay.answers.close();
@@ -152,12 +182,16 @@ export class Undo {
     this.#haltIfEnding();
   }
 
-  /** Returns the end of the execution when a compensation has failed permanently. */
+  /**
+   * Runs all compensations, the latest step first. Returns the failed outcome if a compensation fails permanently, and
+   * otherwise undefined.
+   */
   async #compensateAll(): Promise<ReplayEnd | undefined> {
     const { records } = this.replay;
     const owed = records.owed();
-    // A step whose writes were rolled back runs again first, because its compensation would otherwise take back what is not there. A step that
-    // was cut off runs again under its key, so that there is a result to undo.
+    // Two kinds of steps run again before the compensations. A step whose writes were rolled back runs again, so that
+    // its compensation finds the rows that it expects. An interrupted step runs again with the same idempotency key, so
+    // that its compensation gets a result.
     const rolledBack = owed.filter(
       ({ state, isRolledBack, wroteRows }) => state !== 'failed' && isRolledBack && wroteRows,
     );
@@ -172,7 +206,7 @@ export class Undo {
         name: undoOf(name),
         compensate: undefined,
         run: async (context) => {
-          // What a compensation returns is not recorded.
+          // The return value of a compensation is not recorded.
           const subject = `The compensation of step "${name}"`;
           await runLazy(compensate(value === undefined ? undefined : JSON.parse(value), context), {
             subject,
@@ -189,7 +223,7 @@ export class Undo {
     return undefined;
   }
 
-  /** Runs a step, or a variant of it, in the context of its `ctx.step` call. */
+  /** Runs the step or compensation that `variant` returns, in the async context of the original `ctx.step` call. */
   #runAs(name: string, variant: (step: Step, compensate: Compensate) => Step): Promise<StepRecord> {
     const { surrounding } = this.parts.node;
     const { step, compensate, inCallersContext } = this.#steps.get(name) as UndoableStep;
@@ -197,7 +231,9 @@ export class Undo {
     const run = (): Promise<StepRecord> => {
       if (transaction === undefined || surrounding.current() !== transaction)
         return this.attempts.run({ ...variant(step, compensate), surroundingTransaction: undefined }, 'own');
-      const problem = `step "${name}" was called inside a transaction that is still open, and its compensation would be rolled back with it`;
+      const problem =
+        `step "${name}" was called inside a transaction that is still open, ` +
+        'so its compensation would be rolled back together with that transaction';
       this.replay.end(this.#failure(problem));
       throw new Halt();
     };
