@@ -273,7 +273,8 @@ export class Attempts {
     const { bytes } = replay.records;
     if (!isNew || bytes < (stepBytes ?? Infinity)) return;
     const error = new StepsTooLargeError(
-      `Step "${name}" was not started, because the job has recorded ${bytes} bytes and limits.stepBytes is ${stepBytes}.`,
+      `Step "${name}" was not started, ` +
+        `because the job has recorded ${bytes} bytes and limits.stepBytes is ${stepBytes}.`,
     );
     replay.end({ error }, error);
     throw new Halt();
@@ -364,7 +365,8 @@ export class Attempts {
       const no = earlier ? record.no : replay.records.nextNo();
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
       log.warn(
-        `Step "${step.name}" failed permanently on attempt ${failed.failures} with ${name}: ${redactedMessage(error).slice(0, 500)}`,
+        `Step "${step.name}" failed permanently on attempt ${failed.failures} with ${name}: ` +
+          `${redactedMessage(error).slice(0, 500)}`,
       );
       return ended;
     }
@@ -378,7 +380,8 @@ export class Attempts {
       : undefined;
     await replay.write({ forget, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(
-      `Step "${step.name}" will be retried in ${delayMs} ms. It failed with ${name}: ${redactedMessage(error).slice(0, 500)}`,
+      `Step "${step.name}" will be retried in ${delayMs} ms. It failed with ${name}: ` +
+        `${redactedMessage(error).slice(0, 500)}`,
     );
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
     return undefined;
