@@ -1,4 +1,7 @@
-/** The nodes, buckets and paused lanes of one schema. There are few of them, so they need no indexes. */
+/**
+ * Holds the nodes, buckets and paused lanes of one schema in the memory store. The other parts of the store reach this
+ * table through `MemoryData`. A cluster has few nodes and buckets, so lookups simply scan them.
+ */
 import { type PriorityRank, rankOf } from '../../jobs/priority.js';
 import type { AdmissionRequest } from '../../store/limit-store.js';
 import type {
@@ -15,7 +18,7 @@ export interface MemoryNode extends NodeRef {
   readonly registration: NodeRegistration;
   readonly startedAt: Date;
   state: 'running' | 'draining';
-  /** When someone drained the node by hand. */
+  /** When an operator drained the node manually. */
   drainedAt: Date | undefined;
   heartbeatAt: Date;
   lastBeat: BeatRequest | undefined;
@@ -30,34 +33,40 @@ export interface MemoryBucket {
   contender?: Contender;
 }
 
-/** What a bucket's last admission has left for its next one, and for the admissions of other buckets. */
+/**
+ * The state that a bucket keeps between admissions (claims of jobs with limits). Other buckets read this state to
+ * decide whether to leave a permit for this bucket.
+ */
 export interface Contender {
   readonly request: AdmissionRequest;
-  /** Buckets of one kind would take the same jobs. */
+  /** Two buckets have the same `kind` if they would admit exactly the same jobs. */
   readonly kind: string;
-  /** Its free slots after its last admission. */
+  /** The number of slots that were still free after the bucket's last admission. */
   slots: number;
-  /** When another bucket left it a permit that it has not taken yet. */
+  /** The time at which another bucket left a permit for this bucket, or `undefined` if no such offer is open. */
   offeredAtMs?: number | undefined;
-  /** Until then it claims no job without limits. */
+  /** Until this time, the bucket keeps its free slots for jobs with limits, and claims no other jobs. */
   reservedUntilMs?: number | undefined;
-  /** The start that its last admission has counted. */
+  /** The start time that the last admission counted against rate limits. The bucket's next admission confirms it. */
   start?: { atMs: number; isConfirmed: boolean };
 }
 
 export class ClusterTable {
-  /** Both maps are in the order of creation. */
+  /** `nodes` and `buckets` are keyed by id, in the order of creation. */
   readonly nodes = new Map<string, MemoryNode>();
   readonly buckets = new Map<string, MemoryBucket>();
-  /** Has the time at which each lane was paused. */
+  /** The time at which each paused lane was paused, keyed by lane. */
   readonly pausedLanes = new Map<string, Date>();
-  /** By the name of the job whose failures they handle. They outlive their nodes, until `forgetFailureHandlers`. */
+  /**
+   * The failure handlers, keyed by the name of the job that failed. An entry remains after the node has left, until
+   * `forgetFailureHandlers` deletes the entry.
+   */
   readonly failureHandlers = new Map<string, { readonly lane: string; seenAt: Date }>();
-  /** The last nodes that have left, the latest first. */
+  /** The nodes that have left most recently, newest first. */
   departures: (Departure & { handlers: readonly string[]; crashed: boolean; draining: boolean })[] = [];
   lastEpoch = 0;
 
-  /** A node that still has buckets has crashed. */
+  /** Deletes a node and adds it to `departures`. A node that still has buckets counts as crashed. */
   deleteNode(id: string, now: Date): void {
     const node = this.nodes.get(id);
     if (!node) return;
@@ -72,13 +81,13 @@ export class ClusterTable {
     this.nodes.delete(id);
   }
 
-  /** Returns the node if it is still registered under this epoch. */
+  /** Returns the node if it is still registered with the given epoch. */
   node({ id, epoch }: NodeRef): MemoryNode | undefined {
     const node = this.nodes.get(id);
     return node?.epoch === epoch ? node : undefined;
   }
 
-  /** Returns the bucket if it still belongs to its owner. */
+  /** Returns the bucket if it still has the given epoch and has not been marked as lost. */
   bucket({ id, epoch }: BucketRef): MemoryBucket | undefined {
     const bucket = this.buckets.get(id);
     return bucket?.ref.epoch === epoch && bucket.status !== 'lost' ? bucket : undefined;
@@ -88,7 +97,7 @@ export class ClusterTable {
     return [...this.buckets.values()].filter((bucket) => test(bucket.ref, bucket));
   }
 
-  /** Says whether a bucket may claim, as the answer of an exchange does. */
+  /** Returns the ownership flags for the reply to a claim, and whether the bucket may claim jobs now. */
   standingOf(ref: BucketRef): { owned: boolean; completing: boolean; paused: boolean; mayClaim: boolean } {
     const status = this.bucket(ref)?.status;
     const isActive = status === 'active';
@@ -101,9 +110,12 @@ export class ClusterTable {
     return [...this.nodes.values()].filter(({ registration }) => registration.lanes.includes(lane));
   }
 
-  /** Returns the ids of a lane's running nodes if all of them have switched the priority off, and otherwise no ids. */
+  /**
+   * Returns the ids of a lane's running nodes if all of those nodes have disabled the priority. Otherwise returns an
+   * empty list.
+   */
   disabledBy(lane: string, priority: PriorityRank): string[] {
-    // `normal` is never off, because it is the priority of every job that names none.
+    // The priority `normal` can never be disabled, because it is the default for all jobs.
     if (priority === rankOf('normal')) return [];
     const running = this.nodesOf(lane).filter(({ state }) => state === 'running');
     const isOff = running.every(({ registration }) => registration.disabled?.[lane]?.includes(priority));

@@ -1,6 +1,7 @@
 /**
- * Copies what enters or leaves the memory store, as the way to a database does. A caller can then change a value without changing the
- * store. `structuredClone` would not do, because under Jest its results belong to another realm and fail `instanceof Date`.
+ * Copies the values that go into or come out of the memory store, so that a caller cannot change stored data by
+ * changing an object. A database gives the same isolation. `structuredClone` does not work here, because under Jest its
+ * results belong to another realm and fail `instanceof Date`.
  */
 import { types } from 'node:util';
 
@@ -11,6 +12,7 @@ export function deepCopy(value: unknown): unknown {
   if (types.isDate(value)) return new Date(value.getTime());
   if (types.isSet(value)) return new Set(deepCopy([...value]));
   if (types.isMap(value)) return new Map(deepCopy([...value]));
-  // `fromEntries` keeps a key named `__proto__` as an ordinary key.
+  // `Object.fromEntries` treats a key named `__proto__` as an ordinary key, whereas an assignment would set the
+  // prototype.
   return Object.fromEntries(Object.entries(value).map(([key, inner]) => [key, deepCopy(inner)]));
 }

@@ -1,5 +1,6 @@
 /**
- * The store that keeps jobs in the memory of one process.
+ * The entry point `nestjs-ratchet/memory`. It exports `memoryStore`, a store that keeps jobs in the memory of one
+ * process.
  *
  * @packageDocumentation
  */
@@ -8,12 +9,15 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { MemoryStore } from './memory-store.js';
 
 const IN_PRODUCTION =
-  'NODE_ENV is "production", and this app uses memoryStore(). Its jobs are lost when the process ends, and every replica runs its ' +
-  'own schedules. To keep jobs, use the option connection or dataSource.';
+  'NODE_ENV is "production", but this app uses memoryStore(). All jobs are lost when the process ends, ' +
+  'and every replica runs each schedule separately. To keep jobs in PostgreSQL, ' +
+  'use the option connection or dataSource instead of store.';
 
 /**
- * Creates a store that needs no database, for tests and development. Its jobs are lost when the process ends, and it has no
- * transactions. Apps that are given the same object share its jobs, like the nodes of a cluster.
+ * Creates a store that keeps jobs in memory and needs no database, for tests and development. All jobs are lost when
+ * the process ends, and transactions are not supported. If `NODE_ENV` is `production`, the app logs a warning at boot.
+ *
+ * Apps that receive the same store object and use the same `schema` share their jobs, like the nodes of a cluster.
  *
  * @example
  * RatchetModule.forRoot({ store: memoryStore() });

@@ -1,4 +1,8 @@
-/** Inserts jobs into the memory store, and applies actions to them. The functions are synchronous, so other parts can build on them. */
+/**
+ * Inserts jobs into the memory store, and applies actions such as cancel or redrive. `MemoryJobRecords` and
+ * `MemorySchedules` are the callers. The functions must stay synchronous, so that several calls can form one atomic
+ * request.
+ */
 import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
@@ -41,7 +45,10 @@ export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date
   return answers;
 }
 
-/** Returns `undefined` if the job was left alone. The node of a canceled claim gets a notice with its next heartbeat. */
+/**
+ * Applies an action to a job. Returns `undefined` if the action did not change the job. If a running job is canceled,
+ * the job's node is notified in the reply to the next heartbeat.
+ */
 export function actOn(
   data: MemoryData,
   job: MemoryJob,

@@ -1,4 +1,7 @@
-/** Finds the jobs that a `JobQuery` means. A query by ids, by batch or for live jobs reads only those jobs. */
+/**
+ * Finds the jobs in the memory store that match a `JobQuery`, for job searches, bulk actions, statistics and
+ * `diagnose`. A query by ids, by batch or for live statuses uses an index instead of scanning all jobs.
+ */
 import { createHash } from 'node:crypto';
 import { batchIdOf, childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
 import { ERROR_GROUP } from '../../jobs/error-group.js';
@@ -8,7 +11,10 @@ import { compareIds, parentIdOf } from '../../store/rules/claims.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 
-/** Yields the matching jobs whose ids are below `before`, newest first. No job may change until the iteration is over. */
+/**
+ * Yields the matching jobs whose ids are lower than `before`, newest first. The caller must not change any job until
+ * the iteration has finished.
+ */
 export function* matchingJobs(
   jobs: JobTable,
   query: JobQuery,
@@ -31,7 +37,7 @@ export function* matchingJobs(
   }
 }
 
-/** Checks every condition except `ids`. */
+/** True if the job meets every condition of the query. `query.ids` is not checked here. */
 export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean {
   const { job, state } = stored;
   const { tags = [], parentId, batchId, errorGroups, limit, limitKey } = query;
@@ -58,7 +64,10 @@ export function firstLine(error = ''): string {
   return error.split('\n', 1).join();
 }
 
-/** The groups are the same as in PostgreSQL, but their hashes differ. */
+/**
+ * Returns a hash that is the same for similar errors of one job name. Errors are grouped as in the PostgreSQL store,
+ * but the hash values differ.
+ */
 export function errorGroupOf(name: string, error: string | undefined): string {
   const { readLength, varying, comparedLength, hashLength } = ERROR_GROUP;
   const line = firstLine(error).slice(0, readLength).replace(new RegExp(varying, 'g'), '#');

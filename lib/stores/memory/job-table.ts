@@ -1,6 +1,9 @@
 /**
- * The jobs of one schema, with the indexes that keep claims, outcomes and key checks from scanning them.
- * Every change of a job's state goes through this class. Other parts keep indexes of their own with `watch`.
+ * Holds the jobs of one schema in the memory store, with indexes so that claims, outcomes and key checks need no scan.
+ * Every change of a job's state must go through `JobTable`. Other tables call `watch` to keep their indexes current.
+ *
+ * A stream is a group of similar jobs that are not running, in due order. A suspect is a job that was running in two or
+ * more crashes.
  */
 import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../jobs/priority.js';
@@ -15,22 +18,30 @@ import { SortedList } from '../../support/collections/sorted-list.js';
 import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
 
-/** {@link backlogOf} counts this many jobs of each stream, and gives this many names. */
+/** `backlogOf` counts at most `MAX_COUNTED` jobs in each stream, and returns at most `MAX_NAMES` job names. */
 const MAX_COUNTED = 1_000;
 const MAX_NAMES = 10;
 
-/** Jobs of one lane that are live and not running, and that differ only in their due times as far as a claim is concerned. */
+/**
+ * The live jobs of one lane that are not running, and that have the same kind, name, version and priority. Within a
+ * stream, a claim only needs to compare due times.
+ */
 export interface Stream {
-  /** A claim takes `plain` and `suspect` jobs. `limited` jobs start by an admission. */
+  /**
+   * A normal claim takes `plain` and `suspect` jobs. `limited` jobs need permits, so `limits/admission.ts` claims them.
+   */
   readonly kind: 'plain' | 'suspect' | 'limited' | 'paused';
   readonly name: string;
   readonly version: number;
   readonly priority: PriorityRank;
-  /** Is never empty. */
+  /** The jobs in due order. This list is never empty, because a stream is deleted when its last job leaves. */
   readonly jobs: SortedList<MemoryJob>;
 }
 
-/** Is called after each change. `before` is `undefined` for a new job, and `change` is `undefined` for a job that was deleted. */
+/**
+ * A callback that runs after each change of a job. `before` is `undefined` if the job is new, and `change` is
+ * `undefined` if the job was deleted.
+ */
 export type JobWatcher = (
   job: MemoryJob,
   before: JobState | undefined,
@@ -38,7 +49,7 @@ export type JobWatcher = (
 ) => void;
 
 export class JobTable {
-  /** Both lists are in the order of the ids. */
+  /** The lists `all` and `live` are sorted by job id. */
   readonly all = new SortedList<MemoryJob>(compareIds);
   readonly live = new SortedList<MemoryJob>(compareIds);
   readonly idempotencyKeys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
@@ -48,15 +59,15 @@ export class JobTable {
   readonly #byLane = new Map<string, Map<string, Stream>>();
   readonly #watchers: JobWatcher[] = [];
 
-  /** @param failureHandlers - by the name of the job whose failures they handle. */
+  /** @param failureHandlers - The failure handlers, keyed by the name of the job whose failures they handle. */
   constructor(private readonly failureHandlers: ReadonlyMap<string, { readonly lane: string }>) {}
 
-  /** A UUID may be written in either case. */
+  /** Returns the job with this id. The id may be in upper or lower case, like a UUID in PostgreSQL. */
   get(id: string): MemoryJob | undefined {
     return this.#byId.get(id.toLowerCase());
   }
 
-  /** Returns the job of a claim that is still held. */
+  /** Returns the claimed job, or `undefined` if the claim is no longer held. */
   held({ id, claimSeq }: ClaimRef): MemoryJob | undefined {
     const job = this.#byId.get(id);
     return job && isHeld(job.state, claimSeq) ? job : undefined;
@@ -71,7 +82,7 @@ export class JobTable {
     return [...(this.#byBucket.get(bucketId)?.values() ?? [])];
   }
 
-  /** Lists the lanes that have streams. */
+  /** Returns the sorted names of the lanes that have at least one pending or paused job. */
   lanes(): string[] {
     return [...this.#byLane.keys()].sort();
   }
@@ -85,7 +96,7 @@ export class JobTable {
     this.#watchers.push(watcher);
   }
 
-  /** Adds a job without checking its keys. */
+  /** Adds a job without checking whether its business key or idempotency key is already in use. */
   add(given: NewJob, now: Date): MemoryJob {
     const job = new MemoryJob(deepCopy(given), now);
     this.#byId.set(job.id, job);
@@ -100,7 +111,10 @@ export class JobTable {
     this.apply(job, { state: { ...job.state, ...fields } });
   }
 
-  /** Writes what a rule has decided. Returns the failure handler's job, if the change has created one. */
+  /**
+   * Stores a job's new state, updates the indexes and calls the watchers. If the job has just failed permanently and
+   * has a failure handler, this also enqueues a job for that handler and returns it.
+   */
   apply(job: MemoryJob, change: JobChange): MemoryJob | undefined {
     const { state: before, isLive: wasLive } = job;
     const { state, execution, undoCause } = change;
@@ -140,7 +154,7 @@ export class JobTable {
     if (job.job.businessKey !== undefined) this.#byBusinessKey.delete(job.job.businessKey);
   }
 
-  /** Puts a live job into its bucket or its stream. */
+  /** Adds a live job to an index: by bucket if the job is running, and by stream otherwise. */
   #enqueue(job: MemoryJob): void {
     const { bucketId, lane } = job.state;
     if (bucketId !== undefined) setNested(this.#byBucket, bucketId, job.id, job);
@@ -164,7 +178,10 @@ export class JobTable {
   }
 }
 
-/** Describes the jobs of these streams that have been due for at least `afterMs`. */
+/**
+ * Summarizes the jobs in the given streams that have been due for at least `afterMs`. The result has the number of
+ * jobs, the longest wait and the job names.
+ */
 export function backlogOf(
   streams: readonly Stream[],
   afterMs: number,

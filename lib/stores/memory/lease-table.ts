@@ -1,4 +1,7 @@
-/** Named leases that expire. A schema has one table for the engine's leases, and one for the app's locks. */
+/**
+ * Holds named leases that expire, for `MemoryLocks` and `MemorySchedules`. Each schema in the memory store has one
+ * table for Ratchet's own leases, and another for the app's locks.
+ */
 export class LeaseTable {
   readonly #leases = new Map<string, { readonly owner: string; readonly expiresAtMs: number }>();
   #lastToken = 0;
@@ -12,14 +15,20 @@ export class LeaseTable {
     return Math.max(0, (this.#leases.get(name)?.expiresAtMs ?? 0) - now.getTime());
   }
 
-  /** Takes a lease that is free, or that the owner already holds. */
+  /**
+   * Takes a free lease, or extends a lease that `owner` already holds. Returns `false` if another owner holds the
+   * lease.
+   */
   take(name: string, owner: string, ttlMs: number, now: Date): boolean {
     if ((this.holderOf(name, now) ?? owner) !== owner) return false;
     this.#leases.set(name, { owner, expiresAtMs: now.getTime() + ttlMs });
     return true;
   }
 
-  /** Takes a lease that is free, and returns its fencing token. */
+  /**
+   * Takes a free lease and returns a new fencing token. Returns `undefined` if the lease is held, even by the same
+   * owner.
+   */
   acquire(name: string, owner: string, ttlMs: number, now: Date): number | undefined {
     if (this.holderOf(name, now) !== undefined) return undefined;
     this.take(name, owner, ttlMs, now);

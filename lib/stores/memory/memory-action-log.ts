@@ -1,4 +1,7 @@
-/** What people did from the dashboard, in the memory store. */
+/**
+ * Implements `ActionLog` for the memory store. The log lists the actions that operators have taken, for example in the
+ * dashboard.
+ */
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { ActionLog, LoggedAction } from '../../store/action-log.js';
 import type { MemorySession } from './memory-session.js';

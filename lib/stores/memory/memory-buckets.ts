@@ -1,4 +1,7 @@
-/** The part of the memory store behind `RatchetBuckets`: it lists, pauses and drains buckets, lanes and nodes. */
+/**
+ * Implements `BucketStore` for the memory store. `RatchetBuckets` uses it to list buckets and lanes, to pause lanes, to
+ * drain buckets, lanes and nodes, and to move jobs between lanes.
+ */
 import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import {
   BucketStore,
@@ -129,7 +132,7 @@ export class MemoryBuckets extends BucketStore {
     });
   }
 
-  /** Has nothing to write, because the priorities that are switched off are always read from the nodes. */
+  /** Does nothing, because this store always derives the disabled priorities from the registered nodes. */
   override agreeOnPriorities(): Promise<void> {
     return Promise.resolve();
   }

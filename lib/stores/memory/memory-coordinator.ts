@@ -1,4 +1,7 @@
-/** Carries wakeups and signals between the apps that share a schema of one memory store. */
+/**
+ * Delivers wakeups and signals between the apps that use the same memory store and schema. This coordinator calls the
+ * listener of each app directly.
+ */
 import { BroadcastCoordinator } from '../../cluster/coordinators/broadcast-coordinator.js';
 import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
 

@@ -1,4 +1,7 @@
-/** The part of the memory store that inserts jobs, reads them and changes them by hand. */
+/**
+ * Implements `JobRecords` for the memory store. The client calls this class to insert and read jobs, and to apply
+ * actions such as cancel or redrive. Workers call the methods for job logs and retention.
+ */
 import { TravelRefusedError } from '../../errors/store-errors.js';
 import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
@@ -32,7 +35,10 @@ import { type MemorySession, viewOf } from './memory-session.js';
 import { retain } from './retention.js';
 import { countWorkflows, isLeftOut } from './steps/workflows.js';
 
-/** One step of a bulk action changes at most this many jobs. */
+/**
+ * The maximum number of jobs that one call of `control` changes. This cap does not apply to a redrive or to a query by
+ * ids.
+ */
 const CONTROL_CHUNK = 500;
 
 export class MemoryJobRecords implements JobRecords {
@@ -113,7 +119,8 @@ export class MemoryJobRecords implements JobRecords {
 
   control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
     return this.session.run((now) => {
-      // A redrive takes one step, so that no parent runs again before its children are back.
+      // A redrive handles all jobs in one call, so that no parent can run again before its failed children are
+      // redriven.
       const { matched, next } =
         query.ids || action.kind === 'redrive'
           ? { matched: this.#controllable(action.kind, query, now), next: undefined }
@@ -153,7 +160,7 @@ export class MemoryJobRecords implements JobRecords {
     });
   }
 
-  /** Step records are deleted with their job. */
+  /** Does nothing, because this store deletes step records together with their job. */
   deleteSteps(): Promise<void> {
     return Promise.resolve();
   }
@@ -171,7 +178,11 @@ export class MemoryJobRecords implements JobRecords {
     this.session.offsetMs = offsetMs;
   }
 
-  /** `asOf` is the newest id when the action began. Jobs that come later are left alone, so that the action ends. */
+  /**
+   * Returns the next chunk of jobs for a bulk action, with the cursor for the following chunk. `asOf` is the highest
+   * job id at the start of the action. Newer jobs are skipped, so that the action finishes even while jobs keep
+   * arriving.
+   */
   #nextChunk(action: ControlAction['kind'], query: JobQuery, place: ControlPlace | undefined, now: Date) {
     const { live } = this.#jobs;
     const { batchId } = query;
@@ -188,7 +199,10 @@ export class MemoryJobRecords implements JobRecords {
     return { matched, next: undefined };
   }
 
-  /** Returns the oldest job first, so that of two failed jobs with one business key the older is redriven. */
+  /**
+   * Returns the matching jobs that the action can change, oldest first. If two failed jobs have the same business key,
+   * this order makes sure that the older job is redriven.
+   */
   #controllable(action: ControlAction['kind'], query: JobQuery, now: Date): MemoryJob[] {
     const found = matchingJobs(this.#jobs, { ...query, statuses: query.statuses ?? ACTS_ON[action] }, now);
     return [...found].filter(({ state }) => isControllable(state, action)).reverse();

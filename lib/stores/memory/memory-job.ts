@@ -1,4 +1,7 @@
-/** One job of the memory store, from its enqueue until retention deletes it. Values are kept as JSON text, and views are copies. */
+/**
+ * Represents a job in the memory store, whether live or ended. `JobTable` creates and owns every `MemoryJob`. The
+ * payload, result and progress are stored as JSON strings, and parsed again for each view.
+ */
 import { performance } from 'node:perf_hooks';
 import type { JobStatus } from '../../jobs/job-status.js';
 import { LogTail } from '../../jobs/log-tail.js';
@@ -20,7 +23,7 @@ import type { JobSteps } from './steps/job-steps.js';
 
 export interface StoredExecution extends Execution {
   late?: { readonly outcome: string; readonly error: string | undefined; readonly at: Date };
-  /** The job's undo began when this execution ended. */
+  /** True if the job's undo started when this execution ended. */
   readonly beganUndo?: boolean;
 }
 
@@ -28,13 +31,16 @@ export class MemoryJob {
   readonly id: string;
   readonly priority: PriorityRank;
   readonly job: EnqueuedJob;
-  /** Only `JobTable` replaces the state, because its indexes depend on it. */
+  /** Only `JobTable` may replace the state, because the table's indexes depend on it. */
   state: JobState;
   /** The executions that have ended, oldest first. */
   executions: StoredExecution[] = [];
   log: LogTail<StoredLogLine> | undefined;
   steps: JobSteps | undefined;
-  /** The monotonic time of its enqueue. Signals count from then. */
+  /**
+   * The value of `performance.now()` when the job was enqueued. The job can receive signals that were sent after this
+   * time.
+   */
   readonly calledAtMs: number;
 
   constructor(job: NewJob, now: Date) {
@@ -94,19 +100,19 @@ export class MemoryJob {
     };
   }
 
-  /** Skips a line that the log already has. */
+  /** Adds a line to the job's log in the correct order. A line that is already in the log is ignored. */
   addLogLine(given: StoredLogLine, { logLines, logBytes }: LogLimits): void {
     const line = { ...given, at: new Date(given.at) };
     const known = (this.log ??= new LogTail()).lines;
     const index = known.findLastIndex((one) => compareLines(one, line) <= 0);
     if (known[index] && compareLines(known[index], line) === 0) return;
     if (index === known.length - 1) return this.log.add(line, logLines, logBytes);
-    // A superseded worker can send its lines after those of the next claim. The log is then rebuilt in order.
+    // Lines from a lost claim can arrive after the lines of the next claim. Rebuild the log to keep the lines in order.
     this.log = new LogTail();
     for (const one of known.toSpliced(index + 1, 0, line)) this.log.add(one, logLines, logBytes);
   }
 
-  /** Includes the execution that is running. */
+  /** Lists the job's executions, oldest first, including the execution that is currently running. */
   executionViews(): ExecutionView[] {
     const { state } = this;
     const running =

@@ -1,4 +1,7 @@
-/** The engine's leases and the app's locks in the memory store. */
+/**
+ * Implements `LockStore` for the memory store. Nodes use it for Ratchet's own leases, and `fencedLeases` provides the
+ * app's locks.
+ */
 import { type FencedLeases, LockStore } from '../../store/lock-store.js';
 import type { NodeRef } from '../../store/membership.js';
 import type { MemorySession } from './memory-session.js';

@@ -1,4 +1,7 @@
-/** The part of the memory store that knows the nodes and their buckets, and rescues the jobs of nodes that have stopped. */
+/**
+ * Implements `NodeRegistry` for the memory store. Workers call this class to register a node, send heartbeats, open and
+ * close buckets, and rescue the jobs of dead nodes.
+ */
 import { uuidv7 } from 'uuidv7';
 import { NodeCordonedError } from '../../errors/control-errors.js';
 import { NodeDeposedError } from '../../errors/store-errors.js';
@@ -205,7 +208,7 @@ export class MemoryNodes implements NodeRegistry {
         .map((one) => nodeViewOf(one, now))
         .map(({ id, epoch, host, pid, heartbeatAgeMs }) => ({ id, epoch, host, pid, heartbeatAgeMs }));
       for (const { id } of dead) this.#cluster.deleteNode(id, now);
-      // A node that was itself declared dead takes over no bucket.
+      // A node that has itself been declared dead must not rescue any bucket.
       const drained = (this.#cluster.node(node) ? this.#unowned() : []).map((bucket): DrainedBucket => {
         const { ref, status: was } = bucket;
         const rescued = this.#rescue([bucket], maxCrashRedeliveries, now);
@@ -222,7 +225,10 @@ export class MemoryNodes implements NodeRegistry {
     });
   }
 
-  /** Finds none, because this store deletes a bucket only when it holds no job. */
+  /**
+   * Always reports zero jobs. This store deletes only empty buckets, so a running job can never be left without a
+   * bucket.
+   */
   rescueOrphans(): Promise<RescueReport> {
     return this.session.run(() => ({ buckets: 0, recovered: 0, failed: 0 }));
   }
@@ -237,7 +243,7 @@ export class MemoryNodes implements NodeRegistry {
       const schedule = this.session.data.schedules.byId.get(id);
       if (schedule) schedule.orphanedAt = undefined;
     }
-    // A node that registers again goes to the end of the list.
+    // Delete any earlier registration first, so that a node that registers again moves to the end of the list.
     cluster.deleteNode(ref.id, now);
     cluster.nodes.set(ref.id, {
       ...ref,
@@ -265,7 +271,7 @@ export class MemoryNodes implements NodeRegistry {
     return this.#cluster.bucketsWhere(({ node }) => !this.#cluster.node(node));
   }
 
-  /** Takes back the jobs of these buckets, and deletes the buckets. */
+  /** Treats every job in the given buckets as interrupted by a crash, and then deletes the buckets. */
   #rescue(
     buckets: readonly MemoryBucket[],
     maxCrashRedeliveries: number,
@@ -294,7 +300,7 @@ export class MemoryNodes implements NodeRegistry {
     return this.#jobs.streams(lane, priority).filter(({ kind }) => kind !== 'paused');
   }
 
-  /** Lists the active standard buckets of running nodes. */
+  /** Lists the active buckets of all running nodes, without fallback buckets. */
   #serving(): BucketRef[] {
     return this.#cluster
       .bucketsWhere(({ kind }, { status }) => kind !== 'fallback' && status === 'active')
@@ -316,7 +322,7 @@ function isStale({ heartbeatAt, registration }: MemoryNode, graceMs: number, now
   return ageMs(heartbeatAt, now) > Math.max(graceMs, registration.graceMs ?? 0);
 }
 
-/** Whether the node owns the bucket without knowing it, because the reply was lost. */
+/** True if the node owns the bucket but does not know about it, because the reply to `openFallback` was lost. */
 function isUnknownTo(bucket: BucketRef, node: NodeRef, known: readonly string[]): boolean {
   return isSameNode(bucket.node, node) && !known.includes(bucket.id);
 }

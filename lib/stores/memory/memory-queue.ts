@@ -1,4 +1,8 @@
-/** Claims and outcomes in the memory store. A claim reads only the streams that it can run, so it needs no cursors and ignores `floors`. */
+/**
+ * Implements `JobQueue` for the memory store. A worker calls `exchange`, which settles finished jobs and claims new
+ * jobs in one request. A claim reads only the streams (groups of similar pending jobs in due order) that the node has
+ * handlers for. So this store needs no scan cursors, and ignores `floors`.
+ */
 import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import type {
   ClaimedJob,
@@ -42,7 +46,7 @@ export class MemoryQueue implements JobQueue {
       const gone = check.filter(
         (claim) => !mayBegin || this.#held(claim, bucket)?.state.pauseRequested !== false,
       );
-      // The claim comes first, because it must not see the retries of the same request.
+      // Claim before settling, so that a job that this request retries is not claimed again by the same request.
       const claimed = this.#claim(request, mayClaim, now);
       return { ...standing, gone: gone.map(({ id }) => id), ...claimed, ...this.#settle(request, now) };
     });
@@ -57,7 +61,10 @@ export class MemoryQueue implements JobQueue {
     });
   }
 
-  /** Such jobs never slow a claim down here. The worker still warns about them. */
+  /**
+   * Finds the due jobs that the node has no handler for. Such jobs do not slow down claims in this store, but the
+   * worker needs the result to warn about them.
+   */
   foreign({ lane, priority: only, handlers }: ForeignRequest): Promise<readonly ForeignStream[]> {
     return this.session.run((now) =>
       (only === undefined ? PRIORITY_RANKS : [only]).flatMap((priority) => {
@@ -163,7 +170,10 @@ export class MemoryQueue implements JobQueue {
   }
 }
 
-/** Returns the first due jobs without limits that a bucket would claim, and claims none. */
+/**
+ * Returns up to `count` due jobs without limits, in the order in which the bucket would claim them. This function
+ * claims nothing.
+ */
 export function dueJobs(jobs: JobTable, request: ClaimRequest, count: number, now: Date): MemoryJob[] {
   const due: MemoryJob[] = [];
   for (const stream of claimedStreams(jobs, request.bucket).filter((one) => canRun(request.handlers, one))) {
@@ -192,7 +202,7 @@ function nextDueInMs(jobs: JobTable, request: ClaimRequest, now: Date): number |
   return nextMs === Infinity ? undefined : nextMs - now.getTime();
 }
 
-/** Whether the request's `only`, if it has one, names the job or its parent. */
+/** True if the request has no `only` list, or if that list contains the id of the job or of its parent. */
 export function isAmong({ job }: MemoryJob, { only }: Pick<ClaimRequest, 'only'>): boolean {
   return !only || only.includes(job.id) || only.includes(parentIdOf(job) ?? '');
 }

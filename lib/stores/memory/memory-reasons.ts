@@ -1,4 +1,7 @@
-/** The facts of the memory store behind `explain` and `diagnose`. It has no schema and no server that could be at fault. */
+/**
+ * Collects the facts that `explain` and `diagnose` need from the memory store. This store has no database schema and no
+ * server, so the checks for those never report anything.
+ */
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import type { JobView } from '../../store/job-control.js';
 import type { LimitStore } from '../../store/limit-store.js';
@@ -29,7 +32,7 @@ import { type MemoryData, type MemorySession, viewOf } from './memory-session.js
 import { countBacklog } from './memory-statistics.js';
 
 const RECENTLY_MS = 3_600_000;
-/** A lost bucket is reported when no rescue has deleted it within this time. */
+/** A lost bucket is reported as a problem if it has still not been rescued after this long. */
 const LOST_FOR_MS = 60_000;
 
 export class MemoryReasons extends ReasonStore implements Examination {
@@ -118,7 +121,8 @@ export class MemoryReasons extends ReasonStore implements Examination {
         brokenSchedules: [...schedules.byId].flatMap(([id, { fault, removedAt }]) =>
           fault && !removedAt ? { id, fault } : [],
         ),
-        // Every cycle has a job that waits for its children while other jobs stand behind it. The search starts at the oldest batch.
+        // Every deadlock includes a parent that waits for its children while other jobs are queued behind that parent.
+        // So the search for cycles starts from these parents, with the oldest batch first.
         parentIds: [...batches.openIds].flatMap((id) => {
           const parent = jobs.get(batches.byId.get(id)?.state.parentId ?? '');
           return parent && (limits.queues.of(parent)?.jobs.size ?? 0) > 1 ? parent.id : [];
@@ -131,7 +135,10 @@ export class MemoryReasons extends ReasonStore implements Examination {
     return { ...facts, pausedLimits, cycles: await findCycles(this.waitGraph, parentIds) };
   }
 
-  /** Groups the pending jobs. Where a limit holds the oldest job of a group, the oldest job that lacks only a slot is added. */
+  /**
+   * Groups the pending jobs by lane, name, version and priority, and describes each group by its oldest job. If a limit
+   * blocks that job, a second entry with the count 0 describes the oldest job that only needs a free slot.
+   */
   #waiting(now: Date): WaitingJobs[] {
     const { jobs, limits } = this.#data;
     const startable = new Set(limits.startable(now));

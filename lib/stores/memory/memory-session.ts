@@ -1,4 +1,8 @@
-/** The state that the parts of the memory store work on: the data of a schema, which apps share, and the session of one app. */
+/**
+ * Holds the state that all parts of the memory store use. `MemoryData` is the data of one schema, which several apps
+ * can share. `MemorySession` is the connection of one app. `MemoryStore` creates both. Requests go through
+ * `MemorySession.run`, which makes each request atomic.
+ */
 import { setImmediate } from 'node:timers/promises';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import type { LoggedAction } from '../../store/action-log.js';
@@ -18,36 +22,41 @@ import { ScheduleTable } from './schedules/schedule-table.js';
 import { BatchTable } from './steps/batch-table.js';
 import { StepTable } from './steps/step-table.js';
 
-/** The counts of one step of time. */
+/** The job statistics for one time interval, which starts at `atMs` and lasts `stepMs`. */
 export interface TallyStep {
   readonly stepMs: number;
   readonly atMs: number;
   readonly lanes: Map<string, LaneTally>;
-  /** The most due jobs that a sample has found in each lane. The empty name stands for all lanes. */
+  /**
+   * The highest number of due jobs that any sample has found, keyed by lane. The empty key is the total for all lanes.
+   */
   readonly backlogs: Map<string, number>;
 }
 
 export class MemoryData {
   readonly cluster = new ClusterTable();
   readonly jobs = new JobTable(this.cluster.failureHandlers);
-  /** By id, oldest first. */
+  /** The logged operator actions, keyed by id, oldest first. */
   readonly actions = new Map<string, LoggedAction>();
-  /** The time of the request that is running, for those who watch the jobs. */
+  /**
+   * The time of the current request. The callbacks of `JobTable.watch` get no time argument, and read this field
+   * instead.
+   */
   now = new Date(0);
   readonly steps = new StepTable(this.jobs, () => this.now);
   readonly batches = new BatchTable(this.jobs, () => this.now);
   readonly limits = new LimitTable(this.jobs, this.cluster);
   readonly schedules = new ScheduleTable(this.jobs, this.cluster);
   readonly tallies = new Map<string, TallyStep>();
-  /** The engine's leases and the app's locks have separate names. */
+  /** Ratchet's own leases and the app's locks are in separate tables, so that their names cannot collide. */
   readonly leases = new LeaseTable();
   readonly appLocks = new LeaseTable();
-  /** The coordinators that are listening. */
+  /** The listeners of all connected coordinators. Each listener receives every broadcast message. */
   readonly listeners = new Set<(text: string) => void>();
 }
 
 export class MemorySession {
-  /** `travel` sets this. */
+  /** The offset that is added to the store's clock. Tests set it with `travel`. */
   offsetMs = 0;
   #isClosed = false;
 
@@ -62,12 +71,16 @@ export class MemorySession {
     return new Date(this.clock.now().getTime() + this.offsetMs);
   }
 
-  /** Runs one request, and returns a copy of its answer. The work is synchronous, so no other request can see it half done. */
+  /**
+   * Runs one request, and returns a deep copy of its result. `work` must be synchronous, so that no other request can
+   * see a half-finished change.
+   */
   async run<Answer>(work: (now: Date) => Answer): Promise<Answer> {
     if (this.#isClosed) throw new StoreClosedError();
     this.data.now = this.now;
     const answer = deepCopy(work(this.data.now));
-    // Without this, a worker with a backlog or a caller that polls would run on promises alone, and keep all timers waiting.
+    // Yield to the event loop. Otherwise a busy worker or a polling caller would run an endless chain of promises, and
+    // no timer could fire.
     if (this.isRealTime) await setImmediate();
     return answer;
   }
@@ -78,7 +91,7 @@ export class MemorySession {
   }
 }
 
-/** Describes a job, with what it waits for. */
+/** Returns the view of a job. If the job has the status `waiting`, the view also says what the job is waiting for. */
 export function viewOf({ limits }: MemoryData, job: MemoryJob, now: Date): JobView {
   const view = job.view(now);
   if (view.status !== 'waiting') return view;

@@ -1,4 +1,7 @@
-/** The statistics of the memory store, and the counts that workers report for its charts. All numbers are exact. */
+/**
+ * Implements `StatisticsStore` and `TallyStore` for the memory store. Workers add their job counters here, and
+ * `RatchetStatistics` reads the backlog, time series and dead-letter summary. All numbers are exact.
+ */
 import type { JobAction } from '../../jobs/job-status.js';
 import type { JobQuery, PageRequest } from '../../store/job-control.js';
 import type { JobRecords } from '../../store/job-records.js';
@@ -144,7 +147,10 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
     return backlog;
   }
 
-  /** Returns the current step of each length, and deletes the steps that no series shows any more. */
+  /**
+   * Returns the current interval for each interval length, and creates it if necessary. Also deletes the intervals that
+   * are too old for any time series.
+   */
   #currentSteps(now: Date): TallyStep[] {
     const { tallies } = this.session.data;
     for (const [key, { stepMs, atMs }] of tallies)
@@ -163,7 +169,12 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
   }
 }
 
-/** @param own - the limits of this process's handlers. They count where no worker has declared the limit yet. */
+/**
+ * Counts the live jobs for each lane and priority, split by state: due, delayed, waiting, running or paused.
+ *
+ * @param own - The limits declared by the handlers of this process, as a fallback for limits that no worker has
+ * declared yet.
+ */
 export function countBacklog(
   { jobs, limits }: MemoryData,
   now: Date,

@@ -1,4 +1,7 @@
-/** The `Store` in memory. It keeps the data of each schema, and gives every app its own session and parts. */
+/**
+ * Implements `Store` in memory, for `memoryStore()` and the test kit. The store keeps the data of each schema, and
+ * gives each app that connects its own session.
+ */
 import type { Store, StoreConnection, StoreContext } from '../../store/store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { MemoryLimits } from './limits/memory-limits.js';
@@ -17,13 +20,19 @@ import { MemorySchedules } from './schedules/memory-schedules.js';
 import { MemorySteps } from './steps/memory-steps.js';
 import { MemoryWaitGraph } from './steps/memory-wait-graph.js';
 
-/** Fake timers replace `Date` later. The store's clock must go on under them, like that of a database. */
+/**
+ * The real `Date.now`, saved before a test can install fake timers. The store's clock must keep running under fake
+ * timers, as a database's clock does.
+ */
 const realNowMs = Date.now;
 
 export class MemoryStore implements Store {
   readonly #schemas = new Map<string, MemoryData>();
 
-  /** @param options - `isRealTime: false` is for the test kit. Its clock stands still, and its jobs start without a turn of the event loop. */
+  /**
+   * @param options - The test kit passes `isRealTime: false`, because its clock only moves when the test says so.
+   * Requests then do not wait for a tick of the event loop, and step durations are recorded as 0.
+   */
   constructor(
     private readonly clock: Pick<Clock, 'now'> = { now: () => new Date(realNowMs()) },
     private readonly options = { isRealTime: true },

@@ -1,4 +1,8 @@
-/** `TestSupport` in memory. It ignores the offset of `travel`, so any time in the future comes from time travel. */
+/**
+ * Implements `TestSupport` for the memory store, so that the tester of `manualRatchet` can clean up after a test. The
+ * cleanup uses the store's time without the offset of `travel`. Any data that was written later than that time must
+ * come from time travel.
+ */
 import { parentIdOf } from '../../store/rules/claims.js';
 import type { TestSupport, TestTraces } from '../../store/test-support.js';
 import { ageMs, type MemoryNode } from './cluster-table.js';

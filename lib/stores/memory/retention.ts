@@ -1,10 +1,13 @@
-/** Deletes the memory store's jobs, executions, signals, batches, idempotency keys and locks that are past their retention. */
+/**
+ * Deletes expired data from the memory store: jobs, executions, signals, batches, idempotency keys and locks.
+ * `MemoryJobRecords.retain` calls this.
+ */
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
 import { ageMs } from './cluster-table.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
 
-/** Roughly what a job takes in memory, apart from its payload and result. */
+/** The approximate memory that one job uses, not counting its payload and result. */
 const JOB_BYTES = 1_000;
 
 export function retain(data: MemoryData, request: RetentionRequest, now: Date): RetentionResult {
@@ -15,7 +18,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   let deadLettersDeleted = 0;
   for (const job of [...jobs.all]) {
     const { status, endedAt, claimSeq } = job.state;
-    // A batch counts its failed jobs when it ends.
+    // Keep the failed jobs of an open batch, because the batch still needs to count them at the end.
     const isCounted = status === 'failed' && data.batches.openIds.has(job.job.batch?.id ?? '');
     if (!isCounted && isOlder(endedAt, status === 'failed' ? request.deadLetterMs : request.historyMs)) {
       jobs.delete(job);
@@ -23,7 +26,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
       continue;
     }
     if (endedAt && status !== 'failed') history.push(job);
-    // The execution that ended a job stays as long as the job.
+    // Old executions are deleted, but the execution that ended a job is kept as long as the job itself.
     job.executions = job.executions.filter(
       (one) => !isOlder(one.endedAt, request.executionMs) || (endedAt && one.claimSeq === String(claimSeq)),
     );
@@ -42,7 +45,10 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   };
 }
 
-/** Returns the oldest days of the history that must go for the rest to fit. Today always stays. */
+/**
+ * Returns the oldest days whose jobs must be deleted so that the history fits in `maxBytes`. The current day is never
+ * returned.
+ */
 function daysBeyond(maxBytes: number, history: readonly MemoryJob[], now: Date): string[] {
   const bytesByDay = new Map<string, number>();
   for (const { job, state } of history) {

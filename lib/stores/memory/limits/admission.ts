@@ -1,4 +1,9 @@
-/** An admission in the memory store. It gathers the first jobs of the key queues, and `store/rules/admission.ts` chooses among them. */
+/**
+ * Runs an admission in the memory store: a claim of jobs that need permits from limits. `MemoryLimits` calls `admit`.
+ * This file collects the first jobs of the key queues, and `store/rules/admission.ts` chooses among them.
+ * A rival is another bucket that shares a limit, but runs different jobs. An offer is a permit that an admission leaves
+ * for a rival. `key-queues.ts` explains streams, parked queues and gates.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { uuidv7 } from 'uuidv7';
 import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
@@ -19,20 +24,28 @@ import { claimedStreams, dueJobs, isAmong } from '../memory-queue.js';
 import type { MemoryData } from '../memory-session.js';
 import { isResumed, later, type Listed, type QueueStream } from './key-queues.js';
 
-/** A bucket whose jobs wait for other jobs to end asks again after this time, even without a wakeup. */
+/** While jobs wait for running jobs to free a permit, the bucket polls at this interval, even if no wakeup arrives. */
 const POLL_MS = 1_000;
-/** A permit is left to another bucket for this long. A full or dead node must not stop the others. */
+/**
+ * How long a permit stays reserved for another bucket. The offer must expire, so that a busy or dead node cannot block
+ * the other nodes.
+ */
 const OFFER_MS = 1_250;
-/** A bucket that has left a permit checks after this time whether the permit was taken. */
+/**
+ * After a bucket has left a permit for another bucket, it waits this long and then checks whether the permit was taken.
+ */
 const RECHECK_MS = 100;
-/** A bucket that was too busy for an offer keeps its free slots for this long. */
+/** How long a bucket keeps slots free for jobs with limits, after being too busy to take an offered permit. */
 const RESERVE_MS = 1_000;
-/** An admission searches this often behind the queues whose permits go to other buckets. */
+/**
+ * The maximum number of searches in one admission. If a search finds only jobs whose permits go to other buckets, the
+ * next search skips those queues.
+ */
 const MAX_ROUNDS = 5;
 
 interface QueuedCandidate extends Candidate {
   readonly job: MemoryJob;
-  /** The other bucket that would admit the job. */
+  /** The other bucket that would admit this job. Not set for the jobs that the requesting bucket can run. */
   readonly rival?: Contender;
 }
 
@@ -42,7 +55,8 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const nothing = { ...standing, claimed: [], cutOff: false, counted: false, busy: false };
   const bucket = data.cluster.bucket(ref);
   const nowMs = now.getTime();
-  // The handlers of the bucket's last admission have been called by now. Their starts count from here, which is never too early.
+  // By now, the node has called the handlers of the bucket's last admission, so their start can be confirmed. Counting
+  // from now is safe for rate limits, because the real start was not later.
   const last = bucket?.contender?.start;
   if (last && !last.isConfirmed)
     Object.assign(last, { atMs: Math.min(nowMs, last.atMs + UNCONFIRMED_MS), isConfirmed: true });
@@ -84,11 +98,13 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 
   const hasLeft = search.leftPermits.size > 0;
   const missedOffer = nowMs - (own.offeredAtMs ?? nowMs) >= OFFER_MS;
-  // A bucket that claims ahead has quick handlers, so it will have a free slot in a moment.
+  // A bucket that claims ahead has fast handlers and will soon have a free slot. So if the buffer is not full, count at
+  // least one slot as free.
   const hasBufferRoom = want + wantAhead > Math.max(want, claimed.length);
   own.slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferRoom ? 1 : 0);
   if (claimed.length > 0 || missedOffer || !(hadPermits || hasLeft)) own.offeredAtMs = undefined;
-  // The bucket keeps slots free. Otherwise less urgent jobs would fill them before a permit is free.
+  // A bucket that has missed an offered permit reserves its slots for a while. Otherwise, less urgent jobs without
+  // limits would fill the slots before the next permit is free.
   if (hadPermits || !search.hasDueQueues) own.reservedUntilMs = undefined;
   else if (missedOffer) own.reservedUntilMs = nowMs + RESERVE_MS;
   if (pendingMs <= nowMs && (own.reservedUntilMs ?? 0) > nowMs) pendingMs = own.reservedUntilMs ?? pendingMs;
@@ -97,7 +113,10 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   return { ...nothing, claimed, cutOff, counted, nextDueInMs: inMs(nextMs), pendingInMs: inMs(pendingMs) };
 }
 
-/** Returns the jobs that other buckets under the same limits would admit now. A tester's node does not poll, and takes no part. */
+/**
+ * Returns the jobs that other buckets with a shared limit would admit now, and that this bucket cannot run. A tester's
+ * node (registered without `graceMs`) does not poll, so it neither offers permits nor receives offers.
+ */
 function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[] {
   const { cluster } = data;
   const polls = ({ bucket }: AdmissionRequest): boolean => !!cluster.node(bucket.node)?.registration.graceMs;
@@ -120,9 +139,9 @@ function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[
   return [...found.values()];
 }
 
-/** Finds the jobs that one bucket could admit. It parks and unparks queues, but changes no job. */
+/** Finds the jobs that a bucket could admit. A search may park and unpark key queues, but never changes a job. */
 class Search {
-  /** When a queue that gave no job is worth the next check. */
+  /** The earliest time at which another search might find more jobs. */
   nextMs = Infinity;
   hasDueQueues = false;
   readonly leftPermits = new Set<string>();
@@ -155,7 +174,10 @@ class Search {
     return choice;
   }
 
-  /** Returns the first jobs of the first queues of a stream that have room at all of their permits. */
+  /**
+   * Returns the first jobs of the stream's first key queues, one list for each queue. A queue that lacks a permit is
+   * parked and left out.
+   */
   #search(stream: QueueStream): QueuedCandidate[][] {
     const nowMs = this.now.getTime();
     for (;;) {
@@ -173,12 +195,13 @@ class Search {
         const jobs = lacking ? [] : this.#firstJobs(listed, permits, found.length + 1);
         if (jobs.length > 0) found.push(jobs);
         if (!lacking) this.nextMs = Math.min(this.nextMs, nowMs + POLL_MS);
-        // No more queues can start a job than a permit that all of them need has room for.
+        // If all queues need the same permit, the capacity of that permit caps how many queues are worth reading.
         if (jobs.length > 0)
           enough = Math.min(enough, ...permits.map(({ room, isShared }) => (isShared ? room : Infinity)));
       }
       for (const [listed, permit] of toPark) stream.put(listed, permit);
-      // An unparked queue that lacks another permit leaves its room to the next one.
+      // An unparked queue may have been parked again because it lacks a different permit. Search again, so that the
+      // next parked queue can use the free capacity.
       if (hasUnparked && toPark.length > 0) continue;
       const timed = stream.gates.from(({ atMs }) => atMs > nowMs).next().value;
       this.nextMs = Math.min(
@@ -191,10 +214,14 @@ class Search {
     }
   }
 
-  /** Makes as many parked queues ready as their permits have room for. Returns whether there were any. */
+  /**
+   * Moves parked queues back to the ready list, as many as each permit has capacity for. Returns `true` if any queue
+   * was moved.
+   */
   #unpark(stream: QueueStream): boolean {
     const gates = [];
-    // The first closed gate is checked too, because this node's limits may differ from those that closed it.
+    // Also check the first gate whose permit is not free yet, because the gate's time may come from another node that
+    // declares different limits.
     for (const gate of stream.gates) if (gates.push(gate) && gate.atMs > this.now.getTime()) break;
     let hasUnparked = false;
     for (const gate of gates) {
@@ -213,7 +240,11 @@ class Search {
     return hasUnparked;
   }
 
-  /** A strictly ordered queue offers only its first job. Other queues offer as many as they have permits for, and fewer as their rank increases. */
+  /**
+   * Returns the candidate jobs at the front of a key queue. From a strictly ordered queue, only the first job is
+   * returned. For other queues, the number of jobs is capped by the free permits, and shrinks as `rank` (the queue's
+   * position in the search) grows.
+   */
   #firstJobs({ queue, head }: Listed, permits: readonly Permit[], rank: number): QueuedCandidate[] {
     const { data, request, now } = this;
     const { turns = [], order } = head.state.limits ?? {};

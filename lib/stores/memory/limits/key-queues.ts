@@ -1,8 +1,10 @@
 /**
- * The index of the jobs that wait for limits. Ordered jobs share a queue by their first limit and key. Other jobs share a queue when only
- * their due times tell them apart, so the first job of a queue speaks for all of it.
+ * Indexes the jobs that wait for limits in key queues, which `admission.ts` searches. Ordered jobs share a queue if
+ * they have the same first limit and key. Other jobs share a queue if only the due times differ, so checking the first
+ * job is enough. A stream groups the queues by the name, version, lane and priority of the first job.
  *
- * A queue that lacks a permit is parked behind that permit. So an admission checks each missing permit once, however many queues need it.
+ * A queue that lacks a permit is parked at a gate, which collects the stream's queues that wait for that permit. An
+ * admission then checks each missing permit only once, however many queues are waiting.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { byPlace, orderedPlaceMs, type Permit, type Place } from '../../../store/rules/admission.js';
@@ -19,15 +21,18 @@ interface Entry extends Place {
 export interface KeyQueue {
   readonly id: string;
   readonly jobs: SortedList<Entry>;
-  /** The jobs in the dead letter that hold the queue, by `onFailure: 'hold'`. */
+  /** The failed jobs that block this queue because of `onFailure: 'hold'`. */
   readonly failed: Set<MemoryJob>;
-  /** When a queue with a key last started a job. */
+  /**
+   * When this queue last started a job. Only set if the jobs have a key, so that the queue goes behind other keys'
+   * queues.
+   */
   served?: Place | undefined;
-  /** A queue that is empty or held is not listed. */
+  /** The queue's entry in its stream. A queue that is empty, or blocked by a failed or paused job, has no entry. */
   listed?: Listed | undefined;
 }
 
-/** A queue in its stream. Its place is the time from which it is worth a check. */
+/** The entry of a key queue in its stream. `atMs` is the earliest time at which the queue could start a job. */
 export interface Listed extends Place {
   readonly queue: KeyQueue;
   readonly head: MemoryJob;
@@ -35,14 +40,20 @@ export interface Listed extends Place {
   gate?: Gate | undefined;
 }
 
-/** The queues of one stream that lack one permit. Its place is the time at which the permit is free, or 0. */
+/**
+ * The parked queues of one stream that all wait for the same permit. `atMs` is when the permit becomes free, or 0 if
+ * that time is unknown.
+ */
 interface Gate {
   readonly id: string;
   atMs: number;
   readonly queues: SortedList<Listed>;
 }
 
-/** The queues whose first jobs have the same name, version, lane and priority, and are all woken or all not. */
+/**
+ * A group of key queues whose first jobs have the same name, version, lane and priority. Resumed jobs (see `isResumed`)
+ * have separate streams.
+ */
 export class QueueStream {
   readonly ready = new SortedList<Listed>(compareListed);
   readonly gates = new SortedList<Gate>(byPlace);
@@ -53,7 +64,7 @@ export class QueueStream {
     readonly of: { name: string; version: number; lane: string; priority: PriorityRank },
   ) {}
 
-  /** Moves a queue behind a permit that it lacks or, without a permit, among the ready queues. */
+  /** Parks a queue at the gate of the permit that it lacks. Without `permit`, moves the queue to the ready list. */
   put(listed: Listed, permit?: Permit): void {
     this.remove(listed);
     if (!permit) return this.ready.add(listed);
@@ -87,7 +98,10 @@ export class KeyQueues {
   readonly streams = new Map<string, QueueStream>();
   readonly #entries = new Map<MemoryJob, Entry>();
 
-  /** @param isStrict - says whether a limit allows one job at a time. Otherwise jobs may pass a first job that is not due. */
+  /**
+   * @param isStrict - Returns `true` if a limit allows only one job at a time. Under any other limit, later jobs may
+   * overtake a first job that is not due yet.
+   */
   constructor(
     jobs: JobTable,
     private readonly isStrict: (limit: string) => boolean,
@@ -109,12 +123,18 @@ export class KeyQueues {
     return this.byId.get(turnId(limit, key));
   }
 
-  /** Unparks every queue. It is called after a limit has changed. */
+  /**
+   * Moves every parked queue back to the ready list. Call this after a limit has changed, because permits may have
+   * become free.
+   */
   relistAll(): void {
     for (const queue of this.byId.values()) this.relist(queue, true);
   }
 
-  /** Indexes a queue again, by its first job. */
+  /**
+   * Updates a queue's stream and position to match its current first job. If nothing has changed, a parked queue stays
+   * parked, unless `always` is true.
+   */
   relist(queue: KeyQueue, always = false): void {
     const { listed: before, served } = queue;
     const first = blockerOf(queue) ? undefined : queue.jobs.first;
@@ -180,17 +200,19 @@ export class KeyQueues {
   }
 }
 
-/** No name of a limit has a tab. */
+/** Joins a limit name and a key into one id. The id is unambiguous, because a limit name cannot contain a tab. */
 export function turnId(limit: string, key: string): string {
   return `${limit}\t${key}`;
 }
 
-/** Returns the failed or paused job that stops a queue. */
+/** Returns the failed or paused job that blocks a key queue, if there is one. */
 export function blockerOf({ failed: [failed], jobs: { first } }: KeyQueue): MemoryJob | undefined {
   return failed ?? (first?.job.state.status === 'paused' ? first.job : undefined);
 }
 
-/** Whether the job has been at a wait or is being undone, so that its next start continues work that has begun. */
+/**
+ * True if the job's next execution continues earlier work, because the job has been at a wait or its undo has started.
+ */
 export function isResumed({ steps, state }: MemoryJob): boolean {
   return !!steps?.hasWaited || state.undo === 'begun';
 }

@@ -1,4 +1,8 @@
-/** The limits of one schema: their numbers, their holds, the starts that count for their rates, and who holds their permits. */
+/**
+ * Holds the state of each limit in one schema of the memory store: the concurrency and rate, the holds, the starts that
+ * count against the rate, and the jobs that have permits. Admissions (claims of jobs with limits), `MemoryLimits` and
+ * the statistics read this table.
+ */
 import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import type { WaitingForLimit } from '../../../store/job-control.js';
@@ -13,7 +17,7 @@ import type { MemoryJob } from '../memory-job.js';
 import { blockerOf, KeyQueues, turnId } from './key-queues.js';
 
 export interface MemoryLimit {
-  /** The latest declaration from any node. */
+  /** The limit as it was most recently declared by any node. */
   readonly declared: DeclaredLimit;
   readonly jobNames: readonly string[];
   readonly seenAt: Date;
@@ -21,7 +25,10 @@ export interface MemoryLimit {
   pausedAt?: Date | undefined;
 }
 
-/** The permits of a handler that goes on after its timeout or cancel. They end with its bucket. */
+/**
+ * The permits of a handler that keeps running after its job timed out or was canceled. The permits are released at
+ * `until`, or earlier if the job's bucket is no longer in use.
+ */
 export interface KeptPermits extends ClaimRef {
   readonly turns: readonly Turn[];
   readonly bucketId: string;
@@ -31,10 +38,13 @@ export interface KeptPermits extends ClaimRef {
 export class LimitTable {
   readonly byName = new Map<string, MemoryLimit>();
   readonly queues: KeyQueues;
-  /** These two are by {@link turnId}. A hold on the empty key is a hold on all keys. */
+  /**
+   * `holdsMs` has the end time of each hold, and `starts` has the recent starts for each rate. Both are keyed by
+   * `limitKeyId`. A hold on the empty key applies to all keys of the limit.
+   */
   readonly holdsMs = new Map<string, number>();
   readonly starts = new Map<string, { readonly list: Start[]; readonly keepMs: number }>();
-  /** For each limit, the number of starts of woken jobs since the last start from the backlog. */
+  /** For each limit, the number of woken jobs that have started in a row, with no job from the backlog in between. */
   readonly wokenInARow = new Map<string, number>();
   kept: KeptPermits[] = [];
   readonly #holders = new Map<string, Set<string>>();
@@ -57,20 +67,25 @@ export class LimitTable {
     });
   }
 
-  /** Returns the numbers in force: what was set at run time beats the code. */
+  /**
+   * Returns the concurrency and rate that apply now. Values that were set at run time override the values in the code.
+   */
   numbersOf(declared: DeclaredLimit): LimitNumbers {
     const { concurrency = declared.concurrency, rateLimit = declared.rateLimit } =
       this.byName.get(declared.name)?.changed ?? {};
     return { concurrency, rateLimit };
   }
 
-  /** An ordered job whose limit nobody has declared was enqueued under a limit of 1. */
+  /**
+   * True if the limit allows only one job at a time. A limit that no node has declared counts as strict, because an
+   * ordered job is always enqueued with a concurrency of 1.
+   */
   isStrict(name: string): boolean {
     const declared = this.byName.get(name)?.declared;
     return !declared || this.numbersOf(declared).concurrency === 1;
   }
 
-  /** Lists what a job needs of one limit. A limit that is not declared holds no job back. */
+  /** Lists the permits that a job needs from one limit. A limit that is not declared requires no permits. */
   permits(turn: Turn, declared: DeclaredLimit | undefined, now: Date): Permit[] {
     if (!declared) return [];
     const { limit, key, rateKey } = turn;
@@ -85,7 +100,10 @@ export class LimitTable {
     return permitsOf(turn, standing, now.getTime());
   }
 
-  /** Counts a start for the rate in force, and returns whether there is a rate. The rate of the code may count again later. */
+  /**
+   * Counts a job's start against the limit's rate, and returns `false` if the limit has no rate. Starts are kept long
+   * enough for the rate in the code too, because that rate applies again when a run-time override is cleared.
+   */
   countStart({ limit, rateKey }: Turn, declared: DeclaredLimit | undefined, start: Start): boolean {
     const rate = declared && this.numbersOf(declared).rateLimit;
     if (!rate) return false;
@@ -100,7 +118,7 @@ export class LimitTable {
     return true;
   }
 
-  /** Lets a running job's claim keep its permits after the claim has ended. */
+  /** Lets a running job keep its permits for `forMs`, even though the claim is about to end. */
   keepPermits(
     { id, state: { claimSeq, limits, bucketId } }: MemoryJob,
     forMs: number | undefined,
@@ -121,7 +139,7 @@ export class LimitTable {
     );
   }
 
-  /** Returns when the holds of a key end, and when its next job may start. */
+  /** Returns when the holds on a key end, and when the holds and the rate allow the key's next job to start. */
   timesOf(turn: Turn, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
     const permits = this.permits(turn, this.byName.get(turn.limit)?.declared, now);
     const latest = (some: readonly Permit[]): Date | undefined => {
@@ -169,9 +187,10 @@ export class LimitTable {
   }
 
   /**
-   * Returns the due jobs with limits that could all start now, if there were slots. They are in the order in which they would start.
+   * Returns the due jobs with limits that could all start now if there were enough slots, in start order.
    *
-   * @param own - the limits of this process's handlers. They count where no worker has declared the limit yet.
+   * @param own - The limits declared by the handlers of this process, as a fallback for limits that no worker has
+   * declared yet.
    */
   startable(now: Date, own: readonly DeclaredLimit[] = []): MemoryJob[] {
     const declaredOf = (name: string) =>

@@ -1,4 +1,7 @@
-/** The limits of the memory store, as workers and `RatchetLimits` use them. All counts are exact. */
+/**
+ * Implements `LimitStore` for the memory store. Workers call this class to claim jobs with limits, and `RatchetLimits`
+ * lists and changes limits here. All counts are exact.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import type { Turn } from '../../../jobs/turns.js';
 import type { ClaimRef } from '../../../store/exchange.js';
@@ -18,7 +21,9 @@ import { admit } from './admission.js';
 import { blockerOf, turnId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
 
-/** A limit that no node has declared for so long, and that nobody has changed, is no longer listed. */
+/**
+ * A limit that no node has declared for this long is deleted, unless the limit is paused or was changed at run time.
+ */
 const FORGET_AFTER_MS = 7 * 86_400_000;
 
 export class MemoryLimits extends LimitStore {
@@ -43,7 +48,10 @@ export class MemoryLimits extends LimitStore {
     });
   }
 
-  /** Nodes with other handlers have other jobs under the same limit, so their names add up. This also deletes what has expired. */
+  /**
+   * Stores the limits that a node declares, and deletes expired limits, holds and starts. Different nodes can have
+   * different jobs under the same limit, so the job names from all nodes are merged.
+   */
   override declare(limits: readonly DeclaredLimit[]): Promise<void> {
     return this.session.run((now) => {
       const { byName, holdsMs, starts, queues } = this.#table;
@@ -71,7 +79,7 @@ export class MemoryLimits extends LimitStore {
     return this.session.run(() => {
       const streams = [...this.#table.queues.streams.values()];
       const waiting = names.filter((name) => streams.some(({ of }) => of.name === name));
-      // Their queues may be parked for a limit that is gone.
+      // The queues of these jobs may be parked because of a limit that no longer exists, so unpark all queues.
       if (waiting.length > 0) this.#table.queues.relistAll();
       return waiting;
     });
@@ -124,7 +132,7 @@ export class MemoryLimits extends LimitStore {
   ): Promise<readonly LimitKeyInfo[]> {
     return this.session.run((now) => {
       const { byName, queues, holdsMs } = this.#table;
-      // A job counts under the key of its concurrency, and under that of its rate unless all jobs share the rate.
+      // A job is counted under its concurrency key. A job with a rate key is counted under that key too.
       const counts = this.#count(now, (turn) =>
         turn.limit === limit ? [turn.key, turn.rateKey || turn.key] : [],
       );
@@ -195,7 +203,10 @@ export class MemoryLimits extends LimitStore {
     }
   }
 
-  /** Counts the jobs and handlers that hold a permit, and the due jobs that wait for one, under the subjects of their turns. */
+  /**
+   * Counts the jobs and hung handlers that hold a permit (`running`), and the due jobs that wait for a permit
+   * (`waiting`). `groupsOf` returns the limit names or keys under which a job is counted.
+   */
   #count(now: Date, subjectsOf: (turn: Turn) => string[]): Map<string, { running: number; waiting: number }> {
     const counts = new Map<string, { running: number; waiting: number }>();
     const add = (turns: readonly Turn[] = [], kind: 'running' | 'waiting'): void => {

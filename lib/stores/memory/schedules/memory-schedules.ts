@@ -1,4 +1,8 @@
-/** Recurring schedules in the memory store. `store/rules/occurrences.ts` decides what becomes of an occurrence. */
+/**
+ * Implements `ScheduleStore` for the memory store. `RecurringScheduler` calls this class to manage schedules, and
+ * workers fire the due schedules. `store/rules/occurrences.ts` decides whether an occurrence becomes a job, waits or is
+ * skipped.
+ */
 import { MOST_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import { recurrenceMetadata } from '../../../jobs/recurrence.js';
 import { compareIds } from '../../../store/rules/claims.js';
@@ -159,7 +163,8 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       const at = new Date(
         triggerTimeMs(now.getTime(), schedule.nextAt, (ms) => schedule.occurrences.has(ms)),
       );
-      // The job is due at once, also on a clock that stands still.
+      // `at` can be slightly in the future. The negative delay makes the job due immediately, even on a frozen test
+      // clock.
       const delayMs = now.getTime() - at.getTime();
       const run = {
         at,
@@ -272,7 +277,10 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     return decided;
   }
 
-  /** Leaves out the runs whose time has an occurrence already, so that no time becomes two jobs. */
+  /**
+   * Decides for each run whether the run becomes a job, waits or is skipped, and stores the result. A run is ignored if
+   * an occurrence with the same time already exists, so that a scheduled time never creates two jobs.
+   */
   #decide(
     schedule: MemorySchedule,
     runs: readonly Run[],
@@ -328,7 +336,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     return { scheduleId: spec.id, at, jobId, lane, priority, name, missed, dueInMs: ageMs(now, scheduledAt) };
   }
 
-  /** Cancels the schedule's jobs that are not running, and returns their ids. */
+  /** Cancels the schedule's live jobs, except for running jobs, and returns the ids of the canceled jobs. */
   #cancelJobs(schedule: MemorySchedule, now: Date): string[] {
     return [...this.#table.liveJobs(schedule)]
       .filter(({ state }) => state.status !== 'running')

@@ -1,4 +1,7 @@
-/** The recurring schedules of one schema, with their occurrences and an index of their live jobs. */
+/**
+ * Holds the recurring schedules of one schema in the memory store, with the occurrences and live jobs of each schedule.
+ * `MemorySchedules` does most of the reads and writes.
+ */
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isLive } from '../../../store/rules/job-state.js';
@@ -9,15 +12,15 @@ import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
 
 export interface Run extends PlannedRun {
-  /** A trigger has asked for it, and may have given a payload as JSON text. */
+  /** Set if the run was triggered manually. `payload` is a JSON string that replaces the schedule's payload. */
   readonly trigger?: { readonly payload: string | undefined };
 }
 
 export interface MemorySchedule {
   readonly createdAt: Date;
-  /** By the time for which they were planned. */
+  /** The recorded occurrences, keyed by their scheduled time in milliseconds. */
   readonly occurrences: Map<number, Omit<OccurrenceRow, 'jobStatus'>>;
-  /** The oldest first. */
+  /** The runs that are waiting for an earlier job of the schedule to end, oldest first. */
   readonly waiting: Run[];
   spec: ScheduleSpec;
   revision: string;
@@ -27,9 +30,9 @@ export interface MemorySchedule {
   lastAt: Date | undefined;
   paused: boolean;
   fault: string | undefined;
-  /** The missed occurrences that no run has been told of. */
+  /** The number of missed occurrences that have not yet been reported to a job. */
   untold: number;
-  /** Since when no node has had its annotation. */
+  /** When a sweep first found that no node declares this schedule with a decorator any more. */
   orphanedAt: Date | undefined;
   removedAt: Date | undefined;
 }
@@ -57,7 +60,10 @@ export class ScheduleTable {
     return this.#liveJobs.get(spec.id) ?? new Set();
   }
 
-  /** `heldBy` is the id of the job that holds the schedule's business key, if that job is not of the schedule. */
+  /**
+   * Returns the facts that decide what happens to the schedule's next occurrence. `heldBy` is the id of the job that
+   * holds the schedule's business key, if that job does not belong to the schedule.
+   */
   standingOf(schedule: MemorySchedule): ScheduleStanding & { readonly heldBy: string | undefined } {
     const { spec, waiting } = schedule;
     const live = this.liveJobs(schedule);
@@ -74,7 +80,10 @@ export class ScheduleTable {
     );
   }
 
-  /** The time until the next schedule is due, of those that are due later than `afterMs`. */
+  /**
+   * Returns the milliseconds until the next schedule is due. Schedules that are due at or before the time `afterMs` are
+   * ignored.
+   */
   nextInMs(now: Date, afterMs = -Infinity): number | undefined {
     let nextMs = Infinity;
     for (const { nextAt } of this.byId.values())

@@ -1,4 +1,7 @@
-/** The batches of one schema. Their jobs are counted as they change, so a check reads no job. */
+/**
+ * Holds the batches of one schema in the memory store, mainly for `MemorySteps`. The counts of a batch are updated
+ * whenever a job of the batch changes, so checking a batch does not need to read any job.
+ */
 import { batchIdOf, type BatchProgress } from '../../../jobs/batches.js';
 import type { NewJob } from '../../../store/new-job.js';
 import { isLive, type JobState } from '../../../store/rules/job-state.js';
@@ -10,7 +13,7 @@ import type { MemoryJob } from '../memory-job.js';
 export interface MemoryBatch {
   state: StoredBatch;
   readonly jobs: { live: number; failed: number; canceled: number };
-  /** Its parent was redriven, and sends it again. */
+  /** True if the batch's parent job was redriven and will send the batch again. */
   isSuperseded?: boolean;
 }
 
@@ -26,7 +29,7 @@ export class BatchTable {
     jobs.watch(({ job }, before, change) => {
       const batch = job.batch && this.byId.get(job.batch.id);
       if (!batch) return;
-      // A canceled job still counts when its history is deleted.
+      // A canceled job must still count as canceled after it has been deleted from the history.
       if (before && before.status !== 'canceled') count(batch, before, -1);
       if (change) count(batch, change.state, 1);
       if (!before) this.set(batch, { ...batch.state, sent: batch.state.sent + 1, sentAt: now() });
@@ -41,7 +44,10 @@ export class BatchTable {
     else this.openIds.add(state.id);
   }
 
-  /** Whether these jobs, if they belong to a batch, are its next ones. */
+  /**
+   * True if the jobs belong to no batch, or if the batch is not closed and the first job has the next index in the
+   * batch.
+   */
   accepts([first]: readonly NewJob[]): boolean {
     if (!first?.batch) return true;
     const state = this.byId.get(first.batch.id)?.state;
@@ -58,7 +64,10 @@ export class BatchTable {
       : { ...known, live: batch.jobs.live, ...countBatch(batch.state, batch.jobs) };
   }
 
-  /** Yields the jobs of a batch in their order. They have the ids that follow the id of the batch. */
+  /**
+   * Yields the jobs of a batch in order. A range scan is enough, because the job ids directly follow the id of the
+   * batch.
+   */
   *jobsOf(id: string, which: 'live' | 'all'): Generator<MemoryJob> {
     for (const job of this.jobs[which].from((one) => one.id > id)) {
       if (batchIdOf(job.id) !== id) return;
@@ -66,7 +75,10 @@ export class BatchTable {
     }
   }
 
-  /** Deletes the old batches that nobody can ask for any more. A failed parent may be redriven, and its replay reads its batch. */
+  /**
+   * Deletes the batches that ended more than `historyMs` ago and have no jobs left. A batch with a live or failed
+   * parent is kept, because a failed parent can be redriven, and the replay then reads the batch.
+   */
   retain(historyMs: number, now: Date): void {
     for (const [id, { state }] of this.byId) {
       const parent = this.jobs.get(state.parentId ?? '');

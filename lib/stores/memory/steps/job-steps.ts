@@ -1,4 +1,7 @@
-/** What one job of the memory store has recorded, and what it waits for. */
+/**
+ * Holds the step records and open waits of a job in the memory store. `MemorySteps` and `StepTable` write this data. A
+ * branch is an event that can end a wait: a signal, a timer or the end of a batch.
+ */
 import { performance } from 'node:perf_hooks';
 import { replacesRecord } from '../../../store/rules/waits.js';
 import type { StepRecord, WaitBranch } from '../../../store/step-store.js';
@@ -9,19 +12,22 @@ export interface StoredRecord {
   readonly endedAt: Date | undefined;
 }
 
-/** A timer has its `until`. */
+/** A stored branch of a wait. For a timer, `until` is always set, even if the timer was given as a delay. */
 export interface StoredBranch extends WaitBranch {
-  /** The monotonic time of its write. It orders a timer and a signal that have the same time. */
+  /**
+   * The value of `performance.now()` when the branch was written. It breaks the tie if a timer and a signal have the
+   * same time.
+   */
   readonly rank: number;
 }
 
 export class JobSteps {
-  /** Both maps are by the name of the record, in the order of the first writes. */
+  /** `stored` and `waits` are keyed by record name, in the order in which each name was first written. */
   readonly stored = new Map<string, StoredRecord>();
   readonly waits = new Map<string, StoredBranch[]>();
-  /** The identities of the signals that have ended its waits. */
+  /** The identities of the signals that have already ended a wait of this job. */
   readonly taken = new Set<string>();
-  /** It has opened a wait since it became live. */
+  /** True if the job has opened a wait since it was enqueued or last redriven. */
   hasWaited = false;
 
   get records(): StepRecord[] {
@@ -50,7 +56,7 @@ export class JobSteps {
     });
   }
 
-  /** Changes a record that exists. */
+  /** Changes fields of an existing record. Does nothing if the record does not exist. */
   amend(name: string, fields: Partial<StepRecord>, endedAt?: Date): void {
     const known = this.stored.get(name);
     if (known)
@@ -68,7 +74,7 @@ export class JobSteps {
     );
   }
 
-  /** Adds the branches that are not there yet. */
+  /** Adds branches to the job's waits. A branch that already exists stays unchanged, so its timer does not restart. */
   open(branches: readonly WaitBranch[], now: Date): void {
     const rank = performance.now();
     for (const branch of branches) {
@@ -86,7 +92,7 @@ function earliest(times: Date[]): Date | undefined {
   return times.sort((one, other) => one.getTime() - other.getTime())[0];
 }
 
-/** Signals are listed before timers. */
+/** Sorts signals first, and then timers by their time. Ties are sorted by branch name. */
 function compareBranches(one: WaitBranch, other: WaitBranch): number {
   return Number(one.until ?? 0) - Number(other.until ?? 0) || (one.branch < other.branch ? -1 : 1);
 }

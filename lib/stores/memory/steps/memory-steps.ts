@@ -1,4 +1,7 @@
-/** Steps, waits, signals and batches in the memory store. `store/rules/waits.ts` decides which signals count and when a batch ends. */
+/**
+ * Implements `StepStore` for the memory store. Workers write step records and waits here, and the client sends signals
+ * and batches. `store/rules/waits.ts` decides which signals count for a wait, and when a batch ends.
+ */
 import type { BatchProgress } from '../../../jobs/batches.js';
 import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
 import type { ClaimRef } from '../../../store/exchange.js';
@@ -27,7 +30,10 @@ import type { MemoryData, MemorySession } from '../memory-session.js';
 import { JobSteps, type StoredBranch } from './job-steps.js';
 import { topicOf } from './step-table.js';
 
-/** The engine gets a transaction only from `StoreConnection.transactions`, which this store does not have. */
+/**
+ * A stub for the methods that need a transaction. The engine never calls the stub, because transactions come only from
+ * `StoreConnection.transactions`, which this store does not provide.
+ */
 const refuseTransaction = (): Promise<never> =>
   Promise.reject(new TypeError('The memory store has no transactions.'));
 
@@ -42,7 +48,10 @@ export class MemorySteps extends StepStore {
     this.#data = session.data;
   }
 
-  /** No job is too large, because its records are in the heap already. */
+  /**
+   * Returns all records of each job at once. This store never reports a job as `'large'`, because the records are
+   * already in memory.
+   */
   override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
     return this.session.run(() => this.#forHeld(claims, ({ steps }) => steps?.records ?? []).values);
   }
@@ -138,7 +147,8 @@ export class MemorySteps extends StepStore {
       for (const job of [...steps.news].flatMap((topic) => [...(steps.waiting.get(topic)?.keys() ?? [])])) {
         if (job.state.status === 'running') jobs.update(job, { woken: true });
         if (!isAtWait(job.state, now)) continue;
-        // A woken job goes to the head of its lane and priority, because it has waited there once already.
+        // A woken job has already waited in the queue once, so it goes ahead of the other jobs of the same lane and
+        // priority.
         const { lane } = job.state;
         const { priority } = job;
         const firsts = jobs
@@ -216,7 +226,10 @@ export class MemorySteps extends StepStore {
     return this.session.run(() => this.#data.batches.progress(id));
   }
 
-  /** Does the work for the claims that are still held, and returns its results by job. */
+  /**
+   * Calls `work` for each claim that is still held, and returns the results keyed by job id. The other claims are
+   * reported as `lost`.
+   */
   #forHeld<Claim extends ClaimRef, Value>(
     claims: readonly Claim[],
     work: (job: MemoryJob, claim: Claim) => Value,
@@ -261,7 +274,8 @@ export class MemorySteps extends StepStore {
     const sources = new Map<string, SourceSignals>();
     for (const [source, { branch, count }] of signalsAhead === undefined ? [] : wanted) {
       const { signal = '', key, sinceMs = 0 } = branch;
-      // The store's clock may stand still, so the monotonic time says whether a signal was sent after the enqueue.
+      // The store's clock may be frozen in a test, so use the monotonic time (`rank`) to decide whether a signal was
+      // sent after the job was enqueued.
       const isInTime = ({ at, rank }: Moment): boolean =>
         rank > job.calledAtMs || (sinceMs > 0 && at >= job.createdAt.getTime() - sinceMs);
       const sent = this.#data.steps.signals.get(topicOf(signal, key)) ?? [];

@@ -1,4 +1,7 @@
-/** Who waits for whom in the memory store, through batches and ordered queues. */
+/**
+ * Implements `WaitGraph` for the memory store. The graph shows which jobs wait for which other jobs, through batches
+ * and ordered queues. `ctx.all` reads the graph to prevent deadlocks, and `explain` and `diagnose` report deadlocks.
+ */
 import { isAtWait } from '../../../store/rules/job-state.js';
 import { BATCH_END } from '../../../store/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
@@ -35,7 +38,10 @@ export class MemoryWaitGraph implements WaitGraph {
     return batch && parent?.isLive && openBatchesOf(parent).includes(batch.id) ? parent : undefined;
   }
 
-  /** A first job that does not wait for its children will end, so the link to it is left out. */
+  /**
+   * Returns the link from a job to the first job of its ordered queue. The link is left out unless that first job waits
+   * only for its children, because any other first job will eventually end.
+   */
   #linkToHead(job: MemoryJob, now: Date): WaitLink[] {
     const { limits } = this.session.data;
     const head = limits.queues.of(job)?.jobs.first?.job;
@@ -56,7 +62,10 @@ export class MemoryWaitGraph implements WaitGraph {
     ];
   }
 
-  /** The children of a stopped batch are being canceled, and only those with an undo need a permit for that. */
+  /**
+   * Returns the links from a parent to the children that could be part of a deadlock. The children of a stopped batch
+   * are being canceled, so such a child counts only if it needs a permit to run an undo.
+   */
   #linksToChildren(parent: MemoryJob, now: Date): WaitLink[] {
     const { batches } = this.session.data;
     if (!awaitsOnlyChildren(parent, now)) return [];

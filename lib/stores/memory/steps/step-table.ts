@@ -1,4 +1,8 @@
-/** The signals of one schema, and an index of the jobs that wait for each. It also keeps a job's steps right when the job changes. */
+/**
+ * Holds the signals of one schema in the memory store, and an index of the jobs that wait for signals. `MemorySteps` is
+ * the main caller. This table also updates a job's step records and waits when the job ends, starts an undo, or is
+ * rescheduled or redriven.
+ */
 import { performance } from 'node:perf_hooks';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import type { ControlAction } from '../../../store/job-control.js';
@@ -8,20 +12,23 @@ import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
 import { JobSteps } from './job-steps.js';
 
-/** What a wait listens to: the signals of one name and key, or the end of one batch. */
+/**
+ * Returns the id of a topic. A topic is the thing that a job waits for: the signals with one name and key, or the end
+ * of one batch.
+ */
 export const topicOf = (name: string, key = ''): string => JSON.stringify([name, key]);
 
 export const identityOf = ({ name, key, id }: Omit<NewSignal, 'payload'>): string =>
   JSON.stringify([name, key, id]);
 
 export class StepTable {
-  /** By topic, the earliest first. */
+  /** The stored signals, keyed by topic, earliest first. */
   readonly signals = new Map<string, StoredSignal[]>();
-  /** The payloads and identities of the signals, by their `ref`. */
+  /** The payload and identity of each signal, keyed by the signal's `ref`. */
   readonly payloads = new Map<string, { readonly payload: string; readonly identity: string }>();
-  /** By topic: the jobs that wait, each with the number of its branches. */
+  /** The waiting jobs, keyed by topic. The number for each job counts the job's wait branches for that topic. */
   readonly waiting = new Map<string, Map<MemoryJob, number>>();
-  /** The topics whose jobs have not been woken yet. */
+  /** The topics that have a new signal or batch end, and whose waiting jobs have not been woken yet. */
   readonly news = new Set<string>();
   readonly #originals = new Map<string, StoredSignal['first']>();
   #lastRef = 0;
@@ -71,7 +78,10 @@ export class StepTable {
     this.deleteSignals(({ at }) => at < now.getTime() - SIGNAL_RETENTION_MS);
   }
 
-  /** Opens the branches of waits. Those that are open already stay as they are. */
+  /**
+   * Opens the given wait branches for a job, and adds the job to the `waiting` index. Branches that are already open
+   * stay unchanged.
+   */
   await(job: MemoryJob, steps: JobSteps, branches: readonly WaitBranch[], now: Date): void {
     const names = new Set(branches.map(({ step }) => step));
     for (const step of names) this.#count(job, step, -1);
@@ -84,7 +94,10 @@ export class StepTable {
     job.steps?.waits.delete(step);
   }
 
-  /** Is called after an action has changed a job. */
+  /**
+   * Updates a job's steps after an action has changed the job. A reschedule also moves the timers of step retries. A
+   * redrive is recorded, and restores whether the job needs an undo.
+   */
   actedOn(job: MemoryJob, action: ControlAction['kind'], now: Date): void {
     const { steps, scheduledAt: until } = job;
     if (!steps) return;

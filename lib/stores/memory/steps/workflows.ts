@@ -1,4 +1,7 @@
-/** What a redrive or a cancel means for jobs with steps, by the rules of `stores/postgres/control/workflows.ts`. */
+/**
+ * Works out how a redrive or a cancel affects jobs with steps, and their child jobs, in the memory store. Job actions
+ * and previews of bulk actions are the callers. The rules must match `stores/postgres/control/workflows.ts`.
+ */
 import { batchIdOf } from '../../../jobs/batches.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
 import { NOTES, type StepRecord } from '../../../store/step-store.js';
@@ -6,13 +9,19 @@ import { defined } from '../../../support/collections/defined.js';
 import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData } from '../memory-session.js';
 
-/** Marks the batches that a redriven job will send again. Its next execution forgets their records. */
+/**
+ * Marks the batches that a redriven job will send again as superseded. The mark is stored on each batch, because the
+ * job's next execution deletes the step records for the batches.
+ */
 export function noteSupersededBatches({ batches }: MemoryData, job: MemoryJob): void {
   for (const batch of batchesToSendAgain(job).flatMap((id) => batches.byId.get(id) ?? []))
     batch.isSuperseded = true;
 }
 
-/** Whether a bulk redrive leaves a failed job out, because its parent or an ancestor was undone. */
+/**
+ * True if a bulk redrive must skip this failed job, because its parent or another ancestor was undone. A job whose own
+ * undo is unfinished is never skipped.
+ */
 export function isLeftOut(data: MemoryData, job: MemoryJob): boolean {
   return !hasUnfinishedUndo(job) && isBelowSuperseded(data, job.id);
 }
@@ -60,7 +69,10 @@ function batchesToSendAgain(job: MemoryJob): string[] {
   return batchesOf(job, ({ state, no }) => state === 'open' || no > first);
 }
 
-/** The number of the earliest step that an undo compensates, or Infinity. */
+/**
+ * Returns the sequence number (`no`) of the earliest step that an undo compensates, or `Infinity` if there is no such
+ * step.
+ */
 function firstCompensated({ steps }: MemoryJob): number {
   const records = steps?.records ?? [];
   const lastCommit = records.reduce(
