@@ -366,7 +366,7 @@ export class Attempts {
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
       log.warn(
         `Step "${step.name}" failed permanently on attempt ${failed.failures} with ${name}: ` +
-          `${redactedMessage(error).slice(0, 500)}`,
+          redactedMessage(error).slice(0, 500),
       );
       return ended;
     }
@@ -381,7 +381,7 @@ export class Attempts {
     await replay.write({ forget, ...wait, records: [{ ...failed, value }, ...(wait?.records ?? [])] });
     log.debug(
       `Step "${step.name}" will be retried in ${delayMs} ms. It failed with ${name}: ` +
-        `${redactedMessage(error).slice(0, 500)}`,
+        redactedMessage(error).slice(0, 500),
     );
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
     return undefined;

@@ -20,7 +20,10 @@ export class WaitInTransactionError extends RatchetError {
   }
 }
 
-/** A step rejects with this error when its execution ends for a reason other than an abort. The step itself has not failed. */
+/**
+ * A step rejects with this error when its execution ends for a reason other than an abort. The step itself has not
+ * failed.
+ */
 export class ExecutionEndedError extends RatchetError {
   override readonly code = 'EXECUTION_ENDED';
 

@@ -186,7 +186,8 @@ export class RecordLoader {
     if (this.#fetchedBytes < usable / 10 || used < usable * MAX_HEAP_USE || this.#unfetched.size === 0)
       return;
     const error = new StepsTooLargeError(
-      `This node does not have enough memory to replay the job. The job's steps have recorded ${megabytes(this.#totalBytes)}, ` +
+      'This node does not have enough memory to replay the job. ' +
+        `The job's steps have recorded ${megabytes(this.#totalBytes)}, ` +
         `and the heap of ${megabytes(limit)} was nearly full after loading ${megabytes(this.#fetchedBytes)}. ` +
         'No steps were undone. Redrive the job on a node with a larger --max-old-space-size.',
     );

@@ -108,7 +108,8 @@ export class StepTransactions {
       const delayMs = listedDelayMs(UNCHARGED_DELAYS_MS, tries);
       if (delayMs === undefined) throw ended.error;
       log.debug(
-        `Step "${attempt.name}" was rolled back and will run again. This does not use a retry. The cause: ${redactedMessage(ended.error)}`,
+        `Step "${attempt.name}" was rolled back and will run again. This does not use a retry. ` +
+          `The cause: ${redactedMessage(ended.error)}`,
       );
       await sleep(realTime, delayMs, context.signal);
       if (this.replay.isOver()) throw new Halt();

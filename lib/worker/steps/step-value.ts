@@ -88,8 +88,11 @@ const PROBLEMS: Readonly<Record<Exclude<JsonChange, 'instance'>, string>> = {
   bytes:
     'is a Buffer or a typed array, and comes back as a plain object. Return it as base64, or as an array.',
   request:
-    'is part of an HTTP request and may contain credentials, so it is recorded as null. Return only the data of the response.',
-  body: 'is a fetch Response, whose body is not recorded. Read the body inside the step, for example with response.json().',
+    'is part of an HTTP request and may contain credentials, so it is recorded as null. ' +
+    'Return only the data of the response.',
+  body:
+    'is a fetch Response, whose body is not recorded. Read the body inside the step, ' +
+    'for example with response.json().',
 };
 
 /** Describes the data that a change has lost, and how to avoid the loss. Returns undefined if no data was lost. */
@@ -103,7 +106,10 @@ function problemOf(change: JsonChange, value: unknown): string | undefined {
  */
 function instanceProblemOf(instance: object): string | undefined {
   if (isObservable(instance))
-    return 'is an Observable that is never subscribed to. Return the Observable directly, or combine several with forkJoin.';
+    return (
+      'is an Observable that is never subscribed to. Return the Observable directly, ' +
+      'or combine several with forkJoin.'
+    );
   if (types.isPromise(instance)) return 'is a promise that is never awaited. Await it inside the step.';
   const tag = Object.prototype.toString.call(instance).slice(8, -1);
   if (tag !== 'Object' && Object.keys(instance).length === 0)
@@ -112,7 +118,10 @@ function instanceProblemOf(instance: object): string | undefined {
   // Do not warn about the `saved` getter of the handle that `ctx.enqueue` returns. The recorded fields are all that a
   // handler needs.
   if (getter === undefined || (getter === 'saved' && hasMethod(instance, 'result'))) return undefined;
-  return `has the getter "${getter}", which is not recorded. Return a plain object with that value, or give the class a toJSON method.`;
+  return (
+    `has the getter "${getter}", which is not recorded. Return a plain object with that value, ` +
+    'or give the class a toJSON method.'
+  );
 }
 
 /** Caches the getter names of each prototype, because a result often contains many instances of the same class. */

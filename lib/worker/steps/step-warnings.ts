@@ -31,7 +31,8 @@ export class StepWarnings {
     if (this.replay.records.bytes <= MANY_BYTES || this.#hasWarnedOfSize) return;
     this.#hasWarnedOfSize = true;
     this.parts.log.warn(
-      `The steps of this job have recorded more than ${megabytes(MANY_BYTES)}, and every replay has to read all of it. ` +
+      `The steps of this job have recorded more than ${megabytes(MANY_BYTES)}, ` +
+        'and every replay has to read all of it. ' +
         'Store large results elsewhere, and return their ids from the steps. To enforce a limit, set limits.stepBytes.',
     );
   }
@@ -54,7 +55,8 @@ export class StepWarnings {
       if (this.replay.records.get(earlier.name)?.state !== 'open') continue;
       this.#warnOnce(
         'lost race',
-        `The wait "${earlier.name}" is still open, so it will receive the next signal "${signal}" instead of the wait "${name}". ` +
+        `The wait "${earlier.name}" is still open, ` +
+          `so it will receive the next signal "${signal}" instead of the wait "${name}". ` +
           'A wait that loses a Promise.race stays open. Instead of Promise.race, use ctx.waitForAny or the timeout ' +
           'option of ctx.waitForSignal.',
       );
@@ -87,7 +89,8 @@ export class StepWarnings {
     if (!this.#hasLeft) return;
     this.#warnOnce(
       'cut off',
-      `The handler ${what} after the job had already stopped at a wait or a long retry, because the handler was still ` +
+      `The handler ${what} after the job had already stopped at a wait or a long retry, ` +
+        'because the handler was still ' +
         'awaiting async work outside any step. That code runs again only when the job continues. Move the async work ' +
         'into a step. A wait that lost a Promise.race stays open, and can also cause this warning.',
     );

@@ -113,7 +113,8 @@ export class Undo {
     if (missing !== undefined) {
       const { owner, node } = this.parts;
       return this.#failure(
-        `${owner} no longer reaches the step "${missing}" with its compensate function. ${slowBranchMend(node.graceMs)}`,
+        `${owner} no longer reaches the step "${missing}" with its compensate function. ` +
+          `${slowBranchMend(node.graceMs)}`,
       );
     }
     const failure = await this.#compensateAll();
