@@ -114,7 +114,7 @@ export class Undo {
       const { owner, node } = this.parts;
       return this.#failure(
         `${owner} no longer reaches the step "${missing}" with its compensate function. ` +
-          `${slowBranchMend(node.graceMs)}`,
+          slowBranchMend(node.graceMs),
       );
     }
     const failure = await this.#compensateAll();
