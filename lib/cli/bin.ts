@@ -1,5 +1,9 @@
 #!/usr/bin/env node
-/** The process around `run`. Node ends a crash with exit code 1, which here means "migrate": so no crash is left to Node. */
+/**
+ * The executable behind `npx nestjs-ratchet`. It connects `run` to the arguments, output and signals of the process.
+ * Every crash must be handled here. Node would exit with code 1, and scripts read that code as "migrations are
+ * missing".
+ */
 import { EXIT, failureOf } from './failure.js';
 import { safeLines } from './text.js';
 
@@ -10,24 +14,27 @@ function crash(error: unknown): never {
 
 function interruption(): AbortSignal {
   const stop = new AbortController();
-  // Once: a second Ctrl-C ends the process as usual.
+  // Listen only once, so that a second Ctrl-C ends the process as usual.
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => stop.abort());
   return stop.signal;
 }
 
 const out = process.stdout.write.bind(process.stdout);
 const err = process.stderr.write.bind(process.stderr);
-// What the file of `--config` prints, as dotenv does, must not end up in the JSON.
+// Redirect all other output to stderr. The `--config` file may print something, as dotenv does, and that text must not
+// end up in the JSON on stdout.
 process.stdout.write = err;
 process.on('uncaughtException', crash);
 for (const stream of [process.stdout, process.stderr]) {
   stream.on('error', (error: NodeJS.ErrnoException) => {
-    // `head` has read enough, which must neither stop an action nor change the exit code.
+    // EPIPE means that a reader such as `head` has closed the pipe. That must not stop an action or change the exit
+    // code.
     if (error.code !== 'EPIPE') crash(error);
   });
 }
 
-// Only now: a peer that is not installed is a crash too.
+// Import `run` after the crash handler is installed, so that a missing peer dependency also gets the exit code of a
+// crash.
 const { run } = await import('./run.js');
 const code = await run(process.argv.slice(2), {
   env: process.env,
@@ -35,6 +42,7 @@ const code = await run(process.argv.slice(2), {
   err,
   interruption,
 });
-// The file of `--config` may have left something open, so the process ends itself, once its pipes have taken everything.
+// Flush stdout and stderr, and then exit explicitly. The `--config` file may have left a socket or timer open, which
+// would keep the process alive.
 await Promise.all([out, err].map((write) => new Promise((resolve) => write('', resolve))));
 process.exit(code);

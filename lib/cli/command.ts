@@ -1,40 +1,44 @@
-/** What a command is, and what it is given. It prints nothing itself: it returns an answer in both forms. */
+/**
+ * Defines what a command receives and returns. The files in commands/ implement `Command`, and run.ts calls them.
+ * A command never prints. It returns its output both as JSON and as lines of text, and run.ts prints one of the two.
+ */
 import type { Exit } from './failure.js';
 import type { Arguments, Flag, FlagName } from './flags.js';
 import type { Session } from './session.js';
 
 export interface Command {
+  /** A one-line description of the command, for the help. */
   readonly summary: string;
-  /** The ways to call it: what follows its name, and what that does. */
+  /** The usage lines for the help. Each has the arguments that follow the command's name, and what that usage does. */
   readonly forms: readonly (readonly [words: string, meaning: string])[];
-  /** Beside the common ones. */
+  /** The flags that the command accepts in addition to `COMMON_FLAGS`. */
   readonly flags?: readonly FlagName[];
-  /** Those of its flags that mean something else here than elsewhere. None of them is a filter. */
+  /** Replaces the help of flags that have a special meaning in this command. These flags do not count as filters. */
   readonly ownFlags?: Partial<Record<FlagName, Flag>>;
-  /** How many words may follow its name. None, unless it says so. */
+  /** The maximum number of positional arguments after the command's name. The default is 0. */
   readonly maxWords?: number;
   run(call: Call): Answer | Promise<Answer>;
 }
 
 export interface Call {
-  /** Those after the command's name. */
+  /** The positional arguments after the command's name, trimmed. */
   readonly words: readonly string[];
-  /** The same words with the white space at their ends, which may be part of a name. */
+  /** The positional arguments without trimming, because leading or trailing white space may be part of a name. */
   readonly exactWords: readonly string[];
   readonly flags: Arguments;
   readonly session: Session;
-  /** Ends the command with a mistake and its forms. */
+  /** Throws a usage error that shows the given message and the usage lines of the command. */
   readonly misused: (mistake: string) => never;
-  /** From this call on, Ctrl-C aborts the signal instead of ending the process. */
+  /** Returns an abort signal. After this call, Ctrl-C aborts that signal instead of ending the process. */
   readonly interruption: () => AbortSignal;
 }
 
 export interface Answer {
   readonly json: unknown;
   readonly lines: readonly string[];
-  /** What to do next. On stderr, so that a pipe gets rows only. */
+  /** Suggestions for what to do next. Hints are printed to stderr, so that a pipe receives only the result. */
   readonly hints?: readonly string[];
   readonly exit?: Exit;
-  /** What goes on after the answer is printed. */
+  /** Work that continues after the result has been printed, such as serving the dashboard. */
   readonly afterwards?: () => Promise<void>;
 }

@@ -1,4 +1,7 @@
-/** Loads the file of `--config`, the only code of the app that the command line ever runs. */
+/**
+ * Loads the module that `--config` names, for `Session`. That module is the only code of the user's app that the
+ * command line ever runs.
+ */
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -9,12 +12,15 @@ import type { RatchetPorts } from '../nest/ports.js';
 import { DATA_FIELDS } from '../admin/operator/redaction.js';
 import { Failure } from './failure.js';
 
-/** The options of the app's `RatchetModule` that count here too. */
+/** The options of the app's `RatchetModule` that the command line also uses. */
 export interface Config extends Pick<RatchetPorts, 'coordinator'> {
   readonly redact: Redact;
 }
 
-/** Only the app knows what is secret in its data. */
+/**
+ * The `redact` hook that is used without `--config`. It hides job data completely, because only the app knows which
+ * parts are secret.
+ */
 const hideData: Redact = (value, { field }) =>
   DATA_FIELDS.includes(field) ? '[hidden without --config]' : redactSecrets(value);
 
@@ -22,7 +28,7 @@ export async function loadConfig(file: string | undefined): Promise<Config> {
   if (file === undefined) return { redact: hideData };
   const path = resolve(file);
   const refuse = (problem: string, ...mend: string[]): never => {
-    throw new Failure('usage', `--config: ${path} ${problem}`, ...mend);
+    throw new Failure('usage', `--config: The file ${path} ${problem}`, ...mend);
   };
   if (!existsSync(path)) refuse('does not exist.');
   let exported: unknown = await import(pathToFileURL(path).href).catch((error: unknown) =>
@@ -30,22 +36,24 @@ export async function loadConfig(file: string | undefined): Promise<Config> {
       `cannot be loaded: ${describeError(error).message}`,
       ...(/\.[cm]?ts$/i.test(path)
         ? [
-            `Node ${process.versions.node} does not run this TypeScript file. Name the compiled one, such as dist/ratchet.config.js.`,
+            `Node ${process.versions.node} cannot run this TypeScript file. ` +
+              'Pass the compiled file instead, such as dist/ratchet.config.js.',
           ]
         : []),
     ),
   );
-  // CommonJS is the default export, and a default export that was compiled to CommonJS lies one deeper still.
+  // Search up to two levels of `default`. The exports of a CommonJS module arrive as the default export, and a default
+  // export that was compiled to CommonJS is nested one level deeper.
   for (let depth = 0; depth < 3 && isPlainObject(exported); depth += 1) {
     const { redact, coordinator, default: inner } = exported;
-    // Node finds only some of the names that CommonJS exports.
+    // Node detects only some named exports of a CommonJS module, so `coordinator` may exist only on the default export.
     const { coordinator: innerCoordinator } = isPlainObject(inner) ? inner : {};
     if (typeof redact === 'function')
       return { redact, coordinator: coordinator ?? innerCoordinator } as Config;
     exported = inner;
   }
   return refuse(
-    'exports no function "redact".',
-    "For the default, write: export { redactSecrets as redact } from 'nestjs-ratchet';",
+    'does not export a function named "redact".',
+    "To use the default redaction, add this line: export { redactSecrets as redact } from 'nestjs-ratchet';",
   );
 }

@@ -1,22 +1,28 @@
 /**
- * Loads the files of `--env-file`. Node 20 looks at that flag even after the name of a script, but sets no variable then. Its
- * `util.parseEnv` is not used, because it loses a variable after a byte order mark or a line that is not an assignment.
+ * Loads the files that `--env-file` names, for run.ts. Node 20 also checks this flag when it follows the name of a
+ * script, but does not set any variables in that case.
+ * Node's `util.parseEnv` is not used, because it loses the variable that follows a byte order mark or a line that is
+ * not an assignment.
  */
 import { readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { describeError } from '../errors/describe-error.js';
 import { Failure } from './failure.js';
 
-/** A value in quotes may have several lines. In any other value, white space and `#` begin a comment. */
+/**
+ * Matches one `NAME=value` assignment. A quoted value may span several lines. In an unquoted value, white space
+ * followed by `#` starts a comment.
+ */
 const ASSIGNMENT =
   /^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*=(?:[ \t]*(["'`])((?:\\\2|(?!\2)[^])*)\2[ \t]*(?:#.*)?$|(.*))/gm;
 
 /**
- * Adds the variables of the files to `env`. As with `node --env-file`, a later file overrides an earlier one, and the environment
- * overrides them all.
+ * Adds the variables from the files to `env`. As with `node --env-file`, a later file overrides an earlier file, and
+ * the environment overrides all files.
  *
- * @param env - in the real process `process.env`, where `pg` looks for `PGPASSWORD` and the file of `--config` for its own variables.
- * @returns the variables as the files have them.
+ * @param env - `process.env`, except in tests. `pg` reads `PGPASSWORD` there, and the `--config` file may read its own
+ * variables.
+ * @returns The variables with their values from the files, even where the environment overrides them.
  */
 export function loadEnvFiles(files: readonly string[], env: NodeJS.ProcessEnv): Map<string, string> {
   const loaded = new Map<string, string>();
@@ -33,23 +39,33 @@ export function loadEnvFiles(files: readonly string[], env: NodeJS.ProcessEnv): 
   return loaded;
 }
 
-/** The warning about the `DATABASE_URL` of the files, if it needs one. It shows no part of the URL, because a `$` may be in the password. */
+/**
+ * Returns a warning if the `DATABASE_URL` from the files is overridden, or contains a variable that was not replaced.
+ * The warning must not show any part of the URL, because the `$` may belong to the password.
+ */
 export function urlWarning(inFiles: string | undefined, inUse: string | undefined): string | undefined {
   if (inFiles === undefined) return undefined;
   if (inFiles !== inUse)
-    return 'DATABASE_URL is set in the environment, so the other value in --env-file is not used. To use the file, unset the variable.';
+    return (
+      'DATABASE_URL is already set in the environment, so the different value from --env-file is ignored. ' +
+      'To use the value from the file, unset the environment variable.'
+    );
   return /\$[{a-z_]/i.test(inFiles)
-    ? 'DATABASE_URL in --env-file seems to contain a variable that was not replaced. Write it as ${NAME}, outside single quotes, and set it ' +
-        'in an earlier line or in the environment. In a password, write $ as %24.'
+    ? 'The DATABASE_URL from --env-file seems to contain a variable that was not replaced. Write the variable as ' +
+        '${NAME}, outside single quotes, and set it in an earlier line or in the environment. ' +
+        'If the $ is part of a password, write it as %24.'
     : undefined;
 }
 
-/** Whether the working directory has a file `.env`. A folder of that name is usually a virtual environment of Python. */
+/**
+ * True if the working directory has a file named `.env`. A folder named `.env` does not count, because that is usually
+ * a Python virtual environment.
+ */
 export function hasDotEnv(): boolean {
   return statSync('.env', { throwIfNoEntry: false })?.isFile() ?? false;
 }
 
-/** Windows PowerShell writes UTF-16. The decoder drops the byte order mark. */
+/** Reads a file as UTF-8, or as UTF-16, which Windows PowerShell writes. The decoder removes the byte order mark. */
 function readText(file: string): string {
   let bytes: Buffer;
   try {
@@ -57,7 +73,7 @@ function readText(file: string): string {
   } catch (error) {
     const { code, message } = describeError(error);
     const problem = code === 'ENOENT' ? 'does not exist.' : `cannot be read: ${message}`;
-    throw new Failure('usage', `--env-file: ${resolve(file)} ${problem}`);
+    throw new Failure('usage', `--env-file: The file ${resolve(file)} ${problem}`);
   }
   const isUtf16 = bytes[0] === 0xff && bytes[1] === 0xfe;
   return new TextDecoder(isUtf16 ? 'utf-16le' : 'utf-8').decode(bytes).replace(/\r\n?/g, '\n');

@@ -1,4 +1,7 @@
-/** The exit codes, and what a person and a script are told of whatever was thrown. */
+/**
+ * Defines the exit codes, and turns any thrown value into an exit code and a message. run.ts and bin.ts print the
+ * result. Scripts depend on the exit codes and on their names (`error.kind` in JSON), so neither may change.
+ */
 import { InvalidActionError, InvalidJobFilterError } from '../errors/control-errors.js';
 import { errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
@@ -10,7 +13,7 @@ import { kebab } from './text.js';
 
 export const EXIT = {
   done: 0,
-  /** Of `status` alone. */
+  /** The schema is missing or needs migrations. Only `status` uses this code. */
   behind: 1,
   usage: 2,
   database: 3,
@@ -23,7 +26,10 @@ export const EXIT = {
 
 export type Exit = keyof typeof EXIT;
 
-/** Ends a command with words of the command line's own. It never reaches an app. */
+/**
+ * An error that ends a command with an exit code and a message. Secrets in the message are redacted. Only the command
+ * line throws this error, so apps never see it.
+ */
 export class Failure extends Error {
   readonly lines: readonly string[];
 

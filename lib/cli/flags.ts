@@ -1,4 +1,8 @@
-/** Every flag with its help, and the reader of a command line. A flag without its value is refused, never taken for absent. */
+/**
+ * Lists every flag with its help text, and parses the command line for run.ts.
+ * A flag that lacks its value must be rejected, never ignored. Otherwise an empty shell variable could remove a filter,
+ * and an action would change more jobs than intended.
+ */
 import { accept, type InputRule, readInput } from '../support/input/reader.js';
 import { InvalidActionError } from '../errors/control-errors.js';
 import type { JobFilter } from '../jobs/job-filter.js';
@@ -6,52 +10,74 @@ import { type FilterKey, readFilterText } from '../admin/operator/filter-text.js
 import { kebab, noSuch } from './text.js';
 
 export interface Flag {
-  /** What the help calls its value. Absent: it takes none. */
+  /** The placeholder for the flag's value in the help, such as `NAME`. Absent if the flag takes no value. */
   readonly value?: string;
   readonly short?: string;
-  /** White space at the ends of its value is kept, because it may be part of a key or a name. */
+  /** True if the value is not trimmed, because leading or trailing white space may be part of a key or a name. */
   readonly isExact?: boolean;
   readonly help: string;
 }
 
 const FILTERS = {
-  status: { value: 'LIST', help: 'pending, waiting, running, paused, succeeded, failed, canceled' },
-  name: { value: 'LIST', isExact: true, help: 'names of job definitions' },
-  lane: { value: 'LIST', isExact: true, help: 'lanes' },
-  priority: { value: 'LIST', help: 'lowest, low, normal, high, critical' },
-  tag: { value: 'LIST', isExact: true, help: 'tags, of which a job must have all' },
-  id: { value: 'LIST', isExact: true, help: 'ids of jobs' },
-  businessKey: { value: 'KEY', isExact: true, help: 'a business key' },
-  under: { value: 'NAME', isExact: true, help: 'a limit that they are under; only live and failed jobs' },
-  limitKey: { value: 'KEY', isExact: true, help: 'their key at that limit' },
-  parentId: { value: 'ID', help: 'the job that enqueued them' },
-  batch: { value: 'ID', help: 'the batch that they belong to' },
-  errorGroup: { value: 'GROUP', help: 'a group that "jobs --errors" shows' },
-  createdFrom: { value: 'TIME', help: 'enqueued since: 2026-11-30T14:00 (UTC), or 2h (ago)' },
-  createdUntil: { value: 'TIME', help: 'enqueued before' },
-  scheduledFrom: { value: 'TIME', help: 'due since' },
-  scheduledUntil: { value: 'TIME', help: 'due before' },
-  endedFrom: { value: 'TIME', help: 'ended since' },
-  endedUntil: { value: 'TIME', help: 'ended before' },
+  status: {
+    value: 'LIST',
+    help: 'job statuses: pending, waiting, running, paused, succeeded, failed, canceled',
+  },
+  name: { value: 'LIST', isExact: true, help: 'job names' },
+  lane: { value: 'LIST', isExact: true, help: 'lane names' },
+  priority: { value: 'LIST', help: 'priorities: lowest, low, normal, high, critical' },
+  tag: { value: 'LIST', isExact: true, help: 'tags; a job must have all of them' },
+  id: { value: 'LIST', isExact: true, help: 'job ids' },
+  businessKey: { value: 'KEY', isExact: true, help: 'jobs with this business key' },
+  under: { value: 'NAME', isExact: true, help: 'jobs under this limit; matches only live and failed jobs' },
+  limitKey: { value: 'KEY', isExact: true, help: 'jobs with this key in the limit that --under names' },
+  parentId: { value: 'ID', help: 'jobs that were enqueued by this job' },
+  batch: { value: 'ID', help: 'jobs in this batch' },
+  errorGroup: { value: 'GROUP', help: 'jobs in this error group; "jobs --errors" lists the groups' },
+  createdFrom: {
+    value: 'TIME',
+    help: 'jobs enqueued since this time, such as 2026-11-30T14:00 (UTC) or 2h (2 hours ago)',
+  },
+  createdUntil: { value: 'TIME', help: 'jobs enqueued before this time' },
+  scheduledFrom: { value: 'TIME', help: 'jobs due at or after this time' },
+  scheduledUntil: { value: 'TIME', help: 'jobs due before this time' },
+  endedFrom: { value: 'TIME', help: 'jobs that ended at or after this time' },
+  endedUntil: { value: 'TIME', help: 'jobs that ended before this time' },
 } satisfies Record<FilterKey, Flag>;
 
 const OTHERS = {
-  yes: { short: 'y', help: 'act; without it, a change of many jobs is only previewed' },
-  errors: { help: 'group the dead letter by error' },
-  limit: { value: 'N', help: 'rows on a page, 1 to 1000 (default: 50)' },
-  cursor: { value: 'TEXT', isExact: true, help: 'go on where the page before ended' },
-  key: { value: 'KEY', isExact: true, help: 'one key of the limit' },
-  payload: { value: 'JSON', help: 'what the signal carries; no schema checks it' },
-  concurrency: { value: 'N', help: 'jobs at once; of a limit by key, for each key' },
-  rate: { value: 'RATE', help: 'starts within a time, likewise: 100/1m, 25/s' },
-  from: { value: 'N', help: 'the migration that the schema is at (default: 0, none)' },
-  port: { value: 'N', help: 'on 127.0.0.1 (default: a free one)' },
-  url: { value: 'URL', help: 'the database (default: DATABASE_URL)' },
+  yes: {
+    short: 'y',
+    help: 'confirm the action; without this flag, an action on many jobs is only previewed',
+  },
+  errors: { help: 'group the failed jobs by error' },
+  limit: { value: 'N', help: 'the number of rows per page, 1 to 1000 (default: 50)' },
+  cursor: {
+    value: 'TEXT',
+    isExact: true,
+    help: 'show the next page; the previous page prints the value to pass',
+  },
+  key: { value: 'KEY', isExact: true, help: 'select one key of the limit' },
+  payload: { value: 'JSON', help: "the signal's payload; it is not validated against the signal's schema" },
+  concurrency: { value: 'N', help: 'how many jobs may run at once (per key, if the limit has keys)' },
+  rate: {
+    value: 'RATE',
+    help: 'how many jobs may start per period, such as 100/1m or 25/s (per key, if the limit has keys)',
+  },
+  from: {
+    value: 'N',
+    help: 'the last migration that is already applied (default: 0, for an empty database)',
+  },
+  port: { value: 'N', help: 'the port to listen on at 127.0.0.1 (default: any free port)' },
+  url: { value: 'URL', help: 'the database URL (default: the environment variable DATABASE_URL)' },
   envFile: { value: 'FILE', help: 'read DATABASE_URL and other variables from a file such as .env' },
-  schema: { value: 'NAME', help: "Ratchet's schema (default: ratchet)" },
-  config: { value: 'FILE', help: "a module that exports the app's redact; payloads are hidden without it" },
-  timeout: { value: 'DURATION', help: "how long to wait for the database's first answer (default: 5s)" },
-  json: { help: 'print JSON, for scripts' },
+  schema: { value: 'NAME', help: "the database schema with Ratchet's tables (default: ratchet)" },
+  config: {
+    value: 'FILE',
+    help: "a module that exports your app's redact function; without it, payloads are hidden",
+  },
+  timeout: { value: 'DURATION', help: "how long to wait for the database's first response (default: 5s)" },
+  json: { help: 'print the result as JSON, for scripts' },
   help: { short: 'h', help: 'print this help' },
   version: { short: 'v', help: 'print the version' },
 } satisfies Record<string, Flag>;
@@ -60,7 +86,7 @@ export type FlagName = FilterKey | keyof typeof OTHERS;
 
 export const FLAGS: Readonly<Record<FlagName, Flag>> = { ...FILTERS, ...OTHERS };
 export const FILTER_FLAGS = Object.keys(FILTERS) as readonly FlagName[];
-/** Those that every command takes. */
+/** The flags that every command accepts. */
 export const COMMON_FLAGS: readonly FlagName[] = [
   'url',
   'envFile',
@@ -73,6 +99,7 @@ export const COMMON_FLAGS: readonly FlagName[] = [
 
 const NAMES = Object.keys(FLAGS) as readonly FlagName[];
 
+/** Returns a flag as a user types it, such as `--business-key`. */
 export function spelled(name: FlagName): string {
   return `--${kebab(name)}`;
 }
@@ -81,18 +108,21 @@ interface TypedFlag {
   readonly name: FlagName | undefined;
   readonly typed: string;
   readonly value: string | undefined;
-  /** It needs a value, and the next argument looks like a flag. */
+  /** True if the flag needs a value, but the next argument looks like another flag. */
   readonly isBeforeDash?: boolean;
 }
 
-/** No flag begins with a digit, so `-2h` and `-0.5` are values. */
+/** Matches an argument that looks like a flag. No flag starts with a digit, so `-2h` and `-0.5` are values. */
 const LOOKS_LIKE_FLAG = /^-(?!\.?\d)./s;
 
-/** What was typed. Reading it never fails, so that `--json` and `--help` count beside a mistake; {@link mistake} tells it. */
+/**
+ * The parsed command line. Parsing never throws, so that `--json` and `--help` still work when another flag is wrong.
+ * Call `findUsageError` to validate the flags.
+ */
 export class Arguments {
-  /** All that is no flag: the command first. */
+  /** The positional arguments, trimmed. The first is the name of the command. */
   readonly words: readonly string[];
-  /** The same words with the white space at their ends, which may be part of a name. */
+  /** The positional arguments without trimming, because leading or trailing white space may be part of a name. */
   readonly exactWords: readonly string[];
   readonly #flags: TypedFlag[] = [];
 
@@ -108,28 +138,39 @@ export class Arguments {
     this.words = words.map((word) => word.trim());
   }
 
-  /** The first mistake among the flags of a command that takes these. Only filters and `--env-file` may be repeated. */
+  /**
+   * Returns the message for the first invalid flag, or `undefined` if all flags are valid. Only filters and
+   * `--env-file` may be repeated.
+   *
+   * @param accepted - The flags that the command accepts.
+   */
   mistake(taken: readonly FlagName[], filters = FILTER_FLAGS): string | undefined {
     for (const flag of this.#flags) {
       const { name, typed, value } = flag;
       if (!name) return noSuch('flag', typed, taken.map(spelled));
-      if (!taken.includes(name)) return `This command takes no ${typed}.`;
+      if (!taken.includes(name)) return `This command does not accept ${typed}.`;
       const wanted = FLAGS[name].value;
-      if (!wanted && value !== undefined) return `${typed} takes no value.`;
+      if (!wanted && value !== undefined) return `${typed} does not take a value.`;
       if (wanted && !value) return missingValue(flag, wanted);
       if (wanted && name !== 'envFile' && !filters.includes(name) && this.#values(name).length > 1)
-        return `${typed} is given twice.`;
+        return `${typed} can be passed only once.`;
     }
     return undefined;
   }
 
-  /** The mistake in `--key -h`, where `-h` may be meant as the value. It must not end in the help and exit code 0. */
+  /**
+   * Returns an error message for arguments such as `--key -h`, where the user may mean `-h` as the value. Printing the
+   * help and exiting with 0 would look like success to a script.
+   */
   ambiguity(): string | undefined {
     const flag = this.#flags.find(({ isBeforeDash }) => isBeforeDash);
     return flag?.name && missingValue(flag, FLAGS[flag.name].value ?? '');
   }
 
-  /** Whether a URL stands where a message might quote it, and cut it so that its password is not recognised. */
+  /**
+   * True if a database URL was passed in the wrong place. An error message could quote that argument and truncate it,
+   * and redaction might then miss the password.
+   */
   hasStrayUrl(): boolean {
     const others = this.#flags.flatMap(({ name, typed, value = '' }) =>
       name === 'url' || (name && FLAGS[name].value === 'KEY') ? [] : [typed, value],
@@ -145,12 +186,15 @@ export class Arguments {
     return this.#values(name)[0];
   }
 
-  /** All values of a flag that may be repeated. */
+  /** Returns all values of a flag that may be repeated. */
   texts(name: FlagName): string[] {
     return this.#values(name).filter((value) => value !== undefined);
   }
 
-  /** The value by a rule of the reader, which is given digits as a number. */
+  /**
+   * Validates the value of a flag with `rule`, and returns the result. A value of only digits is passed to the rule as
+   * a number.
+   */
   read<T>(name: FlagName, rule: InputRule<T>): T | undefined {
     const text = this.text(name);
     if (text === undefined) return undefined;
@@ -166,7 +210,11 @@ export class Arguments {
     return FILTER_FLAGS.some((name) => this.has(name));
   }
 
-  /** @param ids - count as `--id`. */
+  /**
+   * Builds a job filter from the filter flags.
+   *
+   * @param ids - Job ids from positional arguments. They are treated like values of `--id`.
+   */
   filter(ids: readonly string[]): JobFilter {
     const given = FILTER_FLAGS.map(
       (name) => [name, [...this.#values(name), ...(name === 'id' ? ids : [])]] as const,
@@ -180,14 +228,18 @@ export class Arguments {
 }
 
 function missingValue({ typed, isBeforeDash }: TypedFlag, wanted: string): string {
-  const advice = isBeforeDash ? ' A value that begins with a dash must follow the "=".' : '';
-  return `${typed} needs a value, as in ${typed}=${wanted}. Is a variable empty?${advice}`;
+  const advice = isBeforeDash ? ' If the value starts with a dash, attach it with "=".' : '';
+  return (
+    `${typed} needs a value, as in ${typed}=${wanted}. ` +
+    `If you passed a shell variable, check that it is not empty.${advice}`
+  );
 }
 
-/** Reads one argument that looks like a flag, and takes its value from the beginning of `rest` if it stands there. */
+/** Parses one flag. If the flag's value is the next argument, that argument is removed from `rest`. */
 function readFlag(argument: string, rest: string[]): TypedFlag {
   if (!argument.startsWith('--')) {
-    // A word such as -high is one unknown flag, and its letter h does not ask for help.
+    // Short flags cannot be combined. An argument such as `-high` is one unknown flag, and its `h` does not mean
+    // `--help`.
     const name = argument.trim().length === 2 ? flagNamed(argument) : undefined;
     return { name, typed: argument, value: undefined };
   }
@@ -195,13 +247,16 @@ function readFlag(argument: string, rest: string[]): TypedFlag {
   const name = flagNamed(typed);
   const flag = name && FLAGS[name];
   const takesNext = flag?.value !== undefined && attached === undefined;
-  // No flag swallows the next one, as in `--tag $UNSET --yes`.
+  // Never take the next flag as a value. In `--tag $UNSET --yes`, the tag is missing and is not `--yes`.
   const isBeforeDash = takesNext && LOOKS_LIKE_FLAG.test(rest[0] ?? '');
   const value = takesNext && !isBeforeDash ? rest.shift() : attached;
   return { name, typed, value: flag?.isExact ? value : value?.trim(), isBeforeDash };
 }
 
-/** `--business-key`, `--businessKey` and `--BUSINESS_KEY` are one flag. */
+/**
+ * Finds a flag by name, ignoring case and separators. `--business-key`, `--businessKey` and `--BUSINESS_KEY` are the
+ * same flag.
+ */
 function flagNamed(typed: string): FlagName | undefined {
   const letters = typed.toLowerCase().replace(/[-_\s]/g, '');
   return NAMES.find((name) => name.toLowerCase() === letters || FLAGS[name].short === letters);

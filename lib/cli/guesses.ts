@@ -1,4 +1,7 @@
-/** The words that people bring from other queues and tools, and what to type instead. They are answered, never run. */
+/**
+ * Maps commands and flags that users know from other queues and tools to the Ratchet equivalent. text.ts uses the map
+ * for "did you mean" suggestions. These words are not aliases, so they must never run a command.
+ */
 
 const INSTEAD: Readonly<Record<string, readonly string[]>> = {
   redrive: ['retry', 'requeue', 'replay', 'rerun'],
@@ -29,7 +32,11 @@ const INSTEAD: Readonly<Record<string, readonly string[]>> = {
   '--url': ['--db', '--database', '--database-url', '--connection'],
 };
 
-/** @param known - the commands or flags that may stand here. */
+/**
+ * Returns the command or flag that the user probably meant, or `undefined` if there is none.
+ *
+ * @param known - The commands or flags that are valid at this position.
+ */
 export function meantBy(typed: string, known: readonly string[]): string | undefined {
   const meant = Object.keys(INSTEAD).find((ours) => INSTEAD[ours]?.includes(typed.toLowerCase()));
   return known.some((word) => word === meant?.split(' ')[0]) ? meant : undefined;

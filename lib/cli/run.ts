@@ -1,4 +1,8 @@
-/** From the words of a command line to its output and exit code: the list of commands, their help, and the one place that prints. */
+/**
+ * Runs one command line: finds the command, validates its flags, prints the result and returns the exit code. This file
+ * also lists all commands and builds the help. bin.ts calls `run`.
+ * Commands never print, so all of their output is escaped here.
+ */
 import { Logger } from '@nestjs/common';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
@@ -19,7 +23,7 @@ import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, spelled } 
 import { Session } from './session.js';
 import { aligned, noSuch, paragraphs, safeJson, safeLines, section } from './text.js';
 
-/** What is needed of the process. */
+/** The parts of the process that `run` uses. Tests pass their own implementation. */
 export interface Terminal {
   readonly env: NodeJS.ProcessEnv;
   readonly out: (text: string) => void;
@@ -52,13 +56,14 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
   }),
 );
 
-/** @returns the exit code. */
+/** Runs the command that `argv` names, and returns the exit code. */
 export async function run(argv: readonly string[], terminal: Terminal): Promise<number> {
   const { env, out, err } = terminal;
   const flags = new Arguments(argv);
   const session = new Session(flags, env);
   const warn = (line: unknown, ...more: unknown[]): void => {
-    // Nest passes the logger's context last. Our own lines are redacted already, but those of the app's config file are not.
+    // Nest passes the logger's context as the last argument. Ratchet's own log lines are already redacted, but lines
+    // that the `--config` file logs are not.
     const context = more.at(-1);
     const isOurs = typeof context === 'string' && context.startsWith('Ratchet');
     err(safeLines([`Warning: ${isOurs ? describeError(line).message : redactedMessage(line)}`]));
@@ -93,7 +98,10 @@ function answer(
   warn: (line: string) => void,
 ): Answer | Promise<Answer> {
   if (flags.hasStrayUrl())
-    throw new Failure('usage', 'Give the URL of the database after --url, or in DATABASE_URL.');
+    throw new Failure(
+      'usage',
+      'A database URL is not allowed here. Pass it with --url, or set DATABASE_URL.',
+    );
   const isHelp = flags.words[0]?.toLowerCase() === 'help';
   const [typed, ...words] = flags.words.slice(isHelp ? 1 : 0);
   const wantsHelp = isHelp || flags.has('help');
@@ -104,7 +112,7 @@ function answer(
     if (flags.has('version')) return { json: { version: PACKAGE_VERSION }, lines: [PACKAGE_VERSION] };
     throw new Failure(
       'usage',
-      flags.mistake([...COMMON_FLAGS, 'version']) ?? 'Name a command.',
+      flags.mistake([...COMMON_FLAGS, 'version']) ?? 'Specify a command.',
       '',
       ...overview(),
     );
@@ -112,18 +120,22 @@ function answer(
   const name = typed.toLowerCase();
   const command = COMMANDS.get(name);
   if (!command)
-    throw new Failure('usage', noSuch('command', typed, [...COMMANDS.keys()]), `See: ${PROGRAM} --help`);
+    throw new Failure(
+      'usage',
+      noSuch('command', typed, [...COMMANDS.keys()]),
+      `For help, run: ${PROGRAM} --help`,
+    );
   if (wantsHelp) return helpAnswer(helpOf(name, command));
   const misused = (mistake: string): never => {
     throw new Failure(
       'usage',
-      ...paragraphs([mistake], usageOf(name, command), [`See: ${PROGRAM} ${name} --help`]),
+      ...paragraphs([mistake], usageOf(name, command), [`For help, run: ${PROGRAM} ${name} --help`]),
     );
   };
   const mistake = flags.mistake([...(command.flags ?? []), ...COMMON_FLAGS], filtersOf(command));
   if (mistake) misused(mistake);
   const surplus = words[command.maxWords ?? 0];
-  if (surplus !== undefined) misused(`${showValue(surplus)} is one word too many.`);
+  if (surplus !== undefined) misused(`Unexpected argument ${showValue(surplus)}.`);
   const inFiles = loadEnvFiles(flags.texts('envFile'), env);
   const warning = urlWarning(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);
   if (warning && !flags.has('url')) warn(warning);
@@ -142,18 +154,21 @@ function overview(): string[] {
     section(
       'Exit codes',
       aligned([
-        [EXIT.done, 'done'],
-        [EXIT.behind, 'status: the schema is behind, or absent'],
-        [EXIT.usage, 'wrong usage'],
-        [EXIT.database, 'the database cannot be reached, refuses, or lacks migrations'],
-        [EXIT.refused, 'no such job, batch, lane, node, schedule or limit, or its state forbids the action'],
-        [EXIT.unconfirmed, 'only a preview: --yes is missing'],
-        [EXIT.critical, 'diagnose: a finding is critical'],
-        [EXIT.crash, 'a crash'],
-        [EXIT.interrupted, 'interrupted'],
+        [EXIT.done, 'success'],
+        [EXIT.behind, 'the schema is missing or needs migrations ("status" only)'],
+        [EXIT.usage, 'the command, a flag or an argument is invalid'],
+        [EXIT.database, 'the database is unreachable, rejected the request, or needs migrations'],
+        [
+          EXIT.refused,
+          'the job, batch, lane, node, schedule or limit does not exist, or its state does not allow the action',
+        ],
+        [EXIT.unconfirmed, 'only a preview was shown, because --yes is missing'],
+        [EXIT.critical, 'a critical problem was found ("diagnose" only)'],
+        [EXIT.crash, 'the command crashed'],
+        [EXIT.interrupted, 'the command was interrupted'],
       ]),
     ),
-    [`More: ${PROGRAM} COMMAND --help`],
+    [`For help on a command, run: ${PROGRAM} COMMAND --help`],
   );
 }
 
@@ -163,7 +178,7 @@ function helpOf(name: string, command: Command): string[] {
   return paragraphs(
     [summary],
     usageOf(name, command),
-    flagsHelp('FILTER (all must hold; a LIST is separated by commas)', filters),
+    flagsHelp('FILTER (a job must match all flags; separate the items of a LIST with commas)', filters),
     flagsHelp('Flags', [...flags.filter((flag) => !filters.includes(flag)), ...COMMON_FLAGS], ownFlags),
   );
 }

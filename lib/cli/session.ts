@@ -1,6 +1,7 @@
 /**
- * One command's way to the database, opened when it is first needed. The commands use the services that apps use, in a Nest
- * context that runs no jobs, is no node, and never migrates.
+ * Gives one command access to the database, and connects on first use. run.ts creates and closes the session.
+ * Commands use the same services as apps do, in a Nest application context. That context must never run jobs, register
+ * as a node or run migrations.
  */
 import { userInfo } from 'node:os';
 import type { INestApplicationContext } from '@nestjs/common';
@@ -24,18 +25,19 @@ import type { Arguments } from './flags.js';
 const TIMEOUT_MS = 5_000;
 const TIMEOUT = accept.durationIn(100, 600_000, 'a duration from 100ms to 10m, such as 30s');
 
-/** What the first contact found. */
+/** The information that the session reads when it first connects to the database. */
 export interface Database extends Login {
-  /** The last migration of the schema; 0 for none. */
+  /** The last migration that has been applied to the schema, or 0 if none has been applied. */
   readonly version: number;
-  /** The last migration of this release. */
+  /** The last migration that this version of Ratchet has. */
   readonly needed: number;
   readonly migrations: Migrations;
 }
 
 interface AppNeeds {
-  /** Also on a schema that is behind. */
+  /** True if the command also works when the schema needs migrations. */
   readonly anySchema?: boolean;
+  /** The size of the connection pool. The default is 4. */
   readonly connections?: number;
 }
 
@@ -50,7 +52,7 @@ export class Session {
 
   get schema(): string {
     const schema = this.flags.text('schema')?.toLowerCase() ?? DEFAULTS.schema;
-    // The check asks for a database, and opens none.
+    // `resolveOptions` requires a database option. `'embedded'` is only a placeholder here, and no database is started.
     check('--schema', { schema, database: 'embedded' });
     return schema;
   }
@@ -64,7 +66,8 @@ export class Session {
     const database = await this.database();
     if (database.version < database.needed && !anySchema)
       throw new Failure('database', ...this.describe(database));
-    // A role or a crowded server may have no connection to spare.
+    // Close the first connection before the app opens its pool, because the role or the server may be at its connection
+    // limit.
     await this.close();
     const module = RatchetModule.forRoot({
       ...config,
@@ -80,23 +83,28 @@ export class Session {
     return app;
   }
 
-  /** Where the schema stands, and what to do if it is behind. */
+  /** Returns lines that say whether the schema is up to date, and what to do if it needs migrations. */
   describe({ database, version, needed, schemas }: Database): string[] {
     const schema = `Schema "${this.schema}" of database "${database}"`;
     if (version === needed) return [`${schema} is up to date (migration ${version}).`];
     if (version > needed)
       return [
-        `${schema} is at migration ${version}, ahead of this version (${needed}), which works with it.`,
+        `${schema} is at migration ${version}, which is newer than this version of Ratchet (migration ${needed}). ` +
+          'This version still works with it.',
       ];
-    const mend = `Run: ${this.suggest('migrate')}`;
-    if (version > 0) return [`${schema} is behind: at migration ${version} of ${needed}.`, mend];
+    const mend = `To apply the migrations, run: ${this.suggest('migrate')}`;
+    if (version > 0) return [`${schema} is out of date. It is at migration ${version} of ${needed}.`, mend];
     const elsewhere = schemas
       .filter((name) => name !== this.schema)
       .map((name) => `Or did you mean --schema ${shellWord(name)}?`);
-    return [`${schema} has none of Ratchet's tables.`, mend, ...elsewhere];
+    return [`${schema} does not contain Ratchet's tables.`, mend, ...elsewhere];
   }
 
-  /** A command for the same database and schema. It never holds the URL, but must not fall back on `DATABASE_URL` when it is pasted. */
+  /**
+   * Builds a command that the user can paste, for the same database and schema. The real URL is never printed. If
+   * `--url` was used, the command gets the placeholder `--url URL`, so that it cannot fall back to `DATABASE_URL` by
+   * accident.
+   */
   suggest(...words: readonly string[]): string {
     const url = this.flags.has('url') ? ['--url', 'URL'] : [];
     const schema = this.flags.has('schema') ? ['--schema', this.schema] : [];
@@ -105,12 +113,12 @@ export class Session {
     return [PROGRAM, ...words.toSpliced(flagsAt, 0, ...schema, ...envFiles, ...url).map(shellWord)].join(' ');
   }
 
-  /** A mend whose commands are for this schema too. */
+  /** Rewrites the commands in a suggested fix, so that they use the same database and schema as this session. */
   aimed(mend: string): string {
     return mend.replace(/ --schema[= ]\w+(?=`)/g, '').replaceAll(`\`${PROGRAM}`, () => `\`${this.suggest()}`);
   }
 
-  /** The user of the system and of the database. */
+  /** Returns the name under which actions are recorded: the operating system user and the database role. */
   async actor(): Promise<string> {
     const { role } = await this.database();
     const sudo = this.env['SUDO_USER'];
@@ -121,14 +129,14 @@ export class Session {
     for (const opened of this.#opened.splice(0)) await opened.close();
   }
 
-  /** Without the quotes and line ends that files of variables leave. */
+  /** The validated database URL, without the quotes and line endings that an env file may leave around it. */
   get #url(): string {
     const given = (this.flags.text('url') ?? this.env['DATABASE_URL'] ?? '').trim();
     const connection = given.replace(/^(["'])(.*)\1$/s, '$2');
     if (!connection)
       throw new Failure(
         'usage',
-        'Which database? Set DATABASE_URL, or give --url postgres://user@host:5432/database',
+        'No database URL was given. Set DATABASE_URL, or pass --url postgres://user@host:5432/database',
         ...this.#envFileAdvice(),
       );
     check(this.flags.has('url') ? '--url' : 'DATABASE_URL', { connection });
@@ -136,17 +144,21 @@ export class Session {
   }
 
   #envFileAdvice(): string[] {
-    if (this.flags.has('envFile')) return ['The file of --env-file does not set DATABASE_URL.'];
+    if (this.flags.has('envFile'))
+      return ['The file that you passed to --env-file does not set DATABASE_URL.'];
     return hasDotEnv() ? ['This folder has a .env file. To read it, add --env-file .env'] : [];
   }
 
   async #connect(): Promise<Database> {
     const timeoutMs = this.flags.read('timeout', TIMEOUT) ?? TIMEOUT_MS;
-    // The pool gives up just after we do, so that the words are ours and closing is quick.
+    // The pool's timeout is slightly longer than ours. The user then sees our message instead of the driver's, and
+    // closing the pool still takes little time.
     const opened = await migrationsAt(this.#url, this.schema, timeoutMs + 100);
     this.#opened.push(opened);
     const { migrations } = opened;
-    const silence = `The database did not answer within ${timeoutMs / 1_000} s. Check host, port and firewall, or raise --timeout.`;
+    const silence =
+      `The database did not respond within ${timeoutMs / 1_000} s. ` +
+      'Check the host, port and firewall, or raise --timeout.';
     const login = await inTime(
       realTime,
       timeoutMs,
@@ -157,7 +169,10 @@ export class Session {
   }
 }
 
-/** By the module's own rules, under the name that the value has here. */
+/**
+ * Validates options with the rules of `RatchetModule`. Problems are reported under `name`, the flag or variable that
+ * the value came from.
+ */
 function check(name: string, options: RatchetOptions): void {
   try {
     resolveOptions(options);
@@ -171,7 +186,7 @@ function systemUser(): string {
   try {
     return userInfo().username;
   } catch {
-    // Containers run under ids that have no name.
+    // `userInfo` throws if the user id has no name, which is common in containers.
     return `uid ${process.getuid?.() ?? 'unknown'}`;
   }
 }

@@ -1,4 +1,7 @@
-/** A job's timeline, and what it waits for at a step, for a terminal. */
+/**
+ * Formats the steps of a job, and what the job waits for, as text for the terminal. Used by the commands `steps`,
+ * `explain` and `jobs`.
+ */
 import { counted, showValue } from '../errors/wording.js';
 import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
 import type { Timeline, TimelineEntry } from '../admin/operator/timeline.js';
@@ -8,21 +11,21 @@ import { headline, jsonCell, table, textOf } from './text.js';
 
 export function timelineLines({ steps: entries, earlierSteps }: Timeline): string[] {
   const rows = table(entries, {
-    began: (entry) => entry.beganAt,
+    started: (entry) => entry.beganAt,
     kind: (entry) => entry.kind,
     name: (entry) => entry.step || undefined,
     state: shownState,
-    took: ({ beganAt, endedAt }) => endedAt && span(msBetween(beganAt, endedAt)),
+    duration: ({ beganAt, endedAt }) => endedAt && span(msBetween(beganAt, endedAt)),
     detail: detailOf,
   });
-  return earlierSteps > 0 ? [`(after ${counted(earlierSteps, 'earlier step')})`, ...rows] : rows;
+  return earlierSteps > 0 ? [`(${counted(earlierSteps, 'earlier step')} not shown)`, ...rows] : rows;
 }
 
 function detailOf(entry: TimelineEntry): string | undefined {
   const { kind, state, waits = [], batch: of, value, error } = entry;
   const parts = [
     remarkOn(entry),
-    waits.length > 0 && `for ${waitsText(waits)}`,
+    waits.length > 0 && `waits for ${waitsText(waits)}`,
     of && `${of.id}${of.counts ? `: ${countsText(of.counts)}` : ''}`,
     kind !== 'changed' && headline(jsonCell(value)),
     (state !== 'succeeded' || kind === 'undo') && headline(error),

@@ -1,4 +1,8 @@
-/** `cancel`, `abandon`, `redrive`, `run-now`, `pause`, `resume` and `drain`: words become an action of the `Operator`. Many jobs change only with `--yes`. */
+/**
+ * The commands `cancel`, `abandon`, `redrive`, `run-now`, `pause`, `resume` and `drain`, which run.ts registers. Each
+ * command turns its arguments into an action and passes that to the `Operator`.
+ * An action on a filter or on several ids must only show a preview, unless `--yes` is given.
+ */
 import type { INestApplicationContext } from '@nestjs/common';
 import { showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
@@ -23,50 +27,53 @@ import { jobTable, laneHints } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
 
 type Thing = 'lane' | 'node' | 'bucket' | 'schedule';
-/** What else than jobs a command acts on: the action, and its help. */
+/** The targets other than jobs that a command accepts, each with its action and its help text. */
 type Things = Partial<Record<Thing, readonly [kind: Action['kind'], meaning: string]>>;
 
-/** Jobs that a preview shows. */
+/** The number of jobs that a preview lists. */
 const EXAMPLES = 5;
-/** With one connection, the wakeup of the nodes is sent before the command can end: it need not wait for a second one to open. */
+/**
+ * The options for `session.app` in commands that change something. With a single connection, the wakeup for the nodes
+ * is sent on the connection that is already open. Otherwise the command could end while a second connection is opening.
+ */
 export const ACTING = { connections: 1 };
 
-export const cancel = actionCommand('Cancel jobs; running handlers are aborted', 'cancel');
+export const cancel = actionCommand('Cancel jobs, and abort their running handlers', 'cancel');
 
 export const abandon = actionCommand('Cancel jobs without undoing their steps', 'abandon');
 
-export const runNow = actionCommand('Make delayed jobs and retries, also of steps, due now', 'run_now');
+export const runNow = actionCommand('Make delayed jobs, job retries and step retries due now', 'run_now');
 
-export const redrive = actionCommand('Run failed jobs again, with their retries renewed', 'redrive');
+export const redrive = actionCommand('Run failed jobs again, with a fresh set of retries', 'redrive');
 
 export const pause = actionCommand('Pause jobs, a lane or a schedule', 'pause', {
-  lane: ['pause_lane', 'none of its jobs starts, future ones included'],
-  schedule: ['pause_schedule', 'it makes no more jobs'],
+  lane: ['pause_lane', 'start no jobs in the lane, including jobs that are enqueued later'],
+  schedule: ['pause_schedule', 'stop the schedule from creating jobs'],
 });
 
-export const resume = actionCommand('Undo a pause or a drain', 'resume', {
-  lane: ['resume_lane', 'a paused or drained lane'],
-  schedule: ['resume_schedule', 'from its next occurrence on'],
-  node: ['undrain_node', 'a drained node'],
+export const resume = actionCommand('Resume jobs, a lane, a schedule or a node', 'resume', {
+  lane: ['resume_lane', 'resume a paused or drained lane'],
+  schedule: ['resume_schedule', 'resume a paused schedule, starting with its next occurrence'],
+  node: ['undrain_node', 'let a drained node take jobs again'],
 });
 
 export const drain = actionCommand(
-  'Let a lane, node or bucket finish its running jobs and take no more',
+  'Stop a lane, node or bucket from taking jobs, and let its running jobs finish',
   undefined,
   {
-    lane: ['drain_lane', 'on all nodes, until it is resumed'],
-    node: ['drain_node', 'until it is resumed or restarted'],
-    bucket: ['drain_bucket', 'its node opens a new one'],
+    lane: ['drain_lane', 'drain the lane on all nodes, until you resume it'],
+    node: ['drain_node', 'drain the node, until you resume or restart it'],
+    bucket: ['drain_bucket', 'drain the bucket; its node opens a new bucket instead'],
   },
 );
 
-/** @param verb - what it does to jobs, if anything. */
+/** @param verb - The action that the command applies to jobs, or `undefined` if the command does not act on jobs. */
 function actionCommand(summary: string, verb: JobActionKind | undefined, things: Things = {}): Command {
   const others = Object.entries(things);
   const ofJobs: Command['forms'] = [
-    ['ID', 'one job'],
-    ['FILTER', 'preview which jobs that would be'],
-    ['FILTER --yes', 'all of them'],
+    ['ID', 'apply to one job'],
+    ['FILTER', 'preview the matching jobs, without changing them'],
+    ['FILTER --yes', 'apply to all matching jobs'],
   ];
   return {
     summary,
@@ -81,7 +88,7 @@ function actionCommand(summary: string, verb: JobActionKind | undefined, things:
     run(call) {
       const other = others.find(([thing]) => thing === call.words[0]?.toLowerCase());
       if (other) return onThing(call, other[0] as Thing, other[1][0]);
-      return verb ? onJobs(call, verb) : call.misused('Say what to drain.');
+      return verb ? onJobs(call, verb) : call.misused('Specify the lane, node or bucket to drain.');
     },
   };
 }
@@ -92,13 +99,14 @@ async function onJobs(call: Call, kind: JobActionKind): Promise<Answer> {
   const action = jobActionOf(kind);
   if (first === undefined && !flags.hasFilter) {
     misused(
-      `Say which jobs to ${kind.replace('_', ' ')}. For all of them: --status ${ACTS_ON[action].join(',')}`,
+      `Specify which jobs to ${kind.replace('_', ' ')}, with a job id or a filter. ` +
+        `To select all jobs, pass --status ${ACTS_ON[action].join(',')}`,
     );
   }
   if (first?.toLowerCase() === 'limit' && (kind === 'pause' || kind === 'resume'))
-    misused(`For a limit, the command is "${kind}-limit NAME".`);
+    misused(`To ${kind} a limit, use the command "${kind}-limit NAME".`);
   if (first !== undefined && !isUuid(first.split(/[\s,]/, 1)[0]))
-    misused(`${showValue(first)} is no id of a job.`);
+    misused(`${showValue(first)} is not a valid job id.`);
   if (words.length === 1 && isUuid(first) && !flags.hasFilter) {
     return act(call, await session.app(ACTING), readAction({ kind, id: first }));
   }
@@ -114,47 +122,55 @@ async function onJobs(call: Call, kind: JobActionKind): Promise<Answer> {
   const { jobs } = await operator.jobs({ status, ...filter }, { limit: EXAMPLES });
   return {
     json: { ...preview, preview: true },
-    lines: paragraphs([preview.sentence], section('The newest', jobTable(jobs)), [
-      'Nothing was changed. Add --yes to do it.',
+    lines: paragraphs([preview.sentence], section('Newest matching jobs', jobTable(jobs)), [
+      'This is a preview, and nothing was changed. Add --yes to apply the action.',
     ]),
     hints,
     exit: 'unconfirmed',
   };
 }
 
-/** `pause --lane mail` is easily taken for `pause lane mail`. */
+/**
+ * Returns hints for users who typed `pause --lane mail` (the current jobs), but may mean `pause lane mail` (the lane).
+ */
 function wholeLaneHints({ session }: Call, { kind, filter: { lane = [], ...rest } }: BulkAction): string[] {
   if ((kind !== 'pause' && kind !== 'resume') || Object.keys(rest).length > 0) return [];
   return [lane]
     .flat()
     .map(
       (name) =>
-        `--lane means the jobs that are there now. For the lane itself: ${session.suggest(kind, 'lane', ...asWord(name))}`,
+        '--lane selects only the jobs that are in the lane now. ' +
+        `To ${kind} the lane itself, run: ${session.suggest(kind, 'lane', ...asWord(name))}`,
     );
 }
 
 async function onThing(call: Call, thing: Thing, kind: Action['kind']): Promise<Answer> {
   const { exactWords, flags, session, misused } = call;
   const [, typed] = exactWords;
-  if (!typed || exactWords.length > 2 || flags.hasFilter) return misused(`Name one ${thing}, and no filter.`);
+  if (!typed || exactWords.length > 2 || flags.hasFilter)
+    return misused(`Specify exactly one ${thing}, without any filter flags.`);
   const app = await session.app(ACTING);
   const name = await knownName(call, app, thing, typed);
   const answer = await act(call, app, readAction({ kind, [thing === 'lane' ? 'lane' : 'id']: name }));
   const lasts = /^(pause|drain)_/.test(kind) && thing !== 'bucket';
   return {
     ...answer,
-    hints: lasts ? [`To undo it: ${session.suggest('resume', thing, ...asWord(name))}`] : [],
+    hints: lasts ? [`To undo this, run: ${session.suggest('resume', thing, ...asWord(name))}`] : [],
   };
 }
 
-/** The name as the cluster spells it. To pause a misspelt lane would succeed, and stop nothing. */
+/**
+ * Returns the name or id as the cluster spells it, and throws if the cluster does not know it. Without this check,
+ * pausing a misspelled lane would succeed but stop no jobs.
+ */
 async function knownName(
   { flags }: Call,
   app: INestApplicationContext,
   thing: Thing,
   typed: string,
 ): Promise<string> {
-  // There may be a million, and their own error suggests one.
+  // Schedules are not listed here, because there may be a million. The error for an unknown schedule already suggests a
+  // similar id.
   if (thing === 'schedule') return scheduleIdOf(app, typed);
   const buckets = app.get(RatchetBuckets);
   const known =
@@ -165,15 +181,18 @@ async function knownName(
   const alike = onlyAlike(typed, known);
   if (alike !== undefined) return alike;
   if (thing !== 'lane')
-    throw new Failure('refused', noSuch(thing, typed, known), 'The command "status" lists them.');
+    throw new Failure('refused', noSuch(thing, typed, known), `The command "status" lists all ${thing}s.`);
   if (flags.has('yes')) return typed.trim();
   throw new Failure(
     'refused',
     noSuch(thing, typed, known),
-    'For a lane that has no node and no job yet, add --yes.',
+    'If you mean a lane that has no nodes and no jobs yet, add --yes.',
   );
 }
 
+/**
+ * Applies an action and returns its outcome. Ctrl-C stops an action on many jobs, and keeps the changes made so far.
+ */
 export async function act(
   { session, interruption }: Call,
   app: INestApplicationContext,

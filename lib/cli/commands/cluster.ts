@@ -1,4 +1,7 @@
-/** The cluster as a whole: `status` at a glance, `diagnose` for what is wrong, `dashboard` for a browser. */
+/**
+ * The commands for the whole cluster, which run.ts registers. `status` prints an overview, `diagnose` lists problems,
+ * and `dashboard` serves the web dashboard.
+ */
 import { once } from 'node:events';
 import { serveDashboard } from '../../dashboard/standalone.js';
 import { accept } from '../../support/input/reader.js';
@@ -16,8 +19,8 @@ import { limitTable } from './limits.js';
 const LATEST_ACTIONS = 5;
 
 export const status: Command = {
-  summary: 'Show the schema, lanes, stopped or changed limits, nodes, buckets and latest actions',
-  forms: [['', 'exits 1 when the schema is behind or absent, and for nothing else']],
+  summary: 'Show the schema, lanes, nodes, buckets, recent actions, and paused, held or changed limits',
+  forms: [['', 'print an overview; exits with 1 only if the schema is missing or needs migrations']],
   async run({ session }) {
     const database = await session.database();
     const { version, needed } = database;
@@ -46,10 +49,10 @@ export const status: Command = {
         nodes.length > 0 ? nodeTable(nodes) : ['No node is running.'],
         bucketTable(buckets),
         table(actions, {
-          acted: (act) => act.at,
-          by: (act) => act.actor,
+          time: (act) => act.at,
+          user: (act) => act.actor,
           via: (act) => act.via,
-          what: (act) => act.sentence,
+          action: (act) => act.sentence,
         }),
       ),
     };
@@ -66,15 +69,16 @@ function laneTable(lanes: readonly LaneInfo[], backlog: readonly BacklogInfo[]):
     backlog.some((part) => part[key]) ? sum(key) : () => undefined;
   return table(rows, {
     lane: (lane) => lane.name,
-    state: (lane) => (lane.pausedAt ? 'paused' : lane.nodes.length > 0 ? 'served' : 'no node'),
+    state: (lane) => (lane.pausedAt ? 'paused' : lane.nodes.length > 0 ? 'active' : 'no node'),
     due: sum('due'),
     waiting: sumIfAny('waiting'),
     'held by a limit': sumIfAny('heldByLimit'),
-    'at a wait': sumIfAny('atWait'),
+    'waiting at a step': sumIfAny('atWait'),
     delayed: sum('delayed'),
     running: sum('running'),
     paused: sum('paused'),
-    'oldest due': ({ parts }) => age(Math.max(0, ...parts.map((part) => part.oldestDueMs ?? 0)) || undefined),
+    'oldest due job': ({ parts }) =>
+      age(Math.max(0, ...parts.map((part) => part.oldestDueMs ?? 0)) || undefined),
   });
 }
 
@@ -95,9 +99,9 @@ function bucketTable(buckets: readonly BucketInfo[]): string[] {
     lane: (bucket) => bucket.lane,
     priority: (bucket) => bucket.priority,
     node: (bucket) => bucket.node.id,
-    begun: (bucket) => bucket.begun,
+    started: (bucket) => bucket.begun,
     buffered: (bucket) => bucket.buffered,
-    'longest run': (bucket) => age(bucket.oldestBegunMs),
+    'longest running': (bucket) => age(bucket.oldestBegunMs),
   });
 }
 
@@ -106,17 +110,17 @@ function age(ms: number | undefined): string | undefined {
 }
 
 export const diagnose: Command = {
-  summary: 'Look for everything that can be wrong',
-  forms: [['', 'each finding with its mend, worst first; exits 6 if one is critical']],
+  summary: 'Check the cluster and the database for problems',
+  forms: [['', 'list each problem with its fix, worst first; exits with 6 if a problem is critical']],
   async run({ session }) {
     const found = await (await session.app({ anySchema: true })).get(Operator).findings();
     const findings = found.map((finding) => ({ ...finding, mend: session.aimed(finding.mend) }));
     const told = findings.map(({ severity, code, sentence, mend }) =>
-      section(`${severity.toUpperCase()} ${code}`, [sentence, `Mend: ${mend}`]),
+      section(`${severity.toUpperCase()} ${code}`, [sentence, `Fix: ${mend}`]),
     );
     return {
       json: { findings },
-      lines: told.length > 0 ? paragraphs(...told) : ['Found nothing wrong.'],
+      lines: told.length > 0 ? paragraphs(...told) : ['No problems found.'],
       exit: findings.some(({ severity }) => severity === 'critical') ? 'critical' : 'done',
     };
   },
@@ -124,7 +128,7 @@ export const diagnose: Command = {
 
 export const dashboard: Command = {
   summary: 'Serve the dashboard on 127.0.0.1',
-  forms: [['', 'print its address, which holds a token, and serve it until Ctrl-C']],
+  forms: [['', 'print a URL with an access token, and serve the dashboard until you press Ctrl-C']],
   flags: ['port'],
   async run({ flags, session, interruption }) {
     const port = flags.read('port', accept.integer(0, 65_535));
@@ -133,7 +137,9 @@ export const dashboard: Command = {
     return {
       json: { url: served.url },
       lines: [served.url],
-      hints: ['Whoever opens this address on this machine acts in your name. Ctrl-C stops it.'],
+      hints: [
+        'Anyone on this machine who has this URL can run actions under your name. Press Ctrl-C to stop the dashboard.',
+      ],
       afterwards: () => interrupted.then(() => served.close()),
     };
   },

@@ -1,4 +1,7 @@
-/** `jobs` and `explain`: many jobs in a table, and all that is known of one. */
+/**
+ * The commands `jobs`, which lists jobs in a table, and `explain`, which shows everything about one job. run.ts
+ * registers them. Other commands reuse the job table and the helpers in this file.
+ */
 import type { INestApplicationContext } from '@nestjs/common';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
@@ -16,14 +19,16 @@ import { FILTER_FLAGS } from '../flags.js';
 import { timelineLines, waitsText } from '../step-text.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
+/** The time after which `jobs` stops searching for more matching jobs. */
 const SEARCH_MS = 10_000;
+/** The number of most recent steps that `explain` shows. */
 const EXPLAINED_STEPS = 20;
 
 export const jobs: Command = {
-  summary: 'List jobs, or the errors of the dead letter',
+  summary: 'List jobs, or group the failed jobs by error',
   forms: [
-    ['[FILTER]', 'jobs, newest first; for example --status failed --lane mail'],
-    ['--errors', 'failed jobs, grouped by error'],
+    ['[FILTER]', 'list jobs, newest first; for example --status failed --lane mail'],
+    ['--errors', 'list the errors of the failed jobs, with a count for each error'],
   ],
   flags: [...FILTER_FLAGS, 'errors', 'limit', 'cursor'],
   run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
@@ -31,7 +36,7 @@ export const jobs: Command = {
 
 async function listJobs({ flags, session, misused }: Call): Promise<Answer> {
   if (/^\p{L}/u.test(flags.text('limit') ?? ''))
-    misused('--limit is the number of rows on a page. For the jobs under a limit: --under NAME');
+    misused('--limit must be the number of rows per page. To list the jobs under a limit, use --under NAME.');
   const filter = flags.filter([]);
   const options = { limit: flags.limit, cursor: flags.text('cursor')?.trim() };
   const app = await session.app();
@@ -40,16 +45,21 @@ async function listJobs({ flags, session, misused }: Call): Promise<Answer> {
   const found = flags.has('config') ? await operator.inFull(page.jobs) : page.jobs;
   return {
     json: { ...page, jobs: found },
-    lines: found.length > 0 ? jobTable(found) : ['No jobs.'],
+    lines: found.length > 0 ? jobTable(found) : ['No jobs found.'],
     hints: [
       ...(await laneHints(app, filter)),
-      ...(page.partial ? [`The search stopped after ${SEARCH_MS / 1_000} s: older jobs may match.`] : []),
+      ...(page.partial
+        ? [`The search stopped after ${SEARCH_MS / 1_000} s. There may be older jobs that also match.`]
+        : []),
       ...nextPage(page.cursor),
     ],
   };
 }
 
-/** One search reads some thousand jobs. Whoever asks for rare ones would rather wait than turn empty pages. */
+/**
+ * Repeats the search until the page is full or `SEARCH_MS` has passed. A single search reads only a few thousand jobs,
+ * so a filter that rarely matches would otherwise give the user many empty pages.
+ */
 async function search(operator: Operator, filter: JobFilter, options: FindOptions): Promise<SearchPage> {
   const { limit } = readPage('jobs', options);
   const endMs = realTime.monotonicMs() + SEARCH_MS;
@@ -63,7 +73,7 @@ async function search(operator: Operator, filter: JobFilter, options: FindOption
 
 async function listErrors({ flags, session, misused }: Call): Promise<Answer> {
   if (flags.hasFilter || flags.has('cursor') || flags.has('limit'))
-    misused('--errors takes no filter, and has no pages.');
+    misused('--errors cannot be combined with a filter, --limit or --cursor.');
   const dead = await (await session.app()).get(Operator).deadLetter();
   const [largest] = dead.groups;
   return {
@@ -73,21 +83,21 @@ async function listErrors({ flags, session, misused }: Call): Promise<Answer> {
         group: (group) => group.errorGroup,
         jobs: (group) => group.count,
         name: (group) => group.name,
-        last: (group) => group.lastAt,
-        example: (group) => group.exampleId,
+        'last failed': (group) => group.lastAt,
+        'example job': (group) => group.exampleId,
         error: (group) => headline(group.error),
       }),
       [deadLetterLine(dead)],
     ),
     hints: largest && [
-      `To run a group again: ${session.suggest('redrive', '--error-group', largest.errorGroup)}`,
+      `To redrive the jobs of the first group, run: ${session.suggest('redrive', '--error-group', largest.errorGroup)}`,
     ],
   };
 }
 
 export const explain: Command = {
-  summary: 'Say why a job is where it is',
-  forms: [['ID', 'the reason and its mend, then the job, its steps, executions and log']],
+  summary: 'Explain why a job has its current status',
+  forms: [['ID', "show the reason and what to do, then the job's details, steps, executions and log"]],
   maxWords: 1,
   async run(call) {
     const { session } = call;
@@ -102,13 +112,13 @@ export const explain: Command = {
       '#': (one) => one.number,
       outcome: (one) => one.outcome,
       node: (one) => one.node,
-      began: (one) => one.beganAt,
+      started: (one) => one.beganAt,
       ended: (one) => one.endedAt,
       error: (one) => headline(one.error),
     });
     const log = table(logs, {
       '#': (line) => line.execution,
-      at: (line) => line.at,
+      time: (line) => line.at,
       level: (line) => line.level,
       message: (line) => line.message,
     });
@@ -122,15 +132,16 @@ export const explain: Command = {
         section('Executions', attempts),
         section('Log', log),
       ),
-      hints: timeline.earlierSteps > 0 ? [`For more steps: ${session.suggest('steps', id)}`] : [],
+      hints: timeline.earlierSteps > 0 ? [`To see more steps, run: ${session.suggest('steps', id)}`] : [],
       exit: job ? 'done' : 'refused',
     };
   },
 };
 
+/** Returns the first positional argument. Throws a usage error if that argument is missing or is not a UUID. */
 export function idIn({ words: [id], misused }: Call, thing: 'job' | 'batch'): string {
-  if (id === undefined) return misused(`Name a ${thing} by its id.`);
-  return isUuid(id) ? id : misused(`${showValue(id)} is no id of a ${thing}.`);
+  if (id === undefined) return misused(`Specify the id of a ${thing}.`);
+  return isUuid(id) ? id : misused(`${showValue(id)} is not a valid ${thing} id.`);
 }
 
 function jobFacts(job: JobInfo): string[] {
@@ -138,8 +149,8 @@ function jobFacts(job: JobInfo): string[] {
     name: job.name,
     status: statusOf(job),
     'waits for': waitsFor(job),
-    'next free': job.waitingFor?.until,
-    behind: job.waitingFor?.behind?.join(', ') || undefined,
+    'earliest start': job.waitingFor?.until,
+    'behind jobs': job.waitingFor?.behind?.join(', ') || undefined,
     lane: job.lane,
     priority: job.priority,
     created: job.createdAt,
@@ -162,10 +173,10 @@ export function jobTable(listed: readonly JobInfo[]): string[] {
     status: statusOf,
     lane: (job) => job.lane,
     priority: (job) => job.priority,
-    runs: (job) => job.executions,
+    executions: (job) => job.executions,
     due: (job) => dueTime(job),
     'waits for': (job) => waitsFor(job),
-    behind: (job) => firstOf(job.waitingFor?.behind),
+    'behind jobs': (job) => firstOf(job.waitingFor?.behind),
     payload: (job) => headline(jsonCell(job.payload)),
     error: (job) => headline(job.error),
   });
@@ -188,17 +199,20 @@ function firstOf([first, ...more]: readonly string[] = []): string | undefined {
 }
 
 export function deadLetterLine({ total, estimated }: { total: number; estimated: boolean }): string {
-  return `The dead letter holds ${estimated ? 'about ' : ''}${counted(total, 'job')}.`;
+  return `The dead letter contains ${estimated ? 'about ' : ''}${counted(total, 'job')}.`;
 }
 
-/** Only hints: a lane that is gone may still have finished jobs. */
+/**
+ * Returns a "did you mean" hint for each lane in the filter that looks misspelled. An unknown lane is not an error,
+ * because a lane that is no longer used may still have finished jobs.
+ */
 export async function laneHints(app: INestApplicationContext, { lane }: JobFilter): Promise<string[]> {
   if (lane === undefined) return [];
   const known = (await app.get(RatchetBuckets).lanes()).map(({ name }) => name);
   return [lane].flat().flatMap((name) => {
     const near = known.includes(name) ? undefined : nearest(name, known);
     return near
-      ? `Lane ${showValue(name)} has no node and no live job. Did you mean ${showValue(near)}?`
+      ? `Lane ${showValue(name)} has no nodes and no live jobs. Did you mean ${showValue(near)}?`
       : [];
   });
 }

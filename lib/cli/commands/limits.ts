@@ -1,4 +1,7 @@
-/** `limits` shows the limits of the cluster and their keys; the commands that end in `-limit` are actions of the `Operator` on one. */
+/**
+ * The commands for limits, which run.ts registers. `limits` shows the limits of the cluster and their keys. Each
+ * command that ends in `-limit` changes one limit through the `Operator`.
+ */
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { readAction } from '../../admin/operator/action.js';
 import type { LimitActionText } from '../../admin/operator/limit-action.js';
@@ -11,11 +14,11 @@ import { type Cell, facts, onlyAlike, paragraphs, section, table } from '../text
 import { act, ACTING } from './actions.js';
 
 export const limits: Command = {
-  summary: 'List the limits of the cluster, or the keys of one',
+  summary: 'List the limits of the cluster, or show one limit with its keys',
   forms: [
-    ['', 'each with its numbers in force, and its running and waiting jobs'],
-    ['NAME', 'one, and its busiest keys (20, or --limit)'],
-    ['NAME --key KEY', 'one of its keys'],
+    ['', 'list all limits, with their current settings and their running and waiting jobs'],
+    ['NAME', 'show one limit and its 20 busiest keys; --limit changes that number'],
+    ['NAME --key KEY', 'show one key of the limit'],
   ],
   flags: ['key', 'limit'],
   maxWords: 1,
@@ -23,7 +26,8 @@ export const limits: Command = {
 };
 
 async function listLimits({ flags, session, misused }: Call): Promise<Answer> {
-  if (flags.has('key') || flags.has('limit')) misused('Name the limit whose keys you want to see.');
+  if (flags.has('key') || flags.has('limit'))
+    misused('Specify the name of the limit whose keys you want to see.');
   const all = await (await session.app()).get(Operator).limits();
   return {
     json: { limits: all },
@@ -42,7 +46,7 @@ async function showLimit({ flags, session }: Call, typed: string): Promise<Answe
       limitTable([limit]),
       facts({
         jobs: limit.jobs.join(', '),
-        'the code says': limit.changed && numbersText(limit.declared),
+        'declared in code': limit.changed && numbersText(limit.declared),
         'paused since': limit.pausedAt,
       }),
       section(options.key === undefined ? 'Busiest keys' : 'Key', keyTable(keys)),
@@ -50,7 +54,8 @@ async function showLimit({ flags, session }: Call, typed: string): Promise<Answe
     hints:
       limit.waiting > 0
         ? [
-            `To list what waits: ${session.suggest('jobs', '--status=waiting', `--under=${limit.name}`, ...ofKey)}`,
+            'To list the waiting jobs, run: ' +
+              session.suggest('jobs', '--status=waiting', `--under=${limit.name}`, ...ofKey),
           ]
         : [],
   };
@@ -60,7 +65,7 @@ const USE_COLUMNS: Readonly<Record<string, (use: LimitUse) => Cell>> = {
   running: (use) => use.running,
   waiting: (use) => `${use.approximate ? '~' : ''}${use.waiting}`,
   'held until': (use) => use.heldUntil,
-  'next free': (use) => use.nextFreeAt,
+  'earliest start': (use) => use.nextFreeAt,
 };
 
 export function limitTable(listed: readonly LimitInfo[]): string[] {
@@ -85,46 +90,50 @@ function keyTable(keys: readonly LimitKeyInfo[]): string[] {
 
 export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
   'pause-limit': {
-    summary: 'Let no job under a limit start',
-    forms: [['NAME', 'on all nodes, until it is resumed; running jobs go on']],
+    summary: 'Pause a limit, so that no job under it starts',
+    forms: [['NAME', 'pause the limit on all nodes until you resume it; running jobs continue']],
     flags: ['yes'],
     maxWords: 1,
     run: (call) => onLimit(call, { kind: 'pause_limit' }, 'resume-limit'),
   },
   'resume-limit': {
-    summary: 'End the pause of a limit, and all its holds',
+    summary: 'Resume a limit that is paused or on hold',
     forms: [
-      ['NAME', 'also the holds of single keys'],
-      ['NAME --key KEY', 'only the hold of that key'],
+      ['NAME', 'end the pause and all holds, including the holds on single keys'],
+      ['NAME --key KEY', 'end only the hold on that key'],
     ],
     flags: ['key', 'yes'],
     maxWords: 1,
     run: (call) => onLimit(call, { kind: 'resume_limit', key: call.flags.text('key') }),
   },
   'hold-limit': {
-    summary: 'Let no job under a limit start for a while',
+    summary: 'Put a limit on hold, so that no job under it starts for a given time',
     forms: [
-      ['NAME DURATION', 'for example 30s; a longer hold stands'],
-      ['NAME DURATION --key KEY', 'only the jobs of that key'],
+      ['NAME DURATION', 'hold the limit for a duration such as 30s; an existing longer hold is kept'],
+      ['NAME DURATION --key KEY', 'hold only the jobs with that key'],
     ],
     flags: ['key', 'yes'],
-    // "1 hour 30 minutes" without quotes.
+    // A duration may be typed as several arguments without quotes, such as `1 hour 30 minutes`.
     maxWords: Infinity,
     run(call) {
-      const duration = call.words.slice(1).join(' ') || call.misused('Name a limit, and say for how long.');
+      const duration =
+        call.words.slice(1).join(' ') ||
+        call.misused('Specify the name of a limit and a duration, such as 30s.');
       return onLimit(call, { kind: 'hold_limit', duration, key: call.flags.text('key') }, 'resume-limit');
     },
   },
   'set-limit': {
-    summary: 'Change the numbers of a limit on all nodes',
-    forms: [['NAME [--concurrency N] [--rate RATE]', 'they beat the code until they are cleared']],
+    summary: 'Change the concurrency or rate of a limit on all nodes',
+    forms: [
+      ['NAME [--concurrency N] [--rate RATE]', 'override the values in your code until you run clear-limit'],
+    ],
     flags: ['concurrency', 'rate', 'yes'],
-    // "--rate 100 / 1m" without quotes.
+    // A rate may be typed as several arguments without quotes, such as `--rate 100 / 1m`.
     maxWords: Infinity,
     run(call) {
       const { flags, words, misused } = call;
       if (!flags.has('rate') && (words.length > 1 || !flags.has('concurrency')))
-        misused('Name one limit, and give --concurrency, --rate or both.');
+        misused('Specify exactly one limit, and pass --concurrency, --rate or both.');
       const rate = flags.has('rate') ? [flags.text('rate'), ...words.slice(1)].join(' ') : undefined;
       return onLimit(
         call,
@@ -134,17 +143,17 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
     },
   },
   'clear-limit': {
-    summary: 'Undo set-limit',
-    forms: [['NAME', 'the numbers of the code count again']],
+    summary: 'Remove the values that set-limit has set',
+    forms: [['NAME', 'use the concurrency and rate from your code again']],
     flags: ['yes'],
     maxWords: 1,
     run: (call) => onLimit(call, { kind: 'clear_limit' }),
   },
   'unblock-limit': {
-    summary: 'Let a line go on that a failed job holds',
+    summary: 'Unblock the jobs that wait behind a failed job under a limit',
     forms: [
-      ['NAME --key KEY', 'the failed job stays in the dead letter'],
-      ['NAME', 'for a limit without keys'],
+      ['NAME --key KEY', 'unblock the jobs with that key; the failed job stays in the dead letter'],
+      ['NAME', 'unblock a limit that has no keys'],
     ],
     flags: ['key', 'yes'],
     maxWords: 1,
@@ -152,30 +161,40 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
   },
 };
 
-/** @param undo - the command that takes it back. */
+/** @param undo - The name of the command that reverses this action. It is suggested in a hint. */
 async function onLimit(call: Call, wish: LimitActionText, undo?: string): Promise<Answer> {
   const { exactWords, session, misused } = call;
-  const typed = exactWords[0] || misused('Name a limit. The command "limits" lists them.');
-  // A mistake is told before the database is asked.
+  const typed =
+    exactWords[0] || misused('Specify the name of a limit. The command "limits" lists all limits.');
+  // Validate the action first, so that a usage error is reported without connecting to the database.
   readAction({ ...wish, limit: typed });
   const app = await session.app(ACTING);
   return inAnyCase(typed, async (limit) => {
     const action = readAction({ ...wish, limit });
     const ofKey = wish.key === undefined ? [] : [`--key=${wish.key}`];
-    const hints = undo ? [`To undo it: ${session.suggest(undo, ...ofKey, ...asWord(limit))}`] : [];
+    const hints = undo ? [`To undo this, run: ${session.suggest(undo, ...ofKey, ...asWord(limit))}`] : [];
     if (action.kind === 'set_limit') {
       const { concurrency, keyed } = (await app.get(Operator).limit(limit, { limit: 1 })).limit;
       const { numbers } = action;
       if (concurrency === 1 && (numbers.concurrency ?? 1) > 1 && !call.flags.has('yes'))
-        misused('Above 1 the jobs of this limit no longer run in order. Add --yes if that is meant.');
+        misused(
+          'With a concurrency above 1, the jobs of this limit will no longer run in order. ' +
+            'Add --yes to confirm the change.',
+        );
       if ((numbers.concurrency && keyed.concurrency) ?? (numbers.rateLimit && keyed.rateLimit))
-        hints.unshift(`The limit counts per key: ${session.suggest('limits', ...asWord(limit))}`);
+        hints.unshift(
+          'This limit applies to each key separately. ' +
+            `To see its keys, run: ${session.suggest('limits', ...asWord(limit))}`,
+        );
     }
     return { ...(await act(call, app, action)), hints };
   });
 }
 
-/** With the name as it was typed or, as with lanes, with the only one that differs from it only in case or in white space at its ends. */
+/**
+ * Calls `use` with the limit's name as typed. If no limit has that name, tries again with the only known name that
+ * differs just in letter case or surrounding white space. Lane names are matched by the same rule.
+ */
 async function inAnyCase<T>(typed: string, use: (name: string) => Promise<T>): Promise<T> {
   try {
     return await use(typed);

@@ -1,4 +1,7 @@
-/** `migrate`, the only command that changes the schema, and `sql`, which prints what it would run. */
+/**
+ * The commands `migrate` and `sql`, which run.ts registers. `migrate` is the only command that changes the schema.
+ * `sql` prints the migrations instead of running them.
+ */
 import { SchemaPrivilegeError } from '../../errors/store-errors.js';
 import { describeError } from '../../errors/describe-error.js';
 import { accept } from '../../support/input/reader.js';
@@ -16,8 +19,9 @@ export const migrate: Command = {
       if (!(error instanceof SchemaPrivilegeError)) throw error;
       throw new Failure(
         'database',
-        `The database role "${role}" may not migrate: ${describeError(error.cause).message}`,
-        `Connect as the owner, or give them the output of: ${session.suggest('sql', '--from', String(from))}`,
+        `The database role "${role}" is not allowed to run the migrations: ${describeError(error.cause).message}`,
+        'Connect as the owner, or ask the owner to run the SQL that this command prints: ' +
+          session.suggest('sql', '--from', String(from)),
       );
     });
     const version = Math.max(from, needed);
@@ -33,10 +37,10 @@ export const migrate: Command = {
 };
 
 export const sql: Command = {
-  summary: 'Print the migrations as SQL; needs no database',
+  summary: 'Print the migrations as SQL, without connecting to a database',
   forms: [
-    ['', 'all of them, for an empty database'],
-    ['--from N', 'those after migration N, which "status" shows'],
+    ['', 'print all migrations, for an empty database'],
+    ['--from N', 'print the migrations after migration N; "status" shows the current N'],
   ],
   flags: ['from'],
   run({ flags, session: { schema } }) {

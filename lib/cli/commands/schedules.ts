@@ -1,4 +1,7 @@
-/** `schedules`: when each recurring schedule ran and runs, and what became of the occurrences of one. */
+/**
+ * The command `schedules`, which run.ts registers. It lists the recurring schedules with their last and next
+ * occurrence, or shows the outcomes of the recent occurrences of one schedule.
+ */
 import type { INestApplicationContext } from '@nestjs/common';
 import { Operator } from '../../admin/operator/operator.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
@@ -7,10 +10,10 @@ import type { Answer, Call, Command } from '../command.js';
 import { facts, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 export const schedules: Command = {
-  summary: 'List recurring schedules, or the occurrences of one',
+  summary: 'List recurring schedules, or show one schedule with its occurrences',
   forms: [
-    ['', 'each with its last and next occurrence'],
-    ['ID', 'one, and what became of its latest occurrences'],
+    ['', 'list all schedules, with their last and next occurrence'],
+    ['ID', 'show one schedule and the outcomes of its latest occurrences'],
   ],
   flags: ['limit', 'cursor'],
   maxWords: 1,
@@ -23,24 +26,27 @@ async function listSchedules({ flags, session }: Call): Promise<Answer> {
   const page = await (await session.app()).get(Operator).schedules(options);
   return {
     json: { schedules: page.schedules, cursor: page.after },
-    lines: page.schedules.length > 0 ? scheduleTable(page.schedules) : ['No schedules.'],
+    lines: page.schedules.length > 0 ? scheduleTable(page.schedules) : ['No schedules found.'],
     hints: nextPage(page.after),
   };
 }
 
 async function showSchedule({ flags, session, misused }: Call, typed: string): Promise<Answer> {
-  if (flags.has('cursor')) misused('Occurrences have no pages: raise --limit.');
+  if (flags.has('cursor'))
+    misused('--cursor cannot be combined with a schedule id. To see more occurrences, raise --limit.');
   const options = { limit: flags.limit };
   const app = await session.app();
   const { schedule, occurrences } = await app.get(Operator).schedule(await scheduleIdOf(app, typed), options);
   const { name, lane, priority, payload } = schedule?.job ?? {};
   const history = table(occurrences, {
-    planned: (one) => one.scheduledFor,
+    'scheduled for': (one) => one.scheduledFor,
     outcome: (one) =>
-      one.outcome + (one.count > 1 ? ` (${one.count} times)` : '') + (one.triggered ? ', by hand' : ''),
+      one.outcome +
+      (one.count > 1 ? ` (${one.count} times)` : '') +
+      (one.triggered ? ', triggered manually' : ''),
     job: (one) => one.jobId,
     status: (one) => one.jobStatus,
-    'key held by': (one) => one.heldBy,
+    'business key held by': (one) => one.heldBy,
   });
   return {
     json: { schedule, occurrences },
@@ -52,7 +58,10 @@ async function showSchedule({ flags, session, misused }: Call, typed: string): P
   };
 }
 
-/** White space at the ends of an id counts only if such a schedule exists. Otherwise it is left from a script's line end. */
+/**
+ * Trims a schedule id, unless a schedule with the untrimmed id exists. White space around an id usually comes from the
+ * line endings of a script.
+ */
 export async function scheduleIdOf(app: INestApplicationContext, typed: string): Promise<string> {
   const trimmed = typed.trim();
   return typed === trimmed || (await app.get(RecurringScheduler).get(typed)) ? typed : trimmed;
@@ -62,9 +71,9 @@ function scheduleTable(listed: readonly RecurringScheduleInfo[]): string[] {
   return table(listed, {
     id: (one) => one.id,
     expression: (one) => one.expression,
-    zone: (one) => one.timeZone,
-    last: (one) => one.lastOccurrence ?? 'never',
-    next: (one) => one.nextOccurrence ?? '-',
+    'time zone': (one) => one.timeZone,
+    'last occurrence': (one) => one.lastOccurrence ?? 'never',
+    'next occurrence': (one) => one.nextOccurrence ?? '-',
     state: stateOf,
   });
 }
@@ -73,5 +82,5 @@ function stateOf({ removedAt, enabled, paused, fault, handlerMissing }: Recurrin
   if (removedAt) return 'removed';
   if (!enabled) return 'disabled';
   if (paused) return 'paused';
-  return fault ?? (handlerMissing ? 'no live node has its handler' : 'active');
+  return fault ?? (handlerMissing ? 'no running node has a handler for its job' : 'active');
 }

@@ -1,4 +1,7 @@
-/** `steps`, `batch` and `signal`. */
+/**
+ * The commands for jobs with steps, which run.ts registers. `steps` shows the steps of a job, `batch` shows the
+ * progress of a batch, and `signal` sends a signal to waiting jobs.
+ */
 import { showValue } from '../../errors/wording.js';
 import { readAction } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
@@ -11,21 +14,24 @@ import { idIn } from './jobs.js';
 
 export const steps: Command = {
   summary: 'Show the steps of a job',
-  forms: [['ID', 'its steps, waits, batches and undo, in the order in which they began']],
+  forms: [['ID', "list the job's steps, waits, batches and undo, in the order in which they started"]],
   flags: ['limit'],
-  ownFlags: { limit: { value: 'N', help: 'the last so many, 1 to 1000 (default: 200)' } },
+  ownFlags: { limit: { value: 'N', help: 'show only the last N steps, 1 to 1000 (default: 200)' } },
   maxWords: 1,
   async run(call) {
     const id = idIn(call, 'job');
     const { limit } = call.flags;
     const timeline = await (await call.session.app()).get(Operator).steps(id, limit);
-    return { json: timeline, lines: timeline.steps.length > 0 ? timelineLines(timeline) : ['No steps.'] };
+    return {
+      json: timeline,
+      lines: timeline.steps.length > 0 ? timelineLines(timeline) : ['No steps found.'],
+    };
   },
 };
 
 export const batch: Command = {
-  summary: 'Show how far a batch is',
-  forms: [['ID', 'its status and counts; "jobs --batch ID" lists its jobs']],
+  summary: 'Show the progress of a batch',
+  forms: [['ID', 'show the status and job counts of the batch; "jobs --batch ID" lists its jobs']],
   maxWords: 1,
   async run(call) {
     const id = idIn(call, 'batch');
@@ -35,18 +41,23 @@ export const batch: Command = {
     return {
       json: progress,
       lines: facts({ name, status, jobs: countsText(progress), parent }),
-      hints: [`For its ${failed > 0 ? 'failed ' : ''}jobs: ${list}`],
+      hints: [`To list the ${failed > 0 ? 'failed ' : ''}jobs of this batch, run: ${list}`],
     };
   },
 };
 
 export const signal: Command = {
   summary: 'Send a signal to the jobs that wait for it',
-  forms: [['NAME', 'for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\'']],
+  forms: [
+    ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
+  ],
   flags: ['key', 'id', 'payload'],
   ownFlags: {
-    key: { value: 'KEY', help: 'whom it concerns (default: the jobs that wait without a key)' },
-    id: { value: 'ID', help: 'signals of one key with the same id count once' },
+    key: {
+      value: 'KEY',
+      help: 'send to the jobs that wait with this key (default: the jobs that wait without a key)',
+    },
+    id: { value: 'ID', help: 'an id for deduplication; signals with the same key and id count only once' },
   },
   maxWords: 1,
   async run(call) {
@@ -56,12 +67,13 @@ export const signal: Command = {
       session,
       misused,
     } = call;
-    if (!name) misused('Name a signal.');
+    if (!name) misused('Specify the name of the signal.');
     const [key, id, payload] = [flags.text('key'), flags.text('id'), flags.text('payload')];
     const action = readAction({ kind: 'signal', signal: name, key, id, payload });
     const hints = [name, key].flatMap((text) =>
       text?.endsWith('\r')
-        ? `${showValue(text)} was sent with the carriage return at its end. Does your script have Windows line ends?`
+        ? `${showValue(text)} ends with a carriage return, and the signal was sent with it. ` +
+          'Check whether your script has Windows line endings.'
         : [],
     );
     return { ...(await act(call, await session.app(ACTING), action)), hints };
