@@ -1,7 +1,9 @@
 /**
- * Backlog and limits are the cluster's, so one process reports them. The lease is asked for when metrics are collected, not by a timer: a
- * process that nobody collects sends nothing, and never keeps the lease from one that is heard. Any process may hold it, since
- * the backlog matters most when no worker is left.
+ * Reads the backlog and the limits for the metrics. `Telemetry` calls it whenever metrics are collected. These figures
+ * describe the whole cluster, so only the process that holds a lease reports them.
+ * The lease must be requested during a collection, never by a timer. Otherwise a process that is never scraped could keep
+ * the lease. Processes without a worker may hold the lease too, because the backlog matters most when no worker is
+ * left.
  */
 import { processRef } from '../cluster/startup-coordinator.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
@@ -15,14 +17,17 @@ import type { LockStore } from '../store/lock-store.js';
 import { inOwnContext, realTime, within } from '../support/timing/clock.js';
 
 const LEASE = 'metrics.backlog';
-/** A collection waits no longer: its other metrics are needed most when the database does not answer. */
+/**
+ * The maximum time that a collection waits for the database. The other metrics must still be delivered, because they
+ * are needed most when the database does not respond.
+ */
 const PATIENCE_MS = 1_000;
-/** However often the page is asked for. */
+/** The minimum time between two polls of the database, however often the metrics are scraped. */
 const LEAST_GAP_MS = 500;
 
 export type Backlog = Awaited<ReturnType<RatchetStatistics['backlog']>>;
 
-/** Each is missing when it could not be read. */
+/** The metrics of the whole cluster. A field is `undefined` if it could not be read. */
 export interface ClusterFigures {
   backlog?: Backlog | undefined;
   limits?: readonly LimitInfo[] | undefined;
@@ -30,7 +35,7 @@ export interface ClusterFigures {
 
 export interface BacklogReporterParts {
   readonly statistics: Pick<RatchetStatistics, 'backlog'>;
-  /** Undefined: the job store knows no limits. */
+  /** Undefined if the job store does not support limits. */
   readonly limits: Pick<LimitStore, 'names' | 'list'> | undefined;
   readonly locks: LockStore;
   readonly nodeId: string;
@@ -45,7 +50,10 @@ export class BacklogReporter {
   #looking: Promise<void> | undefined;
   readonly #shared = new SharedAnswers(realTime);
   #figures: ClusterFigures = {};
-  /** On the monotonic clock; no later than in the store. */
+  /**
+   * The time at which this process's lease expires, on the monotonic clock. It is never later than the expiry in the
+   * store.
+   */
   #heldUntilMs = 0;
   #stopped = false;
 
@@ -53,7 +61,10 @@ export class BacklogReporter {
     this.#owner = processRef(parts.nodeId);
   }
 
-  /** Empty without the lease. While the database is slow it is the answer before, until the lease is over. Never rejects. */
+  /**
+   * Returns the cluster's figures, or an empty object if this process does not hold the lease. If the database is slow,
+   * returns the previous figures until the lease expires. Never rejects.
+   */
   async read(): Promise<Readonly<ClusterFigures>> {
     if (this.#stopped) return {};
     if (!this.#looking && this.#looks.allows())
@@ -62,7 +73,10 @@ export class BacklogReporter {
     return this.#holds() ? this.#figures : {};
   }
 
-  /** Lets another process take over at its next collection. Never rejects: a lease that is not given up expires. */
+  /**
+   * Releases the lease, so that another process can take over at its next collection. Never rejects, because a lease
+   * that could not be released expires by itself.
+   */
   async stop(): Promise<void> {
     this.#stopped = true;
     await within(realTime, PATIENCE_MS, this.#release());
@@ -81,17 +95,20 @@ export class BacklogReporter {
     const { locks, leaseMs, statistics, limits } = this.parts;
     const askedMs = realTime.monotonicMs();
     if (!this.#holds()) this.#figures = {};
-    this.#figures.backlog = await this.#attempt('the backlog is', async () => {
+    this.#figures.backlog = await this.#attempt('the backlog', async () => {
       const held = await locks.tryLock(LEASE, leaseMs, this.#owner);
       this.#heldUntilMs = held ? askedMs + leaseMs : 0;
       return held ? statistics.backlog() : undefined;
     });
-    // Without a backlog the lease is another's, or the database is away and that has been said.
+    // Skip the limits if there is no backlog. Either another process holds the lease, or the database failed and a
+    // warning has already been logged.
     this.#figures.limits =
-      limits && this.#figures.backlog && (await this.#attempt('the limits are', () => this.#list(limits)));
+      limits && this.#figures.backlog && (await this.#attempt('the limits', () => this.#list(limits)));
   }
 
-  /** An app without limits pays one read that finds nothing. */
+  /**
+   * Lists the limits. The names are read first, so that an app without limits runs only one query, which finds nothing.
+   */
   #list(limits: Pick<LimitStore, 'names' | 'list'>): Promise<readonly LimitInfo[]> {
     return this.#shared.get('limits', async () => ((await limits.names()).length > 0 ? limits.list() : []));
   }
@@ -104,7 +121,8 @@ export class BacklogReporter {
     } catch (error) {
       if (!this.#stopped && this.#once.allows(subject)) {
         this.parts.logger.warn(
-          `${subject} left out of the metrics: ${redactedMessage(error)}; each collection tries again, unless backlogLease is false`,
+          `The metrics do not include ${subject}, because a query failed. Ratchet tries again at each collection, ` +
+            `unless you set backlogLease to false. The error was: ${redactedMessage(error)}`,
         );
       }
       return undefined;

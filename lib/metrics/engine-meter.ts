@@ -1,4 +1,9 @@
-/** Turns what the engine does into the numbers of the instruments, and keeps their labels bounded. */
+/**
+ * Updates the metrics from what happens to jobs and nodes. `Telemetry` creates the meter, and the client and the worker
+ * call it for every job.
+ * The number of label values must stay bounded. Lanes, job names and limits beyond `maxLanes` or `maxNames` share the
+ * label value `_other`.
+ */
 import { performance } from 'node:perf_hooks';
 import { showValue } from '../errors/wording.js';
 import { JOB_PRIORITIES, priorityOf, type PriorityRank } from '../jobs/priority.js';
@@ -15,7 +20,7 @@ import { makeInstruments } from './instruments.js';
 import type { MetricsSettings } from './metrics-options.js';
 import type { Distribution, Value } from './series.js';
 
-/** The label of all lanes, names or limits beyond the most. */
+/** The label value for all lanes, job names or limits beyond `maxLanes` or `maxNames`. */
 const OTHER = '_other';
 const OUTCOMES = ['succeeded', 'retried', 'failed', 'snoozed', 'released', 'lost'];
 const OUTCOMES_WITH_STEPS = ['waited', 'undoing', 'undone'];
@@ -27,7 +32,9 @@ const FAULT_KINDS: StoreFaultKind[] = [
   'bad_row',
   'fatal',
 ];
-/** The values of the label `reason`, which are those of `waitingFor.reason`, and the fields of the backlog that they show. */
+/**
+ * Pairs each value of the `reason` label with the backlog field that it reports. The values match `waitingFor.reason`.
+ */
 const WAITING_REASONS = [
   ['limit', 'heldByLimit'],
   ['step', 'atWait'],
@@ -37,7 +44,7 @@ const STATES = ['due', 'waiting', 'delayed', 'running', 'paused'] as const;
 interface LaneSeries {
   readonly label: string;
   readonly jobs: Map<string, JobSeries>;
-  /** By rank. */
+  /** The histograms of the wait time, indexed by priority rank. */
   readonly waits: (Distribution | undefined)[];
 }
 
@@ -49,16 +56,19 @@ interface JobSeries {
   readonly labels: readonly [name: string, lane: string];
   readonly ended: Map<string, Value>;
   readonly duration: Distribution;
-  /** From the first sign of steps on: other jobs have no such series. */
+  /** The step counters. They are created at the first step or wait, so that jobs without steps have no such series. */
   steps?: Record<'succeeded' | 'failed', Value>;
 }
 
-/** The option that bounds each kind of label. */
+/** The option that sets the maximum number of values for each kind of label. */
 const BOUND_BY = { lanes: 'maxLanes', names: 'maxNames', limits: 'maxNames' } as const;
 
 type Bounds = Pick<MetricsSettings, 'maxLanes' | 'maxNames'>;
 
-/** Counters are made at 0 as early as their labels are known: `increase()` does not see the step from nothing to 1. */
+/**
+ * Holds the metrics of one process. Each counter is created with the value 0 as soon as its labels are known, because
+ * Prometheus's `increase()` misses the change from a missing series to 1.
+ */
 export class EngineMeter implements JobMeter {
   readonly instruments = makeInstruments();
   readonly #wakeups = this.instruments.wakeups.of();
@@ -72,14 +82,17 @@ export class EngineMeter implements JobMeter {
     private readonly logger: LineLogger,
   ) {}
 
-  /** For as long as the engine lives. */
+  /** Starts to measure jobs, events and database requests. The meter stays attached until the app ends. */
   plugInto(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
     events.meter = this;
     this.#hear(events);
     this.#watchDatabase(events, store);
   }
 
-  /** Gives these their series before strangers can use the bounds up. */
+  /**
+   * Creates the series for the jobs that this app has handlers for, before other job names can use up `maxNames` and
+   * `maxLanes`.
+   */
   expect(jobs: readonly MeasuredJob[]): void {
     for (const job of jobs) this.#job(job);
   }
@@ -133,7 +146,9 @@ export class EngineMeter implements JobMeter {
     coordinator.set(node.worker && state !== 'none' ? Number(state === 'connected') : undefined);
   }
 
-  /** @param streams - undefined where another process reports them. */
+  /**
+   * @param streams - The backlog of each lane and priority, or `undefined` if this process does not report the backlog.
+   */
   showBacklog(streams: Backlog | undefined): void {
     const { backlog, waiting, oldest, reporter } = this.instruments;
     const reports = streams !== undefined;
@@ -150,7 +165,8 @@ export class EngineMeter implements JobMeter {
       const age = oldest.of(label, stream.priority);
       age.value = Math.max(age.value, seconds(stream.oldestDueMs) ?? 0);
     }
-    // An empty lane is not listed, and must read 0 also on a process that has just taken over.
+    // The backlog does not list empty lanes. Create their series here, so that they show 0 even on a process that has
+    // just taken over the lease.
     for (const { label } of this.#lanes.values()) {
       for (const priority of JOB_PRIORITIES) {
         oldest.of(label, priority);
@@ -160,7 +176,7 @@ export class EngineMeter implements JobMeter {
     }
   }
 
-  /** @param limits - undefined where another process reports them. */
+  /** @param limits - The limits of the cluster, or `undefined` if this process does not report them. */
   showLimits(limits: readonly LimitInfo[] | undefined): void {
     const { limitJobs, limitConcurrency, limitStarts, limitWindow, limitPaused, limitHeld } =
       this.instruments;
@@ -169,7 +185,7 @@ export class EngineMeter implements JobMeter {
     for (const limit of limits ?? []) {
       const label = this.#limit(limit.name);
       for (const state of ['running', 'waiting'] as const) limitJobs.of(label, state).value += limit[state];
-      // The rest does not add up.
+      // Only job counts can be summed over the limits in `_other`. The remaining gauges describe a single limit.
       if (label === OTHER) continue;
       limitConcurrency.of(label).value = limit.concurrency ?? 0;
       limitStarts.of(label).value = limit.rateLimit?.max ?? 0;
@@ -202,7 +218,8 @@ export class EngineMeter implements JobMeter {
     const { databaseTime, databaseErrors } = this.instruments;
     for (const kind of FAULT_KINDS) databaseErrors.of(kind);
     if (!store.watchRequests) {
-      // Of another store only what the worker sees is known.
+      // A custom store may not report its requests. Fall back to the worker's own requests, which claim and settle
+      // jobs.
       events.on('turn', ({ tookMs }) => databaseTime.of('exchange').add(tookMs));
       events.on('fault', ({ kind }) => (databaseErrors.of(kind).value += 1));
       return;
@@ -269,12 +286,15 @@ export class EngineMeter implements JobMeter {
     });
   }
 
+  /** True if a new label value may have its own series. Logs a warning the first time that the maximum is exceeded. */
   #admits(kind: keyof typeof BOUND_BY, label: string): boolean {
     const option = BOUND_BY[kind];
     if (label === OTHER || this.#admitted[kind]++ < this.bounds[option]) return true;
     if (this.#once.allows(kind)) {
       this.logger.warn(
-        `${showValue(label)} and further ones are counted as "${OTHER}": ${option} is ${this.bounds[option]}; raise it, or keep ids out of names and lanes (said once)`,
+        `The metrics count ${showValue(label)} and any further ${kind} as "${OTHER}", because ${option} is ` +
+          `${this.bounds[option]}. Raise ${option}, or do not put ids into job names and lane names. ` +
+          'This warning is logged only once.',
       );
     }
     return false;

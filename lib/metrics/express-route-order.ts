@@ -1,12 +1,12 @@
 /**
- * Moves the metrics route before the controllers of an app on express, for `page.ts`. Express tries routes in the order in which they
- * were added, and Nest adds its controllers before it calls any hook. So `@Get(':slug')` would answer for `/metrics`.
- *
- * The route stays behind all middleware, which may guard it, and behind a controller that the app has for that very path.
+ * Moves the metrics route in front of the controllers of an Express app. page.ts calls this. Express tries routes in
+ * the order in which they were added, and Nest adds controllers before it calls any lifecycle hook. Without the move, a
+ * route such as `@Get(':slug')` would answer `/metrics`.
+ * The route must stay behind all middleware, which may guard it, and behind any controller for exactly the same path.
  */
 import 'reflect-metadata';
 
-/** The parts of an express router's layer that this file uses. */
+/** The parts of an Express router's layer that this file uses. */
 interface Layer {
   readonly route?: {
     readonly path: unknown;
@@ -16,16 +16,22 @@ interface Layer {
   match(path: string): boolean;
 }
 
-/** Express 4 has `_router`, and throws when `router` is read. */
+/** An Express app. Express 4 keeps its router in `_router`, and throws if `router` is read. Express 5 uses `router`. */
 interface Express {
   readonly _router?: { readonly stack: Layer[] };
   readonly router?: { readonly stack: Layer[] };
 }
 
-/** Nest's `PATH_METADATA`. Nest copies it from a controller's method to the route's handler. Middleware has none. */
+/**
+ * The value of Nest's `PATH_METADATA`. Nest copies this metadata from a controller method to its route handler.
+ * Middleware does not have it, so the key identifies the routes of controllers.
+ */
 const PATH_METADATA = 'path';
 
-/** Call it right after the route was added. Returns false, and moves nothing, if the app has its own route for the path. */
+/**
+ * Moves the route that was added last, so call this right after adding the metrics route. Returns false and moves
+ * nothing if the app has its own route for the path.
+ */
 export function moveBeforeControllers(express: unknown, path: string): boolean {
   const { stack = [] } = (express as Express)._router ?? (express as Express).router ?? {};
   const controllers = stack.filter(({ route }) =>
@@ -37,7 +43,7 @@ export function moveBeforeControllers(express: unknown, path: string): boolean {
   return true;
 }
 
-/** True if the route answers GET and spells the path out, as `/metrics` and `/metrics{/:format}` do. */
+/** True if the route handles GET and names the path literally, as `/metrics` and `/metrics{/:format}` do. */
 function isRouteFor(layer: Layer, path: string): boolean {
   const { methods = {}, path: pattern } = layer.route ?? {};
   return (

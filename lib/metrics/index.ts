@@ -1,5 +1,6 @@
 /**
- * Metrics and traces. The optional peers are `prom-client` and `@opentelemetry/api`; each is needed only when its option is set.
+ * The entry point `nestjs-ratchet/metrics`: metrics for Prometheus, and metrics and traces for OpenTelemetry. Install
+ * `prom-client` to use the `prometheus` option, and `@opentelemetry/api` to use the `openTelemetry` option.
  *
  * @packageDocumentation
  */

@@ -1,58 +1,68 @@
-/** The one table of what is measured. Prometheus and OpenTelemetry both take names, labels and buckets from here. */
+/**
+ * Defines every metric with its name, description, labels and histogram buckets. `EngineMeter` updates the metrics, and
+ * both Prometheus and OpenTelemetry export them. docs/metrics.md must list every metric, in the same order.
+ */
 import { Counter, Gauge, Histogram } from './series.js';
 
 const JOB_SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3_600];
 const DATABASE_SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10];
-/** Not `job`, which is Prometheus's own label. */
+/** The label for the job's name is `name`, because Prometheus uses the label `job` for the scrape job. */
 const OF_JOB = ['name', 'lane'];
 const OF_STREAM = ['lane', 'priority'];
-/** Never its keys, which have no bound. */
+/** The keys of a limit are never a label, because their number is unbounded. */
 const OF_LIMIT = ['limit'];
 
 export function makeInstruments() {
   return {
     enqueued: new Counter({
       name: 'ratchet.jobs.enqueued',
-      help: 'Jobs that this process enqueued and committed.',
+      help: 'Number of jobs that this process enqueued and committed.',
       labels: OF_JOB,
       messaging: { name: 'messaging.client.sent.messages', operation: 'send' },
     }),
-    unsaved: new Counter({ name: 'ratchet.jobs.unsaved', help: 'Buffered jobs that could not be saved.' }),
+    unsaved: new Counter({
+      name: 'ratchet.jobs.unsaved',
+      help: 'Number of buffered jobs that were lost because they could not be saved.',
+    }),
     started: new Counter({
       name: 'ratchet.executions.started',
-      help: 'Executions that began.',
+      help: 'Number of job executions that started.',
       labels: OF_JOB,
       messaging: { name: 'messaging.client.consumed.messages', operation: 'process' },
     }),
     ended: new Counter({
       name: 'ratchet.executions.ended',
-      help: 'Executions by their recorded outcome.',
+      help: 'Number of job executions that ended, by outcome.',
       labels: [...OF_JOB, 'outcome'],
     }),
     outages: new Counter({
       name: 'ratchet.executions.outages',
-      help: 'Executions that snoozed because a service is down.',
+      help: 'Number of job executions that were snoozed because a service that the handler calls was down.',
       labels: OF_JOB,
     }),
     steps: new Counter({
       name: 'ratchet.steps.ended',
-      help: 'Steps, compensations and batches by their recorded outcome.',
-      // Never the step's name, which may hold an id.
+      help: 'Number of steps, compensations and batches that ended, by outcome.',
+      // The step's name is not a label, because it may contain an id and would create an unbounded number of series.
       labels: [...OF_JOB, 'outcome'],
     }),
     dead: new Counter({
       name: 'ratchet.jobs.dead',
-      help: 'Jobs moved to the dead letter, after failures or crashes.',
+      help: 'Number of jobs that failed permanently and moved to the dead letter, after errors or crashes.',
       labels: OF_JOB,
     }),
     wait: new Histogram(
-      { name: 'ratchet.execution.wait', help: 'Time from due to started.', labels: OF_STREAM },
+      {
+        name: 'ratchet.execution.wait',
+        help: 'Time from when a job became due until it started.',
+        labels: OF_STREAM,
+      },
       JOB_SECONDS,
     ),
     duration: new Histogram(
       {
         name: 'ratchet.execution.duration',
-        help: 'Time until a handler ended or timed out.',
+        help: 'Time that a handler ran until it ended or timed out.',
         labels: OF_JOB,
         messaging: { name: 'messaging.process.duration', operation: 'process' },
       },
@@ -60,130 +70,137 @@ export function makeInstruments() {
     ),
     occurrences: new Counter({
       name: 'ratchet.schedule.occurrences',
-      help: 'Occurrences of recurring schedules.',
+      help: 'Number of occurrences of recurring schedules, by outcome (fired, skipped or missed).',
       labels: ['outcome'],
     }),
 
     backlog: new Gauge({
       name: 'ratchet.backlog.jobs',
-      help: 'Live jobs in the whole cluster.',
+      help: 'Number of unfinished jobs in the whole cluster, by state.',
       labels: [...OF_STREAM, 'state'],
     }),
     waiting: new Gauge({
       name: 'ratchet.backlog.waiting_jobs',
-      help: 'Waiting jobs in the whole cluster: held by a limit, or at a wait.',
+      help: 'Number of jobs in the whole cluster that wait for a limit, or for a signal, a time or a batch.',
       labels: [...OF_STREAM, 'reason'],
     }),
     oldest: new Gauge({
       name: 'ratchet.backlog.oldest_age',
-      help: 'How long the oldest due job in the cluster has waited.',
+      help: 'How long the oldest due job in the cluster has been waiting to start.',
       labels: OF_STREAM,
       unit: 's',
     }),
     reporter: new Gauge({
       name: 'ratchet.backlog.reporter',
-      help: '1 on the process that reports the backlog.',
+      help: '1 if this process reports the backlog for the cluster, otherwise 0.',
     }),
 
     limitJobs: new Gauge({
       name: 'ratchet.limit.jobs',
-      help: 'Jobs that hold a turn of a limit, or wait for one.',
+      help: 'Number of jobs that are running under a limit, or waiting for it.',
       labels: [...OF_LIMIT, 'state'],
     }),
     limitConcurrency: new Gauge({
       name: 'ratchet.limit.concurrency',
-      help: 'How many jobs a limit allows at once; 0 for any number.',
+      help: 'Maximum number of jobs that a limit allows to run at once, or 0 if there is no maximum.',
       labels: OF_LIMIT,
     }),
     limitStarts: new Gauge({
       name: 'ratchet.limit.rate_max',
-      help: 'How many starts a limit allows per window; 0 for any number.',
+      help: 'Maximum number of job starts that a limit allows per rate window, or 0 if there is no maximum.',
       labels: OF_LIMIT,
     }),
     limitWindow: new Gauge({
       name: 'ratchet.limit.rate_window',
-      help: 'The length of that window.',
+      help: 'Length of the rate window of a limit, or 0 if the limit has no rate.',
       labels: OF_LIMIT,
       unit: 's',
     }),
     limitPaused: new Gauge({
       name: 'ratchet.limit.paused',
-      help: '1 while a limit is paused.',
+      help: '1 if the limit is paused, otherwise 0.',
       labels: OF_LIMIT,
     }),
     limitHeld: new Gauge({
       name: 'ratchet.limit.held',
-      help: '1 while a hold is on a whole limit.',
+      help: '1 if the whole limit is temporarily on hold, otherwise 0. Holds on single keys do not count.',
       labels: OF_LIMIT,
     }),
 
     running: new Gauge({
       name: 'ratchet.executions.running',
-      help: 'Handlers that have not returned.',
+      help: 'Number of handlers that are running in this process.',
       labels: ['lane'],
     }),
     hung: new Gauge({
       name: 'ratchet.executions.hung',
-      help: 'Handlers that go on after a timeout or a cancel.',
+      help: 'Number of handlers that are still running after their job timed out or was canceled.',
       labels: ['lane'],
     }),
-    slots: new Gauge({ name: 'ratchet.slots', help: 'How many handlers may run at once.' }),
+    slots: new Gauge({
+      name: 'ratchet.slots',
+      help: 'Maximum number of handlers that this node may run at once.',
+    }),
     blocked: new Gauge({
       name: 'ratchet.lane.blocked',
-      help: '1 while jobs are due and no slot has come free for 5 minutes.',
+      help: '1 if the lane has due jobs and no slot on this node has become free for 5 minutes, otherwise 0.',
       labels: ['lane'],
     }),
     crashes: new Counter({
       name: 'ratchet.crashes',
-      help: 'Executions whose node died, counted by the rescuer.',
+      help:
+        'Number of job executions that were interrupted because their node died. ' +
+        'The node that rescues the jobs counts them.',
     }),
     rescued: new Counter({
       name: 'ratchet.jobs.rescued',
-      help: 'Jobs of dead nodes that this node put back to work.',
+      help: 'Number of jobs that this node rescued from dead nodes, so that they can run again.',
     }),
     deadNodes: new Counter({
       name: 'ratchet.nodes.declared_dead',
-      help: 'Nodes that this node declared dead.',
+      help: 'Number of other nodes that this node declared dead.',
     }),
     lossyFailovers: new Counter({
       name: 'ratchet.database.lossy_failovers',
-      help: 'Failovers after which this node found that the database had lost commits.',
+      help: 'Number of database failovers after which this node found that committed data was lost.',
     }),
     wakeups: new Counter({
       name: 'ratchet.wakeups',
-      help: 'Wakeups heard, from this process and from others.',
+      help:
+        'Number of wakeups (notifications of new work) that this node received, ' +
+        'from itself or from other processes.',
     }),
     coordinator: new Gauge({
       name: 'ratchet.coordinator.connected',
-      help: '1 while wakeups of other nodes arrive.',
+      help: '1 if the coordinator is connected and can deliver wakeups from other nodes, otherwise 0.',
     }),
     heartbeat: new Gauge({
       name: 'ratchet.heartbeat.age',
-      help: 'Age of the last acknowledged heartbeat.',
+      help: 'Time since the last heartbeat of this node that the database acknowledged.',
       unit: 's',
     }),
     grace: new Gauge({
       name: 'ratchet.heartbeat.grace',
-      help: 'The age at which the node counts as dead.',
+      help: 'Heartbeat age at which this node is considered dead.',
       unit: 's',
     }),
     lag: new Gauge({
       name: 'ratchet.event_loop.lag',
-      help: 'The longest stall of the event loop in the last minute.',
+      help: 'Longest time for which the event loop was blocked in the last minute.',
       unit: 's',
     }),
 
     databaseTime: new Histogram(
       {
         name: 'ratchet.database.duration',
-        help: 'Time until the database answered a request.',
+        help: 'Duration of database requests, by operation.',
         labels: ['operation'],
       },
       DATABASE_SECONDS,
     ),
     databaseErrors: new Counter({
       name: 'ratchet.database.errors',
-      help: 'Requests to the database that failed.',
+      help: 'Number of database requests that failed, by kind of error.',
       labels: ['kind'],
     }),
   };

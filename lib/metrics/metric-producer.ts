@@ -1,11 +1,12 @@
 /**
- * An entry of its own that imports nothing: it is needed where the OpenTelemetry SDK is set up, before Nest and the database driver may be loaded.
- * The shapes are those of `@opentelemetry/sdk-metrics`, which is no peer.
+ * The entry point `nestjs-ratchet/metric-producer`. Apps import it where they set up the OpenTelemetry SDK, which must
+ * happen before Nest and the database driver are loaded. This file must therefore import nothing.
+ * The types mirror those of `@opentelemetry/sdk-metrics`, which is not a peer dependency.
  *
  * @packageDocumentation
  */
 
-/** The SDK's `ScopeMetrics`, as far as histograms need it. */
+/** The parts of the OpenTelemetry SDK's `ScopeMetrics` type that are needed for histograms. */
 export interface ProducedHistograms {
   scope: { name: string; version: string };
   metrics: {
@@ -22,18 +23,20 @@ export interface ProducedHistograms {
 }
 
 /**
- * Gives a `MetricReader` Ratchet's histograms as counted buckets, so that the SDK is not called for each job. Put the same one into
- * the reader's `metricProducers` and into the option `openTelemetry.producer`. They are cumulative, and pass no views.
+ * Passes Ratchet's histograms to an OpenTelemetry `MetricReader` as ready bucket counts, so that the SDK is not called
+ * for every job. Pass the same instance to the reader's `metricProducers` and to the option `openTelemetry.producer`.
+ *
+ * The histograms are always cumulative, and the SDK's views do not apply to them.
  */
 export class RatchetMetricProducer {
   #read: (() => ProducedHistograms) | undefined;
 
-  /** Called by `RatchetMetricsModule`. */
+  /** Connects the producer to Ratchet's histograms. `RatchetMetricsModule` calls this, so you do not need to. */
   attach(read: () => ProducedHistograms): void {
     this.#read = read;
   }
 
-  /** Called by the reader, which puts its own resource in. */
+  /** Returns the current histograms. The `MetricReader` calls this, and fills in its own `resource`. */
   collect(): Promise<{
     resourceMetrics: { resource: never; scopeMetrics: ProducedHistograms[] };
     errors: [];

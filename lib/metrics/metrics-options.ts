@@ -1,4 +1,7 @@
-/** The options of `RatchetMetricsModule`, and their checks. No type here comes from a peer: either may be absent. */
+/**
+ * Defines and validates the options of `RatchetMetricsModule`. The types must not refer to `prom-client` or
+ * `@opentelemetry/api`, because either package may not be installed.
+ */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, isPlainObject } from '../support/input/reader.js';
@@ -6,42 +9,86 @@ import { type Duration, parseBoolean, plainPath } from '../support/input/values.
 import type { WithStrings } from '../support/input/with-strings.js';
 import { RatchetMetricProducer } from './metric-producer.js';
 
-/** Set `prometheus`, `openTelemetry` or both. With `false` for both, nothing is measured. */
+/**
+ * The options of `RatchetMetricsModule`. Set `prometheus`, `openTelemetry` or both. If both are `false`, nothing is
+ * measured.
+ */
 export interface RatchetMetricsOptions {
-  /** A page for Prometheus. Needs `prom-client`. @defaultValue `false` */
+  /**
+   * Provides the metrics for Prometheus. `true` serves them at `/metrics` on the app's HTTP server. Requires the
+   * package `prom-client`.
+   *
+   * @defaultValue `false`
+   */
   prometheus?: boolean | PrometheusOptions | undefined;
-  /** Metrics and spans for the SDK that the app has registered globally. Needs `@opentelemetry/api`. @defaultValue `false` */
+  /**
+   * Sends metrics and spans to the OpenTelemetry SDK that your app has registered globally. Requires the package
+   * `@opentelemetry/api`.
+   *
+   * @defaultValue `false`
+   */
   openTelemetry?: boolean | OpenTelemetryOptions | undefined;
   /**
-   * How long the process that reports the backlog keeps that task after it was last collected; longer than the interval of the
-   * collections. `false`: this process never reports it. @defaultValue `'90s'`
+   * Only one process at a time reports the backlog of the cluster. This option sets how long that process keeps the
+   * role after its metrics were last collected. Choose a duration that is longer than your scrape or export interval.
+   * With `false`, this process never reports the backlog.
+   *
+   * @defaultValue `'90s'`
    */
   backlogLease?: Duration | false | undefined;
-  /** How many lanes get series of their own; further ones count as `_other`. @defaultValue `50` */
+  /**
+   * The maximum number of lanes that get their own series. Further lanes are counted under the label value `_other`.
+   *
+   * @defaultValue `50`
+   */
   maxLanes?: number | undefined;
-  /** The same for names of jobs. A name counts once for each lane that it is seen in. As many limits get series. @defaultValue `200` */
+  /**
+   * The maximum number of job names that get their own series. Further names are counted under the label value
+   * `_other`. A name counts once for each lane in which it is used. The same maximum applies separately to the names of
+   * limits.
+   *
+   * @defaultValue `200`
+   */
   maxNames?: number | undefined;
 }
 
-/** {@link RatchetMetricsOptions} as they may come from environment variables: each number, boolean and duration may also be a string. */
+/**
+ * Like {@link RatchetMetricsOptions}, but every number, boolean and duration may also be a string, so that you can pass
+ * environment variables directly.
+ */
 export type RatchetMetricsOptionsInput = WithStrings<RatchetMetricsOptions, 'registry' | 'producer'>;
 
+/** Sets where the Prometheus metrics are registered and served. */
 export interface PrometheusOptions {
-  /** The app's own `Registry`, such as prom-client's `register`. @defaultValue a new one */
+  /**
+   * A prom-client `Registry` to add the metrics to, such as prom-client's global `register`.
+   *
+   * @defaultValue a new registry
+   */
   registry?: PrometheusRegistry | undefined;
   /**
-   * Where the page is served, outside of Nest's global prefix and guards. `false`: the app serves it.
+   * The path at which the metrics are served. Nest's global prefix and guards do not apply to it. Set it to `false` if
+   * your app serves the metrics itself.
    *
-   * @defaultValue `'/metrics'`, or `false` with a `registry` and no `port`
+   * @defaultValue `'/metrics'`, or `false` if `registry` is set and `port` is not
    */
   path?: string | false | undefined;
-  /** Serves the page on a server of its own, also in a worker without HTTP. 0 is any free port. @defaultValue the app's server */
+  /**
+   * Serves the metrics on a separate HTTP server at this port. This also works in a worker that has no HTTP server. `0`
+   * picks a free port.
+   *
+   * @defaultValue none, so the app's own server is used
+   */
   port?: number | undefined;
-  /** The address that `port` is opened on; in a container `'0.0.0.0'`. @defaultValue `'127.0.0.1'` */
+  /**
+   * The address on which the server for `port` listens. In a container, use `'0.0.0.0'`.
+   *
+   * @defaultValue `'127.0.0.1'`
+   */
   host?: string | undefined;
 }
 
-/** What is used of prom-client's `Registry`. */
+/** The members of prom-client's `Registry` that Ratchet uses. */
 export interface PrometheusRegistry {
   readonly contentType: string;
   metrics(): Promise<string>;
@@ -50,12 +97,27 @@ export interface PrometheusRegistry {
   removeSingleMetric(name: string): void;
 }
 
+/** Sets what Ratchet sends to the OpenTelemetry SDK. */
 export interface OpenTelemetryOptions {
-  /** @defaultValue `true` */
+  /**
+   * Whether to send metrics to the SDK.
+   *
+   * @defaultValue `true`
+   */
   metrics?: boolean | undefined;
-  /** Takes the histograms, which spares each job two calls of the SDK. Your `MetricReader` must have it too. @defaultValue none */
+  /**
+   * Exports the histograms through this producer, which saves two SDK calls for each execution. You must also pass the
+   * producer to the `metricProducers` of your `MetricReader`.
+   *
+   * @defaultValue none
+   */
   producer?: RatchetMetricProducer | undefined;
-  /** `true`: an execution continues the trace of its enqueue. `'link'`: it begins its own, linked to that. @defaultValue `true` */
+  /**
+   * How jobs are traced. With `true`, an execution continues the trace of the call that enqueued the job. With
+   * `'link'`, each execution starts a new trace that links to that call. With `false`, no spans are created.
+   *
+   * @defaultValue `true`
+   */
   traces?: boolean | 'link' | undefined;
 }
 
@@ -76,12 +138,20 @@ export interface MetricsSettings {
 
 const MODULE = 'RatchetMetricsModule';
 
-/** For an option that turns out to be wrong when it is used. */
+/**
+ * Creates the error for an option whose problem only shows when the option is used, such as a port that is taken.
+ *
+ * @param problem - A sentence without its subject. The message puts `option` before it.
+ */
 export function optionError(option: string, problem: string, cause?: unknown): InvalidOptionError {
   return new InvalidOptionError([{ option, problem }], { cause }, MODULE);
 }
 
-/** @throws InvalidOptionError with everything that is wrong. */
+/**
+ * Validates the options, and fills in the defaults.
+ *
+ * @throws InvalidOptionError with all problems that were found.
+ */
 export function readMetricsOptions(given: unknown): MetricsSettings {
   return OptionSection.of(MODULE, given ?? {}, read);
 }
@@ -107,12 +177,15 @@ function read(options: OptionSection): MetricsSettings {
   if (!options.has('prometheus') && !options.has('openTelemetry'))
     options.refuse(
       'options',
-      'they name no receiver; give { prometheus: true }, { openTelemetry: true } or both',
+      'must set prometheus or openTelemetry. Pass { prometheus: true }, { openTelemetry: true } or both.',
     );
   return settings;
 }
 
-/** A section for whose defaults `true` stands. */
+/**
+ * Reads an option that is `true`, `false` or an object of nested options. `true` means that all nested options have
+ * their defaults.
+ */
 function switched<T>(
   options: OptionSection,
   key: string,
@@ -126,18 +199,20 @@ function switched<T>(
 }
 
 function readPrometheus(options: OptionSection): PrometheusSettings {
-  const registry = options.get('registry', accept.when(isRegistry, 'a Registry of prom-client'));
+  const registry = options.get('registry', accept.when(isRegistry, 'a prom-client Registry'));
   const port = options.whole('port', undefined, 0, 65_535);
   const host = options.text('host', (text) => /^[\w.:-]+$/.test(text.trim()), "an address such as '0.0.0.0'");
   const path = readPath(options) ?? (registry && port === undefined ? false : '/metrics');
-  if (host !== undefined && !options.has('port')) options.wrong('host', 'only together with port');
-  if (path === false && port !== undefined) options.wrong('path', 'a path, since there is a port');
+  if (host !== undefined && !options.has('port'))
+    options.wrong('host', 'must be combined with prometheus.port. Set a port, or remove the host.');
+  if (path === false && port !== undefined)
+    options.wrong('path', 'cannot be combined with prometheus.port. Set a path, or remove the port.');
   return { registry, path, port, host: host?.trim() ?? '127.0.0.1' };
 }
 
 function readPath(options: OptionSection): string | false | undefined {
   if (parseBoolean(options.peek('path')) === false) return false;
-  // Nothing that a router would take for a pattern.
+  // Allow only plain characters, so that a router cannot read the path as a pattern.
   const path = options.text(
     'path',
     (text) => /^[\w./~-]+$/.test(text.trim()),

@@ -1,4 +1,7 @@
-/** The instruments as those of an OpenTelemetry meter, and the attributes of the conventions for messaging. */
+/**
+ * Exports the metrics to an OpenTelemetry meter, for `Telemetry`. Also builds the attributes of OpenTelemetry's
+ * semantic conventions for messaging, which the metrics and the spans share.
+ */
 import type { Meter } from '@opentelemetry/api';
 import { neverThrowing } from '../support/logging/line-logger.js';
 import type { ProducedHistograms } from './metric-producer.js';
@@ -6,10 +9,15 @@ import type { Collection, Histogram, InstrumentSpec, Labels } from './series.js'
 
 type Attributes = Record<string, string | undefined>;
 
-/** Of the SDK's enums `ValueType`, `AggregationTemporality` and `DataPointType`. */
+/**
+ * The numeric values of `ValueType.DOUBLE`, `AggregationTemporality.CUMULATIVE` and `DataPointType.HISTOGRAM` in the
+ * SDK.
+ */
 const [DOUBLE, CUMULATIVE, HISTOGRAM] = [1, 1, 0];
 
-/** The destination of a job is its name: that is what selects the handler. */
+/**
+ * Returns the messaging attributes of a job. The destination is the job's name, because the name selects the handler.
+ */
 export function messagingAttributes(
   operation: 'send' | 'process',
   name: string | undefined,
@@ -24,8 +32,11 @@ export function messagingAttributes(
 }
 
 /**
- * Counters and gauges are handed over when the SDK collects, also after the app has closed: the last export comes then. A gauge that
- * is known no more goes on as 0, since the SDK would repeat the last value of a series that is left out.
+ * Registers the counters and gauges, which the SDK reads whenever it collects. The callbacks are never removed, because
+ * the SDK's last export happens after the app has closed.
+ *
+ * A gauge whose value is no longer known is reported as 0. If its series were left out, the SDK would repeat the last
+ * value.
  */
 export function observe(meter: Meter, { instruments, refresh }: Collection): void {
   for (const instrument of instruments) {
@@ -39,20 +50,27 @@ export function observe(meter: Meter, { instruments, refresh }: Collection): voi
   }
 }
 
-/** The API has no histogram that is observed, so the SDK gets each measurement by itself. */
+/**
+ * Passes each measurement of a histogram to the SDK as it happens, because the OpenTelemetry API has no observable
+ * histogram.
+ */
 export function forward(meter: Meter, histogram: Histogram): void {
   const { spec, bounds } = histogram;
   const advice = { explicitBucketBoundaries: [...bounds] };
   const target = meter.createHistogram(nameOf(spec), { ...optionsOf(spec), advice });
   histogram.forward = (labels) => {
     const attributes = attributesOf(spec, labels);
-    // The names of errors have no bound; spans have them.
+    // `error.type` is a fixed value, because error names could create an unbounded number of series. Spans have the
+    // real name.
     const ofFailure = { ...attributes, 'error.type': '_OTHER' };
     return neverThrowing((seconds, failed) => target.record(seconds, failed ? ofFailure : attributes));
   };
 }
 
-/** For a producer, in place of {@link forward}. */
+/**
+ * Returns a function that reads the bucket counts of the histograms for a `RatchetMetricProducer`. Used instead of
+ * `forward`.
+ */
 export function bucketReader(
   scope: ProducedHistograms['scope'],
   histograms: readonly Histogram[],

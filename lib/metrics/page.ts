@@ -1,4 +1,8 @@
-/** The page for Prometheus, and the two ways to serve it: on the app's server, whichever platform that is, or on one of its own. */
+/**
+ * Serves the Prometheus metrics over HTTP, either on the app's server (Express or Fastify) or on a separate server.
+ * `Telemetry` chooses which. This file also declares `RatchetMetrics`, which apps inject to serve the metrics
+ * themselves.
+ */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -11,20 +15,30 @@ import { Throttle } from '../support/logging/throttle.js';
 import { moveBeforeControllers } from './express-route-order.js';
 import { optionError } from './metrics-options.js';
 
+/**
+ * The metrics in the text format that Prometheus scrapes. Send `text` as the body, and `contentType` as the
+ * `Content-Type` header.
+ */
 export interface MetricsPage {
   readonly contentType: string;
   readonly text: string;
 }
 
-/** Inject it to serve the page from a controller of your own, behind your guards. */
+/**
+ * Gives access to the Prometheus metrics. Inject it to serve the metrics from your own controller, behind your own
+ * guards.
+ */
 export abstract class RatchetMetrics {
-  /** Where the page is served with `prometheus.port`, once the app has started. */
+  /**
+   * The URL of the metrics on the separate server. `undefined` if `prometheus.port` is not set, or before the app has
+   * started.
+   */
   abstract readonly url: string | undefined;
 
   /**
-   * Everything that the registry holds.
+   * Collects and returns all metrics in the registry.
    *
-   * @throws InvalidOptionError without the option `prometheus`.
+   * @throws InvalidOptionError if the option `prometheus` is not set.
    */
   abstract page(): Promise<MetricsPage>;
 }
@@ -42,36 +56,46 @@ export class PageRoute {
     private readonly logger: LineLogger,
   ) {}
 
-  /** Not as a controller: the app's prefix would move the page, and its interceptors would wrap it. */
+  /**
+   * Adds the route directly to the app's HTTP adapter. A controller is not used, because the app's global prefix would
+   * change the path, and its interceptors would wrap the response.
+   */
   mount(adapter: Pick<HttpServer, 'get' | 'setHeader' | 'reply' | 'getType' | 'getInstance'>): void {
     adapter.get(this.path, async (_: unknown, response: unknown): Promise<unknown> => {
       const { status, contentType, text } = await this.#answer();
       adapter.setHeader(response, 'Content-Type', contentType);
       return adapter.reply(response, text, status);
     });
-    // Fastify prefers a fixed path to a pattern by itself.
+    // Only Express needs the route to be moved. Fastify already prefers a fixed path to a pattern.
     if (adapter.getType() === 'express' && !moveBeforeControllers(adapter.getInstance(), this.path)) {
       this.logger.warn(
         `The app has its own route for GET ${this.path}, so Ratchet does not serve its metrics there. ` +
-          'Set prometheus.path to another path, or to false if that route serves them.',
+          'Set prometheus.path to another path, or to false if your route already serves the metrics.',
       );
     }
   }
 
-  /** @throws InvalidOptionError when the port cannot be opened. */
+  /**
+   * Serves the metrics on a separate HTTP server.
+   *
+   * @throws InvalidOptionError if the port cannot be opened.
+   */
   async listen(port: number, host: string): Promise<{ readonly url: string; close(): void }> {
     const server = createServer(({ method, url = '' }, response) => {
       const send = ({ status, contentType, text }: Answer): void =>
         void response.writeHead(status, { 'Content-Type': contentType }).end(text);
       const reads = method === 'GET' || method === 'HEAD';
       if (reads && plainPath(url.replace(/\?.*/, '')) === this.path) void this.#answer().then(send);
-      else send({ status: 404, contentType: PLAIN, text: `The metrics are at GET ${this.path}\n` });
+      else
+        send({ status: 404, contentType: PLAIN, text: `Not found. The metrics are at GET ${this.path}\n` });
     });
     try {
-      // Neither it nor a scraper's open connection is a reason for the process to live.
+      // The server and its sockets are unref'd, so that a scraper's open connection cannot keep the process alive.
       await once(server.on('connection', (socket) => socket.unref()).listen(port, host), 'listening');
     } catch (error) {
-      const problem = `${port} cannot be opened on ${host}: ${describeError(error).message}; give each process a free port`;
+      const problem =
+        `${port} cannot be opened on ${host} (${describeError(error).message}). ` +
+        'Give each process its own free port.';
       throw optionError('prometheus.port', problem, error);
     }
     server.unref().on('error', (error) => this.#failed(error));
@@ -82,7 +106,7 @@ export class PageRoute {
     };
   }
 
-  /** Never rejects, although a collector of the app's may. */
+  /** Builds the HTTP response. Never rejects, even if a collector that the app added to the registry throws. */
   async #answer(): Promise<Answer> {
     try {
       const page = await this.metrics.page();
@@ -90,13 +114,17 @@ export class PageRoute {
       return { status: 200, ...page };
     } catch (error) {
       this.#failed(error);
-      return { status: 500, contentType: PLAIN, text: 'A collector failed; the log says why.\n' };
+      return {
+        status: 500,
+        contentType: PLAIN,
+        text: "The metrics could not be collected. See the app's log for the error.\n",
+      };
     }
   }
 
   #failed(error: unknown): void {
     const { stack } = describeError(error);
     if (this.#once.allows())
-      this.logger.error(`${this.path} cannot be served: ${redactedMessage(error)}`, stack);
+      this.logger.error(`The metrics at ${this.path} could not be served: ${redactedMessage(error)}`, stack);
   }
 }

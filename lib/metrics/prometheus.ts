@@ -1,13 +1,17 @@
 /**
- * The instruments as metrics of a prom-client registry. They are collectors of our own, since prom-client's classes hash the labels
- * of each measurement, and its histograms take no counted buckets. The registry writes the page.
+ * Adds the metrics to a prom-client registry, which formats them for Prometheus. `Telemetry` calls `register`.
+ * Ratchet uses its own collectors instead of prom-client's metric classes. Those classes hash the labels for every
+ * measurement, and their histograms do not accept ready bucket counts.
  */
 import { optionError, type PrometheusRegistry } from './metrics-options.js';
 import type { Collection, Histogram, Instrument, Value } from './series.js';
 
 type Sample = Value & { readonly metricName?: string };
 
-/** By OpenTelemetry's rules, so that a metric has the same name whichever way it came. */
+/**
+ * Converts a metric's name by OpenTelemetry's rules, so that the name is the same through prom-client and through an
+ * OpenTelemetry collector.
+ */
 function prometheusName({ spec, kind }: Instrument): string {
   return (
     spec.name.replaceAll('.', '_') + (spec.unit ? '_seconds' : '') + (kind === 'counter' ? '_total' : '')
@@ -15,9 +19,9 @@ function prometheusName({ spec, kind }: Instrument): string {
 }
 
 /**
- * Returns the function that takes them out again.
+ * Adds the metrics to the registry, and returns a function that removes them.
  *
- * @throws InvalidOptionError when the registry has them already.
+ * @throws InvalidOptionError if the registry already contains one of the metrics.
  */
 export function register(registry: PrometheusRegistry, { instruments, refresh }: Collection): () => void {
   const names = instruments.map(prometheusName);
@@ -25,7 +29,8 @@ export function register(registry: PrometheusRegistry, { instruments, refresh }:
   if (taken) {
     throw optionError(
       'prometheus.registry',
-      `it has ${taken} already; close the app that uses it first, or give each app a registry of its own`,
+      `already contains the metric ${taken}. Close the other app that uses this registry first, ` +
+        'or give each app its own registry.',
     );
   }
   for (const instrument of instruments) registry.registerMetric(new Collector(instrument, refresh));
@@ -35,11 +40,14 @@ export function register(registry: PrometheusRegistry, { instruments, refresh }:
 }
 
 class Collector {
-  /** A registry for OpenMetrics cuts `_total` off. */
+  /** The name is not readonly, because a registry in the OpenMetrics format removes the suffix `_total` from it. */
   name: string;
   readonly help: string;
   readonly type: Instrument['kind'];
-  /** How prom-client joins the processes of a `node:cluster`: ages do not add up. */
+  /**
+   * How prom-client combines the values of the processes in a `node:cluster`. Gauges of a time use the maximum, because
+   * a sum of ages means nothing.
+   */
   readonly aggregator: 'max' | 'sum';
 
   constructor(
@@ -59,14 +67,15 @@ class Collector {
   }
 
   reset(): void {
-    // For the registry's resetMetrics(). The counts stay: OpenTelemetry may be reading them too.
+    // The registry's `resetMetrics()` calls this method. The counts are kept, because OpenTelemetry may also be reading
+    // them.
   }
 
   #samples(): Sample[] {
     const { instrument } = this;
     if (instrument.kind === 'histogram') return histogramSamples(this.name, instrument);
     if (instrument.kind === 'gauge' && !instrument.known) return [];
-    // Copies: the registry writes its default labels into them.
+    // Return copies, because the registry writes its default labels into the samples.
     return instrument.all().map((series) => ({ ...series }));
   }
 }

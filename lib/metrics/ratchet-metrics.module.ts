@@ -1,4 +1,7 @@
-/** `RatchetMetricsModule`, which apps import beside `RatchetModule`. */
+/**
+ * Defines `RatchetMetricsModule`, which apps import next to `RatchetModule`. The module provides `Telemetry`, which
+ * does the work.
+ */
 import {
   type ConfigurableModuleAsyncOptions,
   ConfigurableModuleBuilder,
@@ -18,15 +21,19 @@ const { ConfigurableModuleClass, MODULE_OPTIONS_TOKEN } =
   new ConfigurableModuleBuilder<RatchetMetricsOptions>()
     .setClassMethodName('forRoot')
     .setFactoryMethodName('createRatchetMetricsOptions')
-    // Nest starts global modules first and stops them last: the first enqueue is seen, and the page outlasts the drain.
+    // The module is global, because Nest starts global modules first and stops them last. The first enqueue is then
+    // measured, and the metrics are still served during the drain at shutdown.
     .setExtras({}, (definition) => ({ ...definition, global: true }))
     .build();
 
 type AsyncOptions<Options> = ConfigurableModuleAsyncOptions<Options, 'createRatchetMetricsOptions'>;
 
 /**
- * Metrics for Prometheus, and metrics and traces for OpenTelemetry. Import it once, by `forRoot` or `forRootAsync`, in each process
- * that enqueues or runs jobs. Wrong options fail the boot with `INVALID_OPTION`, a missing peer with `METRICS_PACKAGE_MISSING`.
+ * Provides metrics for Prometheus, and metrics and traces for OpenTelemetry. Import it once, with `forRoot` or
+ * `forRootAsync`, in every process that enqueues or runs jobs.
+ *
+ * The app fails to start with `INVALID_OPTION` if an option is invalid, and with `METRICS_PACKAGE_MISSING` if a
+ * required package is not installed.
  *
  * @example
  * ```ts
@@ -47,18 +54,28 @@ type AsyncOptions<Options> = ConfigurableModuleAsyncOptions<Options, 'createRatc
   exports: [RatchetMetrics],
 })
 export class RatchetMetricsModule extends ConfigurableModuleClass {
-  /** @throws InvalidOptionError at once, before any connection is opened. */
+  /**
+   * Registers the module with the given options.
+   *
+   * @throws InvalidOptionError immediately if an option is invalid, before any connection is opened.
+   */
   static override forRoot(options: RatchetMetricsOptionsInput): DynamicModule;
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * Registers the module with the given options. This overload does not accept strings for numbers or booleans. It is
+   * declared last, so that `Parameters<>` gives the exact option types.
+   */
   static override forRoot(options: RatchetMetricsOptions): DynamicModule;
   static override forRoot(options: RatchetMetricsOptionsInput): DynamicModule {
     readMetricsOptions(options);
     return super.forRoot(options as RatchetMetricsOptions);
   }
 
-  /** The same with options that a factory makes. They are checked at boot. */
+  /** Registers the module with options from a factory. The options are validated when the app starts. */
   static override forRootAsync(options: AsyncOptions<RatchetMetricsOptionsInput>): DynamicModule;
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * Registers the module with options from a factory. This overload does not accept strings for numbers or booleans. It
+   * is declared last, so that `Parameters<>` gives the exact option types.
+   */
   static override forRootAsync(options: AsyncOptions<RatchetMetricsOptions>): DynamicModule;
   static override forRootAsync(options: AsyncOptions<RatchetMetricsOptionsInput>): DynamicModule {
     return super.forRootAsync(options as AsyncOptions<RatchetMetricsOptions>);

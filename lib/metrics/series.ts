@@ -1,12 +1,19 @@
-/** Where measurements are kept until somebody collects them: plain numbers, which the path of a job reaches without hashing labels. */
+/**
+ * The counters, gauges and histograms that hold measurements until they are collected. instruments.ts creates them.
+ * They are updated for every job, so an update must be cheap. Each series holds plain numbers, and callers keep a
+ * reference to it instead of hashing labels each time.
+ */
 
 export interface InstrumentSpec {
-  /** As OpenTelemetry spells names. */
+  /** The name in OpenTelemetry's style, with dots and without a suffix. */
   readonly name: string;
   readonly help: string;
   readonly labels?: readonly string[];
   readonly unit?: 's';
-  /** What the conventions for messaging call it, and of which operation it tells. */
+  /**
+   * The name and operation of the metric in OpenTelemetry's semantic conventions for messaging, if the conventions
+   * define it.
+   */
   readonly messaging?: { readonly name: string; readonly operation: 'send' | 'process' };
 }
 
@@ -17,13 +24,16 @@ export interface Value {
   value: number;
 }
 
-/** The series of one instrument. */
+/** All series of one metric, with one series for each combination of label values. */
 abstract class Family<Series> {
   readonly #series = new Map<string, Series>();
 
   constructor(readonly spec: InstrumentSpec) {}
 
-  /** By the values of its labels, in their order. Who needs a series often keeps it. */
+  /**
+   * Returns the series for these label values, and creates it if needed. Pass the values in the order of `spec.labels`.
+   * Frequent callers should keep the result, to avoid the lookup.
+   */
   of(...values: string[]): Series {
     const key = values.join('\0');
     let series = this.#series.get(key);
@@ -52,16 +62,19 @@ export class Counter extends Family<Value> {
 
 export class Gauge extends Family<Value> {
   readonly kind = 'gauge';
-  /** False: this process has nothing to say of it now. */
+  /** False if this process currently has no value for the gauge, for example because another process reports it. */
   known = true;
 
-  /** Before it is filled anew: a series that is not named again has gone to 0. */
+  /**
+   * Sets all series to 0. Call this before filling the gauge again, so that a series without a new value does not keep
+   * its old value.
+   */
   reset(known = true): void {
     this.known = known;
     for (const series of this.all()) series.value = 0;
   }
 
-  /** For one without labels. */
+  /** Sets the value of a gauge that has no labels. `undefined` marks the value as unknown. */
   set(value: number | undefined): void {
     this.reset(value !== undefined);
     if (value !== undefined) this.of().value = value;
@@ -72,15 +85,18 @@ export class Gauge extends Family<Value> {
   }
 }
 
-/** Takes each single measurement of a series. */
+/** A callback that receives every single measurement of a series. */
 export type Forward = (seconds: number, failed: boolean) => void;
 
 export class Histogram extends Family<Distribution> {
   readonly kind = 'histogram';
-  /** For a receiver that takes no counted buckets. Set before the first series is made. */
+  /**
+   * Creates the callback for a series, if the exporter does not accept ready bucket counts. Must be set before the
+   * first series is created.
+   */
   forward: ((labels: Labels) => Forward) | undefined;
 
-  /** @param bounds - the upper ones of its buckets, in seconds. */
+  /** @param bounds - The upper bounds of the histogram's buckets, in seconds. */
   constructor(
     spec: InstrumentSpec,
     readonly bounds: readonly number[],
@@ -93,8 +109,9 @@ export class Histogram extends Family<Distribution> {
   }
 }
 
+/** One series of a histogram. */
 export class Distribution {
-  /** Of each bucket alone; the last has no bound. */
+  /** The number of measurements in each bucket, not cumulative. The last bucket has no upper bound. */
   readonly counts: number[];
   sum = 0;
 
@@ -119,9 +136,9 @@ export class Distribution {
 
 export type Instrument = Counter | Gauge | Histogram;
 
-/** What a receiver is given. */
+/** The metrics that an exporter (Prometheus or OpenTelemetry) receives. */
 export interface Collection {
   readonly instruments: readonly Instrument[];
-  /** Brings the gauges up to date. Bounded in time, and never rejects. */
+  /** Updates the gauges. Waits only a limited time for the database, and never rejects. */
   readonly refresh: () => Promise<void>;
 }

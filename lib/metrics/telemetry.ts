@@ -1,4 +1,8 @@
-/** Loads the peers that the options ask for, and joins the engine to them for the life of the app. */
+/**
+ * Sets up metrics and tracing when the app starts, and stops them at shutdown. `RatchetMetricsModule` provides this
+ * class as `RatchetMetrics`. The optional packages `prom-client` and `@opentelemetry/api` must be loaded only if the
+ * options need them.
+ */
 import type {
   OnApplicationBootstrap,
   OnApplicationShutdown,
@@ -36,16 +40,20 @@ import type { Collection } from './series.js';
 import { SpanTracer } from './tracer.js';
 
 const SCOPE = 'nestjs-ratchet';
-const START_THE_SDK = 'start the OpenTelemetry SDK before the app';
+const START_THE_SDK = 'Start the OpenTelemetry SDK before the app';
 
 interface Peers {
   readonly registry?: PrometheusRegistry;
   readonly api?: typeof Api;
 }
 
-/** @throws MetricsPackageMissingError */
+/**
+ * Loads the optional packages that the settings need.
+ *
+ * @throws MetricsPackageMissingError if such a package cannot be loaded.
+ */
 export async function loadPeers({ prometheus, openTelemetry }: MetricsSettings): Promise<Peers> {
-  // Each import stands in its own `try`, where bundlers let a package be absent.
+  // Each import must be inside a `try` block, because only then do bundlers allow the package to be missing.
   let registry = prometheus?.registry;
   try {
     if (prometheus) registry ??= new (await import('prom-client')).Registry();
@@ -83,24 +91,28 @@ export class Telemetry
     if (!registry)
       throw optionError(
         'prometheus',
-        'is not set, so there is no page; give { prometheus: { path: false } }',
+        'is not set, so RatchetMetrics.page() has no metrics to return. ' +
+          'To serve the metrics yourself, pass { prometheus: { path: false } }.',
       );
     return { contentType: registry.contentType, text: await registry.metrics() };
   }
 
-  /** Not at bootstrap: by then Nest takes no more routes, and hooks of the app may have enqueued. */
+  /**
+   * Sets everything up. `onApplicationBootstrap` would be too late, because Nest accepts no more routes by then, and
+   * the app's own hooks may already have enqueued jobs.
+   */
   async onModuleInit(): Promise<void> {
     const { prometheus, openTelemetry } = this.settings;
     const { api } = this.peers;
     const events = this.#part(EngineEvents);
     if (events.meter ?? events.tracer)
-      throw optionError('forRoot', 'was called twice for this app; give all options to one call');
+      throw optionError('forRoot', 'was called twice for this app. Call it once, with all options.');
     if (api && openTelemetry?.traces) events.tracer = this.#tracer(api, openTelemetry.traces === 'link');
     if (prometheus ?? openTelemetry?.metrics) this.#measure(events);
     try {
       if (prometheus) await this.#serve(prometheus);
     } catch (error) {
-      // Nest calls no shutdown hook of an app that did not come up.
+      // Clean up here, because Nest does not call shutdown hooks for an app that failed to start.
       this.onApplicationShutdown();
       throw error;
     }
@@ -114,7 +126,7 @@ export class Telemetry
     );
   }
 
-  /** While the store is open. */
+  /** Releases the backlog lease. This must happen in this hook, while the store is still open. */
   async onModuleDestroy(): Promise<void> {
     await this.#reporter?.stop();
   }
@@ -127,7 +139,8 @@ export class Telemetry
     const probe = api.ROOT_CONTEXT.setValue(Symbol(), true);
     if (api.context.with(probe, () => api.context.active()) !== probe)
       this.#logger.warn(
-        `no context manager is registered, so jobs join no trace; ${START_THE_SDK}, or set openTelemetry.traces to false`,
+        'No OpenTelemetry context manager is registered, so jobs are not connected to the traces of their callers. ' +
+          `${START_THE_SDK}, or set openTelemetry.traces to false.`,
       );
     const tracer = api.trace.getTracer(SCOPE, PACKAGE_VERSION);
     const redaction = new Redaction(this.#part<ResolvedOptions>(RESOLVED_OPTIONS).redact);
@@ -154,7 +167,7 @@ export class Telemetry
     }
     const collection = {
       instruments: Object.values(meter.instruments),
-      // Each instrument of a collection asks.
+      // Every metric calls `refresh` during a collection, so concurrent calls share one promise.
       refresh: () => (this.#refreshing ??= this.#refresh(meter, monitor)),
     };
     if (registry) this.#closers.push(register(registry, collection));
@@ -166,7 +179,8 @@ export class Telemetry
     const meter = api.metrics.getMeter(SCOPE, PACKAGE_VERSION);
     if (meter === api.createNoopMeter()) {
       this.#logger.warn(
-        `no MeterProvider is registered, so it gets no metrics; ${START_THE_SDK}, or set openTelemetry.metrics to false`,
+        'No OpenTelemetry MeterProvider is registered, so no metrics are sent to OpenTelemetry. ' +
+          `${START_THE_SDK}, or set openTelemetry.metrics to false.`,
       );
       return;
     }
@@ -192,22 +206,29 @@ export class Telemetry
       const server = await route.listen(port, host);
       this.#closers.push(() => server.close());
       this.url = server.url;
-      this.#logger.log(`metrics are at ${server.url}`);
+      this.#logger.log(`Serving metrics at ${server.url}`);
       return;
     }
     const { httpAdapter } = this.#part<Partial<HttpAdapterHost>>(HttpAdapterHost);
     if (httpAdapter) route.mount(httpAdapter);
-    else this.#logger.warn(`this app has no HTTP server, so ${path} is not served; set prometheus.port`);
+    else
+      this.#logger.warn(
+        `The metrics are not served at ${path}, because this app has no HTTP server. ` +
+          'Set prometheus.port to serve them on a separate server.',
+      );
   }
 
-  /** Wherever it is: the engine does not export these, and its module need not be global. */
+  /**
+   * Finds a provider in any module of the app. Normal injection would fail, because `RatchetModule` does not export
+   * these providers and may not be global.
+   */
   #part<T>(token: symbol | (abstract new (...parameters: never[]) => T)): T {
     try {
       return this.modules.get(token, { strict: false });
     } catch (error) {
       throw optionError(
         'forRoot',
-        'there is no engine to measure; import RatchetModule.forRoot() too',
+        'needs RatchetModule in the same app. Import RatchetModule.forRoot() too.',
         error,
       );
     }

@@ -1,7 +1,9 @@
 /**
- * Spans for enqueues and executions, and the context that a job carries from one to the other. A context comes from the caller's
- * own async context or from the stored job, never from what is active in a loop. Of a trace that is not sampled only the ids
- * are passed on, so that what the handler calls stays unsampled: the SDK is not asked for a span.
+ * Creates the spans for enqueue calls and executions, and stores the trace context with each job to connect the two.
+ * `Telemetry` creates the tracer, and the client and the worker call it.
+ * The parent context must come from the caller or from the stored job, never from the active context of a background
+ * loop. For an unsampled trace no span is started. Only the ids are passed on, so that the handler's calls stay
+ * unsampled.
  */
 import type * as Api from '@opentelemetry/api';
 import { describeError, errorText } from '../errors/describe-error.js';
@@ -12,17 +14,23 @@ import type { ExecutionTrace, JobTracer, TracedJob } from '../events/instrumenta
 import type { Redaction } from '../admin/operator/redaction.js';
 import { messagingAttributes } from './open-telemetry.js';
 
-/** What a job carries: a W3C `traceparent`; with baggage or trace state also a space, and the propagator's fields as a query. */
+/**
+ * Matches the W3C `traceparent` at the start of a job's stored trace context. If there is baggage or trace state, a
+ * space and the propagator's fields as a query string follow.
+ */
 const TRACEPARENT = /^00-[\da-f]{32}-[\da-f]{16}-[\da-f]{2}/;
 const TRACEPARENT_LENGTH = 55;
-/** Baggage comes from whoever sends a request, and is stored with each job of a call. */
+/**
+ * The maximum size of the stored baggage and trace state. Any client that sends a request can set baggage, and a copy
+ * is stored with every job of an enqueue call.
+ */
 const MOST_FIELD_BYTES = 2_048;
-/** The start of an error as it is stored: `[code] Name: message`. */
+/** Parses the first line of a stored error, which has the form `[code] Name: message`. */
 const HEADLINE = /^(?:\[.*?\] )?(?:([\w$]+)(?: \[\w+\])?(?:: |$))?(.*)/m;
-/** Answers of the store that reach the caller as errors. */
+/** The enqueue outcomes that the caller receives as errors, each with the error to record on the span. */
 const REFUSALS = new Map<string | undefined, string>([
-  ['held', 'BusinessKeyHeldError: a live job holds the business key'],
-  ['fenced', "ClaimLostError: the parent's claim no longer stands"],
+  ['held', 'BusinessKeyHeldError: A live job already holds the business key.'],
+  ['fenced', 'ClaimLostError: The calling execution no longer owns the parent job.'],
 ]);
 
 export interface SpanTracerParts {
@@ -31,7 +39,7 @@ export interface SpanTracerParts {
     'context' | 'propagation' | 'trace' | 'ROOT_CONTEXT' | 'SpanKind' | 'SpanStatusCode' | 'INVALID_TRACEID'
   >;
   readonly tracer: Api.Tracer;
-  /** Each execution begins a trace of its own. */
+  /** True if each execution starts its own trace, with a link to the enqueue span (`traces: 'link'`). */
   readonly links: boolean;
   readonly redaction: Redaction;
   readonly logger: LineLogger;
@@ -79,7 +87,10 @@ export class SpanTracer implements JobTracer {
     });
   }
 
-  /** One span for the call, however many jobs it has. It is not made active: their insert may be shared with other callers. */
+  /**
+   * Starts one span for an enqueue call, however many jobs the call has. The span is not made active, because the jobs
+   * may be inserted in one statement with the jobs of other callers.
+   */
   #send(jobs: readonly TracedJob[], caller: Api.Context, answer: Promise<unknown>): void {
     const { api, tracer } = this.parts;
     const [first] = jobs;
@@ -100,7 +111,8 @@ export class SpanTracer implements JobTracer {
   #endWith(answer: Promise<unknown>, job: TracedJob, span: Api.Span): void {
     answer.then(
       (answered) => {
-        // The store's answers, which a buffered call does not wait for. That to a key may name a job that was there.
+        // The result holds the store's reply for each job, unless the call was buffered and did not wait for the store.
+        // The id is set again, because the reply for a job with a key may name a job that already existed.
         const all = [answered].flat() as { readonly id?: string; readonly outcome?: string }[];
         const { id, outcome } =
           (all.length === 1 ? all[0] : all.find((one) => REFUSALS.has(one.outcome))) ?? {};
@@ -151,7 +163,8 @@ export class SpanTracer implements JobTracer {
     if (query.length <= MOST_FIELD_BYTES) return `${traceparent} ${query}`;
     if (this.#once.allows('baggage')) {
       logger.warn(
-        `baggage and trace state of ${query.length} bytes are not carried to the job, only its trace; keep them within ${MOST_FIELD_BYTES} (said once)`,
+        `The baggage and trace state have ${query.length} bytes, which is more than the maximum of ${MOST_FIELD_BYTES}. ` +
+          'The job continues the trace, but without them. Reduce the baggage. This warning is logged only once.',
       );
     }
     return traceparent;
@@ -173,7 +186,10 @@ export class SpanTracer implements JobTracer {
     });
   }
 
-  /** Samplers, processors and propagators are the app's code. One that throws costs a span, never a job. */
+  /**
+   * Runs `work`, and catches anything that it throws. Samplers, span processors and propagators are the app's code, and
+   * an error in them may lose a span but must never fail a job.
+   */
   #guarded<T>(work: () => T): T | undefined {
     try {
       return work();
@@ -181,7 +197,8 @@ export class SpanTracer implements JobTracer {
       const { stack } = describeError(error);
       if (this.#once.allows())
         this.parts.logger.error(
-          `the OpenTelemetry SDK threw, so spans are missing; jobs go on (said once): ${redactedMessage(error)}`,
+          'The OpenTelemetry SDK threw an error, so some spans are missing. Jobs are not affected. ' +
+            `This is logged only once. The error was: ${redactedMessage(error)}`,
           stack,
         );
       return undefined;
