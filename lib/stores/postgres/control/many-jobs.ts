@@ -1,4 +1,8 @@
-/** Cancel, pause, resume, reschedule and redrive by query: the statement of one step, and `BulkStep`, which sends it. */
+/**
+ * Cancels, pauses, resumes, reschedules or redrives all jobs that match a query, one chunk at a time.
+ * `PostgresJobStore.control` runs one `BulkStep` for each chunk, and `controlStatement` builds its SQL. A step must not
+ * wait for a locked row while it holds locks on other rows, because that could cause a deadlock.
+ */
 import { performance } from 'node:perf_hooks';
 import { isUuid } from '../../../support/input/values.js';
 import { ACTS_ON, LIVE_STATUSES } from '../../../jobs/job-status.js';
@@ -28,18 +32,24 @@ import { canceling, marksOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
 import { STATUS } from '../job-codes.js';
 
-/** Jobs that one step acts on at most: locked for some ten milliseconds. */
+/** The maximum number of jobs that one step changes. Their rows stay locked for some tens of milliseconds. */
 export const CONTROL_CHUNK = 500;
-/** Rows that one step looks at at most, so that it stays short when few of them match. */
+/** The maximum number of rows that one step scans. This keeps a step short when only a few rows match the query. */
 export const CONTROL_WINDOW = 20_000;
 
-/** A running job is marked at most once, and only what is marked is taken back. */
+/**
+ * Extra conditions for running jobs, which are paused by setting the flag `pause_requested`. A pause skips jobs that
+ * already have the flag, and a resume skips jobs without the flag.
+ */
 const IF_RUNNING: Partial<Record<ControlAction['kind'], string>> = {
   pause: 'not j.pause_requested',
   resume: 'j.pause_requested',
 };
 
-/** What the action acts on, besides the query: nothing that is so already. */
+/**
+ * Returns the SQL condition for the jobs that an action applies to. The condition excludes jobs that are already in the
+ * requested state.
+ */
 export function actedOn(kind: ControlAction['kind']): string {
   const statuses = LIVE_STATUSES.filter((status) => ACTS_ON[kind].includes(status));
   const isAnyRow = statuses.length === LIVE_STATUSES.length && !IF_RUNNING[kind];
@@ -51,32 +61,38 @@ export function actedOn(kind: ControlAction['kind']): string {
   return `(${each.join(' or ')})`;
 }
 
-/** Where a step looks for its jobs. */
+/** Says how a step finds its jobs. */
 export type ControlSource =
-  /** In the order of ids, after one. */
+  /** Scans the table in id order, starting after this id. */
   | { readonly after: string }
-  /** These, if the query still means them. `next`: the query names more ids, after this one. */
+  /**
+   * Looks up these ids, and keeps the jobs that still match the query. If the query names more ids, `next` is the id
+   * after which the next step continues.
+   */
   | { readonly ids: readonly string[]; readonly next?: string | undefined };
 
 interface ControlStatementRequest {
   readonly action: ControlAction;
   readonly query: JobQuery;
   readonly source: ControlSource;
-  /** The database's text of the moment when all of it began; without it that is now. */
+  /** The time at which the bulk action started, in the database's text format. `undefined` means the current time. */
   readonly asOf: string | undefined;
   readonly offsetMs: number;
-  /** `skip` acts on what nobody holds, `wait` on all, `look` on nothing: it only says what there is. */
+  /**
+   * How the statement treats row locks. `skip` leaves out rows that another transaction has locked, and `wait` waits
+   * for those locks. `look` locks and changes nothing, and only lists the matching jobs.
+   */
   readonly locks: 'skip' | 'wait' | 'look';
 }
 
 const controlPlaceOf = ({ kind }: Pick<ControlAction, 'kind'>): 'live' | 'dead' =>
   kind === 'redrive' ? 'dead' : 'live';
 
-/** Whether there can be any such job. */
+/** True if the query can match jobs in the table that the action works on. */
 const isControllable = (action: Pick<ControlAction, 'kind'>, query: JobQuery): boolean =>
   placesOf(query).includes(controlPlaceOf(action));
 
-/** How many jobs the query means on which the action acts. */
+/** Counts the jobs that match the query and that the action would change. */
 export async function countControllable(
   session: PostgresSession,
   kind: ControlAction['kind'],
@@ -92,13 +108,19 @@ export async function countControllable(
 }
 
 /**
- * One step, one statement: `matched` are the jobs of the chunk, by a plain read; `taken` those of them that it could lock, in the
- * order of ids, and that the query still means under the lock; `changed` those that were changed. Returns a row for each
- * matched job (`changed`, `held`: locked and not changed, `skipped`: not locked, or a tag of `sparedByRedrive`) and one, `end`, with the place where the
- * next step goes on, if any, and the moment of the beginning.
+ * Builds the statement for one step of a bulk action. The main CTEs are:
  *
- * A window of rows is read by the primary key and filtered above its LIMIT, lazily: whatever matches, a step reads so many
- * rows at most, and all steps together read the table once. Rows are looked up by `any (array[…])`, for which no join but by the index is possible.
+ * - `matched`: the jobs of this chunk, read without a lock.
+ * - `taken`: the matched jobs that could be locked (in id order), and that still match the query once locked.
+ * - `changed`: the jobs that were changed.
+ *
+ * The statement returns one row for each matched job. Its tag is `changed`, `held` (locked by this step, but not
+ * changed), `skipped` (not locked by this step), or a tag of `sparedByRedrive`. One more row has the tag `end`. That
+ * row contains the id after which the next step continues, if any, and the start time of the bulk action.
+ *
+ * The scan reads a window of rows by primary key, and applies the filter outside the window's LIMIT. So a step never
+ * reads more than one window, and all steps together read the table once. Rows are looked up with `any (array[…])`,
+ * which leaves the planner no other way to join than by the index.
  */
 export function controlStatement(schema: string, request: ControlStatementRequest): ComposedQuery {
   const { action, query, source, locks } = request;
@@ -112,7 +134,8 @@ export function controlStatement(schema: string, request: ControlStatementReques
   const condition = [
     actedOn(action.kind),
     conditionOn(place, query, parameters),
-    // A list of ids is finite; any other query could go on finding new jobs for ever.
+    // // Ignore jobs that appeared after the action started, because otherwise the action might never finish. A query
+    // by ids is finite, and needs no such cutoff.
     ...(query.ids ? [] : [`${born} <= (select as_of from clock)`]),
   ].join(' and ');
   const { matched, last } = matching(place, table, query, source, condition, parameters);
@@ -169,7 +192,8 @@ function matching(
   const after = parameters.add(source.after, 'uuid');
   const full = `(select count(*) from matched) = ${chunk}`;
   const lastMatched = '(select id from matched order by id desc limit 1)';
-  // Few rows, which their index finds; in the dead letter a key may have many, and then its index has them in order.
+  // // The index on the business key finds these jobs directly, so no scan window is needed. In the dead letter, one
+  // key can have many rows, and the index returns them in id order only for a single key.
   if (query.businessKeys && (place === 'live' || query.businessKeys.length === 1)) {
     return {
       matched: `select ${id} from ${table} where ${id} > ${after} and ${condition} order by ${id} limit ${chunk}`,
@@ -186,7 +210,10 @@ function matching(
   };
 }
 
-/** CTEs that end in `changed (id, name, lane, priority, claim_seq, line, is_undoing)`. */
+/**
+ * Returns the CTEs that apply the action to the rows of `taken`. The result is the CTE `changed (id, name, lane,
+ * priority, claim_seq, line, is_undoing)`.
+ */
 function effects(schema: string, action: ControlAction, parameters: Parameters): string {
   switch (action.kind) {
     case 'cancel':
@@ -233,19 +260,25 @@ changed as (
 )`;
 }
 
-/** What a step waits in all for rows and keys that others hold. */
+/** The total time that a step waits for rows and business keys that other transactions have locked. */
 const PATIENCE_MS = 2_000;
-/** What a chunk waits for a business key that an open transaction holds: meanwhile it holds its own rows and keys. */
+/**
+ * How long a redrive waits for a business key that an open transaction has locked. The wait is short, because the
+ * redrive keeps its own rows and keys locked meanwhile.
+ */
 const KEY_PATIENCE_MS = 100;
 
-/** What is left of a chunk after its first statement: rows that somebody holds, or all of them, one by one. */
+/**
+ * The result of the first attempt at a chunk. If `isStuck` is true, the attempt changed nothing, and every job must be
+ * tried separately. Otherwise only the rows that were skipped because of a lock remain.
+ */
 interface Begun {
   readonly acted: Acted;
   readonly isStuck: boolean;
 }
 
 interface Acted {
-  /** Without those that a redrive has left out or deferred. */
+  /** The ids of the matched jobs, except for the jobs that a redrive has left out or deferred. */
   readonly matched: readonly string[];
   readonly leftOut: number;
   readonly deferred: NonNullable<ControlPlace['deferred']>;
@@ -256,11 +289,14 @@ interface Acted {
 }
 
 /**
- * One step of a bulk action. The chunk is one statement and never waits for a row: it skips those that somebody holds. Then the
- * first of the skipped ones is waited for, alone, so that nothing is held meanwhile that another could wait for; when its
- * holder lets go, the rest is tried again, and so on for two seconds. What is still held then is left: matched, not changed.
+ * Runs one step of a bulk action.
  *
- * A chunk can wait for a business key only (redrive). When it waits in vain it changes nothing and is done job by job.
+ * The step first changes the whole chunk in one statement, which skips locked rows. The step then waits for the first
+ * skipped row in a separate transaction, which holds no other locks. After that, the remaining rows are tried again.
+ * This repeats for up to two seconds. Rows that are still locked then count as matched, but not as changed.
+ *
+ * The statement for a whole chunk only ever waits for a business key, during a redrive. If that wait times out, the
+ * statement changes nothing, and the jobs are redriven one by one.
  */
 export class BulkStep {
   readonly #request: Omit<ControlStatementRequest, 'source' | 'locks' | 'asOf'>;
@@ -292,7 +328,10 @@ export class BulkStep {
     };
   }
 
-  /** After the last page come the parents that a redrive has deferred, the deepest first. */
+  /**
+   * Returns the position at which the next step continues, or `undefined` if the action is complete. After the last
+   * page, a redrive continues with the deferred parents, the most deeply nested first.
+   */
   #next(source: ControlSource, { last, asOf, deferred: more }: Acted): ControlPlace | undefined {
     const { place } = this;
     const known = place?.deferred ?? [];
@@ -305,7 +344,7 @@ export class BulkStep {
     return place && left.length > 0 ? { ...place, deferred: left, isScanned: true } : undefined;
   }
 
-  /** Named jobs are looked up by their ids, a chunk of them at a time. */
+  /** Chooses how this step finds its jobs. Jobs whose ids are known are looked up directly, one chunk at a time. */
   #source(): ControlSource {
     const { isScanned, deferred = [] } = this.place ?? {};
     if (isScanned) return { ids: deferred.slice(0, CONTROL_CHUNK).map(({ id }) => id) };
@@ -330,7 +369,10 @@ export class BulkStep {
     return { acted: await this.#act(source, 'look', PATIENCE_MS, asOf), isStuck: true };
   }
 
-  /** From here on an error must not hide what is committed already, and has to be told of. */
+  /**
+   * Processes the jobs that the first attempt left over. An error is returned instead of thrown, because the caller
+   * must still learn about the changes that are already committed.
+   */
   async #finish({ acted, isStuck }: Begun): Promise<ControlStep['failure']> {
     try {
       await this.#waitFor(
@@ -343,7 +385,10 @@ export class BulkStep {
     }
   }
 
-  /** Returns those that were held. */
+  /**
+   * Applies the action to each job separately. Returns the ids of the jobs that were locked, or that were not reached
+   * in time.
+   */
   async #oneByOne(ids: readonly string[], asOf: string): Promise<readonly string[]> {
     const until = performance.now() + PATIENCE_MS;
     const skipped: string[] = [];
@@ -369,7 +414,10 @@ export class BulkStep {
     }
   }
 
-  /** `undefined`: somebody held a row or a key for too long, and nothing was changed. */
+  /**
+   * Applies the action. Returns `undefined` if nothing was changed, because another transaction kept a row or a
+   * business key locked for too long.
+   */
   async #tried(
     source: ControlSource,
     locks: 'skip' | 'wait',
@@ -410,7 +458,7 @@ export class BulkStep {
   }
 }
 
-/** A lock was not to be had in time, or two waited for each other: nothing was changed. */
+/** True if the error is a lock timeout or a rollback, such as after a deadlock. The statement then changed nothing. */
 function isStuck(error: unknown): boolean {
   return isLockTimeout(error) || faultKindOf(error) === 'rolled_back';
 }

@@ -1,4 +1,7 @@
-/** Cancel and redrive of one job. Bulk actions use the same CTEs. */
+/**
+ * Cancels or redrives a single job for `PostgresJobStore`. The bulk actions in many-jobs.ts use the same CTEs, so an
+ * action has the same effect on one job as on many.
+ */
 import type { RowHolder } from '../../../errors/control-errors.js';
 import { isUuid } from '../../../support/input/values.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -24,17 +27,22 @@ import { notedSuperseded } from './workflows.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
 /**
- * CTEs that move live rows to history as canceled. A running one loses its claim: the execution is closed under that claim,
- * the row moves on under the next, and its owner finds a notice. It keeps its permits until the owner releases them, unless
- * the owner is of an older release, which would never do that.
+ * Returns the CTEs that cancel live jobs and move them to the history.
  *
- * One that is owed an undo stays live for that, due now; one whose undo has begun is left alone. With `abandon` both end as the others.
+ * A running job loses its claim. Its execution is closed under the old claim number, the job gets the next number, and
+ * its node gets a row in `notice`. The job keeps its limit permits until that node releases them. The exception is a
+ * node of an older Ratchet version, which would never release the permits.
  *
- * They read `clock (now)` and `taken`, whole rows that are locked; and make `changed`, with the claim of those that were running.
+ * A job that needs an undo stays live, and becomes due immediately so that the undo can run. A job whose undo has
+ * already started is not changed. With `abandon`, both kinds are canceled like any other job.
+ *
+ * The CTEs read `clock (now)` and `taken`, which must contain whole, locked rows. The result is the CTE `changed`, in
+ * which `claim_seq` is set for the jobs that were running.
  */
 export function canceling(schema: string, { abandon = false } = {}): string {
   const owes = abandon ? 'null::smallint' : 'g.undo';
-  // Of one that was claimed ahead only its steps tell that it has begun.
+  // // A job that was claimed ahead (buffered on its node) has no stored start time. Only its recorded steps show that
+  // it has started.
   const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id) end`;
   return `
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
@@ -85,7 +93,9 @@ changed as (
 )`;
 }
 
-/** `$1` offset, `$2` id. Waits a moment for whoever holds the row. */
+/**
+ * Cancels the job `$2`. `$1` is the clock offset. If the row is locked, the statement waits up to `KEY_LOCK_TIMEOUT`.
+ */
 const cancelOne: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (
@@ -98,12 +108,16 @@ select c.lane, c.name, (c.claim_seq is not null)::text as running, c.claim_seq::
 });
 
 /**
- * CTEs that bring rows of the dead letter back to pending, due now, under the next claim. The delete reads from the insert:
- * while a live job holds the business key nothing moves. The failed execution, which the dead letter row *was*, becomes a closed
- * row, unless the partition of its day is gone already.
+ * Returns the CTEs that redrive jobs by moving rows from the dead letter back to the live table, due immediately and
+ * with the next claim number.
  *
- * They read `clock (now)` and `taken`, locked rows of the dead letter; and make `changed`. Rows enter in the order of their
- * keys, as those of an enqueue do, so that the two cannot wait for each other.
+ * Only rows that were really inserted are deleted from the dead letter. So a job stays there while a live job holds its
+ * business key. The dead letter row is also the only record of the last failed execution. That record is copied to the
+ * table `execution`, unless the partition for its day has already been dropped.
+ *
+ * The CTEs read `clock (now)` and `taken`, which must contain locked rows of the dead letter. The result is the CTE
+ * `changed`. Rows are inserted in business key order, as in an enqueue, so that a redrive and an enqueue cannot
+ * deadlock.
  */
 export function redriving(schema: string): string {
   const partition = `to_regclass(${quoteLiteral(`${schema}.execution_`)} || to_char(d.ended_at at time zone 'UTC', 'YYYYMMDD'))`;
@@ -132,7 +146,10 @@ gone as (delete from ${schema}.dead_letter d using revived r where d.id = any (a
 changed as (select r.*, null::bigint as claim_seq, false as is_undoing from revived r)`;
 }
 
-/** `$1` offset, `$2` id. Waits a moment for whoever holds the row or the key. */
+/**
+ * Redrives the job `$2`. `$1` is the clock offset. If the row or its business key is locked, the statement waits up to
+ * `KEY_LOCK_TIMEOUT`.
+ */
 const redriveOne: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)),
@@ -143,8 +160,9 @@ select d.lane, d.priority::text as priority, d.business_key, (exists (select fro
 });
 
 /**
- * `$1` id: the session whose transaction has locked, changed or deleted the row of a job and has not ended. A transaction holds a
- * lock on its own number as long as it lasts; a lock that several share has no such number and is not found.
+ * Finds the session whose open transaction has locked, changed or deleted the row of the job `$1`. The row's `xmax` is
+ * the id of that transaction, and every open transaction holds a lock on its own id in `pg_locks`. A row lock that
+ * several transactions share has no single transaction id, so the query cannot find such a lock.
  */
 const selectRowHolder: MakeStatement = (schema) => ({
   text: `
@@ -158,7 +176,10 @@ select a.pid::text as pid, coalesce(a.application_name, '') as application, a.st
  limit 1`,
 });
 
-/** Cancels a job. Waits for a settle in flight, so that exactly one of the two ends the job. */
+/**
+ * Cancels a job. If the job's outcome is being recorded at the same moment, the cancel waits for that statement. So
+ * exactly one of the two ends the job.
+ */
 export async function cancel(session: PostgresSession, id: string): Promise<Canceled> {
   if (!isUuid(id)) return { outcome: 'not_found' };
   const [row] = await session.app(cancelOne, [session.offsetMs, id]);
@@ -172,12 +193,12 @@ export async function cancel(session: PostgresSession, id: string): Promise<Canc
   return { outcome: 'canceled_running', ...job, claimSeq: row['claim_seq'] as string, node };
 }
 
-/** Of a row with the columns `line` and `undoing`. */
+/** Reads the flags `limited` and `undoing` from a row with the columns `line` and `undoing`. */
 export function marksOf({ line, undoing }: Row): { readonly limited?: true; readonly undoing?: true } {
   return { ...(line !== null && { limited: true }), ...(undoing === 'true' && { undoing: true }) };
 }
 
-/** Brings a job back from the dead letter. */
+/** Moves a job from the dead letter back to the live table, so that it runs again. */
 export async function redrive(session: PostgresSession, id: string): Promise<Redriven> {
   if (!isUuid(id)) return { outcome: 'not_found' };
   const [row] = await session.app(redriveOne, [session.offsetMs, id]);
@@ -197,7 +218,7 @@ export async function redrive(session: PostgresSession, id: string): Promise<Red
   return { outcome: 'held', holder: holder?.['id'] as string | undefined, businessKey };
 }
 
-/** Who keeps the row of a job locked. */
+/** Returns the database session that has locked the job's row, or `undefined` if no such session is found. */
 export async function holderOf(session: PostgresSession, id: string): Promise<RowHolder | undefined> {
   if (!isUuid(id)) return undefined;
   const [row] = await session.app(selectRowHolder, [id]);

@@ -1,6 +1,8 @@
 /**
- * What a redrive or a cancel means for jobs with steps and for the jobs of their batches. Bulk actions and their previews use this.
- * The rules must predict what `Records.takeRedrive` does, and the memory store has them again in stores/memory/steps/workflows.ts.
+ * Works out how a redrive or a cancel affects jobs with steps, and the child jobs in their batches. Actions and their
+ * previews use this SQL. A batch is superseded when its parent will send a new batch instead, so its failed jobs must
+ * not be redriven. The rules must predict what `Records.takeRedrive` does. The memory store has the same rules in
+ * stores/memory/steps/workflows.ts.
  */
 import { defined } from '../../../support/collections/defined.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
@@ -13,15 +15,19 @@ import { type PostgresSession, setForStep } from '../session.js';
 import { isOf } from '../steps/batches.js';
 
 /**
- * Replaces the counter `batch.redrives` when the parent is redriven and will send the batch again. The parent's records say the same, but
- * they can be deleted before the failed children are. The counter is only ever compared for equality, and stays negative as it rises.
+ * The value of the counter `batch.redrives` that marks a batch as superseded: its parent was redriven, and will send a
+ * new batch. The parent's records show this too, but those records can be deleted before the failed children are. The
+ * counter is otherwise only compared for equality, and stays negative after an increment.
  */
 const SUPERSEDED = -(2 ** 31);
 
-/** `job.undo` of a job that a cancel would undo. */
+/** The value of `job.undo` for a job whose steps must be undone if the job is canceled. */
 const UNDO_OWED = 1;
 
-/** The batch of a row of `step`, or null. The `case` keeps other records' values from being parsed. */
+/**
+ * Returns SQL for the batch id in a row of `step`, or null if the row is not a batch. The `case` keeps PostgreSQL from
+ * parsing the values of other kinds of records.
+ */
 const batchIn = (step: string): string =>
   `case when ${step}.kind = 'batch' then (${step}.value ->> 'batchId')::uuid end`;
 
@@ -34,25 +40,32 @@ const hasNote = (schema: string, jobId: string, note: string): string =>
 const hasUnfinishedUndo = (schema: string, jobId: string): string =>
   `(${hasNote(schema, jobId, NOTES.undo)} and not ${hasNote(schema, jobId, NOTES.undone)})`;
 
-/** The number of the earliest step that an undo compensates, or null. A redrive starts over from there. */
+/**
+ * Returns SQL for the number of the earliest step that an undo compensates, or null if there is none. A redrive starts
+ * over from that step.
+ */
 const firstCompensated = (schema: string, jobId: string): string => `(
   select min(u.no) from ${schema}.step u where u.job_id = ${jobId} and u.compensates and u.state <> 'failed'
      and u.no > (select coalesce(max(k.no), 0) from ${schema}.step k where k.job_id = ${jobId} and k.kind = 'commit'))`;
 
-/** Whether an undo of the job compensates a step or stops a batch. */
+/** Returns an SQL condition that is true if undoing the job compensates a step or stops a batch. */
 const hasWorkToUndo = (schema: string, jobId: string): string =>
   `(${firstCompensated(schema, jobId)} is not null or ${hasRecord(schema, jobId, `r.kind = 'batch' and r.state = 'open'`)})`;
 
-/** Whether the parent of the batch `b` was undone back to before it, or has started over and forgotten it. */
+/**
+ * Returns an SQL condition that is true if the batch `b` is superseded. Either its parent was undone to a point before
+ * the batch, or the parent has started over and no longer has a record of the batch.
+ */
 const isSuperseded = (schema: string): string => `(b.parent_id is not null and (b.redrives < 0 or coalesce(
   (select ${hasNote(schema, 'b.parent_id', NOTES.undo)} and (s.state = 'open' or s.no > ${firstCompensated(schema, 'b.parent_id')}) is true
      from ${schema}.step s where s.job_id = b.parent_id and ${batchIn('s')} = b.id limit 1),
   ${hasRecord(schema, 'b.parent_id', 'true')})))`;
 
 /**
- * CTEs that read `failed`, rows of the dead letter with `id`, `parent_id` and `version`. They make `lineage`, which has the batch of each
- * row with every batch above it, and `left_out (id)`, the rows below a superseded batch. A job whose own undo failed is not left out,
- * because its redrive only finishes that undo.
+ * Returns the CTEs that find the failed jobs which a bulk redrive must leave out. `failed` names a CTE with the columns
+ * `id`, `parent_id` and `version` of dead letter rows. The CTE `lineage` pairs each job's batch with all of its
+ * ancestor batches. The CTE `left_out (id)` lists the jobs that descend from a superseded batch. A job whose own undo
+ * failed is not left out, because its redrive only finishes that undo.
  */
 function leftOutOf(schema: string, failed: string): string {
   return `
@@ -76,10 +89,14 @@ left_out as materialized (
 }
 
 /**
- * CTEs for one page of a bulk redrive. They read `matched (id)` and make `spared (id, tag, depth)`, the jobs that this page does not redrive.
- * No later page redrives a `left_out` job. `deferred` is a parent whose failed children may be on a later page: it would find its batch still failed.
+ * Returns the CTEs that find the jobs which one page of a bulk redrive must skip. The CTEs read `matched (id)` and
+ * produce `spared (id, tag, depth)`, with one of two tags:
  *
- * @param hasNextPage - an expression of SQL.
+ * - `left_out`: the job descends from a superseded batch, so no later page redrives it either.
+ * - `deferred`: the job is a parent whose failed children may be on a later page. If the parent ran now, it would find
+ *   that its batch is still failed.
+ *
+ * @param hasNextPage - An SQL expression that is true if another page follows.
  */
 export function sparedByRedrive(schema: string, hasNextPage: string): string {
   const waitsForBatch = `(
@@ -98,7 +115,10 @@ spared as materialized (
 )`;
 }
 
-/** A CTE that marks the batches that will be sent again. `redriven` is a CTE with `id` and `version`. */
+/**
+ * Returns a CTE that marks batches as superseded if their redriven parents will send them again. `redriven` names a CTE
+ * with the columns `id` and `version`.
+ */
 export function notedSuperseded(schema: string, redriven: string): string {
   return `noted_superseded as (
   update ${schema}.batch b set redrives = ${SUPERSEDED}
@@ -109,7 +129,10 @@ export function notedSuperseded(schema: string, redriven: string): string {
 )`;
 }
 
-/** Reads the matching jobs once. A database in which no job has used steps reads none. */
+/**
+ * Counts, for a preview, how many jobs the action would start over, undo or leave out. The matching jobs are read once.
+ * No jobs are read if the database has no steps and no batches.
+ */
 export async function countWorkflows(
   session: PostgresSession,
   action: 'cancel' | 'redrive',
@@ -143,7 +166,10 @@ select (select count(*) from left_out)::text as left_out,
   from workflows w`;
 }
 
-/** The undo of a parent cancels the live jobs of its open batches, which then undo themselves. */
+/**
+ * Builds the query that counts the jobs which a cancel would undo. The query is recursive, because the undo of a parent
+ * cancels the live jobs of its open batches, and those jobs are then undone too.
+ */
 function cancelCounts(schema: string, condition: string): string {
   return `
 with recursive canceled (id) as (

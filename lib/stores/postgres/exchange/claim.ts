@@ -1,15 +1,24 @@
-/** The parts of an exchange that claim jobs, and that check those which were claimed ahead. */
+/**
+ * Builds the SQL that claims jobs, and the SQL that verifies buffered claims. exchange.ts combines these parts into the
+ * statement of an exchange (one request that records outcomes, claims jobs, or both). A stream is the pending jobs of
+ * one lane and one priority, in due order. A job is claimed ahead when it goes to the node's buffer instead of a free
+ * slot. The rules must match store/rules/claims.ts.
+ */
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { CHECKED_GENERATION, nextClaimSeq } from '../failover/generation.js';
 import { runnable } from '../sql.js';
 import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
 import { STATUS } from '../job-codes.js';
 
-/** Index entries that a slice reads beyond what it wants: rows of other nodes' handlers, rows locked by others. */
+/**
+ * The number of extra index entries that a claim reads in each index range. This lets the claim get past jobs that this
+ * node has no handler for, and past rows that other claims have locked.
+ */
 export const READ_AHEAD = 300;
 
-/** A claim ends with the job whose payload takes it beyond this: by stored bytes, a compressed one counted so many times. */
+/** A claim stops after the job whose payload brings the total stored size of the payloads to this number of bytes. */
 const MOST_PAYLOAD_BYTES = 8_000_000;
+/** A compressed payload counts as this many times its stored size, because its real size is unknown. */
 const COMPRESSED_COUNTS = 20;
 
 const FIRST_ID = `'00000000-0000-0000-0000-000000000000'::uuid`;
@@ -17,21 +26,30 @@ const FIRST_ID = `'00000000-0000-0000-0000-000000000000'::uuid`;
 const CHOSEN = 'j.ctid as place, case when j.payload is null then j.id end as apart';
 const BOOST = `(@boost::bigint * interval '1 millisecond')`;
 
-/** A further condition on a row, of a request that claims among given jobs. */
+/**
+ * Returns the extra condition for a request with `only`, which restricts the claim to the given jobs and their
+ * children.
+ */
 const among = (row: string, only = false): string =>
   only ? ` and (${row}.id = any (@only::uuid[]) or ${row}.parent_id = any (@only::uuid[]))` : '';
 
 /**
- * CTEs that claim; they read `bucket_row (status, paused)`.
+ * Returns the CTEs that claim jobs. The statement must already have the CTE `bucket_row (status, paused)`.
  *
- * - `slices` are the ordered ranges (priority, k-th boost interval of age) whose order *is* `priority + floor(overdue / boost)`, then
- *   time. Each is pulled lazily, so a claim never comes back short while another stream has work, and future jobs lie behind every range.
- * - `suspect`: a job that was running in two crashes or more is claimed apart from the others and one at a time, so that a poison
- *   pill cannot take the same innocents along until their budget is spent.
- * - `chosen` are the rows that it has locked, in claim order, as arrays: one scan by ctid updates them at half the cost of a join.
- * - `taken`: the claim ends, and passes over nothing, where a job that ran before finds no free slot, or where payloads would make the
- *   reply too large to arrive in time. A stored size is read without the payload, and is a guess where that is compressed.
- * - `claimed`: the first `free` ones begin by this claim, the others are claimed ahead.
+ * - `slices` splits the due jobs of each priority into index ranges, one for each boost interval of waiting time.
+ *   Reading the slices in order gives the claim order: `priority + floor(overdue / boost)`, then due time. A slice is
+ *   read only when more jobs are needed, so the claim fills up as long as any priority has work. Jobs that are not due
+ *   yet lie outside every slice.
+ * - `suspect` picks at most one job that was running in two or more crashes. Such jobs are claimed separately and one
+ *   at a time. Otherwise a job that crashes its process would crash the same harmless jobs again and again, until they
+ *   exceed `maxCrashRedeliveries`.
+ * - `chosen` collects the locked rows in arrays, in claim order. Updating the rows in one scan by ctid costs half as
+ *   much as a join.
+ * - `taken` cuts that list short, and never skips a job in the middle. The list ends before a job that has run before
+ *   and would get no free slot. The list also ends where the payloads would make the reply too large to arrive in time.
+ *   The stored size of a payload can be read without fetching the payload, but is only an estimate for a compressed
+ *   payload.
+ * - `claimed` updates the rows. The first `@free` jobs count as started, and the others go to the node's buffer.
  */
 export function claimPart(
   schema: string,
@@ -95,8 +113,9 @@ answer as materialized (select count(*) as claimed, ${claimedJobs('job', now)} a
 }
 
 /**
- * The rows of the slice `o` that this node can run, locked. A `bounded` one reads at most `want + readPast` index entries, without a
- * lock, and then locks by ctid; the conditions on `j` are the recheck after a lock that had to follow a newer version.
+ * Returns a query that locks the jobs in the slice `o` that this node can run. With `bounded`, the query first reads at
+ * most `want + readPast` index entries without a lock, and then locks the rows by ctid. The conditions are repeated on
+ * `j`, so that PostgreSQL checks them again if another transaction has updated the row meanwhile.
  */
 function lockedSlice(schema: string, bounded: boolean, only: boolean): string {
   const due = `j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = @lane::text and j.priority = o.p and j.scheduled_at <= o.until`;
@@ -114,7 +133,10 @@ function lockedSlice(schema: string, bounded: boolean, only: boolean): string {
              limit @want::int for update of j skip locked`;
 }
 
-/** When the next pending job of the bucket's streams is due: null when the claim came back full, 0 when it ended early. */
+/**
+ * Returns SQL for the milliseconds until the next pending job for this bucket is due. The value is null if the claim
+ * got all the requested jobs, and 0 if the claim was cut short and left due jobs behind.
+ */
 export function nextDue(schema: string, now: string, only?: boolean): string {
   return `case when (select claimed from answer) < (select found from taken) then 0
             when (select found from taken) < @want::int then (
@@ -134,7 +156,10 @@ export function nextDue(schema: string, now: string, only?: boolean): string {
        ) end`;
 }
 
-/** CTE `may_begin (id, seq)`: those of the asked claims that still stand and are not to pause, while the bucket is ours and its lane runs. */
+/**
+ * Returns the CTE `may_begin (id, seq)`, which lists the buffered jobs that may start. A job may start if its claim is
+ * still held and no pause was requested. The node must also still own the bucket, and the lane must not be paused.
+ */
 export function checkPart(schema: string): string {
   return `may_begin as materialized (
   select c.id, c.seq from bucket_row cross join unnest(@checkIds::uuid[], @checkSeqs::bigint[]) as c (id, seq)
@@ -144,7 +169,11 @@ export function checkPart(schema: string): string {
 )`;
 }
 
-/** For callers of the port that send the deprecated `ahead`: a start mark names `may_begin`. The worker writes none. */
+/**
+ * Returns the CTEs that record the start of the jobs in `may_begin` as a row of `start_mark`, and that delete old
+ * marks. Only requests with the deprecated field `ahead` need these CTEs. Ratchet's own worker does not send that
+ * field.
+ */
 export function markPart(schema: string, now: string): string {
   return `marked as (
   insert into ${schema}.start_mark (bucket, no, ids, seqs, begun_at)

@@ -1,6 +1,7 @@
 /**
- * How claimed jobs travel: all of an answer as one JSON text, each an array that ends before the fields that few jobs have. A row of
- * two dozen columns for each would cost the server and the driver more than the rest of the worker does.
+ * Encodes claimed jobs in SQL and decodes them in Node.js. Every statement that claims jobs uses this format. All jobs
+ * of a reply are one JSON string, in which each job is an array that omits the fields that few jobs have. A result row
+ * with two dozen columns for each job would cost the server and the driver more time than all other work of the worker.
  */
 
 import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
@@ -20,7 +21,8 @@ type Usual = [
   executions: number,
   begun: 0 | 1,
   payload: unknown,
-  // Each may be left out, and is known by its type. Turns and the trace stand apart, since where one job has them most do.
+  // // Each of these parts is optional, and is recognized by its type. The permits (`turns`) and the trace are not part
+  // of the rare fields, because apps that use them usually have them on most jobs.
   ...more: (Rare | { turns: string[] } | string)[],
 ];
 
@@ -34,18 +36,23 @@ type Rare = [
   rateTurns: string[] | null,
 ];
 
-/** `date_part`, since `extract` reckons in `numeric`. */
+/**
+ * Returns SQL for a time in microseconds since 1970. `date_part` avoids the slower `numeric` arithmetic of `extract`.
+ */
 const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
 
-/** The columns of {@link Rare} after its two counters. */
+/** The columns for the fields of `RareFields` that follow `failures` and `crashes`. */
 const RARE = `${ATTRIBUTE_COLUMNS.map(({ column }) => `j.${column}`).join(', ')}, j.last_error,
                    ${micros('j.outage_since')}, j.limit_key, j.rate_turns`;
 
-/** The payload of the live row `j`, where it is not inline. */
+/** Returns SQL that reads the payload of the live job `j` from `job_payload`, where large payloads are stored. */
 export const largePayload = (schema: string): string =>
   `(select p.payload from ${schema}.job_payload p where p.job_id = j.id)`;
 
-/** The live row `j` as the inside of an array. Without an expression for a `large` payload it is inline. */
+/**
+ * Returns SQL that encodes the live job `j` as the elements of a JSON array, without the brackets. `large` is the SQL
+ * that reads a payload which is stored separately. Omit `large` if the payload is always in the job's own row.
+ */
 export function claimedJob(large?: string): string {
   const apart = large ? `${large}, ` : '';
   return `concat_ws(',', format('"%s","%s","%s"', j.id, j.claim_seq, j.scheduled_at), to_json(j.name), j.version, j.priority,
@@ -56,12 +63,18 @@ export function claimedJob(large?: string): string {
               '{"turns":' || array_to_json(j.turns) || '}', to_json(j.trace))`;
 }
 
-/** Aggregates those, after the time of the claim. Null when there is none. */
+/**
+ * Returns an SQL aggregate that combines the time of the claim and all encoded jobs into one JSON string. The result is
+ * null if there are no jobs.
+ */
 export function claimedJobs(job: string, now: string): string {
   return `'[' || ${micros(now)} || ',[[' || string_agg(${job}, '],[') || ']]]'`;
 }
 
-/** In claim order, which `UPDATE … RETURNING` loses. */
+/**
+ * Decodes the claimed jobs of a reply. The jobs are sorted into claim order, because `UPDATE … RETURNING` does not
+ * preserve that order.
+ */
 export function decodeClaimedJobs(text: unknown, lane: string, priorityBoostMs = 0): ClaimedJob[] {
   if (typeof text !== 'string') return [];
   const [nowUs, rows] = JSON.parse(text) as [number, Usual[]];
@@ -107,7 +120,8 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     place,
     createdAt: new Date(createdUs / 1000),
     waitedMs: (nowUs - scheduledUs) / 1000,
-    // One that was claimed ahead is counted when its outcome is recorded.
+    // // For a job that was claimed ahead (buffered), the database counts this execution only when the outcome is
+    // recorded.
     executions: begun ? executions : executions + 1,
     begun: begun === 1,
     failures: 0,

@@ -1,7 +1,8 @@
 /**
- * The statements of the hot path. The worker asks for one thing at a time, so that a statement is a claim (claim.ts), a batch
- * of outcomes (settle.ts) or a check of a buffer (claim.ts). The port allows them together: then they are one statement.
- * docs/architecture.md has the rules behind the clauses.
+ * Builds and sends the statement of an exchange, which is one request that records outcomes, claims jobs, or both.
+ * `PostgresJobStore` calls this for the worker's two loops: the claimer and the recorder. The worker asks for one thing
+ * at a time: a claim or a check of its buffer (claim.ts), or a batch of outcomes (settle.ts). A request may also
+ * combine these parts, and is still one statement. docs/architecture.md lists the rules that the SQL must keep.
  */
 import { performance } from 'node:perf_hooks';
 import type { BucketRef } from '../../../store/membership.js';
@@ -24,9 +25,9 @@ import { checkPart, claimPart, markPart, nextDue, READ_AHEAD } from './claim.js'
 import { decodeClaimedJobs } from './claimed-job.js';
 import { KIND, PROGRESS, settlePart, STEPS_KIND, succeedPart, TO_WAIT } from './settle.js';
 
-/** Sends what the two loops of a worker ask for, each on its connection. */
+/** Sends the requests that claim jobs and record outcomes. Claims and outcomes use separate connections. */
 export class HotPath {
-  /** By shape, each made once. */
+  /** The statement builders by the name of their shape, so that each statement is built only once. */
   readonly #statements = new Map<string, MakeStatement>();
 
   constructor(private readonly session: PostgresSession) {}
@@ -41,9 +42,10 @@ export class HotPath {
     return answer;
   }
 
+  /** Inserts new jobs as already claimed by the bucket. Returns an empty list if nothing was inserted. */
   async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
     const { session } = this;
-    // A large payload would keep claims waiting.
+    // // Do not send large payloads on the connection for claims, where the transfer would delay other claims.
     if (jobs.some(isLarge)) return [];
     const fenced = jobs.some(({ parent }) => parent);
     const [row] = await session.engine.loops.claimAtOnce({
@@ -65,7 +67,8 @@ export class HotPath {
     const { service, loops } = this.session.engine;
     const shape = shapeOf(request);
     const alone = (): Call[] => [this.#call(request, shape)];
-    // One that waits for locked rows must hold up neither loop.
+    // // A request that waits for locked rows uses the service connection, so that it blocks neither claims nor other
+    // outcomes.
     if (shape.wait) return service.send(alone);
     if (!shape.lock) return shape.check ? loops.claim(alone) : loops.record(alone);
     const lock = {
@@ -85,6 +88,7 @@ export class HotPath {
     return { statement, parameters: exchangeParameters(request, this.session.offsetMs, statement) };
   }
 
+  /** Escapes the characters in outcomes and progress reports that the database's encoding cannot store. */
   async #storable(request: ExchangeRequest): Promise<ExchangeRequest> {
     const { encoding, byService } = this.session;
     const settle = await encoding.clean(request.settle, byService);
@@ -94,30 +98,35 @@ export class HotPath {
 
 /* eslint-disable @typescript-eslint/no-deprecated -- the one place that still reads `ahead` */
 
-/** A part that does nothing still costs its start, so a statement has only those that its request needs. Each shape is prepared once. */
+/**
+ * Says which parts the statement of an exchange contains. PostgreSQL spends time on starting a CTE even if the CTE has
+ * nothing to do, so a statement contains only the parts that its request needs. Each shape is prepared once.
+ */
 export interface ExchangeShape {
-  /** It records successes and nothing else. */
+  /** True if the statement records outcomes, and every outcome is a success. */
   readonly succeed: boolean;
-  /** It records outcomes of any kind, and progress. */
+  /** True if the statement records outcomes of any kind, and progress. */
   readonly settle: boolean;
-  /** Some of them have failed for good. */
+  /** True if at least one outcome is a permanent failure. */
   readonly failing: boolean;
-  /** Some of them go back to wait for limits. */
+  /** True if at least one job is released in order to wait for its limits. */
   readonly limits?: boolean;
-  /** Some of them leave at a wait, or have been undone. */
+  /** True if at least one job has stopped at a wait in its handler, or has finished its undo. */
   readonly steps?: boolean;
-  /** Some of them keep their permits. */
+  /** True if at least one job keeps its limit permits, because its handler is still running. */
   readonly keeping?: boolean;
-  /** It waits for their rows instead of skipping those that are locked. */
+  /** True if the statement waits for the locked rows of finished jobs instead of skipping them. */
   readonly wait: boolean;
+  /** True if the statement verifies that buffered jobs may still start. */
   readonly check: boolean;
+  /** True if the statement writes a start mark, which only requests with the deprecated field `ahead` need. */
   readonly mark: boolean;
   readonly claim: boolean;
-  /** It reads a limited number of rows for that. */
+  /** True if the claim reads only a limited number of rows. */
   readonly bounded: boolean;
-  /** It claims among given jobs. */
+  /** True if the claim is restricted to given jobs and their children. */
   readonly only: boolean;
-  /** It takes the lock on the bucket's row itself. */
+  /** True if the statement locks the bucket's row itself, instead of relying on an earlier `lockBucket`. */
   readonly lock: boolean;
 }
 
@@ -139,7 +148,7 @@ export function shapeOf({
     progress.length === 0 &&
     settle.length > 0 &&
     settle.every(({ outcome }) => outcome === 'succeeded');
-  // A request for nothing asks whether outcomes could be recorded.
+  // // An empty request tests whether outcomes could be recorded, so it also uses the statement that records outcomes.
   const records = settle.length + progress.length > 0 || !(claim || check);
   return {
     succeed,
@@ -164,17 +173,23 @@ function shapeName(shape: ExchangeShape): string {
   return name;
 }
 
-/** A statement that knows which parameter stands at which place. */
+/** A statement together with the names of its parameters, in the order `$1`, `$2` and so on. */
 export interface ExchangeStatement extends Statement {
   readonly names: readonly string[];
 }
 
 const NOW = `(now() + @offset::bigint * interval '1 millisecond')`;
 
-/** Makes a takeover wait for the claim, which it would otherwise orphan. */
+/**
+ * The lock on the bucket's row makes a takeover of the bucket wait until the claim has committed. Otherwise the
+ * takeover would miss the newly claimed jobs, and no node would own them.
+ */
 const BUCKET_LOCK = 'for share of b';
 
-/** `$1` bucket, `$2` epoch: goes before a claim, in its transaction. It stops nothing by itself, so the claim reads the row again. */
+/**
+ * Locks the row of the bucket `$1` with the epoch `$2`. This statement runs before a claim, in the same transaction.
+ * The lock does not fail if the node has lost the bucket, so the claim must read the bucket's row again.
+ */
 export const lockBucket: MakeStatement = (schema) => ({
   name: 'ratchet-lock-bucket',
   text: `select from ${schema}.bucket b where b.id = $1::uuid and b.epoch = $2::int ${BUCKET_LOCK}`,
@@ -199,7 +214,7 @@ export function exchangeStatement(schema: string, shape: ExchangeShape): Exchang
   };
 }
 
-/** One row: how the bucket stands, and what each part has to say. */
+/** Builds the final SELECT, which returns one row with the status of the bucket and the result of each part. */
 function answer(schema: string, { claim, succeed, settle, failing, check, only }: ExchangeShape): string {
   const columns = [
     `(select case when paused and status = 'active' then 'paused' else status end from bucket_row) as status`,
@@ -214,7 +229,10 @@ function answer(schema: string, { claim, succeed, settle, failing, check, only }
  where ${requireGeneration(schema)}`;
 }
 
-/** Numbers the parameters of a text that calls them `@name`, in the order of their first appearance. `'@name'` is a text. */
+/**
+ * Replaces named parameters such as `@lane` with `$1`, `$2` and so on, in the order of their first appearance. An `@`
+ * directly after a single quote is part of a string literal, and is left unchanged.
+ */
 function numbered(text: string): Omit<ExchangeStatement, 'name'> {
   const names: string[] = [];
   const positional = text.replaceAll(
@@ -224,7 +242,7 @@ function numbered(text: string): Omit<ExchangeStatement, 'name'> {
   return { text: positional, names };
 }
 
-/** The values of a statement's parameters, in the order of their names. */
+/** Returns the values of a statement's parameters, in the order of `names`. */
 export function exchangeParameters(
   request: ExchangeRequest,
   offsetMs: number,
@@ -276,8 +294,9 @@ export function exchangeParameters(
 }
 
 /**
- * Outcomes alone are sorted as the database sorts their ids. Reports of progress have no outcome; that of
- * a job which settles beside it is left out: one row, one change.
+ * Returns the outcomes and progress reports to send, as one list. A list of only outcomes is sorted by id, because
+ * `succeedPart` does a binary search in the ids. A progress report is dropped if the request also has the job's
+ * outcome, because one statement can change a row only once.
  */
 function rowsOf({ settle, progress }: ExchangeRequest): readonly (ClaimRef & Partial<Settlement>)[] {
   if (progress.length === 0) return settle.toSorted((a, b) => (a.id < b.id ? -1 : 1));
@@ -292,23 +311,30 @@ function kindOf({ outcome, limits, steps }: Partial<Settlement>): number {
   return outcome ? KIND[outcome] : PROGRESS;
 }
 
-/** Of ids and numbers, which need none of the quoting that `pg` would give each of them. */
+/**
+ * Formats ids or numbers as a PostgreSQL array literal. This saves the quoting that `pg` would apply to each element,
+ * which these values do not need.
+ */
 function plainArray<T>(rows: readonly T[], valueOf: (row: T) => string | number): string {
   return `{${rows.map(valueOf).join()}}`;
 }
 
-/** JSON texts, each in an array of its own at its row's place from 1: a `text[]` would be walked from its start for each. */
+/**
+ * Combines the JSON values of the rows into one JSON array, or returns null if no row has a value. Each value is
+ * wrapped in its own array, at the row's position counted from 1. A `text[]` would be slower, because PostgreSQL would
+ * scan that array from the start for each lookup.
+ */
 function jsonByPlace<T>(rows: readonly T[], textOf: (row: T) => string | undefined): string | null {
   return rows.some(textOf) ? `[[],[${rows.map(textOf).join('],[')}]]` : null;
 }
 
-/** Empty when no row has a value: `unnest` fills up with nulls. */
+/** Returns one value for each row, or an empty array if no row has a value. `unnest` pads a short array with nulls. */
 function sparseArray<T>(rows: readonly T[], valueOf: (row: T) => unknown): unknown[] {
   return rows.some((row) => valueOf(row) !== undefined) ? rows.map((row) => valueOf(row) ?? null) : [];
 }
 
 interface AnswerRow {
-  /** Null: the bucket is not ours. */
+  /** The status of the bucket, or null if this node no longer owns the bucket. */
   readonly status: 'active' | 'paused' | 'completing' | null;
   readonly jobs?: string | null;
   readonly due?: number | null;

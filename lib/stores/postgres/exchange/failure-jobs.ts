@@ -1,23 +1,30 @@
-/** The jobs of `@OnJobFailure` handlers: how they are inserted, and how a handler that no node has is forgotten. */
+/**
+ * Inserts the jobs that run `@OnJobFailure` handlers, for the statements in settle.ts and cluster/rescue.ts. Also
+ * deletes the registration of a failure handler that no node has any more.
+ */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import type { PostgresSession } from '../session.js';
 import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
 
-/** Without what makes it an occurrence: the failure handler's job is none, and must not keep the next one from running. */
+/**
+ * SQL for the metadata of the failed job, without the keys that mark an occurrence of a schedule. The failure handler's
+ * job is not an occurrence, and must not keep the schedule's next occurrence from running.
+ */
 const METADATA = `case when d.metadata ->> '${RECURRENCE_KEYS.schedule}' is null then d.metadata
               else nullif(d.metadata - array[${Object.values(RECURRENCE_KEYS)
                 .map((key) => `'${key}'`)
                 .join(', ')}], '{}'::jsonb) end`;
 
 /**
- * CTEs that insert the job `<name>#failed` for each row that the statement moves to the dead letter, when some node has an
- * `@OnJobFailure` handler for it. In the same statement, so that a crash between the two loses nothing, and whoever moves the row
- * needs no handler. It keeps the metadata and the trace, and records the failed job as its parent.
+ * Returns the CTEs that insert a job named `<name>#failed` for each job that moves to the dead letter, if an
+ * `@OnJobFailure` handler is registered for that name. The move and the insert are one statement, so a crash cannot
+ * lose the handler's job. The node that moves the failed job does not need to have the handler. The new job inherits
+ * the metadata and the trace, and has the failed job as its parent.
  *
- * `source` is a CTE with the columns of `dead_letter`; `now` an expression. Makes the CTE
- * `failure_jobs` with the columns `id`, `lane`, `name` and `priority`.
+ * `source` names a CTE with the columns of `dead_letter`, and `now` is an SQL expression. The result is the CTE
+ * `failure_jobs (id, lane, name, priority)`.
  */
 export function failureJobs(schema: string, source: string, now: string): string {
   return `
@@ -47,8 +54,9 @@ failure_payloads as (
 }
 
 /**
- * `$1` offset, `$2` age in ms. Notes of each failure handler that a node has it, and deletes those that no node has had for
- * so long. One that registers meanwhile has touched the row, and the deletion passes it.
+ * Refreshes `seen_at` for the failure handlers that some node has, and deletes the handlers that no node has had for
+ * `$2` milliseconds. `$1` is the clock offset. A node that registers at the same moment updates the handler's row, so
+ * the delete skips that row.
  */
 const deleteUnseenHandlers: MakeStatement = (schema) => ({
   text: `

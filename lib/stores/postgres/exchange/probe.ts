@@ -1,4 +1,9 @@
-/** Two looks at what a claim does not see: jobs below its floor, and jobs behind those that only other nodes can run. */
+/**
+ * Finds pending jobs that a claim does not reach. The worker uses these queries, through `PostgresJobStore`, to move
+ * its scan cursors (the positions at which claims start to scan). `probe` finds jobs before a cursor. `foreign` finds
+ * jobs behind a long run of jobs that this node has no handler for. A stream is the pending jobs of one lane and one
+ * priority, in due order.
+ */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { ForeignRequest, ForeignStream, ProbeAnswer, ProbeRequest } from '../../../store/exchange.js';
 import type { PostgresSession } from '../session.js';
@@ -7,8 +12,9 @@ import { READ_AHEAD } from './claim.js';
 import { STATUS } from '../job-codes.js';
 
 /**
- * The oldest pending row of each asked stream, up to a place, that the node could run; and, in a row of its own, how long the
- * database took. Measured there: what a slow network adds says nothing about dead index entries.
+ * Finds, for each requested priority, the oldest pending job that the node can run, up to a given due time. An extra
+ * row reports how long the query took, which shows whether the index has many dead entries. The database measures that
+ * time, so that a slow network does not distort the result.
  */
 const selectOldest: MakeStatement = (schema) => ({
   name: 'ratchet-probe',
@@ -46,14 +52,18 @@ export async function probe(session: PostgresSession, request: ProbeRequest): Pr
 }
 
 const MOST_NAMES = 50;
-/** Rows at the end of a stream whose names are read too: that is where new ones appear. */
+/** The number of newest due jobs of a priority whose names are read too, because new job names appear there first. */
 const NEWEST = 2_000;
-/** The longest walk for a job of ours, a fraction of a second on the service connection. */
+/**
+ * The maximum number of rows that are scanned to find a job which this node can run. Such a scan occupies the service
+ * connection for a fraction of a second.
+ */
 const LONGEST_WALK = 500_000;
 
 /**
- * `$1` offset: streams at whose head stand due jobs that the node has no handler for, and the first row behind them that it
- * can run. Only a stream that shows such jobs within the reach of a claim is walked any further.
+ * Finds the priorities whose first due jobs this node has no handler for. For each, the query returns the position of
+ * the first job that the node can run. The long scan for that job only happens if jobs without a handler are among the
+ * rows that a claim reads. `$1` is the clock offset.
  */
 const selectForeign: MakeStatement = (schema) => {
   const now = `(now() + $1::float8 * interval '1 millisecond')`;

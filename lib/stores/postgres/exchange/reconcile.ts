@@ -1,4 +1,8 @@
-/** When a node and the database disagree: what was committed while replies were lost, and outcomes that come too late. */
+/**
+ * Resolves differences between a node and the database, for `PostgresJobStore`. `reconcile` finds out which claims and
+ * outcomes were committed while replies were lost. `recordLate` stores the outcome of a handler that finished after its
+ * execution had already been closed.
+ */
 import type { LateOutcome } from '../../../store/job-queue.js';
 import type { ReconcileAnswer, ReconcileRequest } from '../../../store/exchange.js';
 import { NOTES } from '../../../store/step-store.js';
@@ -10,8 +14,9 @@ import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from './clai
 import { STATUS } from '../job-codes.js';
 
 /**
- * The buckets that are still ours, locked for a moment: a claim whose reply was lost may still run on the server, and
- * holds the row while it does. A statement of its own, so that the next one's snapshot is later than that commit.
+ * Returns the buckets that the node still owns, and locks their rows briefly. A claim whose reply was lost may still be
+ * running on the server, and holds a lock on the bucket's row until the claim commits. This must be a separate
+ * statement, so that the snapshot of the next statement includes that claim.
  */
 const awaitBuckets: MakeStatement = (schema) => ({
   text: `
@@ -19,7 +24,10 @@ select b.id from ${schema}.bucket b join unnest($1::uuid[], $2::int[]) as o (id,
  where b.status <> 'lost' and ${requireGeneration(schema)} order by b.id for update of b`,
 });
 
-/** Claims in our buckets that the node does not know. `not in` is hashed, where an anti-join would be a nested loop. */
+/**
+ * Finds orphaned claims: jobs that are claimed for the node's buckets, but that the node does not know about. The query
+ * uses `not in`, because PostgreSQL hashes that, while an anti-join would become a nested loop.
+ */
 const selectStrays: MakeStatement = (schema) => ({
   text: `
 select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()')} as jobs
@@ -30,8 +38,12 @@ select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()'
 });
 
 /**
- * What became of outcomes whose settle may or may not have been committed. `$1` offset, `$2` ids, `$3` claims, `$4` those
- * whose success leaves no trace: absent counts as recorded while the bucket is ours. A release without a beginning is a rescue's.
+ * Finds out which outcomes were committed although the reply was lost. `$1` is the clock offset, `$2` the job ids, and
+ * `$3` their claim numbers.
+ *
+ * `$4` marks the jobs with `history: 'drop'`, whose success leaves no row. Such a job counts as recorded if it is in no
+ * table, provided that the node still owns its buckets. An execution without a start time was written by a rescue, and
+ * does not count as the node's outcome.
  */
 const selectUnsettled: MakeStatement = (schema) => {
   const recent = `ended_at >= now() + $1::float8 * interval '1 millisecond' - interval '1 day'`;
@@ -56,7 +68,7 @@ select u.id, case
   };
 };
 
-/** Compares what a node believes of its buckets with what was committed. */
+/** Compares the claims that a node knows about with the claims and outcomes that the database has committed. */
 export async function reconcile(
   session: PostgresSession,
   request: ReconcileRequest,
@@ -93,8 +105,11 @@ export async function reconcile(
 }
 
 /**
- * `$1` offset, job, claim, outcome, error, bound: the last word of a late worker, once, on its own closed execution. Of a job
- * that timed out for the last time the row in the dead letter is that execution.
+ * Stores the late outcome of a handler on its already closed execution, at most once. If the job failed permanently by
+ * timing out, the dead letter row represents that execution, and gets the late outcome instead.
+ *
+ * `$1` is the clock offset, `$2` the job id, `$3` the claim number, `$4` the outcome and `$5` the error. `$6` is the
+ * earliest end time to search, which skips old partitions.
  */
 const updateLate: MakeStatement = (schema) => ({
   text: `

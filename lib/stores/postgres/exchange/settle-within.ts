@@ -1,4 +1,8 @@
-/** Outcomes that are recorded inside a handler's own transaction, and what became of one whose commit is unknown. */
+/**
+ * Records a job's outcome inside the handler's own transaction, so that the outcome commits together with the handler's
+ * writes. Also finds out whether such a transaction committed when the reply to its COMMIT was lost. `PostgresJobStore`
+ * calls these functions.
+ */
 import type { ClaimRef, Settlement } from '../../../store/exchange.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
@@ -11,16 +15,24 @@ import { begunAt } from './start-marks.js';
 import { STATUS } from '../job-codes.js';
 
 /**
- * A transaction that has taken its job's row commits next. When it stands still instead (a frozen process, a connection that
- * was cut in silence), the server ends it after this long, so that the row is free again.
+ * How long a handler's transaction may be idle after locking the job's row. Normally the COMMIT follows immediately. If
+ * the process freezes or the connection is silently cut, the server ends the transaction after this time, which unlocks
+ * the row.
  */
 export const STANDSTILL_MS = 5_000;
 
 /**
- * The outcome of a claim, written inside a transaction of the application: the same rows as the exchange writes. `$1` offset, `$2` id,
- * `$3` claim, `$4` true for a success and false for a snooze, `$5` result, `$6` delay, `$7` drop, `$8` progress, `$9` how long ago it began, in
- * milliseconds, of one that was claimed ahead; marked: `$10` the mark. Comes back with the id, with nothing when the claim no longer stands, and with a row without an id outside of the
- * marked transaction.
+ * Records an outcome inside a transaction of the app. The statement writes the same rows as the statements in
+ * settle.ts.
+ *
+ * - `$1` is the clock offset, `$2` the job id, and `$3` the claim number.
+ * - `$4` is true for a success, and false for a snooze.
+ * - `$5` is the result, `$6` the snooze delay, `$7` true for `history: 'drop'`, and `$8` the progress.
+ * - `$9` is the milliseconds since the handler started, for a job that was claimed ahead (buffered).
+ * - `$10` is the mark that identifies the transaction. Only the `marked` form has this parameter.
+ *
+ * Returns the job id, or no row if the claim is no longer held. Outside the marked transaction, the statement writes
+ * nothing and returns a row without an id.
  */
 const recordWithin: MarkableStatement = {
   plain: (schema) => ({ text: recordText(schema, undefined) }),
@@ -72,8 +84,8 @@ select l.id::text as id from locked l${
 }
 
 /**
- * `$1` id, `$2` claim: the row of a claim that stands, locked for a moment. Whoever waits here waits for the transaction that may
- * be committing it.
+ * Briefly locks the row of the job `$1`, and returns the row if the claim `$2` is still held. Taking the lock waits for
+ * any transaction that is still committing the job's outcome.
  */
 const awaitClaim: MakeStatement = (schema) => ({
   text: `
@@ -81,8 +93,9 @@ select j.id::text as id from ${schema}.job j where j.id = $1::uuid and j.claim_s
 });
 
 /**
- * `$1` offset, `$2` id, `$3` claim, `$4` whether a success leaves no trace: was the claim's outcome recorded as
- * {@link recordWithin} does? A release, a cancel or a retry under the same claim is somebody else's word.
+ * Checks whether `recordWithin` committed a success or a snooze for the job `$2` and the claim `$3`. A release, cancel
+ * or retry under the same claim does not count, because `recordWithin` never writes those outcomes. `$1` is the clock
+ * offset. `$4` is true if the job has `history: 'drop'`, so that a success leaves no row.
  */
 const selectFate: MakeStatement = (schema) => {
   const recent = `ended_at >= now() + $1::float8 * interval '1 millisecond' - interval '1 day'`;
@@ -98,7 +111,7 @@ select (exists (select from ${schema}.execution e where e.job_id = $2::uuid and 
   };
 };
 
-/** Whether a claim stands, by a plain read on the caller's connection. */
+/** Returns true if the claim is still held. Reads on the caller's connection, and takes no lock. */
 export async function stands(
   session: PostgresSession,
   { id, claimSeq }: ClaimRef,
@@ -108,7 +121,9 @@ export async function stands(
   return row?.['stand'] === 'true';
 }
 
-/** Records an outcome inside the caller's transaction, as its last statement. */
+/**
+ * Records an outcome as the last statement of the caller's transaction. Returns false if the claim is no longer held.
+ */
 export async function settleWithin(
   session: PostgresSession,
   transaction: StoreTransaction,
@@ -136,8 +151,9 @@ export async function settleWithin(
 }
 
 /**
- * What became of an outcome whose commit is unknown. The transaction took the job's row before its COMMIT was sent, so whoever
- * gets that row knows that it has ended. The second statement has a later snapshot than that end.
+ * Finds out whether an outcome was recorded, after the reply to its COMMIT was lost. The transaction locked the job's
+ * row before the COMMIT was sent, so the first statement waits until that transaction has ended. The second statement
+ * takes a new snapshot, and therefore sees the result.
  */
 export async function fateOf(
   session: PostgresSession,

@@ -1,12 +1,14 @@
 /**
- * CTEs that record outcomes. What a reader must know:
+ * Builds the CTEs that record the outcomes of executions. exchange.ts combines these CTEs into a single statement. The
+ * rules must match store/rules/outcomes.ts.
  *
- * - Rows are taken with SKIP LOCKED. `unrecorded` are the others: skipped if the claim stands in the statement's snapshot
- *   (somebody holds the row, send it again), else lost.
- * - Rows are looked up by `id = any (array[…])`, not by `=`: that is no merge clause, so the primary key cannot be read from end
- *   to end for its order. On a table that was analyzed empty, with an index full of dead entries, the planner does so.
- * - A job that was claimed ahead has no `begun_at`: `ran_us` says how long ago it began, and that it did. One that is given back
- *   without it never began, so it counts no execution and leaves none.
+ * - Rows are locked with SKIP LOCKED, and the CTE `unrecorded` lists the jobs that were missed. If the claim of such a
+ *   job is still held, another transaction had locked the row, and the worker sends the outcome again. Otherwise the
+ *   claim is lost.
+ * - Rows are looked up with `id = any (array[…])` instead of `=`, which rules out a merge join. On a table that was
+ *   analyzed while empty, the planner would choose that join and read the whole primary key with all its dead entries.
+ * - A job that was claimed ahead (buffered) has no `begun_at`. Its outcome says in `ran_us` how long ago the handler
+ *   started. A job that is released without `ran_us` never started, so no execution is counted or stored.
  */
 
 import type { Settlement } from '../../../store/exchange.js';
@@ -18,7 +20,7 @@ import { notedUndo } from '../steps/records.js';
 import { failureJobs } from './failure-jobs.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
-/** How an outcome travels. */
+/** The numbers that represent outcomes in the parameter `@kinds`. */
 export const KIND: Record<Settlement['outcome'], number> = {
   succeeded: 0,
   failed: 1,
@@ -26,35 +28,41 @@ export const KIND: Record<Settlement['outcome'], number> = {
   snoozed: 3,
   released: 4,
 };
+/** The value in `@kinds` for a progress report without an outcome. */
 export const PROGRESS = 5;
-/** A release with `limits`. */
+/** The value in `@kinds` for a job that is released in order to wait for its limits. */
 export const TO_WAIT = 6;
-/** By `steps` of a settlement. */
+/** The values in `@kinds` for outcomes that have the field `steps`. */
 export const STEPS_KIND: Record<NonNullable<Settlement['steps']>, number> = {
   waits: 7,
   canceled: 8,
   final: 9,
 };
-/** What a failure becomes when the job is owed an undo. */
+/** The kind that the statement gives to a permanent failure if the job's steps must be undone first. */
 const TO_UNDO = 10;
 
-/** When a job is due that waits without a timer. Not infinity, which no Date can say. */
+/**
+ * The due time of a job that is at a wait without a timer. A JavaScript `Date` cannot represent `infinity`, so a far
+ * date is used instead.
+ */
 export const NEVER_DUE = `'9999-01-01Z'`;
 
 /**
- * Bucket and status are compared in a form from which the planner can prove no index: otherwise a plan made on a quiet night drives
- * the settle by the bucket's index and goes quadratic.
+ * Returns the SQL condition that the job `j` is still running under the claim `seq`. `is not distinct from` keeps the
+ * planner from using an index for the bucket or the status. Otherwise a plan that was made while the table was nearly
+ * empty would use the bucket's index, and take quadratic time under load.
  */
 const fence = (seq: string): string =>
   `j.claim_seq = ${seq} and j.status is not distinct from ${STATUS.running} and j.bucket is not distinct from @bucket::uuid`;
 
-/** Of the live row `j`: what its executions may have changed, and a settle passes on. */
+/** The columns of the live job `j` that executions may have changed, and that are copied when the job ends. */
 const STATE = 'j.scheduled_at, j.claim_seq, j.failures, j.crashes';
 
 /**
- * Successes alone, without a join: one pass over the primary key finds all rows, and each finds its own values by its place among the
- * ids, which are sorted (`width_bucket` is a binary search). A row that was changed since the snapshot is not found by its ctid, and
- * counts as skipped.
+ * Returns the CTEs for the fast path, in which every outcome is a success. There is no join: one pass over the primary
+ * key finds all rows. Each row then finds its own parameter values by its position in the sorted ids (`width_bucket` is
+ * a binary search). A row that was changed after the statement's snapshot is not found by its ctid, and counts as
+ * skipped.
  */
 export function succeedPart(schema: string, now: string): string {
   const place = 'width_bucket(j.id, @ids::uuid[])';
@@ -76,7 +84,10 @@ ${toHistory(schema, now)},
 ${unrecorded(schema, 'ended')}`;
 }
 
-/** Outcomes of every kind, and progress. `given_back` pauses a job for which a pause was asked while it ran. */
+/**
+ * Returns the CTEs that record outcomes of every kind, and progress. The CTE `given_back` makes retried, snoozed and
+ * released jobs pending again, or paused if a pause was requested while they ran.
+ */
 export function settlePart(
   schema: string,
   {
@@ -139,7 +150,11 @@ progressed as (
 ${unrecorded(schema, 'locked')}`;
 }
 
-/** Claims that are given back with the turns that they lacked. No handler was called, so the execution that a claim counted is taken back. */
+/**
+ * Returns the CTE that releases jobs which were claimed without the permits of their limits. Each job gets its list of
+ * required permits (`turns`), and gets the status `waiting`. The handler was never called, so the execution that the
+ * claim counted is subtracted again.
+ */
 function sentToWait(schema: string): string {
   return `sent_to_wait as (
   update ${schema}.job j
@@ -152,7 +167,10 @@ function sentToWait(schema: string): string {
 `;
 }
 
-/** Claims whose handlers are still running. Their permits change tables in one statement, so no admission sees them as free. */
+/**
+ * Returns the CTE that keeps the limit permits of jobs whose handlers are still running. The permits move to
+ * `kept_permit` in the same statement that ends the claim, so the permits never appear to be free in between.
+ */
 function keepingPermits(schema: string, now: string): string {
   return `kept as (
   insert into ${schema}.kept_permit (job_id, claim_seq, bucket, turns, rate_turns, until)
@@ -164,7 +182,10 @@ function keepingPermits(schema: string, now: string): string {
 `;
 }
 
-/** Jobs that leave at a wait, and those that end as canceled after their undo. A wake that came while one ran has marked it. */
+/**
+ * Returns the CTEs for jobs that stop at a wait, and for jobs that end as canceled after their undo. A job that was
+ * woken while still running has the flag `woken`, and becomes due again immediately.
+ */
 function leftJobs(schema: string, now: string): string {
   return `waiting as (
   update ${schema}.job j
@@ -204,7 +225,10 @@ dropped_payload as (
 )`;
 }
 
-/** Costs a count while all were recorded. */
+/**
+ * Returns the CTE that lists the jobs whose outcome was not recorded, and says whether each claim is still held
+ * (`stands`). If all outcomes were recorded, the CTE costs only a count.
+ */
 function unrecorded(schema: string, recorded: string): string {
   return `unrecorded as (
   select s.id, (select true from ${schema}.job j where j.id = any (array[s.id]) and ${fence('s.seq')}) is true as stands
@@ -213,7 +237,10 @@ function unrecorded(schema: string, recorded: string): string {
 )`;
 }
 
-/** From the live table to the dead letter, and into the queues of failure handlers; or, first, to their undo. */
+/**
+ * Returns the CTEs that move failed jobs to the dead letter, and enqueue the jobs of their failure handlers. A job
+ * whose steps must be undone first stays live instead, so that its undo can run.
+ */
 function buriedJobs(schema: string, now: string): string {
   return `to_dead_letter as (
   insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, node, begun_at, ended_at,

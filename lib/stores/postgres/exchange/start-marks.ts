@@ -1,10 +1,15 @@
-/** SQL that reads and removes start marks, which nodes of earlier releases write. */
+/**
+ * Builds the SQL that reads and deletes start marks, for rescues, cancels and outcomes. A start mark is a row that
+ * records when buffered jobs started. Only nodes of earlier Ratchet versions write start marks.
+ */
 import { STATUS } from '../job-codes.js';
 
 /**
- * When a running row `j` began. Nodes of the last release write start marks for what they claimed ahead; without one, only
- * its outcome will say. Only rows without a time of their own are looked up, and in the newest marks first: under an
- * old snapshot a bucket has many dead ones. `known`: what else may say when it began, before the marks are asked.
+ * Returns SQL for the time at which the running job `j` started. The value is the row's own `begun_at`, or else the SQL
+ * expression `known`, or else the time in a start mark. For a buffered job without any of these, the value is null
+ * until the outcome reports the start.
+ *
+ * The newest marks are searched first, because a bucket has many dead mark rows while an old snapshot blocks vacuum.
  */
 export const begunAt = (
   schema: string,
@@ -16,14 +21,14 @@ export const begunAt = (
               and exists (select from unnest(m.ids, m.seqs) as s (id, seq) where s.id = ${j}.id and s.seq = ${j}.claim_seq)
             order by m.no desc limit 1))`;
 
-/** Deletes marks of buckets that do not exist, and of which nothing runs. */
+/** Returns a statement that deletes the start marks of buckets that no longer exist and have no running jobs. */
 export const orphanedMarks = (schema: string): string => `
   delete from ${schema}.start_mark m
    where not exists (select from ${schema}.bucket b where b.id = m.bucket)
      and not exists (select from ${schema}.job j where j.bucket = m.bucket and j.status = ${STATUS.running})
 `;
 
-/** CTE `marks (id, seq, begun_at)`: all that the marks of a bucket name. */
+/** Returns the CTE `marks (id, seq, begun_at)`, with one row for each claim in the start marks of a bucket. */
 export const marksOf = (schema: string, bucket: string): string => `marks as materialized (
   select s.id, s.seq, m.begun_at from ${schema}.start_mark m cross join lateral unnest(m.ids, m.seqs) as s (id, seq)
    where m.bucket = ${bucket}::uuid

@@ -1,13 +1,17 @@
 /**
- * The table `job_log`. It is written on the service connection: in no handler's transaction, in no claim's way, and also while
- * handlers hold every connection of the application's pool.
+ * Writes and reads the stored log lines of jobs (the table `job_log`) for `PostgresJobStore`. Lines are written on the
+ * service connection. So the writes are not part of a handler's transaction, do not delay claims, and can be saved even
+ * while handlers use every connection of the app's pool.
  */
 import type { LogLimits, StoredLogLine } from '../../../store/job-logs.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { LOG_ROWS } from './job-rows.js';
 
-/** `$1` lines as JSON. After a lost reply they come again. */
+/**
+ * Inserts the log lines in the JSON array `$1`. Duplicates are ignored, because lines are sent again after a lost
+ * reply.
+ */
 const insertLines: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.job_log (job_id, claim_seq, number, execution, gap, at, node, level, message, trace_id)
@@ -16,7 +20,10 @@ select * from json_to_recordset($1::json) as l ("jobId" uuid, "claimSeq" bigint,
     on conflict do nothing`,
 });
 
-/** `$1` jobs, `$2` lines and `$3` bytes that each may keep. `edge` is the oldest line that stays: its gap takes those that go. */
+/**
+ * Deletes the oldest log lines of the jobs `$1`, so that each job keeps at most `$2` lines and `$3` bytes. The CTE
+ * `edge` is the oldest line that is kept. The number of deleted lines is added to the `gap` of that line.
+ */
 const trimLines: MakeStatement = (schema) => ({
   text: `
 with edge as materialized (
@@ -49,7 +56,10 @@ export async function appendLogs(
   await session.service(trimLines, [[...new Set(lines.map(({ jobId }) => jobId))], logLines, logBytes]);
 }
 
-/** `$1` a job. Lines that have outlived it are not shown, while they wait for the sweep. */
+/**
+ * Reads the log lines of the job `$1`. If the job has been deleted, no lines are returned, even if retention has not
+ * removed them yet.
+ */
 const selectLines: MakeStatement = (schema) => ({
   text: `
 select json_strip_nulls(json_build_object('jobId', job_id, 'claimSeq', claim_seq::text, 'number', number, 'execution', execution,

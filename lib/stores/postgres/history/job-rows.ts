@@ -1,8 +1,14 @@
-/** The tables in which a job may have many rows, its log lines and its steps. No foreign key takes them along when the job goes. */
+/**
+ * Deletes the log lines and step records of jobs, for retention and `PostgresJobStore`. A job can have many rows in
+ * these tables, and no foreign key deletes the rows together with the job.
+ */
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, requireUnlocked } from '../sql.js';
 
-/** Of one statement. A thousand jobs may have millions, and rescues and the drain wait for the same connection. */
+/**
+ * The maximum number of rows that one statement deletes. A thousand jobs can have millions of rows, and a long delete
+ * would block rescues and the drain, which use the same connection.
+ */
 export const MOST_DELETED_ROWS = 5_000;
 
 export class JobRows {
@@ -12,7 +18,10 @@ export class JobRows {
     this.requireUnlocked = requireUnlocked(table);
   }
 
-  /** `$1` jobs. In their order: those before `last` have no rows left. */
+  /**
+   * Deletes one page of the rows of the jobs `$1`, in job id order. Jobs with an id below the returned `last` have no
+   * rows left.
+   */
   readonly #deletePage: MakeStatement = (schema) => ({
     text: `
 with page as materialized (
@@ -33,7 +42,10 @@ select count(*)::int as deleted, (select job_id from page order by job_id desc l
     }
   }
 
-  /** A column, named as the table: the JSON array of those `id` of the CTE `jobs` that have rows. An empty table is looked at once. */
+  /**
+   * Returns an SQL column with the same name as the table. Its value is a JSON array of the ids in the CTE `jobs` that
+   * have rows in the table. If the table is empty, a single check replaces the lookup for each job.
+   */
   owners(schema: string, jobs: string): string {
     const table = `${schema}.${this.table}`;
     return `to_json(array(select id from ${jobs} where (select true from ${table} order by job_id limit 1)

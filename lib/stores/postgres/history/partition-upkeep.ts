@@ -1,4 +1,8 @@
-/** Keeps day partitions ahead of time, and logs what retention has done with them. It also serves an app's own `JobStore`. */
+/**
+ * Creates the daily history partitions in advance, and logs the results of retention. The worker's maintenance runs
+ * this every hour. This file must use only the `JobStore` interface, because the same upkeep runs for an app's own
+ * `JobStore`.
+ */
 import { counted } from '../../../errors/wording.js';
 import type { JobStore } from '../../../store/job-store.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep.js';
@@ -10,16 +14,19 @@ import type { Clock } from '../../../support/timing/clock.js';
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
-/** Days of history partitions that exist ahead of time. */
+/** The number of days for which history partitions are created in advance. */
 const PARTITION_DAYS = 14;
-/** Fewer than this is worth a warning: settles would soon have to make their own. */
+/**
+ * A warning is logged if partitions exist for fewer days ahead than this. Once the partitions run out, recording an
+ * outcome has to create the partition first.
+ */
 const FEWEST_DAYS = 3;
 
 type Partitions = Pick<JobStore, 'ensurePartitions'>;
 
 export class PartitionUpkeep implements StoreUpkeep {
   readonly tasks = [{ name: 'ratchet:partitions', everyMs: HOUR_MS, work: () => this.#ensure() }];
-  /** What the role may not do is said once, not every hour. */
+  /** Makes sure that each statement which the database role may not run is logged once, instead of every hour. */
   readonly #refused = new Throttle();
   #ahead: { readonly days: number; readonly atMs: number } | undefined;
 
@@ -39,18 +46,22 @@ export class PartitionUpkeep implements StoreUpkeep {
     const { partitionsDropped, droppedForSize, deadLettersDeleted, payloadsDeleted, refused } = report;
     if (partitionsDropped.length + deadLettersDeleted + payloadsDeleted > 0) {
       this.logger.log(
-        `retention: ${partitionsDropped.length} partitions dropped, ${deadLettersDeleted} dead letters and ` +
-          `${payloadsDeleted} payloads deleted`,
+        `Retention dropped ${counted(partitionsDropped.length, 'partition')}, and deleted ` +
+          `${counted(deadLettersDeleted, 'dead letter')} and ${counted(payloadsDeleted, 'payload')}.`,
       );
     }
     if (droppedForSize.length > 0) {
       this.logger.warn(
-        `retention: history was larger than retention.historyBytes (${historyBytes}): ${droppedForSize.join(', ')} went before the time`,
+        `The job history was larger than retention.historyBytes (${historyBytes}), so retention dropped ` +
+          `${droppedForSize.join(', ')} early. Raise retention.historyBytes to keep finished jobs for longer.`,
       );
     }
     const news = refused.filter((sql) => this.#refused.allows(sql));
     if (news.length > 0)
-      this.logger.warn(`retention needs the owner of the schema; let it run:\n${news.join('\n')}`);
+      this.logger.warn(
+        'Retention cannot drop old partitions, because the database role does not own them. ' +
+          `Ask the owner of the schema to run this SQL:\n${news.join('\n')}`,
+      );
   }
 
   async #ensure(): Promise<void> {
@@ -58,11 +69,13 @@ export class PartitionUpkeep implements StoreUpkeep {
     this.#ahead = { days, atMs: this.clock.monotonicMs() };
     if (days >= FEWEST_DAYS) return;
     this.logger.warn(
-      `history partitions exist for ${counted(days, 'more day')} only; let the owner of the schema run ratchet.ensure_partitions(${PARTITION_DAYS})`,
+      `History partitions exist for only ${counted(days, 'more day')}, and finished jobs are stored in them. ` +
+        `Ask the owner of the schema to run ratchet.ensure_partitions(${PARTITION_DAYS}).`,
     );
   }
 }
 
+/** Returns a repair that creates partitions if the error was caused by a missing partition, or else `undefined`. */
 export function partitionRepair(store: Partitions, error: unknown): Repair | undefined {
   if (faultKindOf(error) !== 'missing_partition') return undefined;
   return { name: 'partitions', run: (extent) => store.ensurePartitions(extent ? 0 : PARTITION_DAYS) };

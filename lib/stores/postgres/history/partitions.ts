@@ -1,15 +1,22 @@
-/** Statements that make and list the day partitions of history and executions. */
+/**
+ * The statements that create and list the daily partitions of the tables `job_history` and `execution`. Retention lists
+ * the partitions. Partitions are created every hour, and whenever a write finds that its partition is missing.
+ */
 import type { MakeStatement } from '../sql.js';
 
-/** `$1` days ahead, `$2` offset: a moved clock starts at its own day. */
+/**
+ * Creates the partitions for the next `$1` days. `$2` is the clock offset. If a test has moved the clock, the days are
+ * counted from the moved date.
+ */
 export const ensurePartitions: MakeStatement = (schema) => ({
   text: `select ${schema}.ensure_partitions($1::int,
            case when $2::float8 <> 0 then ((now() + $2::float8 * interval '1 millisecond') at time zone 'UTC')::date end) as ahead`,
 });
 
 /**
- * `$1` schema's name: every day table of ours, attached or left over from a retirement that did not finish, with its size (of
- * table, TOAST and indexes: the files are asked, not the rows).
+ * Lists the daily partitions in the schema `$1`. The list includes tables that were detached but not dropped, because
+ * retention was interrupted. Each size includes TOAST data and indexes, and comes from the file sizes, so no rows are
+ * read.
  */
 export const selectPartitions: MakeStatement = () => ({
   text: `

@@ -1,4 +1,8 @@
-/** Retention: one round of it, then the statements that it sends. */
+/**
+ * Deletes expired data: history, executions, dead letters, idempotency keys, signals and batches. The worker's
+ * maintenance runs one round every hour, through `PostgresJobStore.retain`. Retention must not block running jobs, so
+ * rows are deleted in small chunks. The class comes first in this file, and its SQL statements follow.
+ */
 import { describeError } from '../../../errors/describe-error.js';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
@@ -13,16 +17,20 @@ import { isOf } from '../steps/batches.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
 import { selectPartitions } from './partitions.js';
 
-/** Rows of one deleting statement: short enough to be in nobody's way. */
+/**
+ * The maximum number of rows that one delete statement removes. Small chunks keep retention from blocking other work.
+ */
 export const RETENTION_CHUNK = 1_000;
 
 interface Partition {
   readonly name: string;
   readonly parent: string;
   readonly attached: boolean;
+  /** True if a concurrent detach of the partition was started, but did not finish. */
   readonly pending: boolean;
+  /** True if the database role owns the partition, and so may drop it. */
   readonly ours: boolean;
-  /** YYYYMMDD, as all days here: their order is that of the texts. */
+  /** The partition's day as YYYYMMDD. All days in this file use that format, so days can be compared as strings. */
   readonly day: string;
   readonly bytes: number;
   readonly empty: boolean;
@@ -31,23 +39,30 @@ interface Partition {
 interface Days {
   readonly today: string;
   readonly yesterday: string;
-  /** The oldest that are kept. */
+  /** The oldest day of history that is kept. */
   readonly history: string;
+  /** The oldest day of executions that is kept. */
   readonly execution: string;
 }
 
-/** A node reads its notices every few seconds for as long as anything runs on it. */
+/**
+ * Notices, which inform a node that a running job was canceled, are deleted at this age. A node reads its notices every
+ * few seconds while running jobs, so an older notice will never be read.
+ */
 const NOTICE_AGE_MS = 86_400_000;
 
-/** Pages of each table of payloads, logs, steps and waits that one round looks through for those without a job. */
+/**
+ * The number of pages that one round scans for rows whose job no longer exists. The number applies separately to
+ * payloads, logs, steps and waits.
+ */
 const ORPHAN_PAGES = 5;
 
-/** Dead letters that one round finds to be undeletable before it leaves the rest to the next. */
+/** After finding this many dead letters that cannot be deleted, a round stops and leaves the rest to the next round. */
 const MOST_KEPT = 100;
 
 const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS];
 
-/** What one round has done so far, and what it could not do. */
+/** Collects the results and the failures of one retention round. */
 class Round {
   readonly report = {
     partitionsDropped: [] as string[],
@@ -61,7 +76,10 @@ class Round {
 
   constructor(readonly signal: AbortSignal | undefined) {}
 
-  /** A step that fails keeps no other from being done. Only an abort and a store that is closed end the round. */
+  /**
+   * Runs one part of the round. A database error is recorded, and the other parts still run. Any other error, such as
+   * an abort or a closed store, ends the round.
+   */
   async step(what: string, work: () => Promise<unknown>): Promise<void> {
     this.signal?.throwIfAborted();
     try {
@@ -74,32 +92,40 @@ class Round {
 }
 
 /**
- * Forgets what is past its time: whole day partitions by detaching them without a lock that an insert would wait for,
- * plain tables in short batches. Needs the owner's role for partitions; without it the SQL is reported.
+ * Deletes data whose retention period has passed. Daily partitions are detached without blocking inserts, and then
+ * dropped. Other tables are cleaned in small chunks. Only the owner of a partition can drop it. If the database role is
+ * not the owner, the report contains the SQL for the owner to run.
  *
- * Logs, steps, and payloads that rest in their own table, go before their day does: afterwards nothing would say whose they were. That holds for
- * days that only the owner can drop, too. What was left behind all the same (a day that somebody dropped by hand) is found by a slow sweep.
+ * Logs, steps and large payloads are deleted before the history partition of their jobs, because afterwards the ids of
+ * those jobs are unknown. This also applies to partitions that the role may not drop. A slow sweep finds rows that were
+ * left behind anyway, for example after a partition was dropped by hand.
  */
 export class Retention {
   static readonly #logger = loggerOf('RatchetStore');
   readonly #patient: PatientClient;
-  /** Days that could not be dropped yet, and have no payloads left: not to be read through every hour. */
+  /**
+   * The expired partitions that could not be dropped yet, but whose payloads are already deleted. This set keeps
+   * retention from reading those partitions again every hour.
+   */
   #emptied: ReadonlySet<string> = new Set();
-  /** How far each sweep has come. */
+  /** For each sweep for rows without a job, the job id after which the sweep continues. */
   readonly #sweptTo = new Map<MakeStatement, string>();
-  /** How far the search for dead letters that can be deleted has come. */
+  /** The id after which the search for deletable dead letters continues. */
   #siftedTo = FIRST_ID;
 
   constructor(private readonly session: PostgresSession) {
     this.#patient = new PatientClient(session.engineConfig);
   }
 
-  /** Cuts off a retirement that waits. */
+  /** Interrupts a detach or drop of a partition that is still waiting. */
   stop(): void {
     this.#patient.abandon();
   }
 
-  /** An abort of `signal` ends it between two statements, with its reason. */
+  /**
+   * Runs one round of retention. If `signal` is aborted, the round stops before its next statement and rejects with the
+   * abort reason.
+   */
   async retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionReport> {
     const { session } = this;
     const round = new Round(signal);
@@ -158,7 +184,7 @@ export class Retention {
       .map((partition) => this.#steps(partition).join(' '));
     const ours = expired.filter((partition) => partition.ours);
     const partitionsDropped = await this.#retire(ours, signal);
-    // One that is dropped may come back under its name.
+    // // Forget the dropped partitions, because a partition with the same name may be created again.
     this.#emptied = new Set([...this.#emptied].filter((name) => !partitionsDropped.includes(name)));
     report.partitionsDropped = partitionsDropped;
     report.droppedForSize = forSize
@@ -166,7 +192,10 @@ export class Retention {
       .filter((name) => partitionsDropped.includes(name));
   }
 
-  /** One partition that cannot be retired now must not keep the others. */
+  /**
+   * Detaches and drops the partitions, and returns the names of the dropped ones. If one partition cannot be dropped,
+   * the others are still tried.
+   */
   async #retire(partitions: readonly Partition[], signal?: AbortSignal): Promise<string[]> {
     if (partitions.length === 0) return [];
     const dropped: string[] = [];
@@ -178,9 +207,10 @@ export class Retention {
           dropped.push(partition.name);
         } catch (error) {
           Retention.#logger.warn(
-            `Partition ${partition.name} stays until the next round: ${redactedMessage(error)}`,
+            `Retention could not drop the partition ${partition.name}, and will try again in its next run: ` +
+              redactedMessage(error),
           );
-          // The connection is gone; what is half retired is finished by the next round.
+          // // The connection is lost. The next round finishes any partition that is only partly detached or dropped.
           if (faultKindOf(error) === 'unknown') break;
         }
       }
@@ -229,7 +259,10 @@ export class Retention {
       await rows.delete(this.session, JSON.parse(page?.[rows.table] as string) as string[], signal);
   }
 
-  /** From the oldest on, a few pages a round. Those that are younger than history is kept are left for a later time. */
+  /**
+   * Deletes rows whose job no longer exists, and returns their number. Each round scans a few pages, from the oldest
+   * job id onwards. Rows of jobs that are younger than `historyMs` are left for a later round.
+   */
   async #orphans(sweep: MakeStatement, historyMs: number, signal?: AbortSignal): Promise<number> {
     let deleted = 0;
     for (let pages = 0; pages < ORPHAN_PAGES; pages += 1) {
@@ -262,7 +295,11 @@ export class Retention {
     }
   }
 
-  /** A dead letter that a foreign key or a trigger keeps would be in the oldest batch for ever: pages are halved until it is alone. */
+  /**
+   * Deletes the expired dead letters when some of them cannot be deleted, for example because of a foreign key or a
+   * trigger. Such a row would make the oldest chunk fail forever. So a failing chunk is halved until the row is
+   * isolated, and all other rows are deleted.
+   */
   async #sift(age: readonly number[], round: Round, finish: (row: Row) => Promise<void>): Promise<void> {
     const kept: { id: string; error: unknown }[] = [];
     const remove = async (ids: readonly string[]): Promise<void> => {
@@ -295,7 +332,10 @@ export class Retention {
     if (first) round.failed.push({ what: `dead letter ${first.id}${more}`, error: first.error });
   }
 
-  /** Those that ended before `historyMs`, also when their jobs leave no history. */
+  /**
+   * Deletes the batches that ended more than `historyMs` ago. A batch is kept that long even if its jobs leave no
+   * history.
+   */
   async #spentBatches(historyMs: number, signal?: AbortSignal): Promise<void> {
     const { session } = this;
     let after = FIRST_ID;
@@ -329,12 +369,15 @@ export class Retention {
   }
 }
 
-/** Those before the oldest day that is kept. */
+/** Returns the partitions to drop because their day is before `oldest`, the oldest day that is kept. */
 function past(partitions: readonly Partition[], oldest: string, days: Days): Partition[] {
   return partitions.filter((partition) => partition.day < oldest && isWorthIt(partition, days));
 }
 
-/** The oldest, until the others are within the bound. Today's is written to and stays, however large it is. */
+/**
+ * Returns the oldest partitions that must be dropped so that the rest fits into `bound` bytes. Today's partition is
+ * still being written to, and is kept regardless of its size.
+ */
 function tooMuch(partitions: readonly Partition[], bound = Infinity, days: Days): Partition[] {
   const written = partitions
     .filter(({ day }) => day <= days.today)
@@ -350,14 +393,20 @@ function tooMuch(partitions: readonly Partition[], bound = Infinity, days: Days)
   return chosen;
 }
 
-/** An empty one of yesterday would be made again within the hour, and dropped again. */
+/**
+ * Returns false for an empty partition of yesterday or later. Such a partition would be created again within the hour,
+ * only to be dropped again.
+ */
 function isWorthIt({ empty, day }: Partition, { yesterday }: Days): boolean {
   return !empty || day < yesterday;
 }
 
 const day = (time: string): string => `to_char((${time}) at time zone 'UTC', 'YYYYMMDD')`;
 
-/** `$1` offset, `$2` and `$3` ages in ms: today, the day before, and the oldest days that history and executions keep. */
+/**
+ * Returns today, yesterday, and the oldest days for which history and executions are kept. `$1` is the clock offset.
+ * `$2` and `$3` are the retention periods of history and executions, in milliseconds.
+ */
 const selectDays: MakeStatement = () => ({
   text: `
 select ${day('c.now')} as today, ${day(`c.now - interval '1 day'`)} as yesterday,
@@ -371,6 +420,11 @@ const owners = (schema: string, jobs: string): string =>
 
 const IS_OLD = `ended_at < now() + $1::float8 * interval '1 millisecond' - $2::float8 * interval '1 millisecond'`;
 
+/**
+ * Builds a statement that deletes expired dead letters and their large payloads. `which` is the SQL that selects the
+ * rows. A failed job is kept while its batch has not ended, because a batch counts its failures at its end by reading
+ * the dead letter.
+ */
 const deleteOldDeadLetters =
   (which: string): MakeStatement =>
   (schema) => ({
@@ -386,18 +440,21 @@ select (select count(*) from gone)::int as deleted, (select count(*) from payloa
        ${owners(schema, 'gone')}`,
   });
 
-/** `$1` offset, `$2` age in ms: the oldest. */
+/** Deletes the oldest chunk of the dead letters that are older than `$2` milliseconds. `$1` is the clock offset. */
 export const deleteDeadLetters = deleteOldDeadLetters(`order by ended_at limit ${String(RETENTION_CHUNK)}`);
 
-/** The same, of the ids `$3`. */
+/** Deletes the dead letters with the ids `$3`, if they are older than `$2` milliseconds. `$1` is the clock offset. */
 const deleteDeadLettersById = deleteOldDeadLetters('and id = any ($3::uuid[])');
 
-/** `$1` offset, `$2` age in ms: one page of those that are past their time, after the id `$3`. */
+/**
+ * Lists one page of the dead letters that are older than `$2` milliseconds, starting after the id `$3`. `$1` is the
+ * clock offset.
+ */
 const selectOldDeadLetters: MakeStatement = (schema) => ({
   text: `select id from ${schema}.dead_letter where ${IS_OLD} and id > $3::uuid order by id limit ${String(RETENTION_CHUNK)}`,
 });
 
-/** `$1` offset. */
+/** Deletes one chunk of expired idempotency keys. `$1` is the clock offset. */
 const deleteExpiredKeys: MakeStatement = (schema) => ({
   text: `
 with old as (
@@ -408,12 +465,18 @@ gone as (delete from ${schema}.idempotency_key k using old where k.key = old.key
 select count(*)::int as deleted from gone`,
 });
 
-/** `$1` offset, `$2` age in ms: notices to nodes that did not live to read them. Nobody else reads the table by age, and it is small. */
+/**
+ * Deletes the notices that are older than `$2` milliseconds, whose nodes stopped before reading them. `$1` is the clock
+ * offset. The table is small, and no other query reads notices by age, so this delete needs no index.
+ */
 const deleteOldNotices: MakeStatement = (schema) => ({
   text: `delete from ${schema}.notice where created_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond'`,
 });
 
-/** One page of a history partition (quoted, with schema), by id after `$1`: deletes the payloads that rest in their own table. */
+/**
+ * Deletes the large payloads of one page of jobs in a history partition, starting after the id `$1`. `partition` must
+ * include the quoted schema name.
+ */
 export const deletePayloadPage = (schema: string, partition: string): { text: string } => ({
   text: `
 with page as (select id, payload is null as large from ${partition} where id > $1::uuid order by id limit ${String(RETENTION_CHUNK)}),
@@ -423,9 +486,12 @@ select (select count(*) from page)::int as read, (select count(*) from gone)::in
 });
 
 /**
- * `$1` an id, `$2` offset, `$3` age in ms: one page of a table after that id, of jobs older than that age; deletes those that no
- * job has. All statements that move a job, or make or delete a payload, do both at once, so one snapshot says it. Each id is looked
- * up: a join would be planned as scans of all jobs.
+ * Builds a statement that scans one page of `table`, and deletes the rows whose job is in none of the tables `keptIn`.
+ * The page starts after the job id `$1`, and covers only jobs older than `$3` milliseconds. `$2` is the clock offset.
+ *
+ * One snapshot is enough to see that a job is gone, because a single statement always moves a job between tables, or
+ * creates or deletes it together with its payload. Each id is looked up separately, because the planner would run a
+ * join as a scan of all jobs.
  */
 const deleteOrphans =
   (table: string, keptIn = ['job', 'dead_letter', 'job_history']): MakeStatement =>
@@ -449,12 +515,19 @@ select (select count(*) from page)::int as read, (select count(*) from gone)::in
 const deleteOrphanedPayloads = deleteOrphans('job_payload');
 const deleteOrphanedLogs = deleteOrphans('job_log');
 const deleteOrphanedSteps = deleteOrphans('step');
-/** A trigger takes them with the live row, unless somebody has switched triggers off, as a replica or a restore does. */
+/**
+ * Deletes the waits whose job is no longer live. A trigger normally deletes waits together with the job, but triggers
+ * can be turned off, for example on a replica or during a restore.
+ */
 const deleteOrphanedWaits = deleteOrphans('step_wait', ['job']);
 
 const OLD = `${storeClock('$1')} - $2::float8 * interval '1 millisecond'`;
 
-/** `$1` offset, `$2` age in ms. `no` rises with time, so the oldest are found without an index on `at` that each signal would pay for. */
+/**
+ * Deletes one chunk of the signals that are older than `$2` milliseconds. `$1` is the clock offset. The column `no`
+ * rises with time, so the oldest signals can be found by `no`. An index on `at` would slow down the insert of every
+ * signal.
+ */
 const deleteFirstSignals: MakeStatement = (schema) => ({
   text: `
 with first as materialized (select no, at from ${schema}.signal order by no limit ${RETENTION_CHUNK}),
@@ -463,8 +536,10 @@ select count(*)::int as deleted from gone`,
 });
 
 /**
- * `$1` offset, `$2` age in ms, `$3` an id: one page of batches after it, and which of them nobody can ask for any more. A failed job
- * may be redriven, and so may a failed parent, whose replay reads its batch.
+ * Scans one page of batches after the id `$3`, and returns the batches that ended more than `$2` milliseconds ago and
+ * are no longer needed. `$1` is the clock offset. A batch is still needed while one of its jobs is in the history or
+ * the dead letter, or while its parent is live or failed. A failed job can be redriven, and the replay of a redriven
+ * parent reads its batch.
  */
 const selectSpent: MakeStatement = (schema) => ({
   text: `
@@ -481,7 +556,10 @@ select (select count(*) from page)::int as read, (select id from page order by i
                   (select true from ${schema}.job_history h where ${isOf('h.id')} order by h.id limit 1)) is null))::text as spent`,
 });
 
-/** `$1` batches. They go with the last of their notes: afterwards nothing would say whose those were. */
+/**
+ * Deletes one chunk of the `batch_canceled` rows of the batches `$1`. The batches themselves are deleted with the last
+ * chunk, because those rows can only be found through their batch.
+ */
 const deleteBatches: MakeStatement = (schema) => ({
   text: `
 with notes as materialized (

@@ -1,6 +1,7 @@
 /**
- * Measures the database's time at which this process's monotonic clock was 0. `JobInserter` uses it to date buffered jobs back to their call.
- * A signal can follow such a call within microseconds, so the trip of one insert to the server is too rough a measure.
+ * Measures the clock origin: the database's time at the moment when `performance.now()` of this process was 0.
+ * `JobInserter` uses the origin to backdate buffered jobs to their `enqueue` call. A signal can follow that call within
+ * microseconds, so an estimate from the insert's own trip to the server would not be precise enough.
  */
 import { performance } from 'node:perf_hooks';
 import type { NewJob } from '../../../store/new-job.js';
@@ -9,14 +10,26 @@ import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { isOrdered, SENT_AT } from './insert-jobs.js';
 
-/** Each probe is too late by its own trip to the server, so the earliest answer is the best. */
+/**
+ * The number of queries in one measurement. Each result is too late by the time that the query took to reach the
+ * server, so the smallest result is the most accurate.
+ */
 const PROBES = 4;
-/** Clocks drift apart and are adjusted, and a failover brings another clock. */
+/**
+ * A measurement expires after this time, because clocks drift or are adjusted, and a failover switches to the clock of
+ * another server.
+ */
 const MAX_AGE_MS = 1_000;
-/** A larger difference between two measurements means that the database's clock was set back. */
+/**
+ * If a new origin is earlier than the previous origin by this much or more, the database's clock was set back. The new
+ * origin is then used without correction.
+ */
 const MAX_CORRECTION_MS = 1_000;
 
-/** `$1` `SENT_AT`. Returns milliseconds since 1970. */
+/**
+ * Returns the clock origin in milliseconds since 1970. `$1` is `SENT_AT`, the value of `performance.now()` when the
+ * query is sent.
+ */
 const selectOrigin: MakeStatement = () => ({
   name: 'ratchet-clock-origin',
   text: `select (extract(epoch from statement_timestamp()) * 1000 - $1::numeric)::text as origin`,
@@ -29,7 +42,7 @@ export class ClockOrigin {
 
   constructor(private readonly session: PostgresSession) {}
 
-  /** Measures again, unless the last measurement is fresh. Call it before {@link ClockOrigin.originFor}. */
+  /** Measures the origin again, unless the last measurement is still fresh. Call this before `originFor`. */
   async refresh(): Promise<void> {
     if (performance.now() - this.#measuredAtMs < MAX_AGE_MS) return;
     const origins: number[] = [];
@@ -38,7 +51,10 @@ export class ClockOrigin {
     this.#measuredAtMs = performance.now();
   }
 
-  /** The origin for one insert. It is raised where a new measurement would put ordered jobs ahead of those of an earlier call. */
+  /**
+   * Returns the clock origin to use for one insert. The origin is raised if a new measurement would otherwise put
+   * ordered jobs ahead of jobs that were enqueued earlier.
+   */
   originFor(jobs: readonly NewJob[]): number {
     const calls = jobs.filter(isOrdered).flatMap(({ calledAtMs }) => calledAtMs ?? []);
     const [first, last] = [calls[0], calls.at(-1)];
@@ -57,7 +73,8 @@ export class ClockOrigin {
       return Number(row?.['origin']);
     } catch (error) {
       if (faultKindOf(error) !== 'unknown') throw error;
-      // A lost reply leaves no doubt here, because no job has been sent yet.
+      // // Report a lost reply as `unavailable` instead of `unknown`. No job has been sent yet, so it is certain that
+      // none was inserted.
       const { message, sourceCode } = error as StoreError;
       throw new StoreError('unavailable', message, sourceCode, { cause: error });
     }

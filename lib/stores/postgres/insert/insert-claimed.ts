@@ -1,4 +1,7 @@
-/** The insert of jobs that the enqueuing node runs at once. `HotPath` sends it on the claimer's connection. */
+/**
+ * Builds the statement that inserts jobs as already claimed, so that the enqueuing node can run them immediately.
+ * `HotPath` sends the statement on the connection that is used for claims.
+ */
 import { claimedJob, claimedJobs } from '../exchange/claimed-job.js';
 import { CHECKED_GENERATION, requireGeneration } from '../failover/generation.js';
 import { GIVEN, GIVEN_TYPED } from '../job-columns.js';
@@ -9,15 +12,22 @@ import { STATUS } from '../job-codes.js';
 const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
 
 /**
- * `$1` offset, `$2` jobs as `insertRows` writes them, with their calls counted from now, `$3` bucket, `$4` its epoch; for children `$5` and `$6`, the claims of their
- * parents. Inserts jobs as a claim would have left them, under the same lock on the bucket's row. A caller waits for it, so it waits
- * for nobody: with the row locked, the bucket not active, the lane paused or a parent fenced off, nothing is inserted.
+ * Inserts jobs in the state in which a claim would leave them, under the same lock on the bucket's row that a claim
+ * takes. An `enqueue` call is waiting for this statement, so the statement never waits for that lock. Nothing is
+ * inserted if the bucket's row is locked, the bucket is not active, or the lane is paused.
+ *
+ * `$1` is the clock offset, `$3` the bucket id, and `$4` the bucket's epoch. `$2` is the jobs from `insertRows`, with
+ * the times of their `enqueue` calls relative to now.
  */
 export const insertClaimed: MakeStatement = (schema) => ({
   name: 'ratchet-insert-claimed',
   text: insertText(schema, ''),
 });
 
+/**
+ * The form of `insertClaimed` for child jobs. `$5` and `$6` are the ids and claim numbers of their parents. Nothing is
+ * inserted if a parent has lost its claim.
+ */
 export const insertClaimedChildren: MakeStatement = (schema) => ({
   name: 'ratchet-insert-claimed-children',
   text: insertText(schema, `and ${parentsStand(schema, '$5', '$6')}`),

@@ -1,4 +1,7 @@
-/** The statement that inserts jobs, in its variants, and the JSON in which jobs travel to it. */
+/**
+ * Builds the variants of the statement that inserts jobs, and encodes the jobs as the JSON parameter of that statement.
+ * `JobInserter` chooses and sends the variant. The handling of keys must match store/rules/keys.ts.
+ */
 import { performance } from 'node:perf_hooks';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import type { NewJob } from '../../../store/new-job.js';
@@ -12,40 +15,61 @@ import type { PostgresSession } from '../session.js';
 import { columnsOf, INLINE_PAYLOAD_BYTES, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
-/** How the statement deals with keys. */
+/** Says how the insert treats idempotency keys and business keys. */
 export type InsertKind =
-  /** No key is looked at. */
+  /** Checks no keys. */
   | 'plain'
-  /** Only jobs whose idempotency key is new (or has expired) enter. */
+  /** Inserts only the jobs whose idempotency key is new or has expired. */
   | 'idempotent'
-  /** Jobs whose business key is held are left out. */
+  /** Skips the jobs whose business key is held by a live job. */
   | 'keep'
-  /** A holder that does not run is canceled as superseded; the insert reads from that delete. */
+  /**
+   * Cancels the job that holds the business key as superseded, unless that job is running, and inserts the new job. The
+   * insert joins the result of the delete, so the delete runs first.
+   */
   | 'replace';
 
 export interface InsertVariant {
   readonly kind: InsertKind;
-  /** Insert only while the parents' claims stand. */
+  /** True if the jobs are inserted only while their parents still hold their claims. */
   readonly fenced: boolean;
-  /** Plain jobs as {@link insertRuns} writes them. Of those that enter, one id comes back. */
+  /**
+   * True if the jobs have no keys and are encoded by `insertRuns`. The statement then returns only one of the inserted
+   * ids.
+   */
   readonly runs: boolean;
-  /** The jobs of a run each have a trace of their own. */
+  /** True if each job that `insertRuns` encodes has its own trace context. */
   readonly traces?: boolean;
-  /** Some have limits, and enter as waiting, or a `limitKey`. */
+  /** True if at least one job has limits or a `limitKey`. A job with limits is inserted with the status `waiting`. */
   readonly limited?: boolean;
-  /** Some payloads go to their own table. */
+  /** True if at least one payload is large, and is therefore stored in the table `job_payload`. */
   readonly large: boolean;
-  /** Outside a caller's transaction: wait at most two seconds for a key that an open transaction holds. */
+  /**
+   * True if the insert waits at most two seconds for a key that an open transaction has locked. This is only used
+   * outside a caller's transaction.
+   */
   readonly guarded: boolean;
-  /** Jobs are dated back to their call, by two more parameters: see {@link callOrigin}. `alone`: the statement is a transaction of its own. */
+  /**
+   * Set if the jobs are backdated to their `enqueue` call, which takes two more parameters (see `callOrigin`). The
+   * value is `alone` if the statement is its own transaction, and `inside` if it is part of a longer transaction.
+   */
   readonly dated?: 'alone' | 'inside' | undefined;
-  /** Jobs in a priority that is switched off were looked for already; otherwise nothing is inserted if there is one, and those come back. */
+  /**
+   * True if the caller has already checked for disabled priorities. Otherwise the statement checks: if any job has a
+   * disabled priority, the statement inserts nothing and returns the rejected jobs.
+   */
   readonly checked: boolean;
-  /** Only inside the transaction whose mark is the last parameter; elsewhere one row without an id comes back. */
+  /**
+   * True if the statement may write only inside the transaction whose mark is the last parameter. Outside that
+   * transaction, the statement returns one row without an id.
+   */
   readonly marked: boolean;
 }
 
-/** A job whose key answers with an existing job adds nothing, so it is not refused. */
+/**
+ * For each kind of insert, the keys that can resolve a new job to an existing job. Such a duplicate adds nothing to the
+ * queue, and is not rejected for a disabled priority.
+ */
 const ANSWERED: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
   plain: [],
   idempotent: ['idempotency'],
@@ -55,7 +79,10 @@ const ANSWERED: Readonly<Record<InsertKind, readonly ('idempotency' | 'business'
 
 const made = new Map<string, MakeStatement>();
 
-/** The insert for a variant; the same function for the same variant, so that its text is made once. */
+/**
+ * Returns the insert statement for a variant. Equal variants get the same function, so the session builds the SQL text
+ * only once.
+ */
 export function insertJobs(variant: InsertVariant): MakeStatement {
   const flags = [
     variant.kind,
@@ -74,14 +101,17 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
   return make;
 }
 
-/** `$1` offset, `$2` jobs; then, as far as the variant has them, two parameters for the fence, two for the dating, and the mark. */
+/**
+ * Builds the SQL of an insert. `$1` is the clock offset and `$2` the jobs. Depending on the variant, these parameters
+ * follow in order: two for the parents' claims, two for backdating, and one for the transaction's mark.
+ */
 function insertText(schema: string, variant: InsertVariant): string {
   const { kind, runs, traces, limited, fenced, large, guarded, dated, checked, marked } = variant;
   const next = fenced ? 5 : 3;
   const origin = dated ? callOrigin(dated, `$${next}`, `$${next + 1}`) : 'null::timestamptz';
   const calls = runs ? ['i.called_us', 'unnest(i.calls_us)'] : ['i.called_us'];
   const byKey = kind === 'keep' || kind === 'replace';
-  // Rows enter in the order of their keys, so that two groups cannot wait for each other.
+  // // Rows are inserted in business key order, so that two concurrent inserts cannot deadlock.
   const order = byKey ? 'order by i.business_key' : '';
   const payload = runs
     ? `nullif(jsonb_array_elements(i.payload), 'null')`
@@ -131,26 +161,35 @@ select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replac
 }
 
 /**
- * The store's time at which this process's monotonic clock was 0. It turns the time of a call into the store's time, so the wall clock
- * of a node never matters. It can only be too late, by the statement's way to the server, so an earlier signal never counts.
+ * Returns SQL for the store's time at the moment when `performance.now()` of this process was 0. This origin converts
+ * the time of an `enqueue` call to the store's time, so the node's wall clock never matters. The estimate can only be
+ * too late, by the time that the statement took to reach the server. So a job never receives a signal that was sent
+ * before its `enqueue` call.
  *
- * @param sentAt - the parameter with the monotonic time at which the statement was sent.
- * @param measured - the parameter with the origin that `ClockOrigin` has measured more closely, or with null.
+ * @param sentAt - The placeholder for the value of `performance.now()` when the statement was sent.
+ * @param measured - The placeholder for the more precise origin that `ClockOrigin` has measured. Its value may be null.
  */
 function callOrigin(dated: 'alone' | 'inside', sentAt: string, measured: string): string {
-  // The start of the transaction is earlier than any wait for a lock on the table.
+  // // Prefer `now()`, the start of the transaction, because that time is taken before any wait for a lock on the
+  // table.
   const arrival = dated === 'alone' ? 'now()' : 'statement_timestamp()';
   return `coalesce(to_timestamp(${measured}::float8 / 1000), ${arrival} - ${sentAt}::float8 * interval '1 millisecond')
          + $1::float8 * interval '1 millisecond'`;
 }
 
-/** The creation of a job is the call of its enqueue. The calls count from `origin`, and `least` passes over the calls that are null. */
+/**
+ * Returns SQL for a job's creation time, which is the time of its `enqueue` call, but never later than `now`. `calls`
+ * are microseconds since `origin`. `least` ignores a call time that is null.
+ */
 export function createdAt(now: string, origin: string, calls: readonly string[]): string {
   const times = calls.map((call) => `${origin} + ${call} * interval '1 microsecond'`);
   return `least(${now}, ${times.join(', ')})`;
 }
 
-/** A parameter with the monotonic time at which it is sent. `pg` asks for the value only when it has a connection. */
+/**
+ * A query parameter whose value is `performance.now()` at the moment when the query is sent. `pg` calls `toPostgres`
+ * only after getting a connection, so the wait for the pool is not included.
+ */
 export const SENT_AT = { toPostgres: (): string => String(performance.now()) };
 
 export function isOrdered({ limits }: NewJob): boolean {
@@ -158,10 +197,13 @@ export function isOrdered({ limits }: NewJob): boolean {
 }
 
 /**
- * The monotonic time to which a job's creation is dated back; undefined for the time of its insert.
+ * Returns the value of `performance.now()` to which a job's creation is backdated, or `undefined` to use the time of
+ * the insert.
  *
- * Ordered jobs also queue by their creation. Separate statements date back by slightly different amounts, which would mix them up. So only
- * buffered ones are dated back, which are saved one group after the other. The others are created before their enqueue resolves.
+ * Ordered jobs start in the order of their creation times. Separate statements backdate by slightly different amounts,
+ * which could swap two jobs. So an ordered job is backdated only if it is buffered, because buffered jobs are saved one
+ * group after another. Any other ordered job needs no backdating, because the job is created before its `enqueue` call
+ * resolves.
  */
 export function signalsFromMs(job: NewJob): number | undefined {
   return isOrdered(job) && !job.isBuffered ? undefined : job.calledAtMs;
@@ -173,8 +215,9 @@ function calledUs(job: NewJob, originMs = 0): number | null {
 }
 
 /**
- * True while all claims of `ids` and `sequences` are running. A plain read: a lock would make the parent's settle wait. Written as
- * the fence of settle.ts is, so that it goes by the primary key and never through the index of all running jobs.
+ * Returns an SQL condition that is true while all the given parents are still running under their claims. The condition
+ * takes no lock, because a lock would delay the recording of a parent's outcome. Like `fence` in settle.ts, the
+ * condition is written so that PostgreSQL uses the primary key, and never the index of all running jobs.
  */
 export function parentsStand(schema: string, ids: string, sequences: string): string {
   return `(select count(*) from unnest(${ids}::uuid[], ${sequences}::bigint[]) p (id, seq)
@@ -183,7 +226,10 @@ export function parentsStand(schema: string, ids: string, sequences: string): st
     ) = cardinality(${ids}::uuid[])`;
 }
 
-/** The idempotency rows, from `input`. A key that has expired is taken over; one that has not stays the first job's. */
+/**
+ * Returns the CTE `claimed_keys`, which inserts the idempotency keys of the jobs in `input`. An expired key passes to
+ * the new job. A key that has not expired still belongs to the job that used it first.
+ */
 export function claimKeys(schema: string): string {
   return `claimed_keys as (
   insert into ${schema}.idempotency_key as k (key, job_id, expires_at)
@@ -209,7 +255,10 @@ superseded as (
 )`;
 }
 
-/** A CTE that tells admissions of the lines in which the rows of another one, `(line, name)`, have just been inserted. */
+/**
+ * Returns a CTE that records in `line_change` which key queues have received new jobs, so that the next claim of jobs
+ * with limits checks those queues. `inserted` names a CTE with the columns `line` and `name`.
+ */
 export function notedLines(schema: string, inserted: string): string {
   return `noted_lines as (
   insert into ${schema}.line_change (line, name) select distinct line, name from ${inserted} where line is not null
@@ -224,20 +273,23 @@ function largePayloads(schema: string): string {
 }
 
 /**
- * Jobs as the JSON text that `json_to_recordset` reads. Written by hand: the payload is JSON text already, and one
- * parameter of JSON carries what arrays of arrays cannot (tags).
+ * Encodes jobs as the JSON string that `json_to_recordset` reads. The string is built by hand, because the payloads are
+ * already JSON. Array parameters would not work, because PostgreSQL has no arrays of arrays with different lengths,
+ * which tags would need.
  *
- * @param originMs - the monotonic time from which the times of the calls are counted.
+ * @param originMs - The value of `performance.now()` from which the times of the `enqueue` calls are counted.
  */
 export function insertRows(jobs: readonly NewJob[], originMs = 0): string {
   return `[${jobs.map((job) => `{${fieldsOf(job, job.payload, calledUs(job, originMs))}${isLarge(job) ? ',"large":true' : ''}}`).join()}]`;
 }
 
 /**
- * The same for jobs without keys, limits or large payloads: a run of jobs that differ in nothing but id and payload is one row, with an array of
- * each. Reading a row costs the server more than inserting its job.
+ * Encodes jobs more compactly than `insertRows`. The jobs must have no keys, limits or large payloads. A run of
+ * consecutive jobs that differ only in id and payload becomes one JSON row, with an array of ids and an array of
+ * payloads. This is faster, because parsing a JSON row costs the server more than inserting its job.
  *
- * @param traces - they differ in their traces too, as the jobs of concurrent requests do. Otherwise all have the same.
+ * @param traces - True if the jobs also differ in their traces, as the jobs of concurrent requests do. Otherwise all
+ * jobs must have the same trace.
  */
 export function insertRuns(jobs: readonly NewJob[], traces: boolean): string {
   const runs: { first: NewJob; ids: string[]; payloads: string[]; traces?: unknown[]; calls?: unknown[] }[] =
@@ -258,7 +310,11 @@ export function insertRuns(jobs: readonly NewJob[], traces: boolean): string {
   return `[${rows.join()}]`;
 }
 
-/** Objects by identity: the jobs of one call share them. A field that {@link fieldsOf} writes must be compared here, but for the trace and the time of the call. */
+/**
+ * Returns true if two jobs can share one row of `insertRuns`. Objects are compared by identity, because the jobs of one
+ * call share them. Every field that `fieldsOf` writes for the whole row must be compared here, except for the trace and
+ * the time of the call.
+ */
 function areAlike(a: NewJob, b: NewJob): boolean {
   for (const name of PLAIN_ATTRIBUTES) if (a[name] !== b[name]) return false;
   return (
@@ -277,7 +333,10 @@ function areAlike(a: NewJob, b: NewJob): boolean {
   );
 }
 
-/** Whether a payload goes to its own table, where it never moves. */
+/**
+ * Returns true if the payload is stored in the table `job_payload`. A payload there is written once, and is not copied
+ * when its job moves to another table.
+ */
 export function isLarge(job: NewJob): boolean {
   return (
     job.payload.length * 3 > INLINE_PAYLOAD_BYTES && Buffer.byteLength(job.payload) > INLINE_PAYLOAD_BYTES
@@ -304,7 +363,8 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${turnFields(job, job.limits)}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
-  // By its parent a node knows that the end of a job may be that of a batch.
+  // // A job in a batch always gets a `parent_id`. That is how a node knows that the end of this job may also end a
+  // batch.
   const parent = job.parent ?? job.batch;
   if (parent) row += `,"parent_id":"${parent.id}"`;
   if (job.idempotencyKey) {
@@ -313,7 +373,11 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   return row;
 }
 
-/** @throws StoreError (`bad_row`) for a text that the database's encoding cannot store. */
+/**
+ * Checks that the database's encoding can store every string in the jobs.
+ *
+ * @throws StoreError of the kind `bad_row` if a string contains a character that the encoding lacks.
+ */
 export function requireStorable(
   session: PostgresSession,
   jobs: readonly NewJob[],
@@ -340,7 +404,7 @@ function textsOf(job: NewJob): Record<string, string | undefined> {
   return texts;
 }
 
-/** Fences of a group: each parent once. */
+/** Returns the ids and claim numbers of the jobs' parents, without duplicates, as parameters for `parentClaimsHeld`. */
 export function parentParameters(jobs: readonly NewJob[]): [ids: string[], sequences: string[]] {
   const parents = new Map(
     jobs.flatMap(({ parent }) => (parent ? [[`${parent.id}/${parent.claimSeq}`, parent]] : [])),
@@ -350,11 +414,11 @@ export function parentParameters(jobs: readonly NewJob[]): [ids: string[], seque
 }
 
 /**
- * CTEs that end in `refused (id)`: jobs of `given` in a priority that is switched off in their lane. As a rule no lane has such a one,
- * and the look is one page of a partial index, whatever the number of jobs. A job that a key will answer with another one is not
- * refused: that one was taken long ago.
+ * Returns the CTEs that produce `refused (id)`: the jobs in `given` whose priority is disabled in their lane. Usually
+ * no lane has a disabled priority, and the check then reads one page of a partial index, regardless of the number of
+ * jobs. A job whose key resolves to an existing job is not rejected, because that job was accepted earlier.
  *
- * `given` has `id`, `lane`, `priority` and `now`, and the keys that are asked for.
+ * The CTE `given` must have the columns `id`, `lane`, `priority` and `now`, and the keys that `answered` names.
  */
 function refusedJobs(schema: string, answered: readonly ('idempotency' | 'business')[]): string {
   const answers = {
@@ -368,7 +432,10 @@ refused as materialized (
 )`;
 }
 
-/** `$1` offset, `$2` jobs as {@link refusableRows} makes them: which of them are refused. */
+/**
+ * Returns the ids of the jobs that are rejected because their priority is disabled. `$1` is the clock offset, and `$2`
+ * the jobs from `refusableRows`.
+ */
 export const selectRefused: MakeStatement = (schema) => ({
   text: `
 with given as materialized (
@@ -379,7 +446,10 @@ ${refusedJobs(schema, ['idempotency', 'business'])}
 select id::text as id from refused`,
 });
 
-/** What has to be known of jobs. Who replaces the holder of its key is not answered by it. */
+/**
+ * Encodes the fields that `selectRefused` needs. The business key is omitted for `onConflict: 'replace'`, because such
+ * a job is inserted even if its key is held.
+ */
 export function refusableRows(jobs: readonly NewJob[]): string {
   return jsonText(
     jobs.map(({ id, lane, priority, idempotencyKey, businessKey, onConflict }) => ({

@@ -1,4 +1,8 @@
-/** Which statements an enqueue takes, and in which order: `JobInserter` decides, `KeyedGroup` inserts several jobs with keys. */
+/**
+ * Decides which statements an enqueue needs, and sends them in order. `PostgresJobStore.insert` calls `JobInserter`,
+ * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none. The holder of a
+ * business key is the live job that has that key.
+ */
 import { performance } from 'node:perf_hooks';
 import { showValue } from '../../../errors/wording.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job.js';
@@ -35,17 +39,21 @@ import {
   undoInsert,
 } from './keys.js';
 
-/** A holder that ends between a refusal and the look at it leaves the key free: so often it is tried again. */
+/**
+ * The number of attempts to insert a job whose key is taken. Another attempt is needed when the job that had the key
+ * ends between the rejected insert and the lookup of that job.
+ */
 const KEY_TRIES = 3;
 
-/** One statement carries at most so many jobs and so many bytes of payload. */
+/** The maximum number of jobs in one insert statement. */
 const CHUNK_JOBS = 2_000;
+/** The maximum total size of the payloads in one insert statement. */
 const CHUNK_BYTES = 8_000_000;
 
 /**
- * Brings new jobs into the live table. Un-keyed ones in one statement; a job with one key in one statement of its own; a
- * group with keys, and a job with both, in one transaction. A refusal is told by rows that did not come back, never by an
- * error, so it cannot abort the caller's transaction.
+ * Inserts new jobs into the live table. Jobs without keys usually take one statement, and so does a single job with one
+ * key. Several jobs with keys, or one job with both kinds of key, take a transaction. A rejection shows in the returned
+ * rows and is never an SQL error, because an error would abort the caller's transaction.
  */
 export class JobInserter {
   readonly #origin: ClockOrigin;
@@ -70,8 +78,9 @@ export class JobInserter {
   }
 
   /**
-   * Sends one insert; the rows that came back are the jobs that entered, or, unless that was `checked` before, those that are refused
-   * because their priority is switched off.
+   * Sends one insert statement, and returns the rows of the inserted jobs. Unless `checked` is true, the statement also
+   * checks for disabled priorities. If a job has a disabled priority, the rows of the rejected jobs are returned
+   * instead.
    */
   send(
     kind: InsertKind,
@@ -103,7 +112,8 @@ export class JobInserter {
     const parameters: unknown[] = [this.session.offsetMs, runs ? insertRuns(jobs, traces) : insertRows(jobs)];
     if (fenced) parameters.push(...parentParameters(jobs));
     if (isDated) {
-      // A transaction has its connection already, and its client may not be `pg`.
+      // // A transaction already has its connection, so the statement is sent immediately. Its client may also not be
+      // `pg`, which `SENT_AT` needs.
       const sentAt = transaction ? performance.now() : SENT_AT;
       parameters.push(sentAt, jobs[0]?.isBuffered ? this.#origin.originFor(jobs) : null);
     }
@@ -111,19 +121,22 @@ export class JobInserter {
   }
 
   /**
-   * As {@link send}, for any number of jobs without keys to mind, for whom all was checked before; several statements need a
-   * transaction around them.
+   * Inserts any number of jobs in chunks, without checking keys, parents or priorities. The caller must have done those
+   * checks, and must pass a transaction if there can be more than one chunk.
    */
   async sendPlain(jobs: readonly NewJob[], transaction: StoreTransaction | undefined): Promise<void> {
     for (const chunk of chunks(jobs)) await this.send('plain', chunk, transaction, false, true);
   }
 
-  /** The answers when one of the jobs is in a priority that is switched off; undefined when none is. For calls of several statements. */
+  /**
+   * Checks for disabled priorities before an enqueue that takes several statements. Returns the result for every job if
+   * a job is rejected, and `undefined` otherwise.
+   */
   async refusal(
     jobs: readonly NewJob[],
     transaction?: StoreTransaction,
   ): Promise<readonly Inserted[] | undefined> {
-    // Of jobs without keys one speaks for its stream.
+    // // Among jobs without keys, checking one job for each lane and priority is enough.
     const asked = new Map(jobs.map((job) => [isKeyed(job) ? job.id : streamOf(job), job]));
     const parameters = [this.session.offsetMs, refusableRows([...asked.values()])];
     return this.#refusalOf(jobs, await this.session.app(selectRefused, parameters, transaction), transaction);
@@ -147,7 +160,8 @@ export class JobInserter {
       const entered = rows.length > 0;
       return jobs.map(({ id }) => (entered ? { outcome: 'created', id } : { outcome: 'fenced' }));
     }
-    // Several statements: the fence and the priorities are looked at once, before the first.
+    // // This enqueue takes several statements. The parents' claims and the priorities are checked once, before the
+    // first insert.
     return this.#within(transaction, async (inside) => {
       if (!(await this.parentsStand(jobs, inside))) return jobs.map(() => ({ outcome: 'fenced' }) as const);
       const refusal = await this.refusal(jobs, inside);
@@ -185,7 +199,8 @@ export class JobInserter {
       const running = holder?.['running'] === 'true';
       const id = holder?.['id'] as string | undefined;
       if (id !== undefined && job.onConflict === 'return') return { outcome: 'existing', id };
-      // A holder that could be replaced came in since: replace that one.
+      // // With `replace`, a holder that is not running was enqueued after this attempt. The next attempt replaces that
+      // holder.
       if (id !== undefined && (kind === 'keep' || running)) return { outcome: 'held', holder: id, running };
     }
     if (isAgreeable(job)) throw contended('business', job.businessKey);
@@ -243,16 +258,23 @@ export class JobInserter {
   }
 }
 
-/** Nobody who holds its business key is a reason to refuse it, unless that one runs. */
+/**
+ * Returns true if the job is not rejected just because a live job holds its business key. With `replace`, the job is
+ * still rejected if that holder is running.
+ */
 function isAgreeable({ onConflict }: NewJob): boolean {
   return onConflict === 'return' || onConflict === 'replace';
 }
 
-/** Whoever was found in the way was gone at the next look, each time: nothing is wrong with the call. */
+/**
+ * Creates the error for a key that was taken at every insert attempt, but free again at every lookup. Nothing is wrong
+ * with the call itself, so the caller can retry.
+ */
 function contended(kind: 'business' | 'idempotency', key: string | undefined): StoreError {
   return new StoreError(
     'rolled_back',
-    `STORE_FAULT: the ${kind} key ${showValue(key, 200)} keeps changing hands`,
+    `STORE_FAULT: The job was not enqueued, because other jobs kept taking and freeing the ${kind} key ` +
+      `${showValue(key, 200)}. Try again.`,
     undefined,
   );
 }
@@ -283,21 +305,23 @@ interface Holder {
 }
 
 /**
- * One call's jobs with keys, inside a transaction: all or nothing. The order makes that possible without a savepoint:
- * what can be refused comes first and is undone by id; superseding a holder cannot be undone, so it comes when nothing
- * can be refused any more, on holders that were locked before.
+ * Inserts the jobs of one call that have keys, inside a transaction. Either all jobs are inserted or none.
  *
- * Never used twice.
+ * The order of the statements achieves that without a savepoint. Inserts that can be rejected come first, and are
+ * deleted by id if any job is rejected. Replacing the holder of a business key cannot be undone. So the holders are
+ * locked early, and are replaced only when no job can be rejected any more.
+ *
+ * Each instance is used for one call only.
  */
 class KeyedGroup {
   readonly #results = new Map<string, Inserted>();
   readonly #claimedKeys: NewJob[] = [];
   readonly #entered: string[] = [];
   readonly #replaceable: NewJob[] = [];
-  /** Later jobs of one idempotency key, each with the first of this call. */
+  /** The jobs that repeat an idempotency key within this call, each paired with the first job that has the key. */
   readonly #repeats: (readonly [job: NewJob, first: NewJob])[] = [];
 
-  /** Tried too often: the call is refused, whatever else became of it. */
+  /** Set if a key ran out of attempts. The whole call then fails with this error, regardless of the other jobs. */
   #contended: StoreError | undefined;
 
   constructor(
@@ -321,7 +345,10 @@ class KeyedGroup {
     return allOrNothing(this.jobs.map(({ id }) => this.#results.get(id) ?? { outcome: 'created', id }));
   }
 
-  /** First in call order wins an idempotency key; repeats get its job's id. */
+  /**
+   * Reserves the idempotency keys. If several jobs of the call have the same key, the first job gets the key, and the
+   * others get that job's id.
+   */
   async #claimKeys(): Promise<void> {
     const first = new Map<string, NewJob>();
     for (const job of this.jobs) {
@@ -338,7 +365,10 @@ class KeyedGroup {
     this.#answerRepeats();
   }
 
-  /** Asked again at the end: the first may turn out to exist under its business key. */
+  /**
+   * Gives each job that repeats an idempotency key the id of the first job with that key. This runs again at the end,
+   * because the first job may itself resolve to an existing job through its business key.
+   */
   #answerRepeats(): void {
     for (const [job, { id }] of this.#repeats) {
       const first = this.#results.get(id);
@@ -346,7 +376,10 @@ class KeyedGroup {
     }
   }
 
-  /** Returns the jobs whose key was taken when they tried and gone when they looked. */
+  /**
+   * Tries to reserve the idempotency keys. Returns the jobs to try again, whose key was taken at the insert but gone at
+   * the lookup.
+   */
   async #tryKeys(jobs: readonly NewJob[]): Promise<NewJob[]> {
     const rows = await this.session.write(
       claimIdempotencyKeys,
@@ -371,7 +404,10 @@ class KeyedGroup {
     });
   }
 
-  /** The jobs with a business key that go on: the first of each key. The rest get its id, or are held by it. */
+  /**
+   * Returns the first job for each business key. A later job with the same key gets the first job's id if it has
+   * `onConflict: 'return'`, and is rejected otherwise.
+   */
   #dropDoubles(): NewJob[] {
     const first = new Map<string, NewJob>();
     for (const job of this.jobs) {
@@ -396,7 +432,9 @@ class KeyedGroup {
     }
   }
 
-  /** Locks the holders that are to be replaced; returns the jobs that are still to be inserted now. */
+  /**
+   * Locks the holders that will be replaced later, and sets their replacements aside. Returns the jobs to insert now.
+   */
   async #setReplaceableAside(jobs: readonly NewJob[]): Promise<NewJob[]> {
     const replacing = jobs.filter((job) => job.onConflict === 'replace');
     if (replacing.length === 0) return [...jobs];
@@ -410,7 +448,10 @@ class KeyedGroup {
     });
   }
 
-  /** Returns the jobs to try again. */
+  /**
+   * Inserts the jobs whose business key is free, and records the conflicts of the others. Returns the jobs to try
+   * again.
+   */
   async #tryBusinessKeys(jobs: readonly NewJob[]): Promise<NewJob[]> {
     if (jobs.length === 0) return [];
     const rows = await this.inserter.send('keep', jobs, this.transaction, false, true);
@@ -443,7 +484,10 @@ class KeyedGroup {
     );
   }
 
-  /** Nothing can be refused any more: supersede, and bring in what has no business key. */
+  /**
+   * Replaces the locked holders, and inserts the jobs without a business key. Call this only when no job can be
+   * rejected any more.
+   */
   async #finish(): Promise<void> {
     if (this.#replaceable.length > 0) {
       const rows = await this.inserter.send('replace', this.#replaceable, this.transaction, false, true);
@@ -459,13 +503,19 @@ class KeyedGroup {
     this.#answerRepeats();
   }
 
-  /** Jobs stand in line by the time of their insert, then by id; those of this call took several statements. */
+  /**
+   * Gives the ordered jobs of this call the same creation time. Ordered jobs start by creation time and then by id, so
+   * inserting them in several statements could otherwise change their order.
+   */
   async #restoreOrder(): Promise<void> {
     const ids = this.jobs.filter(isOrdered).map(({ id }) => id);
     if (ids.length > 1) await this.session.app(alignCreation, [ids], this.transaction);
   }
 
-  /** A key whose job turned out to exist under its business key: a repeat must get that one's id. */
+  /**
+   * Updates the idempotency keys of jobs that resolved to an existing job through their business key. A later enqueue
+   * with the same idempotency key must get the id of that existing job.
+   */
   async #pointKeys(): Promise<void> {
     const moved = this.#claimedKeys.flatMap((job) => {
       const result = this.#results.get(job.id);

@@ -1,22 +1,26 @@
-/** The statements around an insert: about idempotency keys, business keys and the claims of parents. */
+/**
+ * The statements that accompany an insert. These statements reserve and look up idempotency keys and business keys, and
+ * check that parents still hold their claims. `JobInserter` is their main caller.
+ */
 import { markable } from '../callers-transaction.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
 import { claimKeys, parentsStand } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
 
-/** Bounds the waits of a transaction of our own. */
+/** Limits how long a transaction that Ratchet started waits for a lock. */
 export const setKeyLockTimeout: MakeStatement = () => ({
   text: `select set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)`,
 });
 
-/** `$1` parents' ids, `$2` their claims. */
+/** Checks that the jobs with the ids `$1` are all still running under the claim numbers `$2`. */
 export const selectParentsStand: MakeStatement = (schema) => ({
   text: `select (${parentsStand(schema, '$1', '$2')})::text as stand`,
 });
 
 /**
- * `$1` offset, `$2` rows as `insertRows` makes them. Returns the ids of the jobs whose key was free, or one row without an id
- * where it may not write.
+ * Reserves idempotency keys, and returns the ids of the jobs whose key was free. `$1` is the clock offset, and `$2` the
+ * jobs from `insertRows`. If the caller's transaction has already ended, the statement writes nothing and returns one
+ * row without an id.
  */
 export const claimIdempotencyKeys = markable('$3', claimKeysText);
 
@@ -31,12 +35,15 @@ select job_id::text as id from claimed_keys
  union all select null where not ${inside}`;
 }
 
-/** Whose are these idempotency keys? */
+/** Returns the id of the job that owns each of the idempotency keys `$1`. */
 export const selectKeyOwners: MakeStatement = (schema) => ({
   text: `select key, job_id::text as id from ${schema}.idempotency_key where key = any ($1::text[])`,
 });
 
-/** The job that a key asked for existed already, under its business key: a repeat must find that one. */
+/**
+ * Points the idempotency keys `$1` to the jobs `$2`. This is needed when a new job resolves to an existing job through
+ * its business key, because a repeated enqueue must find that existing job.
+ */
 export const pointKeys = markable('$3', pointKeysText);
 
 function pointKeysText(schema: string, inside: string): string {
@@ -44,18 +51,27 @@ function pointKeysText(schema: string, inside: string): string {
            from unnest($1::text[], $2::uuid[]) as p (key, id) where k.key = p.key and ${inside}`;
 }
 
-/** Who holds these business keys now? One that is owed an undo can no more be replaced than one that runs. */
+/**
+ * Returns the live jobs that hold the business keys `$1`. A job that needs an undo is reported as running, because such
+ * a job cannot be replaced either.
+ */
 export const selectHolders: MakeStatement = (schema) => ({
   text: `select business_key, id::text as id, (status = ${STATUS.running} or undo is not null)::text as running
            from ${schema}.job where business_key = any ($1::text[])`,
 });
 
-/** The same, locked in the order of the keys, so that a holder that may be replaced stays so. */
+/**
+ * Returns and locks the live jobs that hold the business keys `$1`, in key order. The lock keeps a job from starting
+ * before it is replaced.
+ */
 export const lockHolders: MakeStatement = (schema) => ({
   text: `${selectHolders(schema).text} order by business_key for update`,
 });
 
-/** Takes back what an enqueue inserted before it was refused: by id, as a savepoint would undo the caller's own work with it. */
+/**
+ * Deletes the jobs, payloads and idempotency keys that an enqueue inserted before it was rejected. The rows are deleted
+ * by id, because a rollback to a savepoint would also undo the caller's own work.
+ */
 export const undoInsert: MakeStatement = (schema) => ({
   text: `
 with jobs as (delete from ${schema}.job where id = any ($1::uuid[])),
@@ -63,7 +79,7 @@ payloads as (delete from ${schema}.job_payload where job_id = any ($1::uuid[]))
 delete from ${schema}.idempotency_key where key = any ($2::text[]) and job_id = any ($3::uuid[])`,
 });
 
-/** `$1` ids: gives jobs that this transaction has inserted one time of creation, the latest of theirs. */
+/** Sets the creation time of the jobs `$1`, which this transaction has inserted, to the latest time among them. */
 export const alignCreation: MakeStatement = (schema) => ({
   text: `
 update ${schema}.job j set created_at = l.at

@@ -1,4 +1,7 @@
-/** Sends an admission: a claim among jobs that wait for limits. Its logic is the function `admit` of migration 14. */
+/**
+ * Sends an admission, which is a claim among the jobs that wait for limits. The limit store (postgres-limit-store.ts)
+ * calls this. The logic is in the SQL function `admit`, in migrations/0014-admission.ts.
+ */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
 import { claimedJob, claimedJobs, decodeClaimedJobs } from '../exchange/claimed-job.js';
@@ -8,7 +11,10 @@ import { ALL_RANKS, type MakeStatement } from '../sql.js';
 
 const inMs = (time: string): string => `date_part('epoch', ${time} - a.clock) * 1000`;
 
-/** Reads no table itself: its snapshot is older than those of the function. */
+/**
+ * Calls the SQL function `admit`. The outer query must not read jobs from the tables, because its snapshot is older
+ * than the snapshots inside the function.
+ */
 const admitJobs: MakeStatement = (schema) => ({
   name: 'ratchet-admit',
   text: `
@@ -20,7 +26,7 @@ select a.bucket_status as status, a.counted, a.cut_off, a.busy, ${inMs('a.next_a
 });
 
 interface AnswerRow {
-  /** Null: the bucket is not ours. */
+  /** The status of the bucket, or null if this node no longer owns the bucket. */
   readonly status: 'active' | 'paused' | 'completing' | null;
   readonly counted: boolean | null;
   readonly cut_off: boolean | null;
@@ -68,7 +74,7 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
   };
 }
 
-/** A node sends the same with each admission. */
+/** Caches the JSON for each list of limits, because a node sends the same list with every admission. */
 const texts = new WeakMap<readonly DeclaredLimit[], string>();
 
 function limitsText(limits: readonly DeclaredLimit[]): string {

@@ -1,4 +1,8 @@
-/** What nodes and people write of limits. Whatever may let a job start sooner also notes a change of no line: then resting lines are looked at again. */
+/**
+ * Writes to limits for the limit store: declarations by nodes, holds, released permits, and changes by operators. A
+ * change that may let a job start sooner must also insert a row without a key queue (`line` is null) into
+ * `line_change`. That row makes the next admission check the postponed key queues again.
+ */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import type { DeclaredLimit, LimitChange } from '../../../store/limit-store.js';
@@ -7,15 +11,18 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { orderedLine, turnText } from './stored-turns.js';
 
-/** A limit that no node has declared for so long, and that nobody has changed, is no longer listed. */
+/**
+ * A limit is deleted if no node has declared it for this long, unless the limit is paused or was changed at run time.
+ */
 const FORGET_AFTER = `interval '7 days'`;
 
 const noteChange = (schema: string, cte: string): string =>
   `noted as (insert into ${schema}.line_change (line) select null where exists (select from ${cte}))`;
 
 /**
- * `$1` offset, `$2` limits as JSON. Nodes with other handlers have other jobs under the same limit, so their names add up. Also clears
- * away what has run out.
+ * Stores the declared limits in the JSON array `$2`. `$1` is the clock offset. Nodes with different handlers declare
+ * different jobs for the same limit, so the job names are merged. The statement also deletes unused limits, and expired
+ * holds, kept permits and start records.
  */
 const upsertLimits: MakeStatement = (schema) => ({
   text: `
@@ -53,7 +60,7 @@ on conflict (name) do update
           where excluded.declared -> 'jobs' ? j.name or exists (select from ${schema}.node n where j.name = any (n.handlers))))`,
 });
 
-/** What `limit_rule.declared` holds. */
+/** The JSON in the column `limit_rule.declared`. */
 export type StoredDeclaration = Omit<DeclaredLimit, 'name' | 'jobs'> & { readonly jobs: readonly string[] };
 
 export async function declareLimits(
@@ -67,7 +74,10 @@ export async function declareLimits(
   await session.app(upsertLimits, [session.offsetMs, jsonText(stored)]);
 }
 
-/** `$1` names. Their lines may rest for a limit that is gone. */
+/**
+ * Returns the job names in `$1` that have jobs waiting for a limit. The key queues of those jobs may be postponed for a
+ * limit that no longer exists, so the statement also requests a new check of all postponed queues.
+ */
 const selectWaitingNames: MakeStatement = (schema) => ({
   text: `
 with waiting as materialized (
@@ -82,7 +92,10 @@ export async function waitingNames(session: PostgresSession, names: readonly str
   return (await session.service(selectWaitingNames, [[...names]])).map(({ name }) => name as string);
 }
 
-/** `$1` job ids, `$2` their claims. */
+/**
+ * Deletes the permits that were kept for handlers that were still running. `$1` is the job ids, and `$2` their claim
+ * numbers.
+ */
 const deleteKeptPermits: MakeStatement = (schema) => ({
   text: `
 delete from ${schema}.kept_permit k using unnest($1::uuid[], $2::bigint[]) as c (id, seq)
@@ -100,14 +113,19 @@ export async function releasePermits(
   return rows.length > 0;
 }
 
-/** `$1` offset, `$2` turn, `$3` ms. */
+/**
+ * Puts the limit key `$2` on hold for `$3` milliseconds, but never shortens an existing hold. `$1` is the clock offset.
+ */
 const upsertHold: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.limit_hold as h (turn, until) values ($2::text, ${storeClock('$1')} + $3::float8 * interval '1 millisecond')
 on conflict (turn) do update set until = excluded.until where h.until < excluded.until`,
 });
 
-/** Not on the application's pool: the handler that asks may hold its last connection. */
+/**
+ * Keeps the jobs of a limit key from starting for `forMs`. A worker uses its service connection for this, because the
+ * calling handler may hold the last connection of the app's pool.
+ */
 export async function holdLimit(
   session: PostgresSession,
   name: string,
@@ -121,7 +139,9 @@ export async function holdLimit(
     : session.app(upsertHold, parameters));
 }
 
-/** `$1` name. Ends in `changed`. */
+/**
+ * Returns the CTE `changed`, which applies `assignments` to the limit named `$1` if the condition `differs` is true.
+ */
 const changeRule = (schema: string, assignments: string, differs: string): string =>
   `changed as (update ${schema}.limit_rule r set ${assignments} where r.name = $1::text and (${differs}) returning 1)`;
 
@@ -130,10 +150,10 @@ const told = (schema: string, ctes: string): { text: string } => ({
 });
 
 const CHANGES: Readonly<Record<LimitChange['kind'], MakeStatement>> = {
-  /** `$2` offset. */
+  /** Pauses the limit `$1`. `$2` is the clock offset. */
   pause: (schema) =>
     told(schema, changeRule(schema, `paused_at = ${storeClock('$2')}`, 'r.paused_at is null')),
-  /** `$2` offset. */
+  /** Resumes the limit `$1`, and ends the holds on all of its keys. `$2` is the clock offset. */
   resume: (schema) =>
     told(
       schema,
@@ -141,7 +161,10 @@ const CHANGES: Readonly<Record<LimitChange['kind'], MakeStatement>> = {
 freed as (delete from ${schema}.limit_hold h where starts_with(h.turn, $1::text || E'\\t') returning h.until),
 changed as (select from resumed union all select from freed where until > ${storeClock('$2')})`,
     ),
-  /** `$2` concurrency, `$3` and `$4` the rate. */
+  /**
+   * Overrides the numbers of the limit `$1`. `$2` is the concurrency, and the rate is `$3` starts in `$4` milliseconds.
+   * A null keeps the current value.
+   */
   set: (schema) => {
     const wanted =
       'coalesce($2::int, r.concurrency), coalesce($3::int, r.rate_max), coalesce($4::float8, r.rate_ms)';
@@ -157,7 +180,7 @@ changed as (select from resumed union all select from freed where until > ${stor
         'num_nonnulls(r.concurrency, r.rate_max) > 0',
       ),
     ),
-  /** `$1` line. */
+  /** Lets the key queue `$1` continue although a failed job was blocking the queue. */
   unblock: (schema) => ({
     text: `
 with changed as (update ${schema}.dead_letter d set unblocked = true where d.line = $1::uuid and ${holdsLine('d')} returning d.line, d.name)
@@ -165,7 +188,7 @@ insert into ${schema}.line_change (line, name) select line, name from changed re
   }),
 };
 
-/** `$1` turn, `$2` offset. */
+/** Ends the hold on the limit key `$1`, as formatted by `turnText`. `$2` is the clock offset. */
 const endHoldOfKey: MakeStatement = (schema) =>
   told(
     schema,

@@ -1,14 +1,20 @@
-/** Pieces of SQL that tell how a limit, a turn or a line stands, for those who only look. */
+/**
+ * SQL fragments that read the state of limits and their key queues (`line`), for listings, statistics and explanations.
+ * No fragment writes anything. In SQL, a `turn` identifies a permit: the name of a limit, a tab, and a key.
+ */
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { keptPermits } from '../migrations/0014-candidates.js';
 import { STATUS } from '../job-codes.js';
 
 export const limitOfTurn = (turn: string): string => `split_part(${turn}, E'\\t', 1)`;
 
-/** The turn of a limit's empty key. */
+/** Returns SQL for the permit name (`turn`) of a limit with the empty key, which all jobs of the limit share. */
 export const sharedTurn = (name: string): string => `(${name} || E'\\t')`;
 
-/** Of a row `r` of `limit_rule`: what was set at run time beats the code. */
+/**
+ * Returns SQL for the effective concurrency of the row `r` of `limit_rule`. A value that was set at run time overrides
+ * the value that the code declares.
+ */
 export const concurrencyOf = (r: string): string =>
   `coalesce(${r}.concurrency, (${r}.declared ->> 'concurrency')::int)`;
 export const rateMaxOf = (r: string): string =>
@@ -16,16 +22,25 @@ export const rateMaxOf = (r: string): string =>
 export const rateMsOf = (r: string): string =>
   `coalesce(${r}.rate_ms, (${r}.declared #>> '{rateLimit,durationMs}')::float8)`;
 
-/** The turn under which a job's key is put on hold: that of its rate, or that of its concurrency if all jobs share the rate. */
+/**
+ * Returns SQL for the permit name (`turn`) under which a job's key is put on hold. This is the name with the job's rate
+ * key. If all jobs share the rate, the concurrency key is used instead.
+ */
 export const holdTurnOf = (turn: string, rateTurn: string): string =>
   `case when right(${rateTurn}, 1) = E'\\t' then ${turn} else ${rateTurn} end`;
 
-/** When the holds on a turn and on all of its limit end, or null. */
+/**
+ * Returns SQL for the time at which the holds on a limit key and on its whole limit have ended. The value is null if
+ * there is no hold.
+ */
 export const heldUntil = (schema: string, turn: string, now: string): string => `
   (select max(h.until) from ${schema}.limit_hold h
     where h.turn = any (array[${turn}, ${sharedTurn(limitOfTurn(turn))}]) and h.until > ${now})`;
 
-/** The columns `"heldUntil"` and `"nextFreeAt"` of a turn and its rate turn, at the limit `r`. */
+/**
+ * Returns the SQL columns `"heldUntil"` and `"nextFreeAt"` for one key of the limit `r`. The columns say when the key's
+ * hold ends, and when the hold and the rate allow the next start.
+ */
 export function freeTimes(
   schema: string,
   r: string,
@@ -38,19 +53,26 @@ export function freeTimes(
   greatest(${held}, (select free_at from ${schema}.rate_room(${rateTurn}, ${max}, ${rateMsOf(r)}, ${now}))) as "nextFreeAt"`;
 }
 
-/** The first rows `q` of a line, by its index. */
+/**
+ * Returns a query for the first `most` jobs of a key queue, read from the queue's index. `where` can refer to a job as
+ * `q`.
+ */
 export const frontOf = (schema: string, line: string, most: string | number, where = 'true'): string => `
   select q.id, q.status, q.line, q.scheduled_at, q.turns, q.rate_turns, ${placeOf('q')} as place from ${schema}.job q
    where q.line = ${line} and ${standsInLine('q')} and ${where} order by q.line, ${placeOf('q')}, q.id limit ${most}`;
 
-/** The id of the failed job that holds a line, or else of its head if that is paused; or null. */
+/**
+ * Returns SQL for the id of the job that blocks a key queue, or null. That is a failed job that holds the queue, or
+ * else the first job of the queue if it is paused.
+ */
 export const blockerOf = (schema: string, line: string): string => `coalesce(
   (select d.id from ${schema}.dead_letter d where d.line = ${line} and ${holdsLine('d')} order by d.line limit 1),
   (select f.id from (${frontOf(schema, line, 1)}) f where f.status = ${STATUS.paused}))`;
 
 /**
- * Rows `(id, turns, rate_turns, kept_until)` of the jobs that hold permits: no more than the nodes have room for. `kept_until` is set for
- * a handler that keeps its permits after a timeout or cancel.
+ * Returns a query for the jobs that hold permits, with the columns `(id, turns, rate_turns, kept_until)`. The result is
+ * small, because its size is bounded by the capacity of the nodes. `kept_until` is set for a handler that keeps its
+ * permits after a timeout or a cancel.
  */
 export const turnHolders = (schema: string, now: string): string => `
   (select j.id, j.turns, j.rate_turns, null::timestamptz as kept_until from ${schema}.job j
@@ -58,7 +80,10 @@ export const turnHolders = (schema: string, now: string): string => `
   union all
   select k.job_id, k.turns, k.rate_turns, k.until from (${keptPermits(now, `${schema}.`)}) k`;
 
-/** For `JSON.parse`. No key of these answers is one that users choose. */
+/**
+ * A reviver for `JSON.parse` that turns properties whose names end in `At` or `Until` into dates. This is safe because
+ * users choose none of the property names in these results.
+ */
 export function reviveTimes(key: string, value: unknown): unknown {
   return typeof value === 'string' && /(At|Until)$/.test(key) ? new Date(value) : value;
 }

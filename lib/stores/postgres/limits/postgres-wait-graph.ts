@@ -1,4 +1,8 @@
-/** `WaitGraph` on PostgreSQL. Every read goes by an index and has a limit, because a batch or a queue may have millions of jobs. */
+/**
+ * Implements `WaitGraph` on PostgreSQL. The graph says which jobs wait for which, so that enqueues, `explain` and
+ * `diagnose` can detect jobs that wait for each other in a cycle. Every read must use an index and have a LIMIT,
+ * because a batch or a key queue can have millions of jobs.
+ */
 import { BATCH_END } from '../../../store/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
 import { batchOf } from '../migrations/0011-steps.js';
@@ -10,17 +14,25 @@ import { LINE_ORDERS, splitTurn } from './stored-turns.js';
 import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
 
 const MAX_ANCESTORS = 1_000;
-/** The first live children of a batch that are read. The healthy ones end, so those of a cycle move up. */
+/**
+ * The number of live children that are read from the start of a batch. Healthy children end, so the children that are
+ * stuck in a cycle are eventually among the first.
+ */
 const MAX_CHILDREN_READ = 100;
-/** Children of one job that are followed. */
+/** The maximum number of children of one job that the search for a cycle follows. */
 const MAX_CHILDREN_FOLLOWED = 5;
-/** A diagnosis reads the waits for so many of the oldest batches, and starts its search at so many of their jobs. */
+/** A diagnosis reads at most this many waits for batches, starting with the oldest batch. */
 const MAX_BATCH_WAITS = 5_000;
+/** The maximum number of waiting parents from which a diagnosis starts to search for cycles. */
 const MAX_STARTS = 200;
 
 const NOW = askedAt('$1');
 
-/** `$1` id. The record of `ctx.all` is open from before the first child is sent, and a redrive of a child does not open it again. */
+/**
+ * Builds the query for the ancestors of the job `$1` that are in an ordered queue and wait for their children. A parent
+ * counts as waiting while its record of `ctx.all` is open. That record is opened before the first child is sent, and a
+ * redrive of a child does not reopen it.
+ */
 const ancestorsText = (schema: string): string => `
 with recursive ancestors as (
   select $1::uuid as id, null::text as turn, 0 as depth
@@ -36,19 +48,25 @@ with recursive ancestors as (
 )
 select id::text, turn from ancestors where turn is not null order by depth`;
 
-/** The live job `j` has left its handler, and waits for nothing but batches. */
+/** Returns an SQL condition that is true if the live job `j` is not running, and waits only for batches of children. */
 const awaitsOnlyChildren = (schema: string, j: string): string =>
   `(${j}.waits and ${j}.status <> ${STATUS.running} and ${j}.scheduled_at > ${NOW}
     and (select bool_and(o.signal is not distinct from '${BATCH_END}') from ${schema}.step_wait o where o.job_id = ${j}.id))`;
 
-/** A query for the first job of the ordered queue of `j`, if that is another job, which waits for its children. */
+/**
+ * Returns a query for the job that blocks `j` in its ordered queue. That is the first job of the queue, if it is
+ * another job and waits only for its children.
+ */
 const parentAhead = (schema: string, j: string): string => `
   select h.id, h.line_order from (${frontOf(schema, `${j}.line`, 1)}) f join ${schema}.job h on h.id = any (array[f.id])
    where ${j}.line_order > ${LINE_ORDER.none} and ${j}.status = ${STATUS.waiting} and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
      and (select ${concurrencyOf('r')} = 1 from ${schema}.limit_rule r where r.name = ${limitOfTurn(`${j}.turns[1]`)})
    limit 1`;
 
-/** `$1` offset, `$2` ids. The children of a stopped batch are being canceled, and only those with an undo need their turn for that. */
+/**
+ * Builds the query for the jobs that the jobs `$2` wait for. `$1` is the clock offset. The children of a stopped batch
+ * are being canceled, so such a child counts only if it must run an undo, which needs a permit.
+ */
 const linksText = (schema: string): string => `
 with asked as materialized (
   select j.id, j.status, j.waits, j.scheduled_at, j.line, j.line_order, j.turns from ${schema}.job j where j.id = any ($2::uuid[])
@@ -68,7 +86,10 @@ select a.id::text, c.id::text, null, null from asked a cross join lateral (
    limit ${MAX_CHILDREN_FOLLOWED}
 ) c where ${awaitsOnlyChildren(schema, 'a')}`;
 
-/** The id of a batch begins with its time, so the waits of a cycle soon are among the first. */
+/**
+ * Builds the query for parents that wait for a batch while they block an ordered queue. Batch ids are ordered by time,
+ * and the waits in a cycle never end. So those waits are soon among the oldest, which the query reads.
+ */
 const blockingParentsText = (schema: string): string => `
 select j.id::text as id
   from (select w.job_id from ${schema}.step_wait w where w.signal = '${BATCH_END}' order by w.signal, w.key limit ${MAX_BATCH_WAITS}) w
@@ -77,7 +98,9 @@ select j.id::text as id
  limit ${MAX_STARTS}`;
 
 export class PostgresWaitGraph implements WaitGraph {
-  /** @param ask - asks within an `ownTransaction`. Without it each question begins one. */
+  /**
+   * @param ask - Sends a query inside an existing `ownTransaction`. By default, each query starts its own transaction.
+   */
   constructor(
     private readonly session: PostgresSession,
     private readonly ask: Ask = (statement, parameters) =>
@@ -101,7 +124,10 @@ export class PostgresWaitGraph implements WaitGraph {
     });
   }
 
-  /** Jobs that wait for a batch while others stand in their ordered queue. Every cycle has such a job. */
+  /**
+   * Returns the jobs that wait for a batch while other jobs are in their ordered queue. Every cycle contains such a
+   * job.
+   */
   async blockingParents(): Promise<string[]> {
     const rows = await this.ask({ text: blockingParentsText(this.session.schema) }, []);
     return rows.map(({ id }) => id as string);

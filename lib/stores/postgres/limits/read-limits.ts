@@ -1,6 +1,7 @@
 /**
- * What people see of limits. No count is kept anywhere, and no index knows limits or keys, since either would slow every job down.
- * So jobs are counted when somebody asks, and only so many are read.
+ * Lists limits and their keys with the numbers of running and waiting jobs, for the limit store and for diagnoses.
+ * There are no stored counters and no index on limits or keys, because either would slow down every job. Instead, jobs
+ * are counted on request, and each count reads a bounded number of rows.
  */
 import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
@@ -21,12 +22,19 @@ import {
 } from './limit-facts.js';
 import { orderedLineOf } from './stored-turns.js';
 
+/** The maximum number of key queues that one count reads. */
 const MOST_LINES = 12_000;
-/** Jobs that are read in those lines, about: shared evenly by their first limits, and there by the lines. */
+/**
+ * The approximate total number of jobs that one count reads from key queues. This budget is split evenly among the
+ * limits, and then among the key queues of each limit. A queue belongs to the first limit of its jobs.
+ */
 const MOST_IN_LINES = 20_000;
-/** A sample with fewer jobs of a kind may have met the one page that has any. */
+/**
+ * A count is extrapolated from the table sample only if the sample has at least this many matching jobs. With fewer,
+ * the sample may have hit the only page that has such jobs.
+ */
 const LEAST_DRAWN = 100;
-/** Holds, and failed jobs that hold lines, whose keys are considered. */
+/** The maximum number of holds, and of failed jobs that block a key queue, that are read to list stopped keys. */
 const MOST_STOPPED = 1_000;
 
 const NOW = askedAt('$1');
@@ -40,13 +48,15 @@ export async function limitNames(session: PostgresSession): Promise<string[]> {
 }
 
 /**
- * Recursive CTEs that end in `counts (subject, running, waiting, approximate)`, and `beyond`, which has a row if lines were left out.
+ * Returns recursive CTEs that produce `counts (subject, running, waiting, approximate)`. A subject is a limit or a key.
+ * The CTE `beyond` has a row if there were too many key queues to read them all.
  *
- * A small table is read whole. In a large one the front of each line is read, so that a short line is counted exactly whatever stands
- * beside it; for what is longer than that the sample of the table speaks.
+ * A small table is read completely. In a large table, the front of each key queue is read, so a short queue is counted
+ * exactly even next to very long queues. The length of a longer queue is estimated from a sample of the table.
  *
- * @param subjects - a query for what a job `j` with `turns` and `rate_turns` counts for.
- * @param ownLine - one that is read further than the others.
+ * @param subjects - A query for the subjects under which a job `j` is counted. The query can read `j.turns` and
+ * `j.rate_turns`.
+ * @param ownLine - SQL for the id of a key queue that is read further than the others.
  */
 function counting(schema: string, subjects: string, ownLine = 'null::uuid'): string {
   const nextLine = (after: string): string => `
@@ -88,14 +98,19 @@ counts as materialized (
 )`;
 }
 
-/** Of a row `c` of `counts`, which may be missing. */
+/**
+ * The count columns for the row `c` of `counts`. The columns have defaults, because a subject without jobs has no row.
+ */
 const COUNTED = `coalesce(c.running, 0) as running, coalesce(c.waiting, 0) as waiting,
          coalesce(c.approximate, exists (select from beyond)) as approximate`;
 
 const isKeyed = (part: keyof StoredDeclaration['keyed']): string =>
   `(r.declared #>> '{keyed,${part}}')::boolean`;
 
-/** `$1` offset, `$2` a name or null. A rate by key has no next start as a whole. */
+/**
+ * Lists the limit named `$2`, or all limits if `$2` is null. `$1` is the clock offset. A rate that applies per key is
+ * ignored for `nextFreeAt`, because each key has its own next start.
+ */
 const selectLimits: MakeStatement = (schema) => ({
   text: `
 with recursive ${counting(schema, `select ${limitOfTurn('turn')} from unnest(j.turns) as turn`)}
@@ -117,7 +132,7 @@ interface LimitRow extends LimitUse {
 }
 
 export async function listLimits(session: PostgresSession, name?: string): Promise<LimitInfo[]> {
-  // Metrics ask again and again, also in apps without limits.
+  // // Skip the expensive count if there are no limits. Metrics call this repeatedly, even in apps that use no limits.
   if (name === undefined && (await limitNames(session)).length === 0) return [];
   return (await read<LimitRow>(session, selectLimits, [name ?? null])).map((row) => {
     const { jobs, keyed, concurrency, rateLimit } = row.declared;
@@ -140,8 +155,9 @@ export async function listLimits(session: PostgresSession, name?: string): Promi
 }
 
 /**
- * `$1` offset, `$2` name, `$3` how many, `$4` a key or null. A job counts under the key of its concurrency and under that of its rate.
- * Keys that are stopped are there without a job too.
+ * Lists the `$3` busiest keys of the limit `$2`, or only the key `$4` if that is not null. `$1` is the clock offset. A
+ * job counts under both its concurrency key and its rate key. Keys that are on hold or blocked by a failed job are
+ * listed even if they have no live jobs.
  */
 const selectKeys: MakeStatement = (schema) => {
   const shared = sharedTurn('$2::text');

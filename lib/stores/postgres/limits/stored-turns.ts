@@ -1,16 +1,22 @@
-/** How the turns of a job stand in its row, and in which line it waits. */
+/**
+ * Converts between the permits that a job needs (`turns`) and the columns that store them. Also computes the id of the
+ * key queue (`line`) in which the job waits. Inserts, outcomes and queries all use this format.
+ */
 import { hash } from 'node:crypto';
 import type { LimitOrder } from '../../../jobs/limits.js';
 import type { JobTurns, Turn } from '../../../jobs/turns.js';
 import type { NewJob } from '../../../store/new-job.js';
 
-/** Index = the column `line_order`. */
+/** The orders of a key queue. The index of each order is its value in the column `line_order`. */
 export const LINE_ORDERS: readonly LimitOrder[] = ['none', 'kept', 'held'];
 
-/** The columns of {@link turnFields} with their types. */
+/** The columns that `turnFields` writes, with their SQL types. */
 export const TURN_COLUMNS_TYPED = 'line uuid, line_order smallint, turns text[], rate_turns text[]';
 
-/** No name of a limit has a tab. */
+/**
+ * Joins a limit name and a key into the stored name of a permit. A tab is a safe separator, because limit names cannot
+ * contain tabs.
+ */
 export const turnText = (limit: string, key: string): string => `${limit}\t${key}`;
 
 export function splitTurn(text: string): { readonly limit: string; readonly key: string } {
@@ -18,16 +24,17 @@ export function splitTurn(text: string): { readonly limit: string; readonly key:
   return { limit: text.slice(0, tab), key: text.slice(tab + 1) };
 }
 
-/** The line of all ordered jobs that have this turn as their first. */
+/** Returns the id of the key queue that holds all ordered jobs whose first limit and key are the given ones. */
 export const orderedLine = (limit: string, key: string): string => idOf(turnText(limit, key));
 
-/** The same in SQL, of a turn. */
+/** Returns SQL that computes the same id as `orderedLine`, from the stored name of a permit. */
 export const orderedLineOf = (turn: string): string =>
   `left(encode(sha256(convert_to(${turn}, 'UTF8')), 'hex'), 32)::uuid`;
 
 /**
- * The inside of a JSON object with the columns of a waiting job. Jobs without an order share a line only when nothing but their due
- * times tells them apart for an admission: so the first of a line speaks for all of it.
+ * Returns the limit columns of a waiting job as the fields of a JSON object, without the braces. Unordered jobs share a
+ * key queue only if they have the same name, version, lane, priority and keys. So if the first job of a queue cannot
+ * start, no other job in that queue can.
  */
 export function turnFields(
   { name, version, lane, priority }: Pick<NewJob, 'name' | 'version' | 'lane' | 'priority'>,
@@ -54,7 +61,7 @@ export function decodeTurns(turns: readonly string[], rateTurns: readonly string
   });
 }
 
-/** 128 bits, which PostgreSQL reads as a uuid. */
+/** Returns a 128-bit hash in hexadecimal, which PostgreSQL accepts as a uuid. */
 function idOf(text: string): string {
   return hash('sha256', text).slice(0, 32);
 }

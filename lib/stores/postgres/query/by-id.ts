@@ -1,4 +1,8 @@
-/** Questions about jobs by their ids: a job, its executions, its status, and how jobs ended. */
+/**
+ * Reads jobs by id for `PostgresJobStore`: a whole job, its executions, its status, or how jobs ended. The queries run
+ * on the app's connections. The queries return JSON strings, so that the app's own `pg` type parsers cannot change the
+ * values.
+ */
 import { isUuid } from '../../../support/input/values.js';
 import type { ExecutionOutcome, JobStatus, TerminalJobStatus } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
@@ -18,13 +22,13 @@ import { askedAt, liveStatus, viewStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 
 const DAY_MS = 86_400_000;
-/** As a bound, it rules nothing out. */
+/** A lower time bound that excludes nothing. */
 const EVER = '-infinity';
 
 /**
- * Looks a job up, first without the partitions that its id rules out: a job cannot have ended before it was made, and a
- * UUIDv7 says when that was (with a day of margin). But it says so by the clock of the node that made it, and a wrong clock
- * must not hide a job: what is not found that way is looked for everywhere.
+ * Looks up a job, at first only in the partitions that can contain the job. A job cannot end before it was created, and
+ * its UUIDv7 contains the creation time, from which a day is subtracted as a margin. That time comes from the clock of
+ * the enqueuing node, which may be wrong. So if the first lookup finds nothing, all partitions are searched.
  */
 export async function findById<T>(
   id: string,
@@ -37,7 +41,10 @@ export async function findById<T>(
   return bound === EVER || found(answer) ? answer : look(EVER);
 }
 
-/** When a UUIDv7 was made, in milliseconds, by the clock of who made it; `undefined` for another id. */
+/**
+ * Returns the time in a UUIDv7, in milliseconds since 1970 by the clock of the node that created the id. Returns
+ * `undefined` for any other kind of id.
+ */
 function idTime(id: string): number | undefined {
   return id[14] === '7' ? Number.parseInt(id.slice(0, 8) + id.slice(9, 13), 16) : undefined;
 }
@@ -46,13 +53,13 @@ function notEndedBefore(id: string, offsetMs: number): string {
   const madeAt = idTime(id);
   if (madeAt === undefined) return EVER;
   const bound = madeAt - DAY_MS + Math.min(0, offsetMs);
-  // An id that is no true UUIDv7 may claim a far future.
+  // // An id that only looks like a UUIDv7 can contain a time in the far future. Such a time is not used as a bound.
   return bound > Date.now() + DAY_MS ? EVER : isoText(new Date(bound));
 }
 
 /**
- * Questions of the application, on its own connections: each row comes as JSON text, which no type parser of the
- * application changes. `$2` is a time bound that spares old partitions, `$3` the clock's offset.
+ * Reads the job `$1` as a JSON string, which the app's `pg` type parsers leave unchanged. `$2` is the earliest end time
+ * to search, which skips old partitions. `$3` is the clock offset.
  */
 const selectJob: MakeStatement = (schema) => ({
   text: `
@@ -75,7 +82,10 @@ export async function getJob(session: PostgresSession, id: string): Promise<JobV
   return row && (await withWaitingFor(session, [decodeJob(row)]))[0];
 }
 
-/** `$3` how many of the last are needed, or null for all: a job that snoozes can have any number. */
+/**
+ * Reads the executions of the job `$1` that did not end before `$2`. `$3` is the number of latest executions that are
+ * needed, or null for all. A job that snoozes can have any number of executions.
+ */
 const selectExecutions: MakeStatement = (schema) => ({
   text: `
 select to_json(v)::text as row from (
@@ -99,7 +109,8 @@ export async function executionsOf(
     id,
     session.offsetMs,
     async (bound) => (await session.read(selectExecutions, [id, bound, last ?? null])).map(decodeExecution),
-    // What the bound hides are the oldest ones.
+    // // The time bound can only hide the oldest executions. So the result is complete if the list starts with
+    // execution 1, or has as many executions as were requested.
     (found) => found[0]?.number === 1 || found.length >= (last ?? Infinity),
   );
 }
@@ -176,16 +187,20 @@ function decodeExecution(row: Row): ExecutionView {
   };
 }
 
-/** What one answer carries of results and error texts, about, as stored; one job's always fits. */
+/**
+ * The approximate maximum size of the results and errors in one reply, by their stored size. The first job is always
+ * included, regardless of its size.
+ */
 const ROOM_BYTES = 2_000_000;
 
 /**
- * `$1` ids, `$2` and `$3` the times between which they may have ended. One snapshot for all: a job that is redriven, or ends,
- * meanwhile is either live or ended.
+ * Builds the query that reports how the jobs `$1` ended. `$2` and `$3` are the earliest and latest end times to search.
+ * All tables are read in one snapshot, so a job that ends or is redriven at that moment appears as either live or
+ * ended.
  *
- * The live table is asked id by id: a join would be read as a scan of all live jobs when many ids are asked for, on the
- * application's connections, whose planner nobody has told otherwise. For who is live that is all. Rows of the others carry
- * their results as pointers to where large values lie; only those that have room in the answer are fetched.
+ * The live table is checked one id at a time. With many ids, the planner would run a join as a scan of all live jobs,
+ * because the app's connections do not force index scans. Live jobs need no further work. For ended jobs, large values
+ * are fetched only if they fit into the reply, and the remaining jobs are reported as `postponed`.
  */
 const endedText = (schema: string, progress: 'progress' | 'null::jsonb'): string => `
 with gone as materialized (
@@ -217,8 +232,10 @@ select w.id::text as id,
 export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema, 'null::jsonb') });
 
 /**
- * The same, and the live ones of the ids `$4` whose marks are no longer `$5`; `$6` is the clock's offset. A mark is the transaction
- * that wrote the row, and its status, which time alone can change: a job that stands still sends nothing. `offset 0` keeps the lookup id by id.
+ * Reports the ended jobs like `selectEnded`, and also the live jobs in `$4` that have changed. `$5` has the mark that
+ * the caller last saw for each job, and `$6` is the clock offset. A mark combines the id of the transaction that wrote
+ * the row with the job's status, because the status can change through time alone. An unchanged job returns no row.
+ * `offset 0` makes the planner look up one id at a time.
  */
 const selectWatched: MakeStatement = (schema) => ({
   text: `${endedText(schema, 'progress')}
@@ -231,12 +248,12 @@ select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) 
 ) l`,
 });
 
-/** The store makes no partition that far ahead. */
+/** An upper time bound that excludes nothing. */
 const NEVER = 'infinity';
 
 /**
- * How jobs ended, in one statement. Without `everywhere` only the days between the oldest id and tomorrow are looked into,
- * with a day of margin: neither old history nor the partitions of days to come cost anything.
+ * Returns how the given jobs ended, in one statement. Unless `everywhere` is true, only the partitions from a day
+ * before the oldest id until tomorrow are searched. So old history and future partitions cost nothing.
  */
 export async function endedJobs(
   session: PostgresSession,
@@ -292,7 +309,7 @@ function decodeEndedJob(v: Json): EndedJob {
     name: v['name'] as string,
     status,
     ...(v['progress'] !== null && { progress: v['progress'] }),
-    // A handler may have returned null, which is not nothing.
+    // // `kept` distinguishes a handler that returned null from a job that has no stored result.
     result: v['kept'] === true ? v['result'] : undefined,
     error: (v['error'] as string | null) ?? undefined,
     executions: v['executions'] as number,

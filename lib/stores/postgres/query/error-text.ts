@@ -1,23 +1,35 @@
-/** Errors in SQL: their first lines, and the groups of jobs/error-group.ts. */
+/**
+ * SQL fragments that extract the first line of a stored error, and compute its error group (see jobs/error-group.ts).
+ * Job searches and the statistics of the dead letter use these fragments.
+ */
 import { ERROR_GROUP } from '../../../jobs/error-group.js';
 
 const HEADLINE_LENGTH = 500;
 
-/** `substr` unpacks no more of a large value than it needs. */
+/**
+ * Returns SQL for the first line of an error, cut to `length`. With `substr`, PostgreSQL decompresses only the start of
+ * a large value.
+ */
 const firstLine = (error: string, length: number): string =>
   `split_part(substr(${error}, 1, ${length}), chr(10), 1)`;
 
-/** The first line, for people. A long one loses its last word whole: half a secret would not be recognized as one. */
+/**
+ * Returns SQL for the first line of an error, for display. When a long line is cut, its last word is removed
+ * completely, because redaction would not recognize a secret that was cut in half.
+ */
 export function headline(error: string): string {
   const line = firstLine(error, HEADLINE_LENGTH);
   return `case when length(${line}) < ${HEADLINE_LENGTH} then ${line} else regexp_replace(${line}, '(^| )[^ ]*$', ' ...') end`;
 }
 
-/** What {@link errorGroup} needs of an error. */
+/** Returns SQL for the part of an error that `errorGroup` takes as its `line`. */
 export const groupedLine = (error: string): string =>
   `coalesce(${firstLine(error, ERROR_GROUP.readLength)}, '') collate "C"`;
 
-/** Computed when asked, so that it holds for the rows of older nodes too. */
+/**
+ * Returns SQL for the id of a job's error group. The id is computed at query time instead of being stored, so grouping
+ * also works for rows that older nodes have written.
+ */
 export function errorGroup(name: string, line: string): string {
   const { varying, comparedLength, hashLength } = ERROR_GROUP;
   const compared = `left(regexp_replace(${line}, '${varying}', '#', 'g'), ${comparedLength})`;

@@ -1,6 +1,7 @@
 /**
- * `find` and `count`. Their SQL holds only the conditions that were asked for and is sent unnamed, so that each is planned for
- * its values.
+ * Builds the queries for `find` and `count`. Bulk actions and statistics use the same conditions. The SQL contains only
+ * the conditions in the filter, and is not sent as a named prepared statement, so that PostgreSQL plans each query for
+ * its actual values.
  */
 import { isUuid } from '../../../support/input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
@@ -19,10 +20,10 @@ import { askedAt, isAtWait, isWaiting, liveStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 import { UNDO } from '../job-codes.js';
 
-/** Where a job can be: each is a table with indexes of its own, so each is asked for itself. */
+/** The three tables in which a job can be. Each table has its own indexes, so each is queried separately. */
 export type JobPlace = 'live' | 'history' | 'dead';
 
-/** The short names of the tables in the texts of `query/`. */
+/** The SQL alias of each table. The conditions in this file refer to the tables by these aliases. */
 export const ALIASES: Readonly<Record<JobPlace, string>> = { live: 'j', history: 'h', dead: 'd' };
 
 export const TABLES: Readonly<Record<JobPlace, string>> = {
@@ -31,29 +32,35 @@ export const TABLES: Readonly<Record<JobPlace, string>> = {
   dead: 'dead_letter',
 };
 
-/** `schema.table alias`. */
+/** Returns the qualified name of a table followed by its alias, such as `"ratchet".job j`. */
 export const tableOf = (schema: string, place: JobPlace): string =>
   `${schema}.${TABLES[place]} ${ALIASES[place]}`;
 
 const IN_HISTORY = ['succeeded', 'canceled'] as const;
 
-/** Nothing ends before it is made; a day for clocks that were set back. */
+/**
+ * A job cannot end before it was created, so a filter on the creation time also bounds the end time. This margin allows
+ * for a clock that was set back.
+ */
 const MARGIN = `interval '1 day'`;
 
-/** The parameters of a text that is put together; the same value is sent once. */
+/** Collects the parameters of a query while its SQL is built. A value that is used several times is sent once. */
 export class Parameters {
   readonly values: unknown[] = [];
   readonly #known = new Map<unknown, string>();
 
-  /** @param offsetMs - of the store's clock: it decides whether a job with limits or waits is pending or waiting. */
+  /**
+   * @param offsetMs - The offset of the store's clock. The time decides whether a job with limits or waits counts as
+   * pending or waiting.
+   */
   constructor(private readonly offsetMs = 0) {}
 
-  /** The store's time. */
+  /** Returns SQL for the store's current time. */
   now(): string {
     return askedAt(this.add(this.offsetMs, 'float8'));
   }
 
-  /** The placeholder for a value, with its cast. */
+  /** Adds a value, and returns its placeholder with a cast, such as `$1::text`. */
   add(value: string | number | readonly unknown[], type: string): string {
     const key = typeof value === 'object' ? value : `${type} ${String(value)}`;
     const known = this.#known.get(key) ?? `$${String(this.values.push(value))}::${type}`;
@@ -62,7 +69,7 @@ export class Parameters {
   }
 }
 
-/** The tables in which the query can find something at all. */
+/** Returns the tables that can contain jobs which match the query. */
 export function placesOf({ statuses, ended, errorGroups, limit }: JobQuery): JobPlace[] {
   const asked = (some: readonly string[]): boolean =>
     statuses === undefined || statuses.some((status) => some.includes(status));
@@ -75,8 +82,9 @@ export function placesOf({ statuses, ended, errorGroups, limit }: JobQuery): Job
 }
 
 /**
- * The query as conditions on one table, joined by `and`. Only what is asked for becomes text, so that the planner sees which
- * index serves: ids and business keys have one, ended_at prunes the partitions of history.
+ * Translates the query into an SQL condition on one table. Only the filters that are set become SQL, so that the
+ * planner sees which index applies. Ids and business keys have indexes, and a bound on `ended_at` skips partitions of
+ * the history.
  */
 export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parameters): string {
   const column = (name: string): string => `${ALIASES[place]}.${name}`;
@@ -84,7 +92,7 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
   const anyOf = (name: string, values: readonly (string | number)[] | undefined, type: string): void => {
     const [only] = values ?? [];
     if (values?.length === 1 && only !== undefined) {
-      // Of one value an index has the ids in order.
+      // // Use `=` for a single value, because an index can then return the matching rows in id order.
       conditions.push(`${column(name)} = ${parameters.add(only, type)}`);
     } else if (values) conditions.push(`${column(name)} = any (${parameters.add(values, `${type}[]`)})`);
   };
@@ -162,7 +170,8 @@ function statusCondition(
   if (!isPending && live.includes('waiting')) {
     const now = parameters.now();
     const others = live.filter((status) => status !== 'waiting');
-    // An arm for each partial index, so that a backlog of due jobs need not be read.
+    // // Each alternative of the OR matches one partial index, so PostgreSQL does not have to read a backlog of due
+    // jobs.
     const arms = [
       `${WAITING} and (${isWaiting('j', now)} or j.waits is true)`,
       ...[PENDING, SUSPECT].map((jobs) => `${jobs} and j.scheduled_at > ${now} and j.waits is true`),
@@ -183,21 +192,21 @@ const time = (date: Date, parameters: Parameters): string => parameters.add(isoT
 const bounded = (range: TimeRange | undefined): boolean =>
   range?.from !== undefined || range?.until !== undefined;
 
-/** A text that was put together, and what goes with it. */
+/** The SQL of a dynamically built query, with the values of its parameters. */
 export interface ComposedQuery {
   readonly text: string;
   readonly parameters: readonly unknown[];
 }
 
-/** What a page shows as it is stored. */
+/** The columns that a page of jobs returns exactly as they are stored. */
 const AS_STORED = `${SHOWN}, progress, scheduled_at, begun_at, executions, failures, crashes`;
 
 const IN_BRIEF = AS_STORED.replaceAll(/, (metadata|progress|version)\b/g, '');
 
-/** What all three tables have, by the same name. */
+/** The columns that have the same name in all three job tables. */
 const SHARED = `${AS_STORED}, payload, claim_seq`;
 
-/** What they have under names, or from sources, of their own. */
+/** The columns whose source differs between the three job tables. `OTHERS_OF` has their expressions for each table. */
 const OTHERS = 'status, result, error, ended_at, node, pause_requested, bucket, undoing';
 const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> = {
   live: (
@@ -208,18 +217,23 @@ const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> 
   dead: () => `'failed', null::jsonb, d.error, d.ended_at, d.node, false, null::uuid, false`,
 };
 
-/** What one page carries of large values, about, as stored; one job's always fit. */
+/**
+ * The approximate maximum size of the large values in one page, by their stored size. The first job is always included,
+ * regardless of its size.
+ */
 const MOST_BYTES = 8_000_000;
 const LARGE = ['payload', 'result', 'error', 'progress', 'metadata', 'tags'];
 
 /**
- * A page by id, newest first; `undefined` when nothing can match. Each table gives a page of its own, which its index on the id
- * serves in order (the partitions of history are merged), and the three are merged. Payloads and nodes are looked up for the
- * rows of the page alone. Not by the view: under it the planner joins every payload first.
+ * Builds the query for one page of jobs, ordered by id with the newest first. Returns `undefined` if no job can match.
  *
- * One row more than the page has is looked for, and counted in `found`. Large values come along as pointers to where they lie;
- * the page ends where they would be more than an answer should have, and only those that are in it are fetched.
- * A `brief` page has none of them, and only the first line of an error.
+ * Each table supplies its own page in order from its index on the id, and these pages are merged. Payloads and nodes
+ * are looked up only for the rows of the final page. The view `jobs` is not used, because the planner would then join
+ * every payload first.
+ *
+ * The query looks for one row more than the page size, so the column `found` shows whether more jobs follow. The page
+ * ends early if its large values would exceed `MAX_PAGE_BYTES`, and values beyond that point are never fetched. A
+ * `brief` page has no payloads, results, progress or metadata, and only the first line of each error.
  */
 export function findJobs(
   schema: string,
@@ -285,7 +299,7 @@ export async function findPage(
   return { jobs, more: Number(rows[0]?.['found'] ?? 0) > rows.length };
 }
 
-/** How many jobs the query means. Reads no payload. */
+/** Counts the jobs that match the query, without reading any payload. */
 export async function countJobs(session: PostgresSession, query: JobQuery): Promise<number> {
   const places = placesOf(query);
   if (places.length === 0) return 0;

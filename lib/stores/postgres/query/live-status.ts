@@ -1,35 +1,51 @@
 /**
- * The status that people see of a live job. A job with limits is stored as waiting from its enqueue on, so that no plain claim takes it;
- * but until it is due it shows, and is found, as `pending`. A job that has left at a wait is stored like one that is due later; until a
- * signal, a batch or its timer makes it due it shows as `waiting`.
+ * SQL fragments for the status that users see for a live job. All queries that show or filter by status use these
+ * fragments. The shown status differs from the stored status in two cases:
+ *
+ * - A job with limits is stored as waiting from its enqueue on, so that ordinary claims skip it. The job is shown as
+ *   `pending` until it is due.
+ * - A job that has stopped at a wait in its handler is stored like a job that is due later. The job is shown as
+ *   `waiting` until a signal, a batch or its timer makes it due.
  */
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { STATUS } from '../job-codes.js';
 
-/** The store's time for a question; `offset` is a parameter. Unlike `storeClock` it is the same for all rows, and can bound an index scan. */
+/**
+ * Returns SQL for the store's time at the start of the statement. `offset` is the placeholder of the clock offset.
+ * Unlike `storeClock`, the value is the same for all rows, and can therefore bound an index scan.
+ */
 export const askedAt = (offset: string): string =>
   `(statement_timestamp() + ${offset}::float8 * interval '1 millisecond')`;
 
-/** The live job `j` has left at a wait that has not ended, and is not paused. Never null. */
+/**
+ * Returns an SQL condition that is true if the live job `j` has stopped at a wait that has not ended, and is not
+ * paused. The condition is never null.
+ */
 export const isAtWait = (j: string, now: string): string =>
   `(${j}.waits is true and ${j}.status in (${STATUS.pending}, ${STATUS.waiting}) and ${j}.scheduled_at > ${now})`;
 
-/** Of a row `j` that is stored as waiting: no limit holds it back yet. Never null. */
+/**
+ * Returns an SQL condition that is true if the job `j` has limits but is not due yet, so no limit is delaying it. Use
+ * this for a job that is stored as waiting. The condition is never null.
+ */
 const awaitsItsTime = (j: string, now: string): string =>
   `(${j}.line is not null and ${j}.scheduled_at > ${now})`;
 
-/** The live job `j` waits for a limit. */
+/** Returns an SQL condition that is true if the live job `j` waits for a limit. */
 export const isWaiting = (j: string, now: string): string =>
   `(${j}.status = ${STATUS.waiting} and not ${awaitsItsTime(j, now)})`;
 
 const NAMES = `(array[${LIVE_STATUSES.map((status) => `'${status}'`).join(', ')}])`;
 
-/** The status of the live job `j`, as text. */
+/** Returns SQL for the status that users see for the live job `j`, as a string. */
 export const liveStatus = (j: string, now: string): string =>
   `case when ${isAtWait(j, now)} then 'waiting' when ${j}.status = ${STATUS.waiting} and ${awaitsItsTime(j, now)} then 'pending'
         else ${NAMES}[${j}.status + 1] end`;
 
-/** The status of the row `v` of the view `jobs`, which knows neither lines nor the store's clock. */
+/**
+ * Returns SQL for the status that users see for the row `v` of the view `jobs`. The view knows neither key queues nor
+ * the store's clock, so the status is read from the live table when the view may be wrong.
+ */
 export const viewStatus = (schema: string, v: string, now: string): string =>
   `case when ${v}.status = 'waiting' or (${v}.status = 'pending' and ${v}.executions > 0 and ${v}.scheduled_at > ${now})
         then (select ${liveStatus('w', now)} from ${schema}.job w where w.id = ${v}.id) else ${v}.status end`;

@@ -1,4 +1,8 @@
-/** Says of jobs that are `waiting` what they wait for. Its cost goes by the jobs that are asked about and those that run, not by those that wait. */
+/**
+ * Finds out what jobs with the status `waiting` are waiting for, to fill in `waitingFor` for `get`, `find` and
+ * `explain`. The cost depends on the number of requested jobs and running jobs. The cost must not grow with the number
+ * of jobs that wait.
+ */
 import type { JobView, WaitingFor } from '../../../store/job-control.js';
 import type { WaitBranch } from '../../../store/step-store.js';
 import {
@@ -27,7 +31,10 @@ import { LINE_ORDER } from '../job-codes.js';
 
 const NOW = askedAt('$1');
 
-/** `$1` offset, `$2` ids. Also answers for a job that has started since its status was read. */
+/**
+ * Builds the query that reads what the jobs `$2` wait for. `$1` is the clock offset. The query also returns a row for a
+ * job that has started since its status was read.
+ */
 const waitingText = (schema: string): string => `
 with asked as materialized (
   select j.id, j.line, j.line_order, j.turns, j.rate_turns, ${placeOf('j')} as place
@@ -72,14 +79,15 @@ interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
   readonly line_order: number;
   readonly turns: readonly string[];
   readonly rate_turns?: readonly string[];
-  /** For each turn; null where its limit was never declared. */
+  /** The state of the limit for each entry of `turns`, or null if that limit was never declared. */
   readonly limits: readonly (Partial<TurnFacts> | null)[];
 }
 
 /**
- * By id; one that has ended meanwhile is left out.
+ * Returns what each job waits for, by job id. A job that has ended in the meantime is left out.
  *
- * @param ask - within a transaction that goes by the indexes (`setForStep`): a line may have a million jobs.
+ * @param ask - Sends the query, and must use a transaction that forces index scans (`setForStep`), because a key queue
+ * can have a million jobs.
  */
 export async function whatJobsWaitFor(
   ask: Ask,
@@ -107,9 +115,9 @@ export async function whatJobsWaitFor(
 }
 
 /**
- * The same jobs, the waiting ones with `waitingFor`. Asks nothing when there is none.
+ * Returns the jobs, with `waitingFor` added to each job whose status is `waiting`. Sends no query if no job is waiting.
  *
- * @param ask - as for {@link whatJobsWaitFor}; without it a transaction is begun.
+ * @param ask - Sends the query, as for `whatJobsWaitFor`. If omitted, the query runs in a new transaction.
  */
 export async function withWaitingFor<Job extends Pick<JobView, 'id' | 'status'>>(
   session: PostgresSession,
