@@ -1,3 +1,7 @@
+/**
+ * Notifies other processes when a job whose result they await ends on this node. `WorkerNode` starts and stops it.
+ * These signals only save time: a waiting process also polls the database, so a lost signal is harmless.
+ */
 import type { EngineEvents } from '../events/engine-events.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
 import type { ClusterMessages } from './cluster-messages.js';
@@ -8,18 +12,21 @@ export interface AwaitedEndsParts {
   readonly clock: Clock;
 }
 
-/** Beyond it the oldest are forgotten: whoever awaits them asks the database all the same. */
+/**
+ * The maximum number of jobs to remember. The oldest job is dropped first, and its caller gets the result by polling.
+ */
 const MOST = 1_000;
-/** Who waits for longer than this hears of the end when he asks. */
+/** How long a job is remembered. A caller that waits longer gets the result by polling. */
 const KEPT_MS = 600_000;
 
 /**
- * Remembers the jobs of which other processes have said that somebody awaits them, and tells the cluster when this node records
- * the end of one. While there are none it hears no event, so that jobs that nobody awaits cost nothing.
+ * Remembers the jobs that other processes have announced as `awaited`, and sends an `ended` signal when this node
+ * records the end of such a job. Engine events are only subscribed to while a job is awaited, so other jobs cost
+ * nothing.
  */
 export class AwaitedEnds {
   readonly #parts: AwaitedEndsParts;
-  /** Oldest first: until when each is kept. */
+  /** Maps the id of each awaited job to the time at which its entry expires. The oldest entry comes first. */
   readonly #untilMs = new Map<string, number>();
   #leave: (() => void) | undefined;
   #unsubscribes: (() => void)[] = [];
@@ -33,7 +40,8 @@ export class AwaitedEnds {
   start(): void {
     const { messages } = this.#parts;
     this.#leave ??= messages.onSignal((signal) => {
-      // The end of a job that this process awaits is no news to it; another may await it as well, and says so.
+      // This process needs no signal for a job that it awaits itself. If another process awaits the same job, that
+      // process sends its own `awaited` signal.
       if (messages.isOwn(signal)) return;
       if (signal.kind === 'awaited') this.#remember(signal.jobId);
       else if (signal.kind === 'ended') this.#forget(signal.jobId);

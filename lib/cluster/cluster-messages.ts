@@ -1,3 +1,7 @@
+/**
+ * Sends and receives wakeups and signals. The client, the worker and the schedules use this class instead of calling
+ * the coordinator directly. It must never throw, even if a custom coordinator does: a lost message only delays a job.
+ */
 import { describeError } from '../errors/describe-error.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -12,16 +16,20 @@ import type {
 } from '../store/cluster-coordinator.js';
 
 /**
- * Tells this process first and the cluster second. Everything that makes work available, or cuts it off, speaks through
- * here and after its commit. It never throws, whatever coordinator the user wrote: a hint that is lost costs latency only.
- * What is told runs in the async context of nobody: whoever happens to enqueue must not be a part of it.
+ * Delivers each message to the listeners in this process first, and then to other nodes through the coordinator. Code
+ * that makes jobs available or cancels them calls this class after its commit.
+ *
+ * Messages are sent in Ratchet's own async context, so that listeners do not inherit the context of the code that
+ * enqueued the job.
  */
 export class ClusterMessages {
   static readonly #logger = loggerOf('RatchetCluster');
 
   readonly #wakeupListeners = new Listeners<Wakeup>();
   readonly #signalListeners = new Listeners<ClusterSignal>();
-  /** What fails now: said once, until it works again. */
+  /**
+   * The coordinator methods that are currently failing. Each failure is logged only once, until the method works again.
+   */
   readonly #failing = new Set<string>();
 
   constructor(
@@ -36,7 +44,7 @@ export class ClusterMessages {
     });
   }
 
-  /** As {@link ClusterMessages.newWork}, to other nodes only. */
+  /** Sends a wakeup like {@link ClusterMessages.newWork}, but only to other nodes. */
   newWorkElsewhere(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
     inOwnContext(() => {
       this.#ask('notifyNewWork', () => this.coordinator.notifyNewWork(priority, this.source, lane, hint));
@@ -51,19 +59,25 @@ export class ClusterMessages {
     });
   }
 
-  /** Whether this process sent it. Two processes may have the same node id for a while: good enough for a hint. */
+  /**
+   * True if the signal came from this process. Two processes can briefly share a node id, so the result may be wrong,
+   * which is acceptable because signals are only hints.
+   */
   isOwn({ source }: Pick<ClusterSignal, 'source'>): boolean {
     return source === this.source;
   }
 
-  /** Hears this process and the cluster. Returns the function that unregisters. */
+  /**
+   * Registers a listener for wakeups from this process and from other nodes. Returns a function that removes the
+   * listener.
+   */
   onWakeup(listener: (wakeup: Wakeup) => void): () => void {
     return this.#register(this.#wakeupListeners, listener, 'registerWakeupListener', () =>
       this.coordinator.registerWakeupListener(listener),
     );
   }
 
-  /** As {@link ClusterMessages.onWakeup}, for one lane. */
+  /** Registers a listener like {@link ClusterMessages.onWakeup}, but only for the wakeups of one lane. */
   onWakeupOf(lane: string, listener: (wakeup: Wakeup) => void): () => void {
     return this.onWakeup((wakeup) => {
       if (wakeup.lane === lane) listener(wakeup);
@@ -76,7 +90,10 @@ export class ClusterMessages {
     );
   }
 
-  /** Hears that messages of the cluster may have been missed: whoever relies on them looks for itself. */
+  /**
+   * Registers a listener that is called when messages from other nodes may have been missed, such as after a reconnect.
+   * The listener should then check the database.
+   */
   onCatchUp(listener: () => void): () => void {
     const unregister = this.#ask('registerCatchUpListener', () =>
       this.coordinator.registerCatchUpListener(listener),
@@ -86,7 +103,7 @@ export class ClusterMessages {
     };
   }
 
-  /** Whether messages of other nodes arrive now, as far as the coordinator can tell. */
+  /** True if the coordinator reports that messages from other nodes are currently arriving. */
   get connected(): boolean {
     return this.#ask('health', () => this.coordinator.health())?.state === 'connected';
   }
@@ -105,7 +122,10 @@ export class ClusterMessages {
     };
   }
 
-  /** A user's method may throw, and may be asynchronous although the port is not: a rejection would end the process. */
+  /**
+   * Calls a method of the coordinator, and logs any failure. A custom coordinator may throw, or may return a promise
+   * although the interface is synchronous. An unhandled rejection would end the process.
+   */
   #ask<T>(method: string, call: () => T): T | undefined {
     try {
       const answer = call();
@@ -128,7 +148,8 @@ export class ClusterMessages {
     if (this.#failing.has(method)) return;
     this.#failing.add(method);
     ClusterMessages.#logger.error(
-      `the coordinator's ${method}() failed, so other nodes hear of work when they poll: ${redactedMessage(error)}`,
+      `The coordinator's ${method}() failed. Nodes still find new jobs by polling, so jobs may start later. ` +
+        `Cause: ${redactedMessage(error)}`,
       describeError(error).stack,
     );
   }
@@ -138,11 +159,11 @@ function isThenable(value: unknown): value is PromiseLike<unknown> {
   return typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function';
 }
 
-/** Those who hear one kind of message. One that throws stops neither the others nor the one who tells. */
+/** The listeners for one kind of message. A listener that throws affects neither the other listeners nor the sender. */
 export class Listeners<Message> {
   readonly #listeners = new Set<{ readonly hear: (message: Message) => void }>();
 
-  /** Returns the function that unregisters. A function that is added twice is called twice. */
+  /** Adds a listener, and returns a function that removes it. A listener that is added twice is called twice. */
   add(hear: (message: Message) => void): () => void {
     const listener = { hear };
     this.#listeners.add(listener);
@@ -154,7 +175,8 @@ export class Listeners<Message> {
       try {
         hear(message);
       } catch {
-        // Somebody's committed enqueue, or a socket's data event, is below us on the stack.
+        // Ignore the listener's error. It must not fail the caller, which may be an enqueue that has already committed,
+        // or the data handler of a socket.
       }
     }
   }

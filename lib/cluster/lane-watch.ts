@@ -1,5 +1,9 @@
+/**
+ * Warns about lanes that no live node serves, which usually means that a name is misspelled or that nodes are missing.
+ * The enqueue path, the maintenance tasks and `FallbackBuckets` call it. It must never delay or fail an enqueue.
+ */
 import type { OnApplicationBootstrap } from '@nestjs/common';
-import { counted, nearest, showValue } from '../errors/wording.js';
+import { counted, listOf, nearest, showValue } from '../errors/wording.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { JOB_PRIORITIES, priorityOf } from '../jobs/priority.js';
 import { guardedLogger, type LineLogger } from '../support/logging/line-logger.js';
@@ -10,52 +14,62 @@ import type { StarvingAnswer, StarvingStream } from '../store/upkeep.js';
 import type { NodeRegistry } from '../store/node-registry.js';
 import type { Clock } from '../support/timing/clock.js';
 
-/** What a look at the nodes has found is good for so long. */
+/** How long the list of live nodes is cached before it is read again. */
 const LOOK_EVERY_MS = 30_000;
-/** A lane is told once in so long. */
+/** The minimum time between two warnings about the same lane name. */
 const LINE_EVERY_MS = 60_000;
-/** A line names so many, and counts the rest. */
+/** The maximum number of names that a log line lists. Further names are only counted. */
 const MOST_NAMED = 10;
-/** More lanes at once are no misspelling. */
+/** The maximum number of lanes that can wait for a check. So many unknown lanes cannot be explained by a typo. */
 const MOST_DOUBTED = 1_000;
-/** From so many jobs on the store has stopped counting. */
+/** The store stops counting due jobs at this number. */
 const COUNTED = 1_000;
 
 const SERVE_IT =
-  'let a node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose definition names it)';
+  'To serve the lane, add it to the serveLanes option of a node. On a node without serveLanes, ' +
+  'add it to the lanes option, or register a handler whose job definition uses the lane.';
 
 export interface LaneWatchParts {
   readonly store: Pick<NodeRegistry, 'nodes' | 'unservedLanes'>;
   readonly settings: WorkerSettings;
-  /** Asked once discovery is done. */
+  /** The registered handlers. They are only read after Nest has discovered all of them. */
   readonly handlers: Pick<HandlerRegistry, 'all' | 'lanes'>;
   readonly clock: Pick<Clock, 'monotonicMs'>;
   readonly logger: Pick<LineLogger, 'warn'>;
 }
 
 /**
- * Notices lanes that no live node serves, and warns of them: as a rule a name is misspelt, or nodes are missing. There are three occasions:
+ * Detects lanes that no live node serves, in three situations:
  *
- * - An enqueue or a handler names the lane ({@link LaneWatch.note}). Nobody waits for the answer: an unknown lane makes it read the list
- *   of nodes, in the background and now and then. While no node lives, it says nothing.
- * - Due jobs wait in it ({@link LaneWatch.sweep}).
- * - They have waited for long, and this node could run them ({@link LaneWatch.starving}): `FallbackBuckets` acts on that.
+ * - An enqueue or a handler uses the lane ({@link LaneWatch.note}). For an unknown lane, the list of nodes is read in
+ *   the background, at most once per `CHECK_EVERY_MS`. No warning is logged while there are no live nodes at all.
+ * - Due jobs are waiting in the lane ({@link LaneWatch.sweep}).
+ * - Due jobs have waited for a long time, and this node could run them ({@link LaneWatch.starving}). `FallbackBuckets`
+ *   then opens a bucket for the lane.
  *
- * Waiting jobs count only when two looks in a row find them, so that a cluster that starts or rolls is no news.
- * Intake and the node each have an instance, which logs under their name.
+ * Waiting jobs only count if two consecutive checks find them, so that a starting cluster or a rolling deploy causes no
+ * warning. The enqueue path and the worker each have their own instance, with their own logger.
  */
 export class LaneWatch implements OnApplicationBootstrap {
-  /** The lanes of this process and, as of the last look, of all nodes. A field, since every enqueue reads it. */
+  /**
+   * The lanes that this process serves, plus the lanes of all nodes at the last check. This is a plain field for speed,
+   * because every enqueue reads it.
+   */
   served: ReadonlySet<string> = new Set();
   readonly #parts: LaneWatchParts;
   #knowsOwn = false;
   #nodes = 0;
   #lookedAtMs = Number.NEGATIVE_INFINITY;
   #looking: Promise<void> | undefined;
-  /** Lanes to judge when the look is done, with who named them. */
+  /**
+   * The unknown lanes to check once the list of nodes has been read. Each value says what used the lane, for the
+   * warning.
+   */
   readonly #doubted = new Map<string, string>();
   readonly #lines: Throttle;
-  /** The lanes that the last sweep found, with the names of jobs that were told, if any were. */
+  /**
+   * The unserved lanes that the last sweep found. Each value lists the job names that were logged for the lane, if any.
+   */
   #waiting = new Map<string, string | undefined>();
   #starving: readonly string[] = [];
 
@@ -64,24 +78,36 @@ export class LaneWatch implements OnApplicationBootstrap {
     this.#lines = new Throttle({ clock: parts.clock, gapMs: LINE_EVERY_MS });
   }
 
-  /** Handlers, too, name lanes: in a process that runs none of them, nothing else would say so. */
+  /**
+   * Checks the lanes of all registered handlers. In a process that runs no jobs, a misspelled lane in a job definition
+   * would otherwise go unnoticed.
+   */
   onApplicationBootstrap(): void {
     const owners = new Map<string, string[]>();
     for (const { definition, owner } of this.#parts.handlers.all())
       owners.set(definition.lane, [...(owners.get(definition.lane) ?? []), owner]);
     for (const [lane, names] of owners) {
-      this.#doubt(lane, `the definition of ${listed([...new Set(names)])} names lane ${showValue(lane)}`);
+      this.#doubt(
+        lane,
+        `Lane ${showValue(lane)} is set in the job definition of ${listed([...new Set(names)])}`,
+      );
     }
   }
 
-  /** A job goes into the lane. Cannot throw. */
+  /**
+   * Records that a job is being enqueued into `lane`, and warns in the background if no node serves that lane. Never
+   * throws.
+   */
   note(lane: string): void {
     if (this.served.has(lane) || this.#doubted.has(lane)) return;
     if (this.#nodes === 0 && this.#hasJustLooked()) return;
-    this.#doubt(lane, `a job was enqueued into lane ${showValue(lane)}`);
+    this.#doubt(lane, `A job was enqueued into lane ${showValue(lane)}`);
   }
 
-  /** One node of the cluster does it, every minute. A lane is told once, and again when other names of jobs turn up in it. */
+  /**
+   * Warns about due jobs in lanes that no node serves. One node of the cluster calls this every minute. Each lane is
+   * logged once, and again when the names of its waiting jobs change.
+   */
   async sweep(): Promise<void> {
     const { store, logger } = this.#parts;
     const found = await store.unservedLanes();
@@ -92,13 +118,18 @@ export class LaneWatch implements OnApplicationBootstrap {
       this.#waiting.set(lane, list);
       if (list === undefined || list === before.get(lane)) continue;
       logger.warn(
-        `lane "${lane}": ${due}${due >= COUNTED ? ' or more' : ''} due jobs that no running node serves, the oldest for ` +
-          `${Math.round(oldestMs / 1_000)} s: ${list}; ${SERVE_IT}, correct the lane where they are enqueued, or cancel them`,
+        `No running node serves lane "${lane}", which has ` +
+          `${due >= COUNTED ? `${due} or more due jobs` : counted(due, 'due job')} (${list}). ` +
+          `The oldest job has been due for ${Math.round(oldestMs / 1_000)} s. ` +
+          `Serve the lane, fix the lane name where the jobs are enqueued, or cancel the jobs. ${SERVE_IT}`,
       );
     }
   }
 
-  /** The lanes of an answer that this node may serve: all that starve `now`, and those that did at the last look and `still` do. */
+  /**
+   * Returns the starving lanes that this node is allowed to serve. A lane is starving if its due jobs have waited too
+   * long for a node. `now` lists all such lanes, and `still` lists those that were also starving at the previous check.
+   */
   starving({ streams }: StarvingAnswer): { now: readonly string[]; still: readonly string[] } {
     const { serveLanes } = this.#parts.settings;
     const now = [...new Set(streams.map(({ lane }) => lane))].filter(
@@ -109,13 +140,13 @@ export class LaneWatch implements OnApplicationBootstrap {
     return { now, still };
   }
 
-  /** This node has opened a fallback bucket because of that answer. */
+  /** Logs a warning that this node has opened a fallback bucket for `lane`, with the waiting jobs and the fix. */
   tellFallback(lane: string, { streams, served }: StarvingAnswer): void {
     const ofLane = streams.filter((stream) => stream.lane === lane);
     this.#parts.logger.warn(fallbackLine(lane, ofLane, served));
   }
 
-  /** Resolves when no look at the nodes is under way. For tests. */
+  /** Resolves when the list of nodes is no longer being read. Only tests call this. */
   async settled(): Promise<void> {
     await this.#looking;
   }
@@ -139,7 +170,7 @@ export class LaneWatch implements OnApplicationBootstrap {
     return this.#parts.clock.monotonicMs() - this.#lookedAtMs < LOOK_EVERY_MS;
   }
 
-  /** Never rejects. */
+  /** Reads the lanes of all live nodes, and then checks the unknown lanes against them. Never rejects. */
   async #look(): Promise<void> {
     const { store, clock } = this.#parts;
     try {
@@ -147,7 +178,8 @@ export class LaneWatch implements OnApplicationBootstrap {
       this.#nodes = found.length;
       this.served = new Set([...this.#ownLanes(), ...found.flatMap(({ lanes }) => lanes)]);
     } catch {
-      // Whoever enqueues hears of a database that is away; this is a line of the log.
+      // Ignore the error, because this query only serves a warning. If the database is unreachable, the enqueue itself
+      // reports that.
       this.#nodes = 0;
     }
     this.#lookedAtMs = clock.monotonicMs();
@@ -166,19 +198,25 @@ export class LaneWatch implements OnApplicationBootstrap {
   #tell(lane: string, what: string): void {
     const served = [...this.served].sort();
     const near = nearest(lane, served);
-    const others = served.length === 0 ? 'none' : listed(served.map((name) => showValue(name)));
-    const meant = near === undefined ? '' : ` did you mean ${showValue(near)}?`;
+    const others =
+      served.length === 0
+        ? 'The live nodes serve no lanes at all.'
+        : `Served lanes: ${listed(served.map((name) => showValue(name)))}.`;
+    const meant = near === undefined ? '' : ` Did you mean ${showValue(near)}?`;
     this.#parts.logger.warn(
-      `${what}, which no live node serves;${meant} served are ${others}; correct the name, or ${SERVE_IT}`,
+      `${what}, but no live node serves this lane.${meant} ${others} Fix the name, or serve the lane. ${SERVE_IT}`,
     );
   }
 }
 
-/** For a lane that a person has named in an action. While no node serves any lane, nothing can be said. */
+/**
+ * Returns a warning if no node serves the lane that a user named in an action, such as a pause. Returns `undefined` if
+ * the lane is served, or if `served` is empty and so there are no names to compare with.
+ */
 export function misspeltLane(lane: string, served: readonly string[]): string | undefined {
   if (served.length === 0 || served.includes(lane)) return undefined;
   const near = nearest(lane, served);
-  return `no node serves lane ${showValue(lane)}${near === undefined ? '' : `; did you mean ${showValue(near)}?`}`;
+  return `No node serves lane ${showValue(lane)}.${near === undefined ? '' : ` Did you mean ${showValue(near)}?`}`;
 }
 
 function listed(names: readonly string[]): string {
@@ -186,18 +224,22 @@ function listed(names: readonly string[]): string {
   return names.slice(0, MOST_NAMED).join(', ') + more;
 }
 
-/** One line: which jobs, since when, and what is missing in the configuration. */
+/** Builds the warning for a fallback bucket: which jobs are waiting, for how long, and what the configuration lacks. */
 function fallbackLine(lane: string, streams: readonly StarvingStream[], served: readonly string[]): string {
   const jobs = streams.map(({ priority, due, oldestMs, names }) => {
     const count = due >= COUNTED ? `${due} or more due jobs` : counted(due, 'due job');
-    return `${count} of priority ${priorityOf(priority)}, the oldest for ${Math.round(oldestMs / 1_000)} s (${[...names].sort().join(', ')})`;
+    return (
+      `${count} of priority ${priorityOf(priority)} ` +
+      `(${[...names].sort().join(', ')}; the oldest has been due for ${Math.round(oldestMs / 1_000)} s)`
+    );
   });
-  const rest = 'a fallback bucket of this node runs them until one does';
+  const rest = 'Until that is fixed, this node runs the jobs in a fallback bucket.';
   const near = nearest(lane, served);
   if (!served.includes(lane)) {
     return (
-      `no live node serves lane "${lane}": ${jobs.join('; ')}; ${rest}; add it to lanes, or fix the name where they are enqueued` +
-      (near === undefined ? '' : `; nearest: ${near}`)
+      `No live node serves lane "${lane}", which has ${listOf(jobs, 'and')}. ${rest} ` +
+      'Add the lane to the lanes option, or fix the lane name where the jobs are enqueued.' +
+      (near === undefined ? '' : ` Did you mean "${near}"?`)
     );
   }
   const priorities = JOB_PRIORITIES.filter((name) =>
@@ -205,7 +247,8 @@ function fallbackLine(lane: string, streams: readonly StarvingStream[], served: 
   );
   const options = priorities.map((name) => `lanes.${lane}.buckets.${name}`);
   return (
-    `no live node serves priority ${priorities.join(', ')} of lane "${lane}": ${jobs.join('; ')}; ${rest}; ` +
-    `give ${options.join(', ')} a bucket on some node, or cancel them`
+    `No live node serves priority ${listOf(priorities, 'or')} of lane "${lane}", ` +
+    `which has ${listOf(jobs, 'and')}. ${rest} ` +
+    `Set ${listOf(options, 'and')} to at least 1 on some node, or cancel the jobs.`
   );
 }

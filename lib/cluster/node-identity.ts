@@ -1,13 +1,22 @@
+/**
+ * Declares `NodeIdentityProvider`, which gives this process its node id, and the default implementation.
+ * `RatchetModule` provides it to the worker and to everything else that needs the id.
+ */
 import { randomBytes } from 'node:crypto';
 import { hostname } from 'node:os';
 
-/** Says who this process is. Override it to keep one id over restarts (a pod name): its work then comes back at once. */
+/**
+ * Provides the node id of this process. Implement it to keep the same id across restarts, such as a pod name. A
+ * restarted node then recovers the jobs of its previous process immediately.
+ */
 export abstract class NodeIdentityProvider {
-  /** At most 64 characters, unique among the processes that run now. */
+  /** Returns the node id. It must have at most 64 characters, and must be unique among the running processes. */
   abstract nodeId(): string;
 }
 
-/** `hostname-pid-8hex`, cut to 64 characters. */
+/**
+ * The default node id: `<hostname>-<pid>-<8 random hex digits>`. The hostname is shortened to fit into 64 characters.
+ */
 export class DefaultNodeIdentity extends NodeIdentityProvider {
   readonly #id: string;
 

@@ -1,20 +1,25 @@
-/** Ratchet's leases as the store of `@nestjs/locks`. That package is known by shape: nothing of it is imported. */
+/**
+ * Lets apps use Ratchet's leases as the lock store of `@nestjs/locks`. This file must not import that package, because
+ * the package is optional. Matching interfaces are declared here instead.
+ */
 import type { FactoryProvider, Type } from '@nestjs/common';
 import { FencingUnsupportedError, InvalidLockArgumentError } from '../errors/lock-errors.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import { type FencedLeases, LockStore } from '../store/lock-store.js';
 
-/** What {@link RatchetLocks.acquire} comes to. */
+/** The result of {@link RatchetLocks.acquire}: whether the lock was acquired and, if so, its fencing token. */
 export type LockAcquisition = { acquired: true; fencingToken: number } | { acquired: false };
 
-/** `LocksStorage` of `@nestjs/locks`. */
+/** The part of `LocksStorage` from `@nestjs/locks` that Ratchet uses. */
 export interface LocksRegistry {
   registerSource(source: RatchetLocks): void;
 }
 
 /**
- * Keeps the locks of `@nestjs/locks` in Ratchet's database, by that database's clock. Each method rejects with an
- * `InvalidLockArgumentError`, or with a `StoreError` while the database is away.
+ * Stores the locks of `@nestjs/locks` in Ratchet's database. Locks expire by the database's clock.
+ *
+ * Each method rejects with `InvalidLockArgumentError` if an argument is invalid, or with `StoreError` if the database
+ * is unreachable.
  *
  * @example
  * ```ts
@@ -28,14 +33,14 @@ export interface LocksRegistry {
 export class RatchetLocks {
   readonly #leases: FencedLeases;
 
-  /** @throws FencingUnsupportedError for a `lockStore` of the app's that has no `fencedLeases`. */
+  /** @throws FencingUnsupportedError if your app has a custom `lockStore` that does not implement `fencedLeases`. */
   constructor(store: LockStore, storage?: LocksRegistry) {
     if (!store.fencedLeases) throw new FencingUnsupportedError(store.constructor.name);
     this.#leases = store.fencedLeases();
     storage?.registerSource(this);
   }
 
-  /** The provider that makes one, and registers it with `LocksStorage`. */
+  /** Returns a Nest provider that creates a `RatchetLocks` and registers it with `LocksStorage`. */
   static for(storage: Type<LocksRegistry>): FactoryProvider<RatchetLocks> {
     return {
       provide: RatchetLocks,
@@ -44,18 +49,23 @@ export class RatchetLocks {
     };
   }
 
-  /** Takes a key that nobody holds, not even `owner`, for `ttl` milliseconds. The token is greater than all that the key had before. */
+  /**
+   * Acquires the lock `key` for `ttl` milliseconds. Returns `acquired: false` if the lock is already held, even by the
+   * same `owner`. The fencing token is greater than every earlier token for this key.
+   */
   async acquire(key: string, owner: string, ttl: number): Promise<LockAcquisition> {
     const fencingToken = await this.#leases.acquire(...readLock(key, owner), read('ttl', ttl, TTL));
     return fencingToken === undefined ? { acquired: false } : { acquired: true, fencingToken };
   }
 
-  /** Holds it for `ttl` milliseconds from now. False: `owner` does not hold it, or no longer. */
+  /**
+   * Extends the lock until `ttl` milliseconds from now. Returns `false` if `owner` does not currently hold the lock.
+   */
   async renew(key: string, owner: string, ttl: number): Promise<boolean> {
     return this.#leases.renew(...readLock(key, owner), read('ttl', ttl, TTL));
   }
 
-  /** Frees it. False: `owner` did not hold it, or no longer. */
+  /** Releases the lock. Returns `false` if `owner` does not currently hold the lock. */
   async release(key: string, owner: string): Promise<boolean> {
     return this.#leases.release(...readLock(key, owner));
   }
@@ -63,9 +73,9 @@ export class RatchetLocks {
 
 const TEXT = accept.when(
   (value): value is string => typeof value === 'string' && value !== '',
-  'a text that is not empty',
+  'a non-empty string',
 );
-const TTL = accept.durationIn(1, Infinity, 'milliseconds, from 1 to 100 years');
+const TTL = accept.durationIn(1, Infinity, 'a duration in milliseconds, from 1 ms to 100 years');
 const STORAGE = accept.when(
   (value): value is Type => typeof value === 'function' && 'registerSource' in Object(value.prototype),
   'the class LocksStorage of @nestjs/locks',

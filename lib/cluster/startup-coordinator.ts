@@ -1,3 +1,7 @@
+/**
+ * Declares `StartupCoordinator`, which apps inject to run a startup task on only one replica. `RatchetModule` provides
+ * the implementation that uses leases, and the test kit provides the implementation for a single process.
+ */
 import { randomInt } from 'node:crypto';
 import { InvalidStartupActionError } from '../errors/boot-errors.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
@@ -6,10 +10,13 @@ import type { NodeRef } from '../store/membership.js';
 import type { LockStore } from '../store/lock-store.js';
 
 /**
- * Lets one replica do at boot what would be waste, or a crowd, if all of them did it. Ask from any hook, with `worker: false`
- * too. It saves work and guarantees nothing: after `ttl` the next one may begin, whether or not the first has ended.
+ * Lets a single replica run a startup task that would be wasteful, or cause too much load, if every replica ran it. You
+ * can call it from any lifecycle hook, also with `worker: false`.
  *
- * @example One replica warms the cache; one that starts within the next ten minutes finds it warm.
+ * This class only saves work, and does not guarantee mutual exclusion. After `ttl`, another replica may start the task
+ * even if the first replica is still running it.
+ *
+ * @example One replica fills the cache. Replicas that start within the next ten minutes skip this task.
  * ```ts
  * @Injectable()
  * class CacheWarmer implements OnApplicationBootstrap {
@@ -33,36 +40,42 @@ import type { LockStore } from '../store/lock-store.js';
  */
 export abstract class StartupCoordinator {
   /**
-   * Whether this process is to do it. For the process that has it already: yes, and for `ttl` from now.
+   * Tries to reserve a task for this process. Returns `true` if this process should run the task. If this process
+   * already holds the reservation, the result is `true` and the reservation is extended to `ttl` from now.
    *
-   * @param action - what is to be done: any text of at most 200 characters, the same in all replicas.
-   * @param ttl - from 1 ms on; nobody else gets it for so long, unless it is released. Milliseconds, or text with a unit.
-   * @throws InvalidStartupActionError, StoreError when the database is away.
+   * @param action - The name of the task, with at most 200 characters. All replicas must use the same name.
+   * @param ttl - How long other processes are kept from the task, unless you call `release`. A number of milliseconds
+   * or a string such as `'10m'`, at least 1 ms.
+   * @throws InvalidStartupActionError if an argument is invalid.
+   * @throws StoreError if the database is unreachable.
    */
   abstract tryAcquire(action: string, ttl: Duration): Promise<boolean>;
   /**
-   * Somebody else may do it. Does nothing when this process does not have it.
+   * Releases the reservation, so that another process may run the task. Does nothing if this process does not hold the
+   * reservation.
    *
-   * @throws InvalidStartupActionError, StoreError when the database is away.
+   * @throws InvalidStartupActionError if `action` is invalid.
+   * @throws StoreError if the database is unreachable.
    */
   abstract release(action: string): Promise<void>;
 }
 
 const ACTION_LENGTH = 200;
-/** So that actions of the app never meet the leases of the engine. */
+/** The prefix of the lease names, which keeps the app's task names from colliding with Ratchet's own leases. */
 const PREFIX = 'startup:';
-/** Exclusive, as the largest that `randomInt` takes. */
+/** The exclusive upper bound for a random epoch. It is within the range that `randomInt` accepts. */
 const EPOCHS = 2 ** 47;
 
 /**
- * The process as the owner of a lease, not the node: at boot the node has no epoch yet, and with `worker: false` it
- * never has one. Epochs of nodes are positive, so a negative one is nobody's, and another one in each process.
+ * Returns a lease owner that identifies this process instead of the node. A node has no epoch yet at startup, and never
+ * gets one with `worker: false`. Real epochs are positive, so a random negative epoch matches no node, and differs for
+ * each process.
  */
 export function processRef(nodeId: string): NodeRef {
   return { id: nodeId, epoch: String(-randomInt(1, EPOCHS)) };
 }
 
-/** The one over leases. */
+/** The default `StartupCoordinator`, which reserves each task with a lease in the `LockStore`. */
 export class LeaseStartupCoordinator extends StartupCoordinator {
   readonly #locks: LockStore;
   readonly #process: NodeRef;
@@ -75,7 +88,8 @@ export class LeaseStartupCoordinator extends StartupCoordinator {
 
   override async tryAcquire(action: string, ttl: Duration): Promise<boolean> {
     const name = nameOf(action);
-    const allowed = "milliseconds from 1 on, or a text like '30s' or '10m'";
+    const allowed =
+      "a duration of at least 1 ms (a number of milliseconds, or a string such as '30s' or '10m')";
     const ttlMs = readArgument('ttl', ttl, accept.durationIn(1, Infinity, allowed));
     return this.#locks.tryLock(name, ttlMs, this.#process);
   }
@@ -85,7 +99,9 @@ export class LeaseStartupCoordinator extends StartupCoordinator {
   }
 }
 
-/** For tests without a database: a process that is alone. */
+/**
+ * A `StartupCoordinator` for tests without a database. It assumes a single process, so `tryAcquire` always succeeds.
+ */
 export class LoneStartupCoordinator extends StartupCoordinator {
   override tryAcquire(): Promise<boolean> {
     return Promise.resolve(true);

@@ -1,4 +1,7 @@
-/** `nestjs-ratchet/amqp`: wakeups through a fanout exchange of RabbitMQ, with one queue for each node, which goes with it. */
+/**
+ * The entry point `nestjs-ratchet/amqp`. It sends wakeups through a fanout exchange of RabbitMQ. Each node has its own
+ * queue, which the broker deletes when the node disconnects.
+ */
 import { randomUUID } from 'node:crypto';
 import { promisify } from 'node:util';
 import type * as Amqp from 'amqplib';
@@ -12,7 +15,7 @@ import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from 
 export type { BrokerOptions, BrokerSource };
 
 /**
- * Carries wakeups and signals over AMQP 0-9-1.
+ * Carries wakeups and signals between nodes over AMQP 0-9-1, for example through RabbitMQ.
  *
  * @example
  * ```ts
@@ -21,13 +24,18 @@ export type { BrokerOptions, BrokerSource };
  */
 export class AmqpCoordinator extends BrokerCoordinator {
   /**
-   * @param source - a URL, options of `amqplib` (its second argument as `socketOptions`), or a connection of `amqplib` or
-   * `amqp-connection-manager`. A connection gets one channel more, and is never closed. One of `amqplib` comes back after an outage
-   * only if it was made with `recovery`.
-   * @throws InvalidOptionError, BrokerPackageMissingError
+   * @param source - A URL, connection options of `amqplib`, or an existing connection of `amqplib` or
+   * `amqp-connection-manager`. In the options, `socketOptions` is passed as the second argument of amqplib's `connect`.
+   * Ratchet opens one channel on an existing connection, and never closes that connection. An `amqplib` connection only
+   * reconnects after an outage if it was created with `recovery`.
+   * @throws InvalidOptionError if `source` or an option is invalid.
+   * @throws BrokerPackageMissingError if `amqplib` is needed but not installed.
    */
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>);
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * This overload does not accept strings for numbers or booleans. It comes last, so that `Parameters<>` gives the
+   * exact option types.
+   */
   constructor(source: BrokerSource, options?: BrokerOptions);
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>) {
     super(brokerOf(source), options);
@@ -35,16 +43,17 @@ export class AmqpCoordinator extends BrokerCoordinator {
 }
 
 interface Manager {
-  /** Undefined until it has connected, and while it reconnects. */
+  /** The current connection. It is undefined before the manager first connects, and while the manager reconnects. */
   readonly connection: Amqp.ChannelModel | undefined;
 }
 
-/** The broker keeps no more for a node that has stopped reading. */
+/** The maximum number of messages that the broker keeps for a node that has stopped reading its queue. */
 const QUEUE_LENGTH = 1_000;
+/** How often to check whether a channel can be requested from the app's connection. */
 const LOOK_MS = 50;
 const CLOSED_FOR_GOOD =
-  "the app's connection is closed, and a plain one of amqplib never reconnects: restart the process, and give a URL, " +
-  'a connection with recovery, or one of amqp-connection-manager';
+  "The app's connection is closed, and a plain amqplib connection never reconnects. Restart the process. " +
+  'To avoid this, pass a URL, a connection with the recovery option, or a connection of amqp-connection-manager.';
 
 const reader = new SourceReader({
   coordinator: 'AmqpCoordinator',
@@ -74,13 +83,19 @@ function ofConnection(connection: Amqp.ChannelModel): Broker {
   };
 }
 
-/** Not by the manager's own channels: they queue without bound while it is away. */
+/**
+ * Opens plain channels on the manager's current connection. The manager's own channel wrappers are not used, because
+ * they buffer messages without a limit during an outage.
+ */
 function ofManager(manager: Manager): Broker {
   const nextChannel = channelsOf(manager);
   return { name: 'AMQP', open: async (link) => join(await nextChannel(link), link) };
 }
 
-/** Asks for one at a time: a blocked connection answers nothing, and each request would use up one of the app's channel numbers. */
+/**
+ * Returns a function that opens a channel, with at most one request in flight. A connection that the broker has blocked
+ * does not reply, and each further request would use up one of the app's channel numbers.
+ */
 function channelsOf(holder: Manager): (link: Link) => Promise<Amqp.ConfirmChannel> {
   let asking = false;
   return async (link) => {
@@ -99,7 +114,8 @@ function ofOptions({ url: given, socketOptions, ...options }: ClientOptions): Br
   const [ignored] = Object.keys(options);
   if (url && ignored)
     reader.refuse(
-      `${ignored} beside url, where amqplib ignores it; put it into the URL, or into socketOptions`,
+      `the option ${ignored} together with url, so amqplib would ignore that option. ` +
+        'Move it into the URL or into socketOptions.',
     );
   const { connect } = reader.load('amqplib').exported as typeof Amqp;
   return {
@@ -110,12 +126,13 @@ function ofOptions({ url: given, socketOptions, ...options }: ClientOptions): Br
         clientProperties: { connection_name: 'ratchet' },
         ...(socketOptions as object | undefined),
         recovery: undefined,
-        // amqplib waits for the answer to its goodbye, and has no other way to give a socket up.
+        // On close, amqplib waits for a reply from the broker. This signal is the only way to destroy the socket if no
+        // reply comes.
         signal: link.closeSignal(),
       };
       const connection = await connect(url?.href ?? options, settings);
       connection.on('error', link.lose);
-      connection.on('blocked', (why) => link.lose(new Error(`the broker blocks publishers: ${why}`)));
+      connection.on('blocked', (why) => link.lose(new Error(`the broker has blocked publishing: ${why}`)));
       link.onClose(() => connection.close());
       return join(await connection.createConfirmChannel(), link);
     },
@@ -126,7 +143,8 @@ async function join(channel: Amqp.ConfirmChannel, link: Link): Promise<Send> {
   const exchange = link.channel;
   channel.on('error', link.lose).on('close', link.lose);
   link.onClose(() => channel.close());
-  // It outlasts its queues: to publish to an exchange that is gone would close the channel of a process that only sends.
+  // The exchange must not be deleted together with its last queue. Publishing to a missing exchange would close the
+  // channel of a process that only sends.
   await channel.assertExchange(exchange, 'fanout', { durable: false });
   if (link.listens) {
     const queue = `${exchange}.${randomUUID()}`;
@@ -136,11 +154,14 @@ async function join(channel: Amqp.ConfirmChannel, link: Link): Promise<Send> {
       durable: false,
       maxLength: QUEUE_LENGTH,
     });
-    // Before the binding, which may be refused: only a queue that has had a consumer deletes itself.
+    // Start the consumer before binding the queue, because the broker may reject the binding. A queue is only deleted
+    // automatically if it has had a consumer.
     await channel.consume(
       queue,
       (message) =>
-        message ? link.hear(message.content.toString()) : link.lose(new Error('its queue was deleted')),
+        message
+          ? link.hear(message.content.toString())
+          : link.lose(new Error("this node's queue was deleted")),
       { noAck: true },
     );
     await channel.bindQueue(queue, exchange, '');

@@ -1,4 +1,9 @@
-/** What the coordinators over Redis, NATS and AMQP share: one link after the other, until the close. It loads no client. */
+/**
+ * The base class of the Redis, NATS and AMQP coordinators. It opens a `Link` (one connection to the broker), and
+ * replaces each lost link until the coordinator is closed. `RatchetModule` imports this file, so it must not load a
+ * client package.
+ */
+import { asSentence } from '../../errors/wording.js';
 import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../coordinators/broadcast-coordinator.js';
 import {
@@ -18,37 +23,55 @@ import { inOwnContext, realTime, sleep, Waiters } from '../../support/timing/clo
 import { type Broker, ClosedForGood, Link } from './link.js';
 import { withoutSecrets } from './source.js';
 
-/** The same for all brokers. */
+/** The options of `RedisCoordinator`, `NatsCoordinator` and `AmqpCoordinator`. */
 export interface BrokerOptions {
   /**
-   * The channel, subject or exchange. Set it where apps with different databases share a broker.
+   * The name of the Redis channel, NATS subject or AMQP exchange. Set this if apps with different databases share a
+   * broker.
    *
    * @defaultValue `ratchet.<schema>`
    */
   readonly channel?: string | undefined;
-  /** How often the connection is tested with a message. @defaultValue `'15s'` */
+  /**
+   * How often Ratchet sends a test message to check the connection, from 100 ms to 1 hour.
+   *
+   * @defaultValue `'15s'`
+   */
   readonly pingInterval?: Duration | undefined;
-  /** The longest wait for a connection, or for an answer. @defaultValue `'10s'` */
+  /**
+   * How long Ratchet waits for a connection or a reply from the broker, from 100 ms to 1 hour.
+   *
+   * @defaultValue `'10s'`
+   */
   readonly timeout?: Duration | undefined;
 }
 
-/** What the module knows, and the app that made the coordinator need not repeat. */
+/** The settings that `RatchetModule` passes to a broker coordinator, so that your app does not have to repeat them. */
 export interface BrokerHost {
+  /** The database schema of Ratchet. The default channel name is derived from it. */
   readonly schema: string;
-  /** A process without a worker tells, but never listens. */
+  /** True if this process runs jobs. A process that does not run jobs only sends messages, and never subscribes. */
   readonly worker: boolean;
+  /** Called when the state of the connection changes. */
   readonly onHealth?: (health: CoordinatorHealth) => void;
 }
 
-/** What every broker takes as one plain name: NATS has wildcards, and RabbitMQ keeps `amq.` for itself. */
+/**
+ * Matches the channel names that all brokers treat as a plain name. NATS has wildcard characters, and RabbitMQ reserves
+ * the prefix `amq.`.
+ */
 const CHANNEL = /^(?!amq\.)(?=.{1,200}$)[\w:-]+(\.[\w:-]+)*$/;
 const CHANNEL_WORDS =
-  'up to 200 letters, digits, _, - and :, with single dots between them, not beginning with amq.';
-/** How the three brokers say that they will not let us in. */
+  'a name of up to 200 letters, digits, "_", "-", ":" and dots. ' +
+  'The name cannot start with "amq.", start or end with a dot, or have two dots in a row.';
+/** Matches the errors with which Redis, NATS and RabbitMQ reject a login or deny a permission. */
 const REFUSED =
   /WRONGPASS|NOAUTH|NOPERM|\bAUTH\b|authori[sz]ation|authentication|permission|ACCESS.REFUSED|ConnectionOpenOk/i;
 
-/** Connects in the background, so a broker that is away delays neither the boot nor an enqueue. */
+/**
+ * The base class of the coordinators that use a message broker. It connects in the background, so an unreachable broker
+ * delays neither the start of the app nor an enqueue.
+ */
 export abstract class BrokerCoordinator extends BroadcastCoordinator {
   readonly #logger = loggerOf('RatchetCoordinator');
   readonly #once = new Throttle();
@@ -71,16 +94,20 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     this.#timing = timing;
   }
 
-  /** Called by `RatchetModule`. */
+  /** Gives the coordinator the module's settings. `RatchetModule` calls this method, so your app does not need to. */
   serve(host: BrokerHost): void {
     this.#host = host;
     if (!this.#link || !this.#isOpen()) return;
-    // A provider of the app has registered a listener already, and that link knew no schema.
+    // A provider of the app has already registered a listener, which opened a link before the schema was known. Drop
+    // that link, so that the next link uses the right channel.
     this.#hearing.turn({ state: 'connecting' });
     this.#link.lose();
   }
 
-  /** Called by Nest. So a process that only enqueues hears of a wrong password at boot too, and its first wakeup does not wait. */
+  /**
+   * Connects when Nest starts the app. This way, a process that only enqueues also reports a wrong password at startup,
+   * and its first wakeup does not wait for a connection.
+   */
   onApplicationBootstrap(): void {
     this.connect();
   }
@@ -93,7 +120,10 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     if (this.#isOpen()) this.#running ??= inOwnContext(() => this.#run());
   }
 
-  /** Waits out an outage, which has been told already. Only these texts wait here: later messages are merged, and bounded. */
+  /**
+   * Sends the strings to the broker, and waits for the next connection during an outage. The outage is logged
+   * elsewhere. Only this one batch waits here, while later messages are merged in a buffer of limited size.
+   */
   protected override async broadcast(texts: readonly string[]): Promise<void> {
     this.connect();
     await this.#nextLink.wait(this.#hearing.health.state === 'connected' || !this.#isOpen());
@@ -130,7 +160,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     }
   }
 
-  /** Makes a link, and returns when that is lost and closed. */
+  /** Opens a link and pings it regularly. Returns after the link has been lost and closed. */
   async #keepLink(): Promise<void> {
     const host = this.#host;
     const { schema, worker } = host;
@@ -157,7 +187,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   }
 
   #up(doing: string): void {
-    if (this.#hearing.health.state === 'connecting') this.#logger.log(doing);
+    if (this.#hearing.health.state === 'connecting') this.#logger.log(asSentence(doing));
     this.#hearing.up(doing);
     this.#nextLink.tell();
     this.caughtUp();
@@ -166,11 +196,12 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   #down(doing: string, error: unknown): void {
     const reason = withoutSecrets(reasonOf(error));
     const mend = REFUSED.test(reason)
-      ? 'check the user, the password and their permissions'
-      : 'check that the broker runs and can be reached';
+      ? "Check the user name, the password and the user's permissions."
+      : 'Check that the broker is running and reachable.';
     this.#hearing.down(
       `${this.#broker.name}: ${reason}`,
-      `not ${doing} (${redactSecrets(reason)}): work is found by polling; ${mend}; trying again`,
+      `Not ${doing} (${redactSecrets(reason)}). ` +
+        `Nodes find new jobs by polling while Ratchet tries to reconnect. ${mend}`,
     );
     if (error instanceof ClosedForGood && this.#once.allows())
       this.#logger.error(`${this.#broker.name}: ${redactSecrets(reason)}`);

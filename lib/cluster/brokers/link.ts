@@ -1,39 +1,47 @@
 /**
- * One connection to a broker, from the attempt to make it until it is lost. It is never mended: the coordinator makes the next.
- * So no client's own reconnecting, queueing or resubscribing is relied on, and all clients behave alike.
+ * A link is one connection to a broker, from the attempt to connect until the connection is lost. A lost link is never
+ * repaired: `BrokerCoordinator` opens a new link instead. This makes all client packages behave alike, because Ratchet
+ * does not rely on their own reconnecting, buffering or resubscribing.
  */
 import { randomUUID } from 'node:crypto';
 import { inTime, realTime, sleep, within } from '../../support/timing/clock.js';
 
-/** Sends a text to all on the channel, this process too. Resolves when the broker has it. */
+/**
+ * Sends a string to all subscribers of the channel, including this process. Resolves when the broker has received it.
+ */
 export type Send = (text: string) => Promise<unknown>;
 
-/** All that differs between brokers. They carry texts, and never look into them. */
+/**
+ * The part of a coordinator that is specific to one broker. An implementation only carries strings, and never parses
+ * them.
+ */
 export interface Broker {
-  /** For logs and health, without credentials: `Redis at cache:6379`. */
+  /** The broker's name for logs and health checks, such as `Redis at cache:6379`. It contains no credentials. */
   readonly name: string;
-  /** Connects and, if the link `listens`, subscribes. Needs no time limit and no retry. */
+  /** Connects, and subscribes if `link.listens` is true. The caller takes care of timeouts and retries. */
   open(link: Link): Promise<Send>;
 }
 
-/** Thrown by `open` where the app's own connection will never come back. Its message holds the mend. */
+/**
+ * Thrown by `Broker.open` if a connection that the app passed in will never reconnect. The message includes the fix.
+ */
 export class ClosedForGood extends Error {}
 
 export interface LinkParts {
   readonly channel: string;
   readonly replyMs: number;
-  /** Left out in a process that only sends. */
+  /** Receives each incoming message. Undefined in a process that only sends. */
   readonly onText: ((text: string) => void) | undefined;
 }
 
 const PING = 'ratchet-ping:';
-/** For each thing that is closed: a black hole answers no goodbye. */
+/** How long to wait for each resource to close. An unreachable broker never confirms the close. */
 const CLOSE_MS = 300;
 
 export class Link {
   readonly channel: string;
   readonly listens: boolean;
-  /** The longest wait for the broker. */
+  /** The maximum time to wait for a connection or a reply from the broker. */
   readonly replyMs: number;
   readonly #onText: LinkParts['onText'];
   readonly #lost = new AbortController();
@@ -49,25 +57,31 @@ export class Link {
     this.#onText = onText;
   }
 
-  /** For the broker to call with each text that arrives. */
+  /** The `Broker` implementation calls this with each string that arrives on the channel. */
   readonly hear = (text: string): void => {
     if (text === this.#ping) this.#onEcho();
     else if (!text.startsWith(PING) && !this.#lost.signal.aborted) this.#onText?.(text);
   };
 
-  /** Ends all waits. The first reason counts. */
+  /** Marks the link as lost, which ends all pending waits. Only the reason from the first call is kept. */
   readonly lose = (reason?: unknown): void => {
     this.#lost.abort(reason ?? new Error('the connection ended'));
   };
 
-  /** Notes how to close something. What has opened too late is closed at once, and this throws, so that nothing more is opened. */
+  /**
+   * Registers a function that closes a resource together with the link. If the link is already lost, the resource is
+   * closed immediately and this method throws, so that the caller opens nothing more.
+   */
   onClose(close: () => unknown): void {
     this.#closers.push(close);
     if (this.#lost.signal.aborted) void this.close();
     this.#lost.signal.throwIfAborted();
   }
 
-  /** For the option `signal` of a socket. It is aborted once all that is noted after it has been closed. */
+  /**
+   * Returns a signal for the `signal` option of a socket. When the link closes, the signal is aborted after all
+   * resources that were registered later have been closed.
+   */
   closeSignal(): AbortSignal {
     const closed = new AbortController();
     this.onClose(() => closed.abort());
@@ -79,23 +93,26 @@ export class Link {
   }
 
   async send(texts: readonly string[]): Promise<void> {
-    await this.#inTime('no answer', () => Promise.all(texts.map(async (text) => this.#send?.(text))));
+    await this.#inTime('no reply', () => Promise.all(texts.map(async (text) => this.#send?.(text))));
   }
 
-  /** A socket that has died without a word looks like peace, and so does a subscription that was dropped: only an echo is proof. */
+  /**
+   * Sends a test message and, if the link listens, waits for it to come back. A dead socket or a dropped subscription
+   * looks the same as a quiet channel, so only an echo proves that the link works.
+   */
   async ping(): Promise<void> {
     const echo = new Promise<void>((resolve) => (this.#onEcho = resolve));
     await this.send([this.#ping]);
-    if (this.listens) await this.#inTime('its own message did not come back', () => echo);
+    if (this.listens) await this.#inTime('the test message did not come back', () => echo);
   }
 
-  /** Rejects as soon as the link is lost. */
+  /** Waits for `ms` milliseconds, but rejects as soon as the link is lost. */
   async rest(ms: number): Promise<void> {
     await sleep(realTime, ms, this.#lost.signal, { background: true });
     this.#lost.signal.throwIfAborted();
   }
 
-  /** What was opened last goes first. Bounded, and never rejects. */
+  /** Closes the link's resources in the reverse order of opening. Each close has a time limit. Never rejects. */
   async close(): Promise<void> {
     this.lose();
     for (const close of this.#closers.splice(0).reverse()) {
@@ -103,7 +120,10 @@ export class Link {
     }
   }
 
-  /** Any failure loses the link. Throws what was lost first: a client's event says more than the rejection that follows it. */
+  /**
+   * Runs `work` with a timeout, and marks the link as lost on any failure. Throws the first reason for the loss,
+   * because a client's error event usually has more detail than the rejection that follows.
+   */
   async #inTime<T>(otherwise: string, work: () => Promise<T>): Promise<T> {
     const { signal } = this.#lost;
     const late = (): Error => new Error(`${otherwise} within ${this.replyMs} ms`);

@@ -1,4 +1,7 @@
-/** `nestjs-ratchet/nats`: wakeups on a subject of core NATS, through `@nats-io/transport-node` or `nats`. It needs no JetStream. */
+/**
+ * The entry point `nestjs-ratchet/nats`. It sends wakeups on a subject of core NATS, through the package
+ * `@nats-io/transport-node` or `nats`. JetStream is not needed.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { Socket } from 'node:net';
@@ -12,7 +15,7 @@ import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from 
 export type { BrokerOptions, BrokerSource };
 
 /**
- * Carries wakeups and signals over NATS.
+ * Carries wakeups and signals between nodes over NATS.
  *
  * @example
  * ```ts
@@ -21,12 +24,17 @@ export type { BrokerOptions, BrokerSource };
  */
 export class NatsCoordinator extends BrokerCoordinator {
   /**
-   * @param source - URLs with commas between them, or options or a connection of `@nats-io/transport-node` or `nats`. A connection
-   * is shared and never closed; make it with `maxReconnectAttempts: -1`.
-   * @throws InvalidOptionError, BrokerPackageMissingError
+   * @param source - One or more comma-separated URLs, or the connection options or an existing connection of
+   * `@nats-io/transport-node` or `nats`. Ratchet shares an existing connection with your app, and never closes it.
+   * Create such a connection with `maxReconnectAttempts: -1`, so that it always reconnects.
+   * @throws InvalidOptionError if `source` or an option is invalid.
+   * @throws BrokerPackageMissingError if a NATS package is needed but not installed.
    */
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>);
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * This overload does not accept strings for numbers or booleans. It comes last, so that `Parameters<>` gives the
+   * exact option types.
+   */
   constructor(source: BrokerSource, options?: BrokerOptions);
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>) {
     super(
@@ -38,7 +46,7 @@ export class NatsCoordinator extends BrokerCoordinator {
   }
 }
 
-/** What both packages have in common. */
+/** The members of a connection that exist in both `@nats-io/transport-node` and `nats`. */
 interface Connection {
   readonly options?: { readonly noEcho?: boolean };
   getServer(): string;
@@ -54,7 +62,7 @@ interface Connection {
   close(): Promise<void>;
 }
 
-/** Each package names a forbidden subject in a place of its own. */
+/** A status event of a connection. The two NATS packages report a forbidden subject in different fields. */
 interface Status {
   readonly type: string;
   readonly error?: { readonly subject?: string };
@@ -63,7 +71,8 @@ interface Status {
 
 const NEW_SOCKETS = 'net.client.socket';
 const CLOSED_FOR_GOOD =
-  "the app's connection is closed for good: restart the process, and make it with maxReconnectAttempts: -1, or give a URL";
+  "The app's connection is permanently closed. Restart the process. " +
+  'To avoid this, create the connection with maxReconnectAttempts: -1, or pass a URL.';
 
 const reader = new SourceReader({
   coordinator: 'NatsCoordinator',
@@ -75,7 +84,8 @@ const reader = new SourceReader({
 function ofConnection(connection: Connection): Broker {
   if (connection.options?.noEcho) {
     reader.refuse(
-      'a connection with noEcho, on which it cannot test that messages arrive; give another one, or a URL',
+      'a connection with noEcho, so Ratchet cannot test that its messages arrive. ' +
+        'Pass a connection without noEcho, or a URL.',
     );
   }
   let current: Link | undefined;
@@ -83,7 +93,8 @@ function ofConnection(connection: Connection): Broker {
     name: brokerName('NATS', connection.getServer() || undefined),
     open(link) {
       if (connection.isClosed()) throw new ClosedForGood(CLOSED_FOR_GOOD);
-      // Once for all links: a connection never forgets who has asked for its status.
+      // Watch the connection only once, for all links. A connection never removes its status listeners, so one listener
+      // per link would leak.
       if (!current) watch(connection, () => current ?? link);
       current = link;
       return Promise.resolve(join(connection, link));
@@ -95,7 +106,7 @@ function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
   const urls = (url === undefined ? listOf(servers).map(withScheme) : listOf(url)).map((one) =>
     reader.url(one),
   );
-  const [first = reader.refuse('no server; name at least one')] = urls;
+  const [first = reader.refuse('an empty list of servers. Name at least one server.')] = urls;
   const secure = urls.some(({ protocol }) => protocol === 'tls:');
   const hosts = urls.map(({ host }) => host);
   const { connect } = reader.load('@nats-io/transport-node', 'nats').exported as {
@@ -114,7 +125,7 @@ function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
       const connection = await closingSockets(link, () =>
         connect({
           ...settings,
-          // A server that is silent must leave time for the others.
+          // Divide the timeout among the servers, so that a server that does not reply leaves time to try the others.
           timeout: link.replyMs / hosts.length,
           reconnect: false,
           waitOnFirstConnect: false,
@@ -129,8 +140,11 @@ function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
 }
 
 /**
- * The clients never close the socket of a server that does not greet, and do not hand it out: each attempt would leave one, and the
- * process could not end. Node tells of all new sockets, and the async context says which are of this attempt.
+ * Calls `connect`, and destroys the sockets that it created when the attempt fails or the link closes.
+ *
+ * The NATS clients neither close nor expose the socket of a server that never sends its greeting. Each attempt would
+ * leak a socket, and the process could not exit. Node.js reports every new socket on a diagnostics channel, and the
+ * async context shows which sockets belong to this attempt.
  */
 async function closingSockets(link: Link, connect: () => Promise<Connection>): Promise<Connection> {
   const attempt = new AsyncLocalStorage<Socket[]>();
@@ -142,7 +156,7 @@ async function closingSockets(link: Link, connect: () => Promise<Connection>): P
   try {
     return await attempt.run(sockets, connect);
   } catch (error) {
-    // The client goes on to the next server also after the link has closed.
+    // The client keeps trying further servers even after the link has closed, so there may be new sockets to destroy.
     destroy();
     throw error;
   } finally {
@@ -151,17 +165,17 @@ async function closingSockets(link: Link, connect: () => Promise<Connection>): P
   }
 }
 
-/** A comma inside a password separates nothing. */
+/** Splits a comma-separated list of servers, but not at a comma inside a password. */
 function listOf(given: unknown): unknown[] {
   return typeof given === 'string' ? given.split(/,(?=\s*\w+:\/\/|[^@]+$)/) : [given].flat();
 }
 
-/** The option `servers` is usually written as `host:port`. */
+/** Adds `nats://` to a server without a scheme, because the `servers` option is usually written as `host:port`. */
 function withScheme(server: unknown): unknown {
   return typeof server === 'string' && !server.includes('://') ? `nats://${server.trim()}` : server;
 }
 
-/** The clients read nothing from a URL but host and port. */
+/** Converts the credentials in a URL to client options. The NATS clients read only the host and the port from a URL. */
 function loginOf({ username, password }: URL): ClientOptions {
   const [user, pass] = [username, password].map(decodeURIComponent);
   return pass ? { user, pass } : { ...(user && { token: user }) };
@@ -178,12 +192,17 @@ function join(connection: Connection, link: Link): Send {
   return async (text) => {
     connection.publish(link.channel, Buffer.from(text));
     await connection.flush();
-    // A refusal has arrived by now, but comes by way of `watch`.
+    // After the flush, a permission error from the server has arrived, but `watchStatus` receives it asynchronously.
+    // Wait one tick, so that such an error fails this send.
     await setImmediate();
   };
 }
 
-/** Loses the link also where the connection mends itself: what was sent meanwhile is missed, and the node must look for itself. */
+/**
+ * Marks the current link as lost when the connection disconnects or closes, or when access to the subject is denied.
+ * The link is lost even if the client reconnects by itself, because the node has missed messages and must check the
+ * database for new jobs.
+ */
 function watch(connection: Connection, link: () => Link): void {
   const lose = (reason?: unknown): void => link().lose(reason);
   const follow = async (): Promise<void> => {

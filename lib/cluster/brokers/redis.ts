@@ -1,4 +1,7 @@
-/** `nestjs-ratchet/redis`: wakeups by Pub/Sub, through `ioredis` or `redis`. It writes no key. */
+/**
+ * The entry point `nestjs-ratchet/redis`. It sends wakeups over Redis Pub/Sub, through the package `ioredis` or
+ * `redis`. It never writes a key.
+ */
 import type * as IoRedis from 'ioredis';
 import { hasMethods } from '../../support/input/shapes.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
@@ -9,7 +12,7 @@ import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from 
 export type { BrokerOptions, BrokerSource };
 
 /**
- * Carries wakeups and signals over Redis.
+ * Carries wakeups and signals between nodes over Redis Pub/Sub.
  *
  * @example
  * ```ts
@@ -18,11 +21,16 @@ export type { BrokerOptions, BrokerSource };
  */
 export class RedisCoordinator extends BrokerCoordinator {
   /**
-   * @param source - a URL, or options or a client of `ioredis` or `redis`. A client is only duplicated: never used, never closed.
-   * @throws InvalidOptionError, BrokerPackageMissingError
+   * @param source - A URL, or the options or an existing client of `ioredis` or `redis`. Ratchet only duplicates an
+   * existing client. It never sends commands on that client, and never closes it.
+   * @throws InvalidOptionError if `source` or an option is invalid.
+   * @throws BrokerPackageMissingError if a Redis package is needed but not installed.
    */
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>);
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * This overload does not accept strings for numbers or booleans. It comes last, so that `Parameters<>` gives the
+   * exact option types.
+   */
   constructor(source: BrokerSource, options?: BrokerOptions);
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>) {
     super(
@@ -32,7 +40,7 @@ export class RedisCoordinator extends BrokerCoordinator {
   }
 }
 
-/** What the versions of the package `redis` have in common. */
+/** The members of a client that the supported versions of the `redis` package have in common. */
 interface NodeRedis {
   readonly options?: { readonly socket?: ClientOptions };
   duplicate(options: object): NodeRedis;
@@ -40,7 +48,7 @@ interface NodeRedis {
   connect(): Promise<unknown>;
   publish(channel: string, text: string): Promise<unknown>;
   subscribe(channel: string, listener: (text: string) => void): Promise<unknown>;
-  /** From version 5 on, in place of `disconnect`. */
+  /** Replaces `disconnect` in version 5 and later of the `redis` package. */
   destroy?(): void;
   disconnect(): Promise<unknown>;
 }
@@ -57,17 +65,21 @@ const reader = new SourceReader({
 function ofClient(client: object): Broker {
   if ('slots' in client) {
     reader.refuse(
-      'a cluster client; give the URL of the cluster or of any one node, which passes messages to all others',
+      'a cluster client, which is not supported. Pass the URL of the cluster or of any one Redis node. ' +
+        'Redis forwards messages to all of its nodes.',
     );
   }
   if (hasMethods(client, 'defineCommand')) return overIoRedis(client as IoRedis.Redis);
   if ('isPubSubActive' in client) return overNodeRedis(client as unknown as NodeRedis);
   return reader.refuse(
-    'a sentinel client, a pool or an unknown client; give one of createClient(), or one of ioredis, which may have sentinels',
+    'a sentinel client, a pool or an unknown kind of client, which is not supported. ' +
+      'Pass a client from createClient() of the redis package, or an ioredis client, which may use sentinels.',
   );
 }
 
-/** Makes a client that never connects, and is duplicated as the app's would be. */
+/**
+ * Creates a client that never connects. It serves as a template for `duplicate`, like a client that the app passes in.
+ */
 function ofOptions({ url: given, ...options }: ClientOptions): Broker {
   const url = given === undefined ? undefined : reader.url(given).href;
   const { name, exported } = reader.load(...packagesFor(options));
@@ -80,7 +92,10 @@ function ofOptions({ url: given, ...options }: ClientOptions): Broker {
   return overIoRedis(reader.client(() => (url === undefined ? new Redis(lazy) : new Redis(url, lazy))));
 }
 
-/** Each package would ignore the other's address. */
+/**
+ * Returns the client packages that understand these options. `ioredis` and `redis` use different keys for the address,
+ * and each would ignore the keys of the other.
+ */
 function packagesFor(options: ClientOptions): string[] {
   if (options['socket']) return ['redis'];
   return IOREDIS_ADDRESS.some((key) => options[key]) ? ['ioredis'] : ['ioredis', 'redis'];
@@ -92,13 +107,14 @@ function overIoRedis(model: IoRedis.Redis): Broker {
       lazyConnect: true,
       retryStrategy: () => null,
       sentinelRetryStrategy: () => null,
-      // Pub/Sub works while data is loading, and for a user who may not ask for INFO.
+      // The ready check is not needed. Pub/Sub works while Redis is loading its data, and the user may lack the
+      // permission for INFO, which the check runs.
       enableReadyCheck: false,
       connectTimeout: link.replyMs,
       disconnectTimeout: 0,
-      // What a replica is told reaches no other server.
+      // Publish on the master, because a message published on a replica does not reach other servers.
       role: 'master',
-      // Channels belong to no database, and ioredis leaves a refused SELECT unhandled.
+      // Channels do not belong to a database. Database 0 needs no SELECT, whose failure ioredis would leave unhandled.
       db: 0,
     });
     client.on('error', link.lose).on('end', link.lose);
@@ -128,19 +144,19 @@ function overNodeRedis(model: NodeRedis): Broker {
   const socket = model.options?.socket ?? {};
   const connect = async (link: Link): Promise<NodeRedis> => {
     const client = model.duplicate({
-      // Closed before it has its socket, a client would go on to connect.
+      // Without the `signal`, a client that is closed before it has created its socket would still connect.
       socket: {
         ...socket,
         reconnectStrategy: false,
         connectTimeout: link.replyMs,
         signal: link.closeSignal(),
       },
-      // It has been read into the other options, and would select its database again.
+      // The client has already parsed the URL into its other options. Passing the URL again would select its database.
       url: undefined,
       database: undefined,
-      // A cache that is shared with the app's client would be emptied with each link.
+      // Do not share the cache of the app's client, because every new link would clear that cache.
       clientSideCache: undefined,
-      // In this mode of version 4, commands take callbacks and `subscribe` takes no listener.
+      // In the legacy mode of version 4, commands take callbacks and `subscribe` does not accept a listener.
       legacyMode: false,
     });
     client.on('error', link.lose);

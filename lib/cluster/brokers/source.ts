@@ -1,6 +1,6 @@
 /**
- * Reads how an app wants its broker reached, and loads the client's package where Ratchet is to connect. No refusal shows what
- * was given: there may be a password anywhere in it.
+ * Validates the `source` argument of the Redis, NATS and AMQP coordinators, and loads the client package when Ratchet
+ * must connect by itself. Error messages must never show the source, because any part of it may contain a password.
  */
 import { Module } from 'node:module';
 import { hasMethods } from '../../support/input/shapes.js';
@@ -8,48 +8,65 @@ import { defined } from '../../support/collections/defined.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { describeError } from '../../errors/describe-error.js';
 import { BrokerPackageMissingError } from '../../errors/subpath-errors.js';
-import { escapeControls } from '../../errors/wording.js';
+import { escapeControls, listOf } from '../../errors/wording.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import { parseBoolean, parseInteger } from '../../support/input/values.js';
 
 /**
- * A URL, the connection options of the client's package (which may hold a `url`), or a client that the app has made.
- * `undefined` is refused at once, so an environment variable can be passed as it is.
+ * Says how to reach a broker: a URL, the connection options of the client package (which may include a `url`), or a
+ * client that your app has created.
+ *
+ * The type includes `undefined` so that you can pass an environment variable directly. If the value is `undefined`, the
+ * coordinator's constructor throws `InvalidOptionError`.
  */
 export type BrokerSource = string | object | undefined;
 
 export type ClientOptions = Readonly<Record<string, unknown>>;
 
-/** How one coordinator may be told of its broker. */
+/** Describes the sources that one coordinator accepts. */
 export interface SourceForm {
   readonly coordinator: string;
   readonly schemes: readonly string[];
-  /** Options that say where the broker is, beside `url`. One is needed: a client would try localhost in silence. */
+  /**
+   * The options other than `url` that hold the broker's address. An address is required, because a client would
+   * otherwise silently connect to localhost.
+   */
   readonly addressKeys: readonly string[];
-  /** Which clients it takes, in words. */
+  /** Describes the accepted clients for error messages, such as `a client of ioredis or redis`. */
   readonly clients: string;
 }
 
 export class SourceReader {
   constructor(private readonly form: SourceForm) {}
 
-  /** For a source that is no client. A URL by itself comes back as `{ url }`, not yet checked. */
+  /**
+   * Reads a source that is not a client, and returns client options. A plain URL is returned as `{ url }`, and is not
+   * validated yet.
+   */
   options(source: unknown): ClientOptions {
     if (typeof source === 'string' || isUrl(source)) return { url: source };
     if (source === undefined)
-      this.#wrong('undefined (is an environment variable not set, or the class given without useFactory?)');
-    if (hasMethods(source, 'then')) this.refuse('a promise; await it first');
-    if (!isPlainObject(source)) this.#wrong('neither a URL, options nor a client');
+      this.#wrong(
+        'undefined. Check that your environment variable is set, and that you create the coordinator with ' +
+          'useFactory instead of passing its class',
+      );
+    if (hasMethods(source, 'then')) this.refuse('a promise. Await the promise, and pass its result.');
+    if (!isPlainObject(source)) this.#wrong('a value that is not a URL, an options object or a client');
     if (!['url', ...this.form.addressKeys].some((key) => source[key]))
       this.#wrong('an object without an address');
     if ('channel' in source)
-      this.refuse("channel among the client's options; it belongs in the second argument");
-    // The clients have options of these names too, in milliseconds. Given '15s', NATS pings without pause.
+      this.refuse(
+        "channel among the client's options. Move channel to the second argument of the constructor.",
+      );
+    // The clients have their own options with these names, which take milliseconds. A string such as '15s' would make
+    // the NATS client ping continuously.
     for (const key of ['pingInterval', 'timeout']) {
       if (typeof source[key] === 'string')
-        this.refuse(`${key} as a text among the client's options; it belongs in the second argument`);
+        this.refuse(
+          `${key} as a string among the client's options. Move ${key} to the second argument of the constructor.`,
+        );
     }
-    // What is not set must not override what the URL says.
+    // Drop options that are undefined, so that they do not override the values from the URL.
     return withParsedStrings(defined(source));
   }
 
@@ -58,18 +75,20 @@ export class SourceReader {
     if (text === '') this.#wrong('an empty URL');
     const scheme = /^([a-z][a-z\d+-]{0,20}):\/\//i.exec(text)?.[1]?.toLowerCase();
     if (scheme === undefined) this.#wrong('a URL without a scheme');
-    if (!this.form.schemes.includes(scheme)) this.#wrong(`a URL with ${scheme}://`);
+    if (!this.form.schemes.includes(scheme)) this.#wrong(`a URL with the unsupported scheme ${scheme}://`);
     return (
       wellFormed(text) ??
       this.refuse(
-        'a malformed URL; check host and port, and pass user and password through encodeURIComponent',
+        'a malformed URL. Check the host and the port, and encode the user name and the password with ' +
+          'encodeURIComponent.',
       )
     );
   }
 
   /**
-   * The first of these packages that is installed: beside this one, or where the process runs (a linked package, a bundle).
-   * By `require`, so that a missing one is told where the coordinator is made.
+   * Loads the first of these packages that is installed. Each package is resolved from Ratchet's own location and then
+   * from the working directory, which is needed if Ratchet is linked or bundled. Loading is synchronous, so that the
+   * coordinator's constructor throws if the package is missing.
    */
   load(...names: string[]): { readonly name: string; readonly exported: unknown } {
     let broken: unknown;
@@ -85,15 +104,21 @@ export class SourceReader {
     throw new BrokerPackageMissingError(this.form.coordinator, names, broken);
   }
 
-  /** A package that rejects its options may quote the URL, so its error goes no further. */
+  /**
+   * Creates a client with `make`. If the client package rejects the options, its error may quote the URL. So only a
+   * redacted message is passed on, without the original error as its cause.
+   */
   client<T>(make: () => T): T {
     try {
       return make();
     } catch (error) {
-      return this.refuse(`what its client rejects: ${withoutSecrets(describeError(error).message)}`);
+      return this.refuse(
+        `settings that the client package rejected: ${withoutSecrets(describeError(error).message)}`,
+      );
     }
   }
 
+  /** Throws for an invalid source. `what` completes the sentence "RedisCoordinator was given …", and may add a fix. */
   refuse(what: string): never {
     throw new InvalidOptionError([
       { option: 'coordinator', problem: `${this.form.coordinator} was given ${what}` },
@@ -104,12 +129,16 @@ export class SourceReader {
     const { schemes, addressKeys, clients } = this.form;
     const urls = schemes.map((scheme) => `${scheme}://`).join(' or ');
     this.refuse(
-      `${what}; allowed: a URL with ${urls}, options with ${['url', ...addressKeys].join(' or ')}, or ${clients}`,
+      `${what}. The first argument must be a URL that starts with ${urls}, ` +
+        `an options object with ${listOf(['url', ...addressKeys], 'or')}, or ${clients}.`,
     );
   }
 }
 
-/** The clients do not convert strings: ioredis takes `tls: 'false'` as a request for TLS, and node-redis ignores `tls: 'true'`. */
+/**
+ * Converts string options to numbers and booleans, because the clients do not. For example, ioredis enables TLS for
+ * `tls: 'false'`, and node-redis ignores `tls: 'true'`.
+ */
 function withParsedStrings(options: ClientOptions): ClientOptions {
   const parsed = { ...options };
   for (const key of ['port', 'db', 'database']) if (key in parsed) parsed[key] = parseInteger(parsed[key]);
@@ -118,13 +147,19 @@ function withParsedStrings(options: ClientOptions): ClientOptions {
   return parsed;
 }
 
-/** `Redis at cache:6379`, as far as that is known, and is no URL in the wrong place. */
+/**
+ * Returns a name such as `Redis at cache:6379`. The address is left out if the host is unknown, or if it contains `@`
+ * and so may be a URL with credentials.
+ */
 export function brokerName(kind: string, host: unknown, port?: unknown): string {
   if (typeof host !== 'string' || host.includes('@')) return kind;
   return `${kind} at ${host}${Number(port) > 0 ? `:${Number(port)}` : ''}`;
 }
 
-/** A client may quote a URL, and Redis quotes a command that it does not know, also one that logs in. */
+/**
+ * Removes credentials from a client's error message. A client may quote the URL, and Redis quotes the arguments of an
+ * unknown command, even of a login command.
+ */
 export function withoutSecrets(reason: string): string {
   return escapeControls(
     reason
@@ -142,7 +177,8 @@ function wellFormed(text: string): URL | undefined {
   try {
     const url = new URL(text);
     decodeURIComponent(`${url.username}:${url.password}`);
-    // After a bare /, ? or # in a password, its beginning would pass for the address, and be logged.
+    // An unescaped /, ? or # in a password makes the start of the credentials parse as the host, which would then be
+    // logged. Such a URL has an @ after the host, so reject it.
     return url.hostname === '' || (url.pathname + url.search + url.hash).includes('@') ? undefined : url;
   } catch {
     return undefined;

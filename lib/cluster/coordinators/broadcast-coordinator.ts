@@ -1,4 +1,7 @@
-/** What all coordinators share, whatever carries their texts: listeners, the pace of sending, and lines about the transport. */
+/**
+ * The base class of the PostgreSQL, memory and broker coordinators, which apps can extend too. It handles everything
+ * that does not depend on the transport: listeners, batching, retries and log lines.
+ */
 import { randomBytes } from 'node:crypto';
 import { defined } from '../../support/collections/defined.js';
 import type { PriorityRank } from '../../jobs/priority.js';
@@ -23,26 +26,43 @@ import {
   readMessage,
 } from './coordinator-message.js';
 
-/** What a {@link BroadcastCoordinator} must know of its transport. */
+/** Describes the limits of the transport that a {@link BroadcastCoordinator} uses. */
 export interface BroadcastOptions {
-  /** The longest text that the transport carries, in bytes. @defaultValue `64_000` */
+  /**
+   * The size of the largest string that the transport can carry, in bytes.
+   *
+   * @defaultValue `64_000`
+   */
   readonly maxBytes?: number;
-  /** The least time between two calls of `broadcast`, in milliseconds. @defaultValue `20`, and `2` after a message that came alone */
+  /**
+   * The minimum time between two calls of `broadcast`, in milliseconds.
+   *
+   * @defaultValue `20`, or `2` if the previous call carried only a single message
+   */
   readonly intervalMs?: number;
 }
 
 const MAX_BYTES = 64_000;
 const INTERVAL_MS = 20;
 const LONE_INTERVAL_MS = 2;
-/** For what is still pending at the end: the database may be away, and nobody loses work by it. */
+/**
+ * How long `close` waits for pending messages to be sent. The wait is short, because the transport may be unreachable
+ * and no job is lost if the messages are dropped.
+ */
 const LAST_WORD_MS = 300;
 const DISCONNECT_MS = 1_000;
 
 /**
- * A coordinator over anything that can carry a text to all other processes: a channel of a broker, a socket, a topic. A subclass
- * says how to connect, to send and to close; the rest is done here: messages are gathered (the first goes at once, then one batch
- * every 20 ms while many come), split to the size that the transport takes, tried again while it is away, bounded, checked on receipt, and told to
- * guarded listeners. A process never hears itself: each has a random word, because node ids can repeat and change.
+ * A base class for a coordinator over any transport that can send a string to all other processes, such as a broker
+ * channel, a socket or a topic. Your subclass implements `connect`, `broadcast` and `disconnect`. This class does the
+ * rest:
+ *
+ * - It batches messages. The first message is sent immediately, and under load one batch follows every 20 ms.
+ * - It splits batches to fit `maxBytes`.
+ * - It retries while the transport is down, and keeps only a limited number of messages meanwhile.
+ * - It validates incoming messages, and catches the errors of listeners.
+ * - It ignores this process's own messages. They are recognized by a random token, because node ids can repeat or
+ *   change.
  *
  * @example
  * ```ts
@@ -86,25 +106,33 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
       onFault: (error) =>
         this.#log.warn(
           'send',
-          `could not tell other nodes of work, so they find it when they poll: ${redactedMessage(error)}; trying again`,
+          'Could not send wakeups to other nodes. They find new jobs by polling while Ratchet tries again. ' +
+            `Cause: ${redactedMessage(error)}`,
         ),
-      onMended: () => this.#log.log('sent', 'other nodes are told of work again'),
+      onMended: () => this.#log.log('sent', 'Sending wakeups to other nodes works again.'),
     });
   }
 
   /**
-   * Begins to hear the others: each text that arrives goes to {@link receive}. Called once, when the first listener registers:
-   * never in a process that only enqueues. Must return at once, not throw, and reconnect by itself.
+   * Starts listening for messages from other processes. Pass each incoming string to {@link receive}.
+   *
+   * Ratchet calls this method once, when the first listener is registered, and so never in a process that only
+   * enqueues. Your implementation must return immediately, must not throw, and must reconnect by itself.
    */
   protected abstract connect(): void;
 
   /**
-   * Sends each text to all other processes; this one may get it too. Called whether or not `connect` was. One call at a time.
-   * A rejection means that nobody may have heard: the messages are sent again, or forgotten when there are too many.
+   * Sends each string to all other processes. The strings may also be delivered to this process. Calls never overlap,
+   * and can happen even if `connect` was never called.
+   *
+   * Reject if the strings may not have been delivered. The messages are then sent again, unless too many are waiting,
+   * in which case the oldest are dropped.
    */
   protected abstract broadcast(texts: readonly string[]): Promise<void>;
 
-  /** Closes what `connect` and `broadcast` opened. Called once; after a second nobody waits for it. */
+  /**
+   * Closes everything that `connect` and `broadcast` opened. Ratchet calls this once, and waits for at most one second.
+   */
   protected abstract disconnect(): Promise<void>;
 
   override notifyNewWork(priority: PriorityRank, source: string, lane: string, hint: WakeupHint = {}): void {
@@ -136,7 +164,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     return this.#closing;
   }
 
-  /** To be called with each text that arrives. Never throws, whatever the text is. */
+  /** Call this with each string that arrives from the transport. It never throws, even for a malformed string. */
   protected receive(text: string): void {
     if (this.#closing) return;
     const envelope = text.length > MAX_BYTES ? undefined : decode(text);
@@ -150,16 +178,25 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     });
   }
 
-  /** To be called each time that texts begin to arrive, the first time too: what was sent before then was missed. */
+  /**
+   * Call this whenever the transport starts to deliver messages, both on the first connection and after a reconnect.
+   * Ratchet then checks the database for jobs whose wakeups it missed.
+   */
   protected caughtUp(): void {
     if (!this.#closing) inOwnContext(() => this.#catchUps.tell(undefined));
   }
 
-  /** Said once: whoever sends such things sends many. */
+  /**
+   * Warns about an unrecognized message. The warning is logged only once, because more such messages usually follow.
+   */
   #ignoreForeign(): void {
     if (this.#sawForeign) return;
     this.#sawForeign = true;
-    this.#log.warn('foreign', 'something arrived that is no message of this version of Ratchet: ignored');
+    this.#log.warn(
+      'foreign',
+      'The coordinator received a message that this version of Ratchet does not recognize. ' +
+        'Such messages are ignored, and this warning is logged only once.',
+    );
   }
 
   #publish(message: CoordinatorMessage): void {
@@ -200,14 +237,17 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
 }
 
 export interface PublisherParts {
-  /** Tells the others. A rejection means that nobody may have heard. */
+  /** Sends messages to the other processes. Rejects if the messages may not have been delivered. */
   readonly send: (messages: readonly CoordinatorMessage[]) => Promise<void>;
   readonly clock: Clock;
-  /** The least time from one send to the next, in milliseconds. */
+  /** The minimum time from one send to the next, in milliseconds. */
   readonly intervalMs: number;
-  /** The same after a send that carried a single message: where nothing is gathered, waiting saves nothing. Default: `intervalMs`. */
+  /**
+   * Replaces `intervalMs` after a send that carried a single message. With so little traffic, a longer wait would not
+   * produce larger batches. Defaults to `intervalMs`.
+   */
   readonly loneIntervalMs?: number;
-  /** Called at the first failure of a series; `onMended` when it works again. */
+  /** Called at the first of several consecutive failures. `onRecovered` is called when a send succeeds again. */
   readonly onFault: (error: unknown) => void;
   readonly onMended: () => void;
 }
@@ -215,9 +255,15 @@ export interface PublisherParts {
 const RETRIES: RetryPace = { firstMs: 200, mostMs: 10_000, jitter: 0.5 };
 
 /**
- * Sends what is pending: the first at the end of the tick in which it was asked for, then at most one batch an interval, never
- * two at a time. After a failure it tries again, ever more slowly. States: `idle`, `soon` (the tick's end), `sending`, `resting`
- * (until the interval, or the wait after a failure, is over), `closed`.
+ * Sends pending messages in batches. The first message is sent at the end of the current tick, and after that at most
+ * one batch per interval. Sends never overlap, and a failed send is retried with a growing delay.
+ *
+ * The states are:
+ * - `idle`: nothing is pending.
+ * - `soon`: a send is scheduled for the end of the tick.
+ * - `sending`: a send is in flight.
+ * - `resting`: the publisher waits for the end of the interval or of the retry delay.
+ * - `closed`: new messages are ignored.
  */
 export class Publisher {
   readonly #parts: PublisherParts;
@@ -225,7 +271,7 @@ export class Publisher {
   #state: 'idle' | 'soon' | 'sending' | 'resting' | 'closed' = 'idle';
   #sending: Promise<void> = Promise.resolve();
   #failures = 0;
-  /** Since the last send. */
+  /** The number of messages that were added since the last send. */
   #added = 0;
   readonly #restEnd: Alarm;
 
@@ -234,18 +280,22 @@ export class Publisher {
     this.#restEnd = new Alarm(parts.clock);
   }
 
-  /** Never throws, never waits. */
+  /** Queues a message for the next send. Never throws and never waits. */
   add(message: CoordinatorMessage): void {
     if (this.#state === 'closed') return;
     this.#pending.add(message, this.#parts.clock.monotonicMs());
     this.#added += 1;
     if (this.#state !== 'idle') return;
     this.#state = 'soon';
-    // Whatever the same tick asks for besides, such as the streams of one enqueueMany, goes along.
+    // Wait for the end of the tick, so that other messages of this tick join the batch. For example, one `enqueueMany`
+    // can wake several lanes.
     void Promise.resolve().then(() => inOwnContext(() => this.#send()));
   }
 
-  /** Sends what is pending one last time, and is over when that is. Never rejects, but may take as long as a send does. */
+  /**
+   * Makes a last attempt to send the pending messages, and resolves when that attempt ends. Never rejects, but has no
+   * timeout of its own.
+   */
   async close(): Promise<void> {
     if (this.#state === 'closed') return this.#sending;
     this.#restEnd.clear();
@@ -268,7 +318,10 @@ export class Publisher {
     });
   }
 
-  /** Returns how long to wait after a failure. */
+  /**
+   * Sends the pending messages once. Returns the retry delay in milliseconds if the send failed, and otherwise
+   * `undefined`.
+   */
   async #attempt(): Promise<number | undefined> {
     const { clock, send, onFault, onMended } = this.#parts;
     const messages = this.#pending.take(clock.monotonicMs());
@@ -288,7 +341,7 @@ export class Publisher {
 
   #rest(ms: number, failed: boolean): void {
     this.#state = 'resting';
-    // A process that is done need not stay for a database that is away.
+    // A retry timer must not keep the process alive while the transport is unreachable.
     this.#restEnd.set(ms, () => this.#rested(), { background: failed });
   }
 
@@ -300,7 +353,10 @@ export class Publisher {
 
 const LINE_EVERY_MS = 1_000;
 
-/** Lines about a transport, each kind at most once a second, whatever happens to it. A logger that throws stops nothing. */
+/**
+ * Logs the state of a transport, with at most one line per second of each kind. Errors thrown by the logger are
+ * ignored.
+ */
 export class TransportLog {
   readonly #logger = loggerOf('RatchetCoordinator');
   readonly #lines = new Throttle({ clock: realTime, gapMs: LINE_EVERY_MS });

@@ -1,26 +1,32 @@
-/** Messages between nodes: their text on the wire, and how those that wait to be sent are merged. */
+/**
+ * Encodes and decodes the messages between nodes, and merges messages that are waiting to be sent.
+ * `BroadcastCoordinator` uses this. Anyone can write to a channel, so every incoming field must be validated.
+ */
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import type { ClusterSignal, JobSignal, Wakeup, WakeupHint } from '../../store/cluster-coordinator.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
 
-/** What one process tells the others. */
+/** A wakeup or a signal that one process sends to the other processes. */
 export type CoordinatorMessage = ({ readonly kind: 'wakeup' } & Wakeup) | ClusterSignal;
 
-/** A text as it travels: who sent it, and what it says. */
+/** The content of one string on the transport: the sender and a batch of messages. */
 export interface Envelope {
-  /** A random word for each process: node ids may repeat for a while, and change. */
+  /** A random token that identifies the sending process. The node id is not used, because ids can repeat or change. */
   readonly from: string;
   readonly messages: readonly CoordinatorMessage[];
 }
 
 const VERSION = 1;
-/** Node ids have 64 characters, and a suffix when two processes have the same one. */
+/**
+ * The maximum length of `source`. A node id has up to 64 characters, plus a suffix if two processes use the same id.
+ */
 const SOURCE_LENGTH = 200;
 const ID_LENGTH = 64;
 
 /**
- * As few texts as they fit in, none longer than `maxBytes`. A message that does not fit alone is left out: it is a hint.
+ * Packs the messages into as few strings as possible, each at most `maxBytes` long. A message that is too large by
+ * itself is dropped, which is safe because messages are only hints.
  */
 export function encode({ from, messages }: Envelope, maxBytes: number): string[] {
   const head = `{"v":${String(VERSION)},"from":${JSON.stringify(from)},"messages":[`;
@@ -28,15 +34,16 @@ export function encode({ from, messages }: Envelope, maxBytes: number): string[]
   const room = maxBytes - Buffer.byteLength(head) - tail.length;
   const bytesWithComma = (part: string): number => Buffer.byteLength(part) + 1;
   const parts = messages
-    // Flat, and without a prototype, on which the application may have put a toJSON.
+    // Copy each message to an object without a prototype, because the app may have added `toJSON` to
+    // `Object.prototype`. Messages are flat, so a shallow copy is enough.
     .map((message) => JSON.stringify({ __proto__: null, ...message }))
     .filter((part) => bytesWithComma(part) <= room);
   return splitBySize(parts, bytesWithComma, room).map((some) => head + some.join(',') + tail);
 }
 
 /**
- * Undefined for what is none of ours: anybody may write to a channel. A message of a kind that this version does not know is
- * left out.
+ * Parses a string from the transport. Returns `undefined` if the string is not a Ratchet envelope, since anyone can
+ * write to a channel. Invalid messages, and messages of a kind that this version does not know, are left out.
  */
 export function decode(text: string): Envelope | undefined {
   let value: unknown;
@@ -50,7 +57,10 @@ export function decode(text: string): Envelope | undefined {
   return { from, messages: messages.map(readMessage).filter((message) => message !== undefined) };
 }
 
-/** A message by its known fields; undefined when one of them is not what it should be. */
+/**
+ * Validates a message, and returns a copy with only the known fields. Returns `undefined` if a required field is
+ * invalid.
+ */
 export function readMessage(value: unknown): CoordinatorMessage | undefined {
   const { kind, lane, priority, source, dueInMs, behind, jobId, claimSeq } = fieldsOf(value);
   if (!isText(source, SOURCE_LENGTH)) return undefined;
@@ -86,18 +96,24 @@ function isRank(value: unknown): value is PriorityRank {
   return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= 4;
 }
 
-/** More lanes, or signals, than this are not kept while the transport is away: they are hints. */
+/**
+ * The maximum number of wakeups, and of signals, that are kept while the transport is down. Dropping the rest is safe,
+ * because messages are only hints.
+ */
 const MOST = 1_000;
 
 interface PendingWakeup extends Omit<Wakeup, keyof WakeupHint> {
-  /** On the monotonic clock: what waits here is due no later for it. 0 is now. */
+  /**
+   * When the job is due, on the monotonic clock, or 0 if it is due now. An absolute time stays correct while the wakeup
+   * waits to be sent.
+   */
   readonly dueAtMs: number;
   readonly behind: boolean;
 }
 
 /**
- * What is to be told next: one wakeup for each lane, however many were asked for, and each signal once. Bounded: the oldest are
- * forgotten.
+ * The messages that are waiting to be sent. All wakeups for a lane are merged into one, and duplicate signals are kept
+ * only once. Above `MAX_PENDING`, the oldest messages are dropped.
  */
 export class PendingMessages {
   #wakeups = new Map<string, PendingWakeup>();
@@ -116,7 +132,9 @@ export class PendingMessages {
     }
   }
 
-  /** Everything, signals first: they are about work that runs. Nothing is pending then. */
+  /**
+   * Removes and returns all pending messages. Signals come first, because they concern jobs that are already running.
+   */
   take(nowMs: number): readonly CoordinatorMessage[] {
     const messages = [
       ...this.#signals.values(),
@@ -127,7 +145,9 @@ export class PendingMessages {
     return messages;
   }
 
-  /** Takes back what could not be told. It is older than what has come since, so it is the first to be forgotten. */
+  /**
+   * Puts back the messages of a failed send. They go before any newer messages, so they are dropped first at the limit.
+   */
   giveBack(messages: readonly CoordinatorMessage[], nowMs: number): void {
     const since = this.take(nowMs);
     for (const message of [...messages, ...since]) this.add(message, nowMs);
@@ -139,7 +159,7 @@ function keyOf(signal: ClusterSignal): string {
   return `${signal.kind} ${signal.jobId} ${signal.claimSeq ?? ''}`;
 }
 
-/** As the newest; beyond the limit the oldest goes. */
+/** Stores a value as the newest entry of the map. Drops the oldest entry if the map exceeds `MAX_PENDING`. */
 function put<Value>(into: Map<string, Value>, key: string, value: Value): void {
   into.delete(key);
   into.set(key, value);

@@ -1,5 +1,9 @@
-/** What the coordinators with a connection of their own share: how it is kept up, and how its ups and downs are told. */
+/**
+ * Tracks the health of a coordinator's connection, logs its outages, and computes the delay before a reconnect. The
+ * PostgreSQL coordinator and the broker coordinators share this code.
+ */
 import { describeError } from '../../errors/describe-error.js';
+import { asSentence } from '../../errors/wording.js';
 import { neverThrowing } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { realTime } from '../../support/timing/clock.js';
@@ -7,17 +11,17 @@ import { retryDelayMs } from '../../support/timing/retry.js';
 import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
 import { TransportLog } from './broadcast-coordinator.js';
 
-/** Milliseconds. */
+/** The intervals and timeouts of a coordinator's connection, in milliseconds. */
 export interface ListenTiming {
-  /** From one question whether the connection still listens to the next. */
+  /** The time between two checks that the connection still receives messages. */
   readonly probeEveryMs: number;
-  /** The longest wait for an answer, or for a connection. */
+  /** The maximum time to wait for a connection or for a reply. */
   readonly replyMs: number;
   readonly firstRetryMs: number;
   readonly lastRetryMs: number;
 }
 
-/** A connection that falls silent is noticed within 25 seconds. */
+/** The default timing. With these values, a connection that dies silently is detected within 25 seconds. */
 export const LISTEN_TIMING: ListenTiming = {
   probeEveryMs: 15_000,
   replyMs: 10_000,
@@ -25,41 +29,52 @@ export const LISTEN_TIMING: ListenTiming = {
   lastRetryMs: 10_000,
 };
 
-/** Makes the function that says, of each connection that has ended after so long, how long to wait for the next. */
+/**
+ * Returns a function that takes how long the lost connection lasted, and returns the delay before the next attempt to
+ * connect.
+ */
 export function reconnectPace(timing: ListenTiming): (lastedMs: number) => number {
   const pace = { firstMs: timing.firstRetryMs, mostMs: timing.lastRetryMs, jitter: 0.5 };
   let failures = 0;
   return (lastedMs) => {
-    // One that lasted was a good one: what ended it may be over.
+    // A connection that lasted longer than one check interval was healthy, so start again with the shortest delay.
     failures = lastedMs > timing.probeEveryMs ? 0 : failures + 1;
     return retryDelayMs(pace, failures + 1);
   };
 }
 
 export function reasonOf(error: unknown): string {
-  // For a host with several addresses, such as localhost, Node gathers the errors in one without a message.
+  // If a host has several addresses, as localhost does, Node.js throws an AggregateError without a message. Use the
+  // first inner error in that case.
   const { errors } = Object(error) as { errors?: unknown };
   const { message, code } = describeError(Array.isArray(errors) ? (errors[0] ?? error) : error);
   return code === undefined || message.includes(code) ? message : `${message} (${code})`;
 }
 
-/** The health of a connection. An outage makes one line when it begins and one when it ends, however many attempts fail. */
+/**
+ * Holds the health of a connection. An outage is logged once when it starts and once when it ends, however many
+ * attempts to reconnect fail.
+ */
 export class Hearing {
   health: CoordinatorHealth = { state: 'none', detail: 'this process does not listen' };
   readonly #log = new TransportLog();
   readonly #onHealth: (health: CoordinatorHealth) => void;
   #downAtMs = 0;
 
-  /** @param onHealth - called when the state changes. */
+  /** @param onHealth - Called when the state of the connection changes. */
   constructor(onHealth: (health: CoordinatorHealth) => void = () => {}) {
     this.#onHealth = neverThrowing(onHealth);
   }
 
-  /** @param doing - `listening on channel …` */
+  /**
+   * Records that the connection works, and logs the end of an outage.
+   *
+   * @param activity - Describes the connection for the log line, such as `listening on channel ratchet`.
+   */
   up(doing: string): void {
     if (this.health.state === 'down') {
       const seconds = ((realTime.monotonicMs() - this.#downAtMs) / 1_000).toFixed(1);
-      this.#log.log('up', `${doing} again, after ${seconds} s`);
+      this.#log.log('up', asSentence(`${doing} again, after an outage of ${seconds} s`));
     }
     this.turn({ state: 'connected' });
   }
@@ -80,7 +95,10 @@ export class Hearing {
   }
 }
 
-/** Tells the engine of a change: a node in deep idle must go back to polling when messages stop. */
+/**
+ * Returns a callback that emits each change of health as a `coordinator` event. An idle node relies on wakeups, so it
+ * must learn when to go back to frequent polling.
+ */
 export function healthToEvents(events: EngineEvents): (health: CoordinatorHealth) => void {
   return ({ state, detail = '' }) => {
     if (state === 'connected') events.emit('coordinator', { state: 'up', detail });
