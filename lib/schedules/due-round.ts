@@ -1,3 +1,8 @@
+/**
+ * Runs one round of the recurring schedules: reads the due schedules, plans their occurrences, and fires them, which
+ * creates their jobs. `RecurringRunner` decides when to run a round. A slow or broken schedule must never hold up the
+ * others.
+ */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
@@ -23,33 +28,50 @@ import {
   refusedTally,
 } from './schedule-reports.js';
 
-/** A node that is gone holds up the others for so long at most. */
+/**
+ * The duration of the lease for firing schedules. If the node with the lease dies, other nodes wait at most this long.
+ */
 export const LEASE_MS = 3_000;
-/** The others ask when it has expired. */
+/** A node without the lease checks again this long after the lease is due to expire. */
 const STAND_BY_MS = 50;
-/** Schedules of one round: reading them, and writing their firings, are steps that hold the event loop. */
+/** The maximum number of schedules in one round. Reading them and writing their firings both block the event loop. */
 const LIMIT = 250;
-/** Runs of one request: a schedule may have a thousand to catch up on. */
+/** The maximum number of occurrences in one request to the store. A single schedule may have 1,000 to catch up on. */
 const MOST_RUNS = 1_000;
-/** After so long what was planned is fired first: many counts of middling length make nobody late. */
+/**
+ * The time limit for planning in one round. After it, the schedules planned so far are fired, so that many moderately
+ * slow schedules do not add up to a long delay.
+ */
 const PLAN_MS = 500;
-/** Planning yields the event loop after so long. It may be held for 10 ms, and one count of a long outage takes up to 8. */
+/**
+ * Planning yields to the event loop after this time. The loop may be blocked for at most 10 ms, and counting the
+ * occurrences of a long outage can take another 8 ms without yielding.
+ */
 const SLICE_MS = 2;
-/** While something is counted: prolongs the lease, so that no other node counts the same, and sees a pause that nobody told. */
+/**
+ * The maximum time between rounds while occurrences are being counted in the background. Each round extends the lease,
+ * so that no other node repeats the count. It also detects a pause whose wakeup was lost.
+ */
 const COUNTING_LOOK_MS = 2_000;
-/** In a backlog that does not end, contended schedules are tried again after so many rounds that met no further one. */
+/**
+ * During a long backlog, schedules that were skipped because of contention are retried after this many rounds without
+ * new contention.
+ */
 const PASSED_ROUNDS = 10;
 
 export interface RoundResult {
-  /** This node holds the lease. */
+  /** True if this node holds the lease for firing schedules. */
   readonly leads: boolean;
-  /** More is due than this round took, and another one gets on with it. */
+  /** True if more schedules are due than this round handled, so another round should follow immediately. */
   readonly more: boolean;
-  /** A part of it may be due still: somebody was faster, or holds it. The others are done. */
+  /** True if some schedules may still be due, because another process changed or locked them during this round. */
   readonly contended: boolean;
-  /** Some occurrence waits, and could become a job. */
+  /** True if a queued occurrence (`overlap: 'queue'`) can now become a job. */
   readonly promotable: boolean;
-  /** When to look next; undefined: when somebody says so. */
+  /**
+   * The time until the next round. If undefined, no round is needed until a wakeup or a heartbeat reports a due
+   * schedule.
+   */
   readonly nextInMs: number | undefined;
 }
 
@@ -60,36 +82,40 @@ export interface DueRoundParts extends Pick<
   readonly planner: FiringPlanner;
   readonly report: OccurrenceReport;
   readonly broken: BrokenSchedules;
-  /** Ends what is counted in the background. */
+  /** Aborts the counts of due occurrences that run in the background. */
   readonly signal: AbortSignal;
-  /** What was counted in the background is there to be fired. */
+  /** Requests another round, because a background count has ended and its schedule can be fired. */
   readonly lookAgain: () => void;
 }
 
-/** What a round has come upon. */
+/** The problems and unfinished work that one round collects while it runs. */
 interface Findings {
   readonly broken: BrokenSchedule[];
-  /** Ids. */
+  /** The ids of the schedules that were not fired in this round and may still be due, for example because of a lock. */
   readonly contended: string[];
-  /** Some of what is due is counted in the background, or waits for that. */
+  /** True if the occurrences of a due schedule are being counted in the background, or are waiting to be counted. */
   counting: boolean;
-  /** The planning has taken so long that the rest has to wait for the next round. */
+  /** True if planning ran out of time, so the remaining schedules must wait for the next round. */
   cut: boolean;
 }
 
 /**
- * One look at what is due, and its firing. The lease that the look takes saves work only: whatever two nodes do at once, each
- * occurrence is made once, because the store fires a schedule only while it is due at the time that was seen. For the same reason a
- * round whose reply was lost is simply made again.
+ * Reads the due schedules and fires them. The read also takes a lease, but only to avoid duplicate work. Even if two
+ * nodes fire at the same time, each occurrence is created once, because the store fires a schedule only if its due time
+ * is still the one that was read. For the same reason, a round whose reply was lost can simply be repeated.
  *
- * A schedule that cannot be planned or fired is marked as broken, and holds up no other; nor does one that takes long to count.
+ * A schedule that cannot be planned or fired is marked as broken. Neither a broken schedule nor one whose occurrences
+ * take long to count holds up the other schedules.
  */
 export class DueRound {
   readonly #parts: DueRoundParts;
   readonly #missed: OccurrenceTally;
   readonly #refused: OccurrenceTally;
   readonly #counts: LongCounts;
-  /** Contended, and passed over while more is due: those that an open transaction holds would else fill every answer. */
+  /**
+   * The ids of contended schedules, which are left out of the query while more schedules are due. Otherwise, schedules
+   * locked by an open transaction could fill every result.
+   */
   readonly #passed = new Set<string>();
   #calmRounds = 0;
 
@@ -100,7 +126,10 @@ export class DueRound {
     this.#counts = new LongCounts({ ...parts, onEnded: parts.lookAgain });
   }
 
-  /** Rejects when the database did not carry out all of it; what it did is told. `signal` ends it between two requests. */
+  /**
+   * Runs one round. Rejects if a database request fails, but still reports the occurrences that were fired before the
+   * failure. `signal` stops the round between two requests.
+   */
   async run(node: NodeRef, signal: AbortSignal): Promise<RoundResult> {
     const { store, clock, events, broken } = this.#parts;
     const answer = await store.due({
@@ -131,14 +160,15 @@ export class DueRound {
     const nextInMs = findings.counting ? Math.min(ownNextInMs ?? Infinity, COUNTING_LOOK_MS) : ownNextInMs;
     events.emit('schedules_looked', { due: due.length, held: false, nextInMs });
     if (!allMarked) findings.contended.push(...findings.broken.map(({ id }) => id));
-    // When all that was told is being counted, the next answer says the same.
+    // If every returned schedule is still being counted, an immediate next round would only return the same schedules.
     const more = findings.cut || (answer.more && firings.length + findings.broken.length > 0);
     const leads = due.length + answer.broken.length > 0;
     return { leads, ...this.#passOver(findings.contended, more), promotable, nextInMs };
   }
 
   #passOver(ids: readonly string[], isMoreDue: boolean): Pick<RoundResult, 'more' | 'contended'> {
-    // A store that passes over nothing would give the same answer for ever.
+    // A store may ignore `except` and return the same contended schedules again. Stop in that case, to avoid an endless
+    // loop.
     const more = isMoreDue && !ids.some((id) => this.#passed.has(id));
     for (const id of ids) this.#passed.add(id);
     const contended = this.#passed.size > 0;
@@ -147,12 +177,12 @@ export class DueRound {
     return { more, contended };
   }
 
-  /** Nothing is counted in the background any more; for after the signal. */
+  /** Resolves when no count is running in the background. Call this after aborting `signal`. */
   whenIdle(): Promise<void> {
     return this.#counts.whenIdle();
   }
 
-  /** In slices: others may have the event loop in between. */
+  /** Plans the firing of each due schedule, and regularly yields to the event loop. */
   async #plan({ due, now }: DueAnswer, findings: Findings, signal: AbortSignal): Promise<readonly Firing[]> {
     const { clock } = this.#parts;
     let sliceBeganMs = clock.monotonicMs();
@@ -236,13 +266,16 @@ export class DueRound {
   }
 }
 
-/** Nothing else than a change of the schedule mends it. What the database refuses today it may take tomorrow. */
+/**
+ * True if the error is caused by the schedule itself, so only changing the schedule can fix it. A fatal rejection of a
+ * row, for example by a trigger, does not count, because the database may accept the same row later.
+ */
 function isOwnFault(error: unknown): boolean {
   const kind = faultKindOf(error);
   return kind === 'bad_row' || (kind === 'fatal' && !mayBeOneRow(error));
 }
 
-/** Splits firings into batches that keep a request small. */
+/** Splits firings into batches, so that each request to the store stays small. */
 function batchesOf(firings: readonly Firing[]): readonly (readonly Firing[])[] {
   const batches: Firing[][] = [];
   let room = 0;
@@ -258,7 +291,10 @@ function batchesOf(firings: readonly Firing[]): readonly (readonly Firing[])[] {
   return batches;
 }
 
-/** All by the database's clock, but for what has passed since its answer. */
+/**
+ * Returns the milliseconds until the next schedule is due, or `undefined` if there is none. All times come from the
+ * database's clock, except `passedMs`, which is the local time that has passed since the reply.
+ */
 function untilNext(
   { now, nextInMs = Infinity }: DueAnswer,
   firings: readonly Firing[],

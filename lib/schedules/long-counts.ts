@@ -1,3 +1,7 @@
+/**
+ * Counts the due occurrences of schedules for `DueRound`, and moves slow counts to the background. A count is slow if,
+ * for example, a schedule is due every second and has not fired for years. A slow count must never hold up a round.
+ */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { showValue } from '../errors/wording.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
@@ -5,30 +9,34 @@ import type { DueAnswer, DueSchedule } from '../store/schedule-store.js';
 import { type Clock, within } from '../support/timing/clock.js';
 import type { DueTimes, FiringPlanner } from './occurrence-planner.js';
 
-/** A round waits so long for one count, and so long for all of them; beyond that others would be late. */
+/**
+ * A round waits up to `WAIT_MS` for one count, and up to `TOTAL_WAIT_MS` for all counts together. Waiting longer would
+ * delay the other schedules.
+ */
 const WAIT_MS = 50;
 const WAIT_IN_ALL_MS = 250;
-/** Each takes as much of the event loop as there is. */
+/** The maximum number of counts in the background. Each count uses all the event loop time that it can get. */
 const MOST_AT_ONCE = 2;
+/** A count that runs longer than this is logged as a warning. */
 const SAY_AFTER_MS = 5_000;
 
 export interface LongCountsParts {
   readonly clock: Clock;
   readonly logger: Pick<LineLogger, 'warn'>;
   readonly planner: Pick<FiringPlanner, 'count'>;
-  /** Ends all counts. */
+  /** Aborts all counts. */
   readonly signal: AbortSignal;
-  /** A look is worth its request: a count has ended, or there is a place for another one. */
+  /** Requests another round, because a background count has ended, or a waiting count can now start. */
   readonly onEnded: () => void;
 }
 
-/** One that was longer than a round waits for. */
+/** A count that took longer than the round was willing to wait. */
 interface LongCount {
   readonly key: string;
   readonly nextAt: Date;
-  /** Undefined: it waits for a place, or has ended. */
+  /** The running count. Undefined if the count is waiting for a free background slot, or has ended. */
   run?: Run | undefined;
-  /** Kept until the schedule has fired, since a firing may fail. */
+  /** The result of the count. It is kept until the schedule has fired, because the firing may fail and be repeated. */
   counted?: DueTimes | undefined;
   failure?: { readonly error: unknown } | undefined;
 }
@@ -41,16 +49,17 @@ interface Run {
 }
 
 /**
- * Counts what is due of a schedule. A count that takes long (each second for years) goes on in the background while the others
- * fire, two at once; the round that comes after its end counts what was due meanwhile, and fires it. What is counted counts for one
- * revision and one due time only: whoever changes, pauses or fires the schedule ends the count.
+ * Counts the due occurrences of schedules. A slow count continues in the background while other schedules fire, with at
+ * most two such counts at a time. After the count ends, the next round adds the occurrences that became due meanwhile,
+ * and fires the schedule.
  *
- * It must never hold up a round, nor make it look again and again while a schedule waits for its place.
+ * A count is valid for only one revision and one due time of its schedule. Changing, pausing or firing the schedule
+ * aborts the count. A schedule that is waiting for a background slot must not cause a busy loop of rounds.
  */
 export class LongCounts {
   readonly #parts: LongCountsParts;
   readonly #long = new Map<string, LongCount>();
-  /** Whatever runs, those that were aborted and have not ended too. */
+  /** All running counts, including those that were aborted but have not ended yet. */
   readonly #runs = new Set<Run>();
   readonly #inBackground = new Set<Run>();
   #waitMs = 0;
@@ -63,11 +72,15 @@ export class LongCounts {
     parts.signal.addEventListener('abort', end, { once: true });
   }
 
-  /** A round begins with what the database says is due: ends the counts of schedules that are not, or not like that. */
+  /**
+   * Starts a round with the due schedules from the database. Aborts the count of each schedule that is no longer due,
+   * or whose revision or due time has changed.
+   */
   begin({ due, more }: Pick<DueAnswer, 'due' | 'more'>): void {
     this.#waitMs = WAIT_IN_ALL_MS;
     const keys = new Map(due.map((schedule) => [schedule.id, keyOf(schedule)]));
-    // The oldest are told: one that is not among them may be due all the same.
+    // If `more` is true, the reply holds only the oldest due schedules. A schedule with a later due time may be missing
+    // from the reply and still be due, so keep its count.
     const completeUntil = more ? Math.max(...due.map(({ nextAt }) => nextAt.getTime())) : Infinity;
     for (const [id, long] of this.#long) {
       const key = keys.get(id);
@@ -78,9 +91,10 @@ export class LongCounts {
   }
 
   /**
-   * What is due until now; undefined: not known yet, {@link LongCountsParts.onEnded} says when to ask again.
+   * Returns the occurrences of the schedule that are due until `now`. Returns `undefined` if the count has not
+   * finished. {@link LongCountsParts.onEnded} is then called when it is time to try again.
    *
-   * @throws what is wrong with the rule.
+   * @throws The error of the schedule's rule, if the rule is invalid.
    */
   async times(schedule: DueSchedule, now: Date): Promise<DueTimes | undefined> {
     const { id, nextAt } = schedule;
@@ -93,7 +107,7 @@ export class LongCounts {
     const waits = known !== undefined && known.counted === undefined;
     if (waits && this.#isFull) return undefined;
     const run = this.#start(schedule, now, known?.counted);
-    // One that is known to be long has had its time.
+    // Do not wait for a count that is already known to be slow, because an earlier round has waited for it.
     await this.#wait(run.ended, waits ? 0 : WAIT_MS);
     if (run.outcome) {
       if ('error' in run.outcome) throw run.outcome.error;
@@ -107,7 +121,7 @@ export class LongCounts {
     return undefined;
   }
 
-  /** Resolves when no count is under way; for after the signal. */
+  /** Resolves when no count is running. Call this after aborting `signal`. */
   async whenIdle(): Promise<void> {
     await Promise.all([...this.#runs].map(({ ended }) => ended));
   }
@@ -135,7 +149,10 @@ export class LongCounts {
     this.#runs.delete(run);
   }
 
-  /** It may have ended when nothing is waited for: most are over before anything else has its turn. */
+  /**
+   * Waits for a count to end, within the round's remaining wait time. If no time is left, this still waits for one tick
+   * of the event loop, because most counts end within that tick.
+   */
   async #wait(ended: Promise<void>, mostMs: number): Promise<void> {
     const { clock } = this.#parts;
     const ms = Math.min(mostMs, this.#waitMs);
@@ -148,7 +165,7 @@ export class LongCounts {
     this.#waitMs -= clock.monotonicMs() - sinceMs;
   }
 
-  /** Never rejects. */
+  /** Lets a slow count continue in the background, and stores its result for a later round. Never rejects. */
   async #goOn(id: string, long: LongCount, run: Run): Promise<void> {
     const { clock, onEnded } = this.#parts;
     long.run = run;
@@ -169,8 +186,9 @@ export class LongCounts {
   #say(id: string, { nextAt }: LongCount, { controller }: Run): void {
     if (controller.signal.aborted) return;
     this.#parts.logger.warn(
-      `the recurring schedule ${showValue(id)} was due so often since ${nextAt.toISOString()} that it takes long to count what was missed ` +
-        `(${SAY_AFTER_MS / 1_000} s so far): it runs when that is done. To give up what was missed, pause the schedule and resume it`,
+      `The recurring schedule ${showValue(id)} has missed so many occurrences since ${nextAt.toISOString()} that ` +
+        `counting them has already taken ${SAY_AFTER_MS / 1_000} s. The schedule will run when the count is done. ` +
+        'To drop the missed occurrences instead, pause the schedule and then resume it.',
     );
   }
 }

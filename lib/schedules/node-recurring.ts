@@ -1,3 +1,7 @@
+/**
+ * The entry point of `schedules/` for the worker. `WorkerNode` uses it to register, start and stop the recurring
+ * schedules of this node.
+ */
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import type { ClaimedJob } from '../store/exchange.js';
 import type { NodeRef } from '../store/membership.js';
@@ -12,20 +16,23 @@ import { RuleCache } from './time/recurrence-rule.js';
 
 export interface NodeRecurringParts extends RecurringParts {
   readonly annotated: readonly AnnotatedSchedule[];
-  /** Runs an occurrence of scope `node`. */
+  /** Runs the handler for one occurrence of a schedule with the scope `node`. */
   readonly run: (job: ClaimedJob) => NodeRun;
   readonly nodes: Pick<NodeRegistry, 'nodes'>;
   readonly graceMs: number;
 }
 
-/** Longer than the lease of a node that was just killed. */
+/**
+ * How long a newly started node leaves firing to older nodes. This is longer than the lease of a node that has just
+ * been killed, so an older node can take over first.
+ */
 const NEWCOMER_YIELDS_MS = LEASE_MS + 500;
-/** Nodes that began within this time of each other know the same. */
+/** Nodes that started within this time of each other count as equally old. */
 const SAME_START_MS = 1_000;
 
 /**
- * The recurring schedules of one node, for the engine: registers those of its methods, fires what is due in the cluster, and
- * runs what each node runs for itself.
+ * Manages the recurring schedules of one node. It registers the node's `@Recurring` methods, takes part in firing the
+ * cluster's schedules, and runs the schedules with the scope `node`.
  */
 export class NodeRecurring {
   readonly #parts: NodeRecurringParts & { readonly rules: RuleCache };
@@ -40,25 +47,35 @@ export class NodeRecurring {
     this.#parts = { ...parts, rules: new RuleCache() };
   }
 
-  /** Bodies of scope `node` that have not ended. */
+  /** The number of handlers of schedules with the scope `node` that are still running. */
   get running(): number {
     return this.#ofNode?.running ?? 0;
   }
 
-  /** Before the node serves. @throws as {@link ScheduleRegistration.register} */
+  /**
+   * Saves this node's `@Recurring` schedules in the database. Call this before the node starts to run jobs.
+   *
+   * @throws The errors of {@link ScheduleRegistration.register}.
+   */
   async register(until: ScheduleRegistrationParts['until'], node: NodeRef): Promise<void> {
     await new ScheduleRegistration({ ...this.#parts, until }).register(this.#parts.annotated);
-    // To a newcomer what was due before it came is missed; those who were there know better, and go first.
+    // A new node treats occurrences that were due before its start as missed, while an older node can still fire them
+    // as on time. So let the older nodes go first.
     if (await this.#olderNodesRun(node).catch(() => false)) this.#yieldMs = NEWCOMER_YIELDS_MS;
   }
 
-  /** When the node has registered again. @throws as {@link ScheduleRegistration.restore} */
+  /**
+   * Restores schedules that were removed while this node was unregistered. Call this after the node has registered
+   * again.
+   *
+   * @throws The errors of {@link ScheduleRegistration.restore}.
+   */
   async restore(until: ScheduleRegistrationParts['until']): Promise<void> {
     await new ScheduleRegistration({ ...this.#parts, until }).restore(this.#parts.annotated);
     this.dueIn(0);
   }
 
-  /** Begins, or goes on in the name of another node. */
+  /** Starts running the schedules. If they are already running, switches them to the node's new id or epoch. */
   attend(node: NodeRef): void {
     if (this.#stopped) return;
     if (this.#runner) {
@@ -75,18 +92,21 @@ export class NodeRecurring {
     this.#unregister = parts.messages.onWakeupOf(RECURRING_LANE, () => ofNode.changed());
   }
 
-  /** The database says that something is due in so many milliseconds. */
+  /** Passes on the database's report that a schedule is due in `ms` milliseconds. */
   dueIn(ms: number): void {
     this.#runner?.dueIn(ms);
   }
 
-  /** True: this node's heartbeats are not acknowledged. What it runs for itself goes on. */
+  /**
+   * Suspends the firing of cluster schedules while `held` is true, which means that the database is not acknowledging
+   * this node's heartbeats. Schedules with the scope `node` keep running.
+   */
   hold(held: boolean): void {
     this.#held = held;
     this.#runner?.hold(held);
   }
 
-  /** No further firing and no further run. Resolves when no request is under way. */
+  /** Stops firing schedules and starting new runs. Resolves when no request to fire schedules is in flight. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#unregister();
@@ -94,17 +114,17 @@ export class NodeRecurring {
     await this.#runner?.stop();
   }
 
-  /** No body of scope `node` runs. */
+  /** Resolves when no handler of a schedule with the scope `node` is running. */
   async whenIdle(): Promise<void> {
     await this.#ofNode?.whenIdle();
   }
 
-  /** The node stops: bodies of scope `node` are told. */
+  /** Aborts the running handlers of schedules with the scope `node`, because the node is shutting down. */
   abort(): void {
     this.#ofNode?.abort();
   }
 
-  /** Whether nodes live that began before this one, all by the database's clock. */
+  /** True if another live node started before this node. All times come from the database's clock. */
   async #olderNodesRun(ref: NodeRef): Promise<boolean> {
     const nodes = await this.#parts.nodes.nodes();
     const own = nodes.find(({ id }) => id === ref.id);

@@ -1,3 +1,7 @@
+/**
+ * Runs the occurrences of one schedule with the scope `node`, which each node runs directly without storing a job.
+ * `NodeScopeRunner` decides when an occurrence is due, and calls `fire`.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { AbortKind } from '../errors/execution-errors.js';
 import { showValue } from '../errors/wording.js';
@@ -8,33 +12,39 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { ClaimedJob, Settlement } from '../store/exchange.js';
 import { MOST_WAITING } from '../store/schedule-store.js';
 
-/** A run of scope `node` under way: like the execution of a job, but nothing of it is recorded. */
+/**
+ * One run of a schedule with the scope `node`. It is like the execution of a job, but nothing is stored in the
+ * database.
+ */
 export interface NodeRun {
-  /** Never rejects; stays pending when it was aborted before its end. */
+  /** Resolves with the outcome of the run. Never rejects, and stays pending if the run is aborted before it ends. */
   readonly settlement: Promise<Settlement>;
-  /** The handler's body has ended. Never rejects. */
+  /** Resolves when the handler has returned or thrown. Never rejects. */
   readonly ended: Promise<unknown>;
   abort(kind: AbortKind): void;
 }
 
-/** The `claimSeq` of such a run. The database never gives this number to a claim. */
+/** The `claimSeq` of a run with the scope `node`. The database never gives this number to a real claim. */
 const NO_CLAIM = '0';
 
 export interface NodeScheduleParts {
   readonly events: EngineEvents;
   readonly logger: LineLogger;
   readonly run: (job: ClaimedJob) => NodeRun;
-  /** A run has ended, and nothing follows it at once. */
+  /** Called when a run has ended and no queued occurrence is waiting to follow it. */
   readonly onEnded: () => void;
 }
 
-/** One occurrence that is to run. */
+/** An occurrence that is due to run, with the number of occurrences that were missed before it. */
 interface Turn {
   readonly at: Date;
   readonly missed: number;
 }
 
-/** The runs of one schedule of scope `node`: its overlap rule, in memory, and what becomes of each run. Nothing here throws. */
+/**
+ * Starts the runs of one schedule with the scope `node`, applies its `overlap` setting in memory, and reports the
+ * outcome of each run. No method throws.
+ */
 export class NodeSchedule {
   readonly #runs = new Set<NodeRun>();
   readonly #waiting: Turn[] = [];
@@ -45,12 +55,12 @@ export class NodeSchedule {
     private readonly parts: NodeScheduleParts,
   ) {}
 
-  /** Bodies that have not ended. */
+  /** The number of this schedule's handlers that are still running. */
   get running(): number {
     return this.#runs.size;
   }
 
-  /** It is time for an occurrence. */
+  /** Starts, queues or skips a due occurrence, depending on the schedule's `overlap` setting. */
   fire(turn: Turn): void {
     const { id, overlap } = this.annotated.spec;
     if (this.#runs.size === 0 || overlap === 'allow') this.#begin(turn);
@@ -61,7 +71,7 @@ export class NodeSchedule {
     }
   }
 
-  /** What waits does not run any more. */
+  /** Drops the queued occurrences, so that they never run. */
   forget(): void {
     this.#waiting.length = 0;
   }
@@ -87,7 +97,8 @@ export class NodeSchedule {
   }
 
   async #follow(run: NodeRun, at: Date): Promise<void> {
-    // An aborted one settles nothing; one that timed out settles before its body ends.
+    // Wait for whichever comes first. An aborted run never gets a settlement, and a run that timed out gets its
+    // settlement before the handler ends.
     const settlement = await Promise.race([run.settlement, run.ended.then(() => undefined)]);
     this.#tell(at, settlement?.outcome ?? 'aborted', settlement?.error);
     await run.ended;
@@ -100,7 +111,8 @@ export class NodeSchedule {
   #tell(at: Date, outcome: string, error: string | undefined): void {
     const { events, logger } = this.parts;
     const { id, owner = id } = this.annotated.spec;
-    // A retry policy of the app's may ask for a retry: there is none.
+    // Any error counts as a failure, whatever the outcome says. The app's retry policy may have asked for a retry, but
+    // these runs are never retried.
     const isFailure = error !== undefined;
     events.emit('node_run', {
       scheduleId: id,
@@ -110,13 +122,18 @@ export class NodeSchedule {
     });
     if (isFailure)
       logger.error(
-        `${owner}: its run for ${at.toISOString()} (schedule ${showValue(id)}, scope node) failed; the next one comes in its time\n${redactErrorText(error.split('\n', 1).join())}`,
+        `${owner}: The run for ${at.toISOString()} failed (schedule ${showValue(id)}, scope 'node'). ` +
+          'It is not retried, and the next run will start as scheduled.\n' +
+          redactErrorText(error.split('\n', 1).join()),
         error,
       );
   }
 }
 
-/** What an executor runs for an occurrence of scope `node`. It is not stored, and has no retries. */
+/**
+ * Builds the job that the executor runs for an occurrence with the scope `node`. The job is not stored, and has no
+ * retries.
+ */
 function nodeJob({ spec: { template }, jobName }: AnnotatedSchedule, recurrence: Recurrence): ClaimedJob {
   return {
     id: uuidv7(),

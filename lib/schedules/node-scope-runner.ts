@@ -1,3 +1,7 @@
+/**
+ * Decides when the schedules with the scope `node` are due, and starts their runs. `NodeRecurring` owns it. These
+ * schedules must keep running while the database is unreachable.
+ */
 import { showValue } from '../errors/wording.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import type { ClaimedJob } from '../store/exchange.js';
@@ -10,13 +14,16 @@ import { occurrencesUntil } from './time/occurrences.js';
 import type { RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'schedules of scope node';
-/** Its own clock goes on without the database for so long; then it asks for the time, and who is paused, before the next run. */
+/**
+ * How long the database's time and the paused state of the schedules are cached. After this time, both are read again
+ * before the next run.
+ */
 const ASK_EVERY_MS = 60_000;
-/** The wait after a question that failed. */
+/** The delay before a retry, after reading from the database or planning a schedule has failed. */
 const ASK_AGAIN_MS = 10_000;
-/** A database that does not answer holds up no run for longer. */
+/** The maximum time that a run waits for the database to reply. */
 const ASK_MS = 500;
-/** Several changes of schedules come together. */
+/** The delay between a schedule change and the next check, so that one query covers several changes. */
 const CHANGED_MS = 1_000;
 
 export interface NodeScopeParts extends Pick<
@@ -24,12 +31,12 @@ export interface NodeScopeParts extends Pick<
   'store' | 'clock' | 'events' | 'logger' | 'faults'
 > {
   readonly rules: RuleCache;
-  /** Tells the jitter of this node from that of others. */
+  /** Seeds the jitter, so that each node gets a different delay. */
   readonly nodeId: string;
   readonly run: (job: ClaimedJob) => NodeRun;
 }
 
-/** A schedule, and when it is due. */
+/** A schedule with its paused state and its next due time. */
 interface Entry {
   readonly schedule: NodeSchedule;
   anchor?: Date | undefined;
@@ -38,14 +45,15 @@ interface Entry {
 }
 
 /**
- * Runs the schedules of scope `node`: every node that has the method runs it for itself, in memory, by the database's time. No jobs,
- * no retries, and no misfire: a node that was not there missed nothing. It goes on while the database is away.
+ * Runs the schedules with the scope `node`. Every node that has the method runs it in memory, timed by the database's
+ * clock. There are no stored jobs and no retries. There is no misfire handling either, so a node does not catch up on
+ * the time when it was down.
  */
 export class NodeScopeRunner {
   readonly #parts: NodeScopeParts;
   readonly #entries: readonly Entry[];
   readonly #timer: ScheduleTimer;
-  /** Of runs that wait for their jitter. */
+  /** The functions that cancel the timers of runs that are waiting for their jitter delay. */
   readonly #delays = new Set<() => void>();
   readonly #idle = new Waiters();
   #started = false;
@@ -54,7 +62,7 @@ export class NodeScopeRunner {
   #asking = false;
   #askAtMs = Number.NEGATIVE_INFINITY;
   #failures = 0;
-  /** The database's time minus the monotonic clock's; undefined until the first answer. */
+  /** The database's time minus the time of the monotonic clock. Undefined until the database has replied once. */
   #offsetMs: number | undefined;
 
   constructor(annotated: readonly AnnotatedSchedule[], parts: NodeScopeParts) {
@@ -65,7 +73,7 @@ export class NodeScopeRunner {
     this.#timer = new ScheduleTimer(parts.clock, () => void this.#turn());
   }
 
-  /** Bodies that have not ended. */
+  /** The number of handlers that are still running. */
   get running(): number {
     return this.#entries.reduce((sum, { schedule }) => sum + schedule.running, 0);
   }
@@ -76,13 +84,13 @@ export class NodeScopeRunner {
     this.#wake(0);
   }
 
-  /** Somebody changed a schedule: one of these may be paused, or is not any more. */
+  /** Called when any schedule has changed, because one of this runner's schedules may have been paused or resumed. */
   changed(): void {
     if (this.#failures === 0) this.#askAtMs = Number.NEGATIVE_INFINITY;
     if (this.#started && this.#entries.some(({ paused }) => paused)) this.#wake(CHANGED_MS);
   }
 
-  /** No further run. Those under way go on. */
+  /** Stops starting new runs. Runs that have already started continue. */
   stop(): void {
     this.#stopped = true;
     this.#timer.clear();
@@ -106,7 +114,10 @@ export class NodeScopeRunner {
     return { schedule: new NodeSchedule(annotated, { ...this.#parts, onEnded }), paused: false };
   }
 
-  /** The database's time, carried on by the monotonic clock: the wall clock of this machine plays no part. */
+  /**
+   * Estimates the database's current time from its last reply and the monotonic clock. This machine's wall clock is not
+   * used.
+   */
   #now(): Date | undefined {
     if (this.#offsetMs === undefined) return undefined;
     return new Date(Math.floor(this.#parts.clock.monotonicMs() + this.#offsetMs));
@@ -116,9 +127,12 @@ export class NodeScopeRunner {
     if (!this.#stopped) this.#timer.lower(ms);
   }
 
-  /** Never rejects, and never ends without a timer: nobody else would wake it. */
+  /**
+   * Starts the runs that are due. Never rejects, and always sets the next timer, because nothing else would wake the
+   * runner.
+   */
   async #turn(): Promise<void> {
-    // What rings during a turn is seen by it, or by the timer that it sets.
+    // Ignore a timer that fires during a check. The running check, or the timer that it sets, handles whatever is due.
     if (this.#stopped || this.#turning) return;
     this.#turning = true;
     try {
@@ -144,7 +158,8 @@ export class NodeScopeRunner {
       try {
         await this.#takeOne(entry, now);
       } catch (error) {
-        // One that cannot be planned must not keep the others. It is planned afresh, and not at once.
+        // A schedule that cannot be planned must not block the other schedules. Compute its due time again after a
+        // delay.
         if (entry.next && entry.next <= now) entry.next = undefined;
         this.#parts.faults.failed(`${showValue(entry.schedule.annotated.spec.id)} of the ${WHERE}`, error);
         this.#wake(ASK_AGAIN_MS);
@@ -184,11 +199,14 @@ export class NodeScopeRunner {
   #arm(): void {
     const now = this.#now()?.getTime() ?? 0;
     for (const { next, paused } of this.#entries) if (next && !paused) this.#wake(next.getTime() - now);
-    // Nobody need tell that it is not paused any more.
+    // The wakeup for a resumed schedule may never arrive, so check paused schedules regularly.
     if (this.#entries.some(({ paused }) => paused)) this.#wake(ASK_EVERY_MS);
   }
 
-  /** Never rejects. Without an answer it goes on with what it knows. */
+  /**
+   * Reads the database's time and which schedules are paused. Never rejects: after a failure, the runner keeps using
+   * the last known values.
+   */
   async #ask(): Promise<void> {
     const { store, clock, faults } = this.#parts;
     if (this.#asking) return;
@@ -200,14 +218,14 @@ export class NodeScopeRunner {
       const { now, schedules } = await store.byIds(ids);
       this.#failures = 0;
       faults.worked(WHERE);
-      // The database read its clock between the question and the answer.
+      // The database read its clock between the request and the reply, so assume the midpoint.
       this.#offsetMs = now.getTime() - (askedAtMs + clock.monotonicMs()) / 2;
       const rows = new Map(schedules.map((row) => [row.id, row]));
       for (const entry of this.#entries) {
         const row = rows.get(entry.schedule.annotated.spec.id);
         entry.anchor ??= row?.anchor;
         entry.paused = row?.paused ?? false;
-        // Afresh when it is resumed: a time that passed while it was paused is none that was missed.
+        // Compute a new due time after the resume, because occurrences during a pause do not count as missed.
         if (entry.paused) entry.next = undefined;
       }
     } catch (error) {

@@ -1,4 +1,8 @@
-/** Plans the firing of a due schedule by the rules of misfire, overlap and jitter. It asks no database. */
+/**
+ * Plans the firing of a due schedule: which occurrences run, which are missed, and when the schedule is due next.
+ * `DueRound` and the test kit call this. It applies the `misfire`, `overlap` and `jitter` settings, and never queries
+ * the database.
+ */
 
 import { uuidv7 } from 'uuidv7';
 import type { Misfire, Overlap } from '../jobs/recurrence.js';
@@ -7,45 +11,55 @@ import { occurrencesUntil } from './time/occurrences.js';
 import type { RuleCache } from './time/recurrence-rule.js';
 
 /**
- * The newest due occurrence is on time when it is seen to within so long of its time, and so are those before it that the node was
- * there for: it waited for a node that was killed, or for the database. All others are missed.
+ * An occurrence that is fired more than this long after its due time is missed. Within this time, the newest due
+ * occurrence is always on time. Older occurrences are on time only if this node was already running when they became
+ * due, and was just waiting for the database or for the lease of a dead node.
  */
 export const MISFIRE_AFTER_MS = 10_000;
-/** Schedules are due once a second at most. */
+/**
+ * The maximum number of occurrences that can be on time together, given that a schedule is due at most once per second.
+ */
 const MOST_ON_TIME = MISFIRE_AFTER_MS / 1_000 + 1;
 
-/** So many of the newest missed occurrences are recorded one by one, and the older ones as one range. */
+/**
+ * This many of the newest missed occurrences are recorded individually. All older ones are recorded as a single range.
+ */
 const MISSED_ONE_BY_ONE = 50;
 
-/** What is due of one schedule. */
+/** The due occurrences of one schedule. */
 export interface DueTimes {
-  /** The oldest. */
+  /** The oldest due occurrence. */
   readonly first: Date | undefined;
   readonly count: number;
-  /** The newest of them, as many as {@link occurrencesToKeep} asks for, oldest first. */
+  /** The newest due occurrences, sorted oldest first. {@link occurrencesToKeep} limits their number. */
   readonly newest: readonly Date[];
-  /** The first that is not due yet; undefined: there is none. */
+  /** The first occurrence that is not due yet, or `undefined` if there are no more occurrences. */
   readonly next: Date | undefined;
 }
 
-/** How many of the newest due occurrences a plan has to see: those that run, those recorded one by one, and the end of the range. */
+/**
+ * Returns how many of the newest due occurrences `planFiring` needs: the occurrences that run, the missed occurrences
+ * that are recorded individually, and one more for the end of the missed range.
+ */
 export function occurrencesToKeep(misfire: Misfire): number {
   return mostLateRuns(misfire) + MOST_ON_TIME + MISSED_ONE_BY_ONE + 1;
 }
 
 /**
- * Which of the due occurrences of a schedule run, which are missed, and when it is due next: the rules of misfire, overlap and
- * jitter, all of them. Pure: `now` is the database's, and whether a job of the schedule is live is for the store to see when it
- * fires, so every run says what to do then.
+ * Decides which due occurrences of a schedule run, which are missed, and when the schedule is due next. This is a pure
+ * function, and `now` is the database's time. Only the store knows whether the schedule has a live job, so each run
+ * says in `ifBusy` what to do in that case.
  *
- * - `skip`: no missed one runs.
- * - `once`: one run stands for all: the first on time, else the newest missed.
- * - `catchUp`: the newest so many of the missed run too, oldest first.
+ * The `misfire` setting decides which missed occurrences run:
+ * - `skip`: no missed occurrence runs.
+ * - `once`: the newest missed occurrence runs, but only if no occurrence is on time.
+ * - `catchUp`: the given number of the newest missed occurrences run too, oldest first.
  *
- * Occurrences that run together would have run one after the other, had they been fired in time: with `overlap: 'skip'` none of them is
- * skipped because of the one before, they wait for each other. What was caught up on waits for a job that is live, too. The first run is told how many have no run of their own.
+ * Occurrences that are fired together would have run one after another if they had been fired in time. So with
+ * `overlap: 'skip'`, they wait for each other instead of being skipped. Catch-up runs also wait for an earlier live
+ * job. The first run gets the number of missed occurrences that have no run of their own.
  *
- * @param upMs - for how long this node has been there to see what is due.
+ * @param upMs - How long this node has been checking for due schedules.
  */
 export function planFiring(
   schedule: DueSchedule,
@@ -96,7 +110,10 @@ function mostLateRuns(misfire: Misfire): number {
   return misfire === 'once' ? 1 : 0;
 }
 
-/** `dropped` are the newest of them. */
+/**
+ * Builds the records for `count` missed occurrences, of which `dropped` holds the newest. The newest occurrences get
+ * one record each, and all older ones share a range.
+ */
 function missedRanges(
   oldest: Date | undefined,
   dropped: readonly Date[],
@@ -108,19 +125,22 @@ function missedRanges(
   return before > 0 && oldest && end ? [{ from: oldest, to: end, count: before }, ...single] : single;
 }
 
-/** Makes the firing of a due schedule, in two steps, since the first may take long: counts what its rule has had, and plans it. */
+/**
+ * Prepares the firing of a due schedule in two steps. `count` finds the due occurrences, which can take a long time,
+ * and `plan` decides which of them run.
+ */
 export class FiringPlanner {
-  /** @param upMs - for how long this node has been there to see what is due. */
+  /** @param upMs - Returns how long this node has been checking for due schedules. */
   constructor(
     private readonly rules: RuleCache,
     private readonly upMs: () => number,
   ) {}
 
   /**
-   * What is due until now.
+   * Counts the occurrences of the schedule that are due until `now`.
    *
-   * @param counted - an earlier answer for the same revision and time: only what came since then is counted.
-   * @throws what is wrong with the rule, and the reason of `signal`.
+   * @param counted - An earlier result for the same revision and due time. The count then continues from that result.
+   * @throws The error of an invalid rule, or the abort reason of `signal`.
    */
   async count(
     schedule: DueSchedule,
@@ -140,7 +160,7 @@ export class FiringPlanner {
     };
   }
 
-  /** @param times - counted until this `now`. */
+  /** @param times - The result of `count` for the same `now`. */
   plan(schedule: DueSchedule, times: DueTimes, now: Date): Firing {
     return planFiring(schedule, times, now, uuidv7, this.upMs());
   }
@@ -152,17 +172,20 @@ export class FiringPlanner {
 }
 
 /**
- * A delay from 0 to `mostMs`, both included, that is always the same for the same occurrence: whoever fires it, and however
- * often, comes to the same due time.
+ * Returns the jitter of an occurrence: a delay from 0 to `maxMs`, inclusive. The delay is deterministic, so every node
+ * and every attempt computes the same due time for the occurrence.
  *
- * @param salt - the schedule, and whatever else shall tell two delays apart.
+ * @param salt - The schedule id, plus anything else that should lead to a different delay, such as the node id.
  */
 export function jitterOf(salt: string, at: Date, mostMs: number): number {
   if (mostMs <= 0) return 0;
   return Math.floor((hash(`${salt}@${at.getTime()}`) / 2 ** 32) * (mostMs + 1));
 }
 
-/** FNV-1a, and the last steps of MurmurHash3, without which neighbouring times would have neighbouring delays. */
+/**
+ * Hashes a string with FNV-1a, followed by the finalizer of MurmurHash3. Without the finalizer, similar times would get
+ * similar delays.
+ */
 function hash(text: string): number {
   let h = 0x811c9dc5;
   for (let index = 0; index < text.length; index += 1) {

@@ -1,4 +1,7 @@
-/** What the runners of schedules share: their dependencies, the wakeup that says a schedule has changed, and their timer. */
+/**
+ * The code that the schedule runners share: their dependencies, their timer, and the wakeup that announces a changed
+ * schedule. `ScheduleControl` sends that wakeup too.
+ */
 
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { rankOf } from '../jobs/priority.js';
@@ -9,7 +12,7 @@ import type { LockStore } from '../store/lock-store.js';
 import type { ScheduleStore } from '../store/schedule-store.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
 
-/** What the running side of recurring schedules is made of. */
+/** The dependencies of the classes that fire recurring schedules. */
 export interface RecurringParts {
   readonly store: ScheduleStore;
   readonly locks: LockStore;
@@ -21,23 +24,31 @@ export interface RecurringParts {
   readonly faults: Pick<FaultLog, 'failed' | 'worked'>;
 }
 
-/** A reserved lane that holds no jobs. Its wakeups say that a schedule is due earlier than nodes may know. */
+/**
+ * A reserved lane that never holds jobs. A wakeup for this lane means that a schedule may be due earlier than nodes
+ * expect.
+ */
 export const RECURRING_LANE = '#recurring';
 
-/** Tells all nodes, this one first, that a schedule was made or changed: when it is due, or at once when that is not known. */
+/**
+ * Notifies all nodes, including this one, that a schedule was created or changed. `dueInMs` is the time until the
+ * schedule is due. If that time is unknown, leave it out, and nodes check immediately.
+ */
 export function tellSchedule(messages: ClusterMessages, dueInMs = 0): void {
   messages.newWork(RECURRING_LANE, rankOf('normal'), dueInMs > 0 ? { dueInMs } : {});
 }
 
-/** Timers of Node may ring up to a millisecond early, and a look that comes too early is a request for nothing. */
+/**
+ * Added to each delay, because Node.js timers can fire up to 1 ms early. A check that comes too early wastes a query.
+ */
 const LATE_MS = 1;
 
 /**
- * Rings once at the earliest of the times that it was told, however far ahead. It is only ever lowered: what is told are times
- * until something is due, and whoever finds nothing when it rings is told the next one by the database.
+ * A timer that fires once, at the earliest of the requested times, however far ahead that is. A request can only move
+ * the timer earlier. Firing too early is harmless, because the database then reports the next due time.
  */
 export class ScheduleTimer {
-  /** As it was told: the alarm is set a little later. */
+  /** The requested time, on the monotonic clock. The alarm itself is set `LATE_MS` later. */
   #atMs = 0;
   readonly #alarm: Alarm;
 
@@ -48,12 +59,12 @@ export class ScheduleTimer {
     this.#alarm = new Alarm(clock);
   }
 
-  /** Milliseconds until it rings; undefined while it does not. */
+  /** The milliseconds until the timer fires, or `undefined` if the timer is not set. */
   get leftMs(): number | undefined {
     return this.#alarm.isSet ? Math.max(0, this.#atMs - this.clock.monotonicMs()) : undefined;
   }
 
-  /** Rings in so many milliseconds, unless it does so earlier. */
+  /** Sets the timer to fire in `ms` milliseconds, unless it is already set to fire earlier. */
   lower(ms: number): void {
     const atMs = this.clock.monotonicMs() + Math.max(0, ms);
     if (this.#alarm.isSet && this.#atMs <= atMs) return;

@@ -1,4 +1,7 @@
-/** The two loops that turn schedules into jobs: the runner fires what is due, and its promoter lets queued occurrences follow. */
+/**
+ * The two loops that turn schedules into jobs, started by `NodeRecurring`. `RecurringRunner` fires due schedules.
+ * `OccurrencePromoter` creates the job of a queued occurrence after the schedule's previous job has ended.
+ */
 
 import type { NodeRef } from '../store/membership.js';
 import { RECURRING_LEASE } from '../store/schedule-store.js';
@@ -10,20 +13,25 @@ import { BrokenSchedules, OccurrenceReport } from './schedule-reports.js';
 import type { RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'recurring schedules';
-/** So many contended rounds in a row are repeated at once. Beyond that somebody locks a schedule for long, and the runner backs off. */
+/**
+ * This many consecutive contended rounds are repeated without a delay. Any more suggest that a schedule is locked for a
+ * long time, so the runner backs off.
+ */
 const CONTENDED_AT_ONCE = 5;
 
 /**
- * When a node looks for schedules that are due. There is no poll: it knows how long it is until the next one, from its own last
- * look, from each heartbeat's answer, and from whoever changes a schedule; then it looks, and whichever node gets the lease fires.
- * The others stand by until the lease would have expired, so that a node that stops in between costs no more than that.
+ * Decides when this node checks for due schedules. The runner does not poll. It learns the next due time from its own
+ * last round, from each heartbeat reply, and from the wakeup for a changed schedule. At that time every node checks,
+ * and the node that gets the lease fires the schedules. The other nodes check again when the lease expires, so a node
+ * that dies delays schedules by at most one lease.
  *
- * - `waiting`: for its timer.
- * - `looking`: a round is under way; what wants a look meanwhile gets one more.
- * - `backing off`: after a failure only the timer looks.
- * - `held`: the node's own heartbeats are not acknowledged: others may fire, this one does not.
+ * The runner is always in one of these states:
+ * - Waiting: the timer is set for the next due time, if there is one.
+ * - Checking: a round is running. Any requests that arrive meanwhile cause one more round.
+ * - Backing off: a round has failed, and no round starts until the retry delay is over.
+ * - Held: the database is not acknowledging this node's heartbeats, so the runner leaves firing to other nodes.
  *
- * Nothing here throws into its callers, and no guarantee depends on it: see `ScheduleStore.fire`.
+ * No method throws. The runner is not responsible for preventing duplicate jobs: see `ScheduleStore.fire`.
  */
 export class RecurringRunner {
   readonly #parts: RecurringParts;
@@ -39,10 +47,10 @@ export class RecurringRunner {
   #looking: Promise<void> | undefined;
   #again = false;
   #failures = 0;
-  /** Rounds in a row. */
+  /** The number of consecutive rounds that met a locked or concurrently changed schedule. */
   #contended = 0;
   #notBeforeMs = 0;
-  /** Until then the lease may be ours. */
+  /** The time until which this node may still hold the lease, on the monotonic clock. */
   #leadsUntilMs = 0;
 
   constructor(node: NodeRef, parts: RecurringParts & { readonly rules: RuleCache }) {
@@ -63,7 +71,7 @@ export class RecurringRunner {
     this.#timer = new ScheduleTimer(parts.clock, () => this.#look());
   }
 
-  /** @param yieldMs - leaves what is due to others for so long. */
+  /** @param yieldMs - How long to wait before the first round, so that other nodes can fire the due schedules first. */
   start(yieldMs = 0): void {
     if (this.#started || this.#stopped) return;
     this.#started = true;
@@ -74,7 +82,8 @@ export class RecurringRunner {
       messages.onWakeupOf(RECURRING_LANE, ({ dueInMs }) => this.dueIn(dueInMs ?? 0)),
       messages.onCatchUp(() => this.dueIn(0)),
       events.on('schedule_job_ended', () => this.#promoter.wake()),
-      // Whose jobs they were is not told.
+      // A job that failed in a rescue may have belonged to a schedule. The event does not say, so wake the promoter
+      // anyway.
       events.on('rescued', ({ failed }) => {
         if (failed > 0) this.#promoter.wake();
       }),
@@ -83,20 +92,20 @@ export class RecurringRunner {
     this.dueIn(0);
   }
 
-  /** Something may be due in so many milliseconds. */
+  /** Requests a round in `ms` milliseconds, because a schedule may be due then. */
   dueIn(ms: number): void {
     if (!this.#active) return;
     this.#timer.lower(Math.max(ms, this.#notBeforeMs - this.#parts.clock.monotonicMs()));
   }
 
-  /** The node has another name or epoch from now on. */
+  /** Switches the runner to the node's new id or epoch. */
   rename(node: NodeRef): void {
     this.#node = node;
     this.#leadsUntilMs = 0;
     this.dueIn(0);
   }
 
-  /** True: fire nothing. */
+  /** Suspends firing while `held` is true. */
   hold(held: boolean): void {
     if (held === this.#held) return;
     this.#held = held;
@@ -109,7 +118,10 @@ export class RecurringRunner {
     }
   }
 
-  /** Leaves no timer and sends nothing more but the word to the others. Resolves when nothing is under way. */
+  /**
+   * Stops the runner and clears its timers. If this node holds the lease, releases the lease and wakes the other nodes.
+   * Resolves when no request or count is still running.
+   */
   async stop(): Promise<void> {
     if (this.#stopped) {
       await Promise.all([this.#looking, this.#round.whenIdle()]);
@@ -143,7 +155,7 @@ export class RecurringRunner {
     this.#looking ??= this.#rounds().finally(() => (this.#looking = undefined));
   }
 
-  /** Never rejects. */
+  /** Runs rounds until no further round is requested. Never rejects. */
   async #rounds(): Promise<void> {
     while (this.#again && this.#active) {
       this.#again = false;
@@ -178,19 +190,25 @@ export class RecurringRunner {
     this.dueIn(delayMs);
   }
 
-  /** Whoever leads says so when it goes: the others need not wait for its lease to expire. */
+  /**
+   * If this node may hold the lease, releases it and wakes the other nodes, so that they need not wait for the lease to
+   * expire.
+   */
   async #handOver(nextInMs: number): Promise<void> {
     const { locks, messages, clock } = this.#parts;
     if (clock.monotonicMs() >= this.#leadsUntilMs) return;
-    // It expires anyway.
+    // A failed release can be ignored, because the lease expires by itself.
     await locks.release(RECURRING_LEASE, this.#node).catch(() => undefined);
     tellSchedule(messages, nextInMs);
   }
 }
 
-/** Occurrences that one request promotes. */
+/** The maximum number of queued occurrences that one request turns into jobs. */
 const MOST_PROMOTED = 500;
-/** After an answer that found none: many jobs of schedules that never wait may be ending. */
+/**
+ * The pause after a request that promoted nothing. Without a pause, every ending job of a schedule would cause a
+ * request, although most schedules never queue an occurrence.
+ */
 const REST_MS = 20;
 
 type PromoterParts = Pick<RecurringParts, 'store' | 'clock' | 'events' | 'faults'> & {
@@ -198,9 +216,11 @@ type PromoterParts = Pick<RecurringParts, 'store' | 'clock' | 'events' | 'faults
 };
 
 /**
- * Makes jobs of occurrences that waited for a job of their schedule to end (`overlap: 'queue'`). It is woken: by the end of such a
- * job on this node, and by the database, which says when one could be made. One request at a time; what comes meanwhile is
- * worth one more. After one in vain it rests for a moment, since most jobs of schedules have nobody who waits for their end.
+ * Promotes queued occurrences (`overlap: 'queue'`), which means creating their jobs once the schedule has no live job.
+ * The promoter is woken when a job of a schedule ends on this node, or when a round reports an occurrence that can be
+ * promoted.
+ *
+ * Only one request is in flight at a time, and any wakeups that arrive meanwhile cause one more request.
  */
 export class OccurrencePromoter {
   readonly #timer: ScheduleTimer;
@@ -214,12 +234,12 @@ export class OccurrencePromoter {
     this.#timer = new ScheduleTimer(parts.clock, () => this.wake());
   }
 
-  /** From now on it may be woken. */
+  /** Enables the promoter, so that `wake` sends requests. */
   start(): void {
     this.#idle = false;
   }
 
-  /** Nothing more is sent until the next start. Resolves when nothing is under way. */
+  /** Disables the promoter until the next `start`. Resolves when no request is in flight. */
   async stop(): Promise<void> {
     this.#idle = true;
     this.#timer.clear();
@@ -227,7 +247,7 @@ export class OccurrencePromoter {
   }
 
   wake(): void {
-    // While the database is away, or it rests, the timer alone looks.
+    // A set timer means that the promoter is pausing or waiting to retry. Only that timer may start the next request.
     if (this.#idle || this.#timer.leftMs !== undefined) return;
     const restMs = this.#restUntilMs - this.parts.clock.monotonicMs();
     if (restMs > 0) {
@@ -238,7 +258,7 @@ export class OccurrencePromoter {
     this.#running ??= this.#run();
   }
 
-  /** Never rejects. */
+  /** Sends requests until no further request is needed. Never rejects. */
   async #run(): Promise<void> {
     try {
       while (this.#again && !this.#idle) {
@@ -247,7 +267,8 @@ export class OccurrencePromoter {
         this.#rest();
       }
     } finally {
-      // Together with the last look at #again: who wakes it a moment later would find it running, and be lost.
+      // Clear `#running` in the same tick as the last check of `#again`. Otherwise a `wake` in between would see a loop
+      // that seems to be running, and would be lost.
       this.#running = undefined;
     }
   }
@@ -274,7 +295,8 @@ export class OccurrencePromoter {
       const delayMs = faultDelayMs(this.#failures);
       faults.failed('promotion of occurrences', error, delayMs);
       this.#again = false;
-      // Also when the reply was lost: the jobs are there then, and polls find them.
+      // Retry after any failure. If only the reply was lost, the jobs already exist without a wakeup, and nodes find
+      // them by polling.
       if (!this.#idle) this.#timer.lower(delayMs);
     }
   }

@@ -1,4 +1,7 @@
-/** The options that `@Recurring` and `create()` share: their types, their rules, and the schedule that they make. */
+/**
+ * Declares and validates the options that `@Recurring` and `RecurringScheduler` share, and builds a schedule from them
+ * with all defaults filled in.
+ */
 import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
 import {
   accept,
@@ -18,33 +21,82 @@ import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/recurr
 import { readRetry, type WithRetry } from '../jobs/retry-option.js';
 import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 
-/** What a schedule may say beside when it is due and what it runs: the same for `@Recurring` and for `create()`. */
+/** The options of a recurring schedule, for both `@Recurring` and `RecurringScheduler.create`. */
 export interface ScheduleOptions extends WithRetry {
-  /** For people: 1 to 200 characters. @defaultValue the id */
+  /**
+   * A display name for the schedule, of 1 to 200 characters.
+   *
+   * @defaultValue the id of the schedule
+   */
   name?: string | undefined;
-  /** IANA time zone that the expression is read in. @defaultValue the module option `recurring.timeZone`, `'UTC'` */
+  /**
+   * The IANA time zone in which the cron expression is evaluated, such as `'Europe/Lisbon'`.
+   *
+   * @defaultValue the module option `recurring.timeZone`, which defaults to `'UTC'`
+   */
   timeZone?: string | undefined;
-  /** `false`: it is kept, and never due. @defaultValue `true` */
+  /**
+   * Set this to `false` to keep the schedule stored without ever running it.
+   *
+   * @defaultValue `true`
+   */
   enabled?: boolean | undefined;
-  /** Of its jobs. @defaultValue that of the job's definition, `'normal'` without one */
+  /**
+   * The priority of the schedule's jobs.
+   *
+   * @defaultValue the priority in the job's definition, or else `'normal'`
+   */
   priority?: JobPriority | undefined;
-  /** Of its jobs. @defaultValue that of the job's definition, `'default'` without one */
+  /**
+   * The lane of the schedule's jobs.
+   *
+   * @defaultValue the lane in the job's definition, or else `'default'`
+   */
   lane?: string | undefined;
-  /** Failures that are followed by another execution. @defaultValue what the job's definition says itself, else `0` */
+  /**
+   * How many times each job of the schedule is retried after a failure.
+   *
+   * @defaultValue the `maxRetries` in the job's definition, or else `0`. The module's default does not apply.
+   */
   maxRetries?: number | undefined;
-  /** The wait before another execution. @defaultValue that of the job's definition, else the module's */
+  /**
+   * The delay before a failed job is retried.
+   *
+   * @defaultValue the `backoff` in the job's definition, or else the module's default
+   */
   backoff?: Backoff | undefined;
-  /** The longest that one execution may run. @defaultValue that of the job's definition, else none */
+  /**
+   * The maximum time that one execution of a job may run.
+   *
+   * @defaultValue the `timeout` in the job's definition, or else the module's `timeout`, which is unset by default
+   */
   timeout?: Duration | undefined;
-  /** Of the schedule and of its jobs: at most 20, each 1 to 100 characters. @defaultValue none */
+  /**
+   * The tags of the schedule and of its jobs. There can be up to 20 tags, each of 1 to 100 characters.
+   *
+   * @defaultValue no tags
+   */
   tags?: readonly string[] | undefined;
-  /** What becomes of occurrences that nobody was there for in time. @defaultValue `'once'` */
+  /**
+   * What happens to occurrences that no node could start in time, for example because all nodes were down. `'once'`
+   * runs one job for all of them, `'skip'` drops them, and `{ catchUp: n }` runs the newest `n`.
+   *
+   * @defaultValue `'once'`
+   */
   misfire?: Misfire | undefined;
-  /** What becomes of an occurrence while a job of the schedule is live. @defaultValue `'skip'` */
+  /**
+   * What happens when an occurrence is due while an earlier job of the schedule has not ended. `'skip'` drops the
+   * occurrence, `'queue'` runs it after that job, and `'allow'` runs both jobs in parallel.
+   *
+   * @defaultValue `'skip'`
+   */
   overlap?: Overlap | undefined;
   /**
-   * Delays each run by up to so much, at most a day, and below an `every` interval, since a run that waits for it is live: the same for
-   * one occurrence on every node, and spread over schedules.
+   * Delays each job by a pseudo-random time of up to this duration, so that schedules with the same times do not all
+   * start together. Every node computes the same delay for an occurrence.
+   *
+   * The maximum is one day. For an `every` schedule, the jitter must also be shorter than the interval, because a
+   * delayed job already counts for `overlap`.
    *
    * @defaultValue `0`
    */
@@ -60,7 +112,7 @@ export const SCHEDULE_LIMITS = Object.freeze({
 
 export const SCHEDULE_RULES = {
   name: accept.text(SCHEDULE_LIMITS.nameLength),
-  // Whether there is such a zone is for `parseRule` to judge, with the expression.
+  // Only the type is checked here. `parseRule` checks that the time zone exists when it parses the expression.
   timeZone: accept.when((value) => typeof value === 'string', 'an IANA time zone, such as "Europe/Lisbon"'),
   enabled: accept.flag,
   priority: JOB_RULES.priority,
@@ -77,7 +129,7 @@ export const SCHEDULE_RULES = {
 
 type ScheduleFields = ReadFields<typeof SCHEDULE_RULES>;
 
-/** {@link ScheduleOptions}, checked, without defaults. */
+/** The validated {@link ScheduleOptions}, before defaults are applied. */
 export interface ReadScheduleOptions extends Omit<ScheduleFields, 'retry' | 'timeout' | 'jitter'> {
   readonly timeoutMs?: number;
   readonly jitterMs?: number;
@@ -92,59 +144,77 @@ export function scheduleOptionsOf({
   return { ...sameName, ...retry, timeoutMs: timeout, jitterMs: jitter };
 }
 
-/** @param owner - `ReportJobs.daily`, `create("digest")`. */
+/**
+ * Returns a function that creates the error for an invalid schedule option.
+ *
+ * @param owner - The method or call to name in the error, such as `ReportJobs.daily` or `create("digest")`.
+ */
 export function scheduleRefusal(owner: string): InputRefusal {
   return (...fault) => new InvalidRecurringOptionError(owner, ...fault);
 }
 
-/** Of a schedule: its jobs may be called after it, so it must not look like a name of another kind. */
+/**
+ * Validates a schedule id. The schedule's jobs may be named after the id, so the id must not end in a suffix that
+ * Ratchet reserves for job names.
+ */
 export function readScheduleId(input: Input): string {
   const id = accept.text(SCHEDULE_LIMITS.idLength)(input);
   const suffix = reservedSuffixOf(id);
-  return suffix ? input.refuse(`a text that does not end in "${suffix}"`) : id;
+  return suffix ? input.refuse(`cannot end in "${suffix}", because Ratchet reserves that suffix.`) : id;
 }
 
-/** `Class.method` as the id of a schedule that was given none at `path`. */
+/**
+ * Validates and returns `owner` (`Class.method`) as the default id of a schedule. `path` is the option that would have
+ * set the id, for error messages.
+ */
 export function defaultScheduleId(owner: string, path: string, refusal: InputRefusal): string {
   if (!owner.startsWith('an anonymous class')) return readInput(owner, path, refusal, readScheduleId);
-  throw refusal(path, undefined, 'a text, since the class has no name that could be the default');
+  throw refusal(
+    path,
+    undefined,
+    'must be set, because an anonymous class has no name to use in the default id.',
+  );
 }
 
 function readMisfire(input: Input): Misfire {
   if (input.value === 'skip' || input.value === 'once') return input.value;
   const most = SCHEDULE_LIMITS.catchUp;
-  const allowed = `'skip', 'once', or { catchUp } with an integer from 1 to ${most}`;
+  const allowed = `'skip', 'once' or { catchUp: n }, where n is an integer from 1 to ${most}`;
   return input.fields({ catchUp: accept.integer(1, most) }, { allowed, required: ['catchUp'] });
 }
 
 function readJitter(input: Input): number {
   const ms = accept.duration(input);
-  return ms <= SCHEDULE_LIMITS.jitterMs ? ms : input.refuse('a duration of at most 1d');
+  return ms <= SCHEDULE_LIMITS.jitterMs ? ms : input.refuse('a duration of at most 1 day');
 }
 
 /**
- * A run that waits for its jitter counts as live: one as long as the interval makes the schedule skip its own occurrences. Cron texts
- * have no one interval, so they are not judged.
+ * Rejects a jitter that is as long as the interval, or longer. A job that is delayed by jitter is already live, so the
+ * schedule would skip its own next occurrence. Cron expressions have no fixed interval, so they are not checked.
  *
- * @param owner - `ReportJobs.daily`, `create("digest")`.
+ * @param owner - The method or call to name in the error, such as `ReportJobs.daily` or `create("digest")`.
  * @throws InvalidRecurringOptionError
  */
 export function refuseLongJitter(owner: string, jitterMs: number | undefined, rule: RecurrenceRule): void {
   const { everyMs } = rule;
   if (!jitterMs || everyMs === undefined || jitterMs < everyMs) return;
   const interval = everyText(everyMs).slice('@every '.length);
-  const allowed = `a duration below the interval (${interval}), in milliseconds: a run that waits for its jitter is live`;
+  const allowed =
+    `a duration shorter than the interval of ${interval} (${everyMs} ms). ` +
+    'Otherwise a job that is delayed by jitter could overlap with the next occurrence.';
   throw new InvalidRecurringOptionError(owner, 'jitter', jitterMs, allowed);
 }
 
-/** Who a schedule is, and what nobody can choose. */
+/** The fields that identify a schedule and its origin. `ScheduleOptions` cannot change these fields. */
 export type ScheduleIdentity = Pick<ScheduleSpec, 'id' | 'origin' | 'owner' | 'scope' | 'businessKey'>;
 
 /**
- * What every occurrence runs, before the options of the schedule. Retries that the definition does not mention are none: the
- * next occurrence comes anyway, and one that waits for its retry holds up the schedule.
+ * Builds the template for a schedule's jobs from the job definition, before the schedule's options are applied.
  *
- * @param payload - JSON text.
+ * If the definition does not set `maxRetries`, the jobs get no retries. The next occurrence runs anyway, and a job that
+ * waits for a retry would hold up the schedule.
+ *
+ * @param payload - The payload as a JSON string.
  */
 export function templateOf(definition: JobDefinition, payload: string): JobTemplate {
   return {
@@ -160,7 +230,7 @@ export function templateOf(definition: JobDefinition, payload: string): JobTempl
   };
 }
 
-/** A schedule with every default filled in. */
+/** Builds a complete schedule from its options, with all defaults filled in. */
 export function scheduleSpecOf(
   identity: ScheduleIdentity,
   rule: StoredRule,
@@ -181,7 +251,7 @@ export function scheduleSpecOf(
   return withOptions(defaults, options);
 }
 
-/** The schedule with what the options say of it; its rule is left alone. */
+/** Returns a copy of the schedule with the options applied. The expression and the time zone are not changed. */
 export function withOptions(spec: ScheduleSpec, options: ReadScheduleOptions): ScheduleSpec {
   const { template } = spec;
   const { priority } = options;

@@ -1,4 +1,8 @@
-/** The records of annotated schedules: written when a node starts, and swept away when no node has the annotation any more. */
+/**
+ * Keeps the stored `@Recurring` schedules ("annotated" schedules) in line with the code. `NodeRecurring` saves them
+ * when a node starts, and a maintenance task removes them once no node declares them. Neither ever changes a schedule
+ * that was made by `RecurringScheduler.create`.
+ */
 
 import { isDeepStrictEqual } from 'node:util';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
@@ -9,10 +13,13 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedule-store.js';
 import type { RuleCache } from './time/recurrence-rule.js';
 
-/** A try fails only when another node has written meanwhile; nodes of one version agree after the first. */
+/**
+ * The maximum number of attempts to register. An attempt only fails if another node wrote the same schedule meanwhile.
+ * Nodes with the same code agree after the first write.
+ */
 const TRIES = 20;
 const PAGE = 500;
-/** A line names so many schedules at most. */
+/** The maximum number of schedule ids that a log line lists. */
 const MOST_IDS = 10;
 
 export interface ScheduleRegistrationParts {
@@ -20,14 +27,14 @@ export interface ScheduleRegistrationParts {
   readonly rules: RuleCache;
   readonly events: EngineEvents;
   readonly logger: LineLogger;
-  /** Repeats a step until the database lets it through. */
+  /** Retries a database request until it succeeds. `what` names the request in logs. */
   readonly until: <T>(what: string, step: () => Promise<T>) => Promise<T>;
 }
 
 /**
- * Brings what the methods of this process are annotated with to the database, before the node serves: by id, in place, and only
- * what is new or says something else. Twenty nodes that start at once come to one record each; every write says what it has seen.
- * It never touches schedules that were created in code.
+ * Saves the `@Recurring` schedules of this process in the database, before the node starts to run jobs. Schedules are
+ * matched by id, and only new or changed schedules are written. Each write is a compare-and-set on the revision, so
+ * nodes that start at the same time end up with one row per schedule.
  */
 export class ScheduleRegistration {
   readonly #created = new Set<string>();
@@ -35,7 +42,7 @@ export class ScheduleRegistration {
 
   constructor(private readonly parts: ScheduleRegistrationParts) {}
 
-  /** @throws ScheduleIdTakenError, ScheduleRegistrationError, and what `until` throws. */
+  /** @throws ScheduleIdTakenError, ScheduleRegistrationError, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
     let left = annotated;
@@ -52,10 +59,10 @@ export class ScheduleRegistration {
   }
 
   /**
-   * After the node was unregistered for a while: what nobody had meanwhile may be removed, and begins afresh. All others are left
-   * alone: nodes of a newer version may have changed them.
+   * Registers again the schedules that were removed while this node was unregistered. They start from their next due
+   * time. All other schedules are left unchanged, because nodes with newer code may have updated them.
    *
-   * @throws as {@link ScheduleRegistration.register}.
+   * @throws The errors of {@link ScheduleRegistration.register}.
    */
   async restore(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
@@ -66,7 +73,10 @@ export class ScheduleRegistration {
     await this.register(annotated.filter(({ spec }) => !kept.has(spec.id)));
   }
 
-  /** Returns those that somebody else wrote meanwhile. */
+  /**
+   * Writes the new and changed schedules. Returns the schedules that must be tried again, because another node wrote
+   * them meanwhile.
+   */
   async #write(annotated: readonly AnnotatedSchedule[]): Promise<readonly AnnotatedSchedule[]> {
     const { store, rules, until } = this.parts;
     const ids = annotated.map(({ spec }) => spec.id);
@@ -91,10 +101,8 @@ export class ScheduleRegistration {
     const created = [...this.#created];
     const changed = [...this.#changed];
     const unchanged = count - created.length - changed.length;
-    const news = [listed('new', created), listed('changed', changed)].filter((text) => text !== '');
-    logger.log(
-      `${counted(count, 'recurring schedule')} of this node${news.length > 0 ? `; ${news.join('; ')}` : ''}`,
-    );
+    const news = listed('new', created) + listed('changed', changed);
+    logger.log(`This node registered ${counted(count, 'recurring schedule')}.${news}`);
     events.emit('schedules_registered', { created, changed, unchanged });
   }
 
@@ -116,16 +124,18 @@ export class ScheduleRegistration {
       const old = others.find((row) => looksRenamed(row, schedule));
       if (!old) continue;
       logger.warn(
-        `the recurring schedule ${showValue(schedule.spec.id)} is new, and ${showValue(old.id)}, which this node does not have, is of a method of the ` +
-          'same name at the same times: if a class was renamed (or minified), both run until no node has the old one; give ' +
-          `its @Recurring an id (id: ${showValue(old.id)} goes on with the old one)`,
+        `The new recurring schedule ${showValue(schedule.spec.id)} has the same method name and times as ` +
+          `${showValue(old.id)}, which this node does not declare. If the class was renamed or minified, ` +
+          'both schedules run until no node declares the old one. ' +
+          `To continue the old schedule instead, set id: ${showValue(old.id)} in the @Recurring decorator.`,
       );
     }
   }
 }
 
 function listed(what: string, ids: readonly string[]): string {
-  return ids.length === 0 ? '' : `${ids.length} ${what}: ${shownIds(ids)}`;
+  if (ids.length === 0) return '';
+  return ` ${counted(ids.length, 'schedule is', 'schedules are')} ${what}: ${shownIds(ids)}.`;
 }
 
 export function shownIds(ids: readonly string[], maxLength?: number): string {
@@ -134,11 +144,12 @@ export function shownIds(ids: readonly string[], maxLength?: number): string {
 }
 
 /**
- * What registering an annotation writes over the stored schedule; undefined: nothing, it says the same. Pure.
+ * Returns the write that brings the stored schedule in line with its decorator, or `undefined` if they already match.
+ * This is a pure function.
  *
- * When it is due next is left as it is unless its times are others: what a deploy or an outage passed over is seen by whoever
- * fires next, and nothing runs because of a deploy. What did not run for a while (removed, disabled, broken) begins afresh.
- * A paused one stays paused.
+ * The next due time is kept unless the schedule's timing has changed. So a deploy never triggers a run, and occurrences
+ * that were missed during a deploy or an outage are handled at the next firing. A schedule that was removed, disabled
+ * or broken starts from its next due time after `now`. A paused schedule stays paused.
  */
 export function annotatedWrite(
   spec: ScheduleSpec,
@@ -161,7 +172,10 @@ function firstAt(spec: ScheduleSpec, now: Date, rules: RuleCache): Date | undefi
   return rules.of(spec).next(now, now);
 }
 
-/** The payload is compared as what it means: the database may write it in another way. */
+/**
+ * Returns the fields of a schedule for comparison. The payload is parsed first, because the database may format JSON
+ * differently.
+ */
 function comparable(spec: ScheduleSpec): unknown {
   const { id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled } = spec;
   const {
@@ -182,12 +196,12 @@ function comparable(spec: ScheduleSpec): unknown {
   };
 }
 
-/** An id that nobody gave is the class and the method. */
+/** True if the schedule has the default id `Class.method`. */
 const hasDefaultId = ({ id, owner }: ScheduleSpec): boolean => id === owner;
 
 /**
- * A class that was renamed, or minified, changes the ids of its schedules where none are given: the old one looks removed and the
- * new one begins afresh.
+ * True if `old` is probably the same schedule under an earlier class name. Renaming or minifying a class changes the
+ * default ids of its schedules, so the old schedule seems removed and a new schedule starts.
  */
 function looksRenamed(old: ScheduleRow, { spec, method }: AnnotatedSchedule): boolean {
   const hasSameTimes = old.expression === spec.expression && old.timeZone === spec.timeZone;
@@ -196,17 +210,17 @@ function looksRenamed(old: ScheduleRow, { spec, method }: AnnotatedSchedule): bo
 
 export interface ScheduleSweepParts {
   readonly store: Pick<ScheduleStore, 'sweep' | 'forget'>;
-  /** An annotated schedule that no node has had for longer is removed. */
+  /** A `@Recurring` schedule is removed after no node has declared it for this many milliseconds. */
   readonly convergenceMs: number;
-  /** Occurrences are kept for so long, as the history of jobs is. */
+  /** How long occurrences are kept, in milliseconds. This is the retention time of the job history. */
   readonly historyMs: number;
   readonly logger: Pick<LineLogger, 'warn'>;
 }
 
 /**
- * The upkeep of recurring schedules, which one node of the cluster does at a time. Schedules whose annotation is gone are removed
- * only when no node had them for a while: during a deploy the nodes of the old version live on. It never touches those that were
- * created in code.
+ * Cleans up recurring schedules and their old occurrences. One node of the cluster runs this at a time. A `@Recurring`
+ * schedule is only removed after no node has declared it for a while, because nodes with old and new code run side by
+ * side during a deploy. Schedules made by `RecurringScheduler.create` are never removed.
  */
 export class ScheduleSweep {
   constructor(private readonly parts: ScheduleSweepParts) {}
@@ -216,8 +230,9 @@ export class ScheduleSweep {
     const removed = await store.sweep(convergenceMs);
     if (removed.length === 0) return;
     logger.warn(
-      `${counted(removed.length, 'recurring schedule')} removed, with the jobs of ${removed.length === 1 ? 'it' : 'them'} that wait, since no node has had the annotation for ` +
-        `${Math.round(convergenceMs / 1_000)} s: ${shownIds(removed)}`,
+      `Removed ${counted(removed.length, 'recurring schedule')} that no node has declared with @Recurring for ` +
+        `${Math.round(convergenceMs / 1_000)} s: ${shownIds(removed)}. ` +
+        `${removed.length === 1 ? 'Its' : 'Their'} waiting jobs were canceled.`,
     );
   }
 

@@ -1,6 +1,6 @@
 /**
- * What is told about firings: wakeups and events, log lines for occurrences that did not run, and the mark on a broken
- * schedule.
+ * Reports the results of firing schedules: sends wakeups, emits events, logs occurrences that did not run, and marks
+ * broken schedules. The runners, `ScheduleControl` and the test kit use this.
  */
 
 import { cleanText, counted, showValue } from '../errors/wording.js';
@@ -20,13 +20,13 @@ import type { Clock } from '../support/timing/clock.js';
 import type { RecurringParts } from './recurring-parts.js';
 
 /**
- * Tells what has become of occurrences, once that is committed: the nodes of jobs that wait for them, and the listeners of this
- * process. Used by everything that fires: the timer, the queue, and a trigger by hand.
+ * Reports what happened to occurrences, after the store has committed it. It wakes the nodes for new jobs, and emits
+ * events in this process. Due schedules, queued occurrences and manual triggers all report through this class.
  */
 export class OccurrenceReport {
   constructor(private readonly parts: Pick<RecurringParts, 'messages' | 'events'>) {}
 
-  /** Occurrences have become jobs. */
+  /** Reports occurrences that have become jobs. Sends one wakeup for each lane and priority. */
   fired(jobs: readonly FiredJob[]): void {
     const streams = new Map<string, FiredJob>();
     for (const job of jobs) {
@@ -39,7 +39,7 @@ export class OccurrenceReport {
     for (const { lane, priority, dueInMs } of streams.values()) this.#wake(lane, priority, dueInMs);
   }
 
-  /** What came of a firing that was carried out. */
+  /** Reports a completed firing: its new jobs, and its missed and skipped occurrences. */
   decided(
     firing: Firing,
     { jobs, skipped, refused = [], held = [] }: FiringOutcome & { readonly outcome: 'fired' },
@@ -72,18 +72,24 @@ export class OccurrenceReport {
     }
   }
 
-  /** An occurrence was skipped for its business key. */
+  /** Reports an occurrence that was skipped because another job held the schedule's business key. */
   held({ scheduleId, at, heldBy }: HeldOccurrence): void {
     this.parts.events.emit('schedule_skipped', { scheduleId, scheduledFor: at, reason: 'key_held', heldBy });
   }
 
-  /** The reply was lost: jobs of these templates may be there, and nobody will be told which. */
+  /**
+   * Wakes the nodes after the reply to a firing was lost. Any of these templates may have become a job, so each of
+   * their lanes and priorities gets a wakeup.
+   */
   unsure(templates: Iterable<Pick<JobTemplate, 'lane' | 'priority'>>): void {
     const streams = new Map([...templates].map((each) => [`${each.priority}${each.lane}`, each]));
     for (const { lane, priority } of streams.values()) this.#wake(lane, priority, 0);
   }
 
-  /** One that is due now was due at its planned time, which claims may have passed. */
+  /**
+   * Sends a wakeup for a new job. A job that is already due has its planned time as its due time, and claims may have
+   * scanned past that time. `behind` makes the nodes scan from an earlier position.
+   */
   #wake(lane: string, priority: PriorityRank, dueInMs: number): void {
     this.parts.messages.newWork(lane, priority, dueInMs > 0 ? { dueInMs } : { behind: true });
   }
@@ -95,10 +101,10 @@ export function missedCount({ missed }: Firing): number {
 
 const MISSED_LINE_EVERY_MS = 10_000;
 const REFUSED_LINE_EVERY_MS = 60_000;
-/** A line names so many schedules, and counts the rest. */
+/** The maximum number of schedule ids that a log line lists. Further schedules are only counted. */
 const MOST_IDS = 5;
 
-/** Adds up occurrences that did not run, for one line of the log however many schedules they belong to. */
+/** Counts occurrences that did not run, so that one log line can cover many schedules. */
 export class OccurrenceTally {
   #count = 0;
   readonly #ids = new Set<string>();
@@ -114,50 +120,60 @@ export class OccurrenceTally {
     this.#ids.add(id);
   }
 
-  /** What the throttle holds back now is told with the next line. */
+  /**
+   * Logs the counted occurrences and resets the count. If logging is currently throttled, the count carries over to the
+   * next line.
+   */
   tell(): void {
     if (this.#count === 0 || !this.lines.allows()) return;
     const ids = [...this.#ids];
     const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
-    const more = ids.length > MOST_IDS ? `, and of ${ids.length - MOST_IDS} more` : '';
+    const more = ids.length > MOST_IDS ? `, and ${ids.length - MOST_IDS} more` : '';
     this.say(counted(this.#count, 'occurrence'), shown.join(', ') + more);
     this.#count = 0;
     this.#ids.clear();
   }
 }
 
-/** Occurrences that were missed: nodes were away, or stood still. */
+/** Returns a counter that warns about occurrences that were missed, because all nodes were down or frozen. */
 export function missedTally(clock: Clock, logger: Pick<LineLogger, 'warn'>): OccurrenceTally {
   return new OccurrenceTally(new Throttle({ clock, gapMs: MISSED_LINE_EVERY_MS }), (occurrences, schedules) =>
     logger.warn(
-      `${occurrences} of recurring schedules passed while no node saw to them, and have no run of their own (misfire): of ${schedules}`,
+      `Recurring schedules missed ${occurrences}, because no node was able to fire the schedules in time (misfire). ` +
+        `A missed occurrence gets no job of its own. Affected schedules: ${schedules}.`,
     ),
   );
 }
 
-/** Occurrences whose priority is switched off: a mistake in the settings. */
+/**
+ * Returns a counter that logs an error for occurrences whose priority is disabled, which is a configuration mistake.
+ */
 export function refusedTally(clock: Clock, logger: Pick<LineLogger, 'error'>): OccurrenceTally {
   return new OccurrenceTally(
     new Throttle({ clock, gapMs: REFUSED_LINE_EVERY_MS }),
     (occurrences, schedules) =>
       logger.error(
-        `${occurrences} of recurring schedules did not become jobs (PRIORITY_DISABLED), of ${schedules}: every ` +
-          'node that serves the lane has switched the priority off; give it a bucket (option "buckets" of the lane), or the schedule another priority',
+        `No job was created for ${occurrences} of recurring schedules (PRIORITY_DISABLED), because every node that ` +
+          `serves the lane has disabled the schedule's priority. Affected schedules: ${schedules}. ` +
+          "Give that priority a bucket in the lane's buckets option, or give the schedule another priority.",
       ),
   );
 }
 
 const FAULT_BYTES = 2_000;
-/** More lines at once would be noise: the list of schedules shows all. */
+/** The maximum number of broken schedules that are logged individually. `RecurringScheduler.list` shows all of them. */
 const MOST_LINES = 5;
 
-/** Takes schedules out that cannot be read, planned or fired: they are shown with their fault, and do not run until somebody changes them. */
+/**
+ * Marks schedules as broken if they cannot be read, planned or fired. A broken schedule is listed with its error
+ * (`fault`), and does not run until it is changed.
+ */
 export class BrokenSchedules {
   constructor(private readonly parts: Pick<RecurringParts, 'store' | 'events' | 'logger'>) {}
 
   /**
-   * False: one of them was changed meanwhile, and may be whole now. Rejects when the database is away; it tries all the same to
-   * mark each, since one that cannot be marked must not keep the others.
+   * Marks and logs the broken schedules. Returns `false` if one of them was changed meanwhile, and so may work again.
+   * If the database fails for one schedule, the others are still tried, and then the method rejects.
    */
   async mark(broken: readonly BrokenSchedule[]): Promise<boolean> {
     const { store, events, logger } = this.parts;
@@ -175,12 +191,14 @@ export class BrokenSchedules {
     }
     for (const { id, fault } of marked.slice(0, MOST_LINES)) {
       logger.error(
-        `the recurring schedule ${showValue(id)} is broken, and does not run until it is changed (or its node starts again): ${redactSecrets(fault)}`,
+        `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
+          `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
       );
     }
     if (marked.length > MOST_LINES)
       logger.error(
-        `${marked.length - MOST_LINES} more recurring schedules are broken: RecurringScheduler.list() shows them`,
+        `${counted(marked.length - MOST_LINES, 'more recurring schedule is', 'more recurring schedules are')} ` +
+          'broken. Call RecurringScheduler.list() to see all broken schedules.',
       );
     if (failure) throw failure.error;
     return marked.length === broken.length;

@@ -1,23 +1,29 @@
-/** Days and instants as plain numbers, without time zones. */
+/**
+ * Gregorian calendar arithmetic for the recurrence rules, without time zones. A day number counts the days since
+ * 1970-01-01.
+ */
 
 /*
- * The Gregorian calendar in whole days since 1970-01-01. `Date` would do the same with an object for each question, and maps
- * the years 0 to 99 to 1900; the search through months asks thousands of times.
+ * These functions avoid `Date`, because a search through the months calls them thousands of times, and `Date` would
+ * allocate an object for each call. `Date` also treats the years 0 to 99 as 1900 to 1999.
  */
 
 export interface CalendarDay {
   readonly year: number;
-  /** 1 to 12. */
+  /** The month, from 1 to 12. */
   readonly month: number;
   readonly day: number;
 }
 
-/** Days of 400 years, after which the calendar repeats. */
+/** The number of days in 400 years, after which the Gregorian calendar repeats. */
 const CYCLE = 146_097;
-/** From 0000-03-01, where a calendar year that ends with its leap day begins, to 1970-01-01. */
+/** The number of days from 0000-03-01 to 1970-01-01. The calculations use years that start in March. */
 const EPOCH = 719_468;
 
-/** The date of a day's number. Years are counted from March, so that the leap day is the last of its year. */
+/**
+ * Converts a day number to a date. Years are counted from March internally, so that the leap day is the last day of a
+ * year.
+ */
 export function calendarDay(number: number): CalendarDay {
   const shifted = number + EPOCH;
   const cycle = Math.floor(shifted / CYCLE);
@@ -35,7 +41,7 @@ export function calendarDay(number: number): CalendarDay {
   };
 }
 
-/** The number of a date. */
+/** Converts a date to the number of days since 1970-01-01. */
 export function dayNumber(year: number, month: number, day: number): number {
   const marchYear = month <= 2 ? year - 1 : year;
   const cycle = Math.floor(marchYear / 400);
@@ -45,7 +51,7 @@ export function dayNumber(year: number, month: number, day: number): number {
   return cycle * CYCLE + inCycle - EPOCH;
 }
 
-/** 0 is Sunday, as in cron. */
+/** Returns the weekday of a day number, from 0 to 6. As in cron, 0 is Sunday. */
 export function weekdayOf(number: number): number {
   return (((number + 4) % 7) + 7) % 7;
 }
@@ -55,16 +61,19 @@ export function monthLength(year: number, month: number): number {
   return month === 4 || month === 6 || month === 9 || month === 11 ? 30 : 31;
 }
 
-/** 9999-12-31T23:59:59Z: no occurrence is later, since texts of later years differ between programs. */
+/**
+ * The latest possible occurrence, 9999-12-31T23:59:59Z, in Unix seconds. Programs disagree on how to format later
+ * years.
+ */
 export const LAST_SECOND = 253_402_300_799;
 
 /**
- * Milliseconds of a valid date.
+ * Returns the timestamp of a date in milliseconds. `what` names the date in the error message.
  *
- * @throws RangeError - it is invalid: arithmetic with NaN would search for ever.
+ * @throws RangeError if the date is invalid, because a search that starts from NaN would never end.
  */
 export function millisecondsOf(date: Date, what: string): number {
   const ms = date.getTime();
-  if (Number.isNaN(ms)) throw new RangeError(`${what} is an invalid date`);
+  if (Number.isNaN(ms)) throw new RangeError(`${what} is an invalid date.`);
   return ms;
 }

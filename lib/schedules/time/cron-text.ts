@@ -1,15 +1,19 @@
-/** Reads a cron text into the wall-clock times that it allows, or says which field is wrong and how to mend it. */
+/**
+ * Parses a cron expression into a `WallPattern` for `parseRule`. For an invalid expression, the error says which field
+ * is wrong and how to fix it.
+ */
 
 import { CronExpressionParser, type CronFieldCollection } from 'cron-parser';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
-import { escapeControls, nearest, showValue } from '../../errors/wording.js';
+import { counted, escapeControls, nearest, showValue } from '../../errors/wording.js';
 import { durationMs } from '../../support/input/values.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import { type WallFields, WallPattern } from './wall-pattern.js';
 
 /**
- * Names for whole cron texts. `@every` is beside them, an interval; `@reboot` is not: what runs once a start is no schedule.
+ * The aliases for whole cron expressions. `@every` is an interval, so `parseRule` handles it. `@reboot` is not
+ * supported, because a task that runs once per start is not a schedule.
  */
 const ALIASES: Readonly<Record<string, string>> = {
   '@yearly': '0 0 1 1 *',
@@ -25,7 +29,7 @@ const ALIASES: Readonly<Record<string, string>> = {
   '@secondly': '* * * * * *',
 };
 
-/** In the order of six fields; how many values each has. */
+/** The name of each of the six cron fields and its number of possible values, in field order. */
 const FIELDS = [
   ['second', 60],
   ['minute', 60],
@@ -35,32 +39,34 @@ const FIELDS = [
   ['weekday', 8],
 ] as const;
 const [SECOND, MINUTE, HOUR, DAY_OF_MONTH, MONTH, WEEKDAY] = [0, 1, 2, 3, 4, 5] as const;
-/** The least value of each field. */
+/** The minimum value of each cron field. */
 const LEAST = ['0', '0', '0', '1', '1', '0'];
 const MONTH_NAMES = 'jan feb mar apr may jun jul aug sep oct nov dec'.split(' ');
 const WEEKDAY_NAMES = 'sun mon tue wed thu fri sat'.split(' ');
-/** Room for a list of all values in each field. */
+/** The maximum length of a cron expression. It is long enough to list every value of every field. */
 const LONGEST = 1_024;
 
-/** Thousands of schedules share a few texts. */
+/**
+ * The maximum number of cached patterns. The cache helps because thousands of schedules often share a few expressions.
+ */
 const KEPT = 2_000;
 const patterns = new Map<string, WallPattern>();
 
 /**
- * The pattern of a cron text, one for all who have the same.
+ * Returns the pattern of a cron expression. Patterns are cached, so schedules with the same expression share one.
  *
- * @throws InvalidRecurrenceError - it is wrong, or can never occur.
+ * @throws InvalidRecurrenceError if the expression is invalid or can never occur.
  */
 export function wallPattern(text: string, hashSeed: string, owner: string): WallPattern {
   const fields = cronFields(text, owner);
   const written = fields.join(' ');
-  // Only an H depends on the seed; that of THU does not.
+  // The seed only matters if the expression contains the hash symbol H. The H in the name THU does not count.
   const key = /(?<![A-Z])H/i.test(written) ? jsonText([written, hashSeed]) : written;
   const known = patterns.get(key);
   if (known) return known;
   const pattern = new WallPattern(readFields(text, fields, hashSeed, owner));
   if (pattern.from(0) === undefined) {
-    throw new InvalidRecurrenceError(owner, text, 'never occurs: none of its months has that day');
+    throw new InvalidRecurrenceError(owner, text, 'never occurs, because none of its months has that day.');
   }
   if (patterns.size >= KEPT) patterns.clear();
   patterns.set(key, pattern);
@@ -68,11 +74,16 @@ export function wallPattern(text: string, hashSeed: string, owner: string): Wall
 }
 
 /**
- * The six fields of a cron text, with aliases and missing seconds filled in, each as cron-parser is to read it.
+ * Splits a cron expression into six fields for cron-parser. Expands an alias, and adds the seconds field if it is
+ * missing.
  *
- * cron-parser itself takes an empty text and one to four fields for "every minute"; a step wider than its field
- * (`*` + `/90` minutes) for its first value; `4#1.5` for a day that never is. A bare `H` as day of month may be the 31st there, which
- * would leave five months out: here it is drawn from 1 to 28.
+ * This function also rejects input that cron-parser would silently misread:
+ * - An expression with fewer than five fields, even an empty one, would be accepted and could run every minute.
+ * - A step that is larger than its field, such as `/90` for minutes, would match only the first value.
+ * - A weekday such as `4#1.5` would never match.
+ *
+ * A plain `H` as the day of month is limited to 1 to 28. cron-parser could choose the 31st, which would skip five
+ * months.
  */
 function cronFields(text: string, owner: string): string[] {
   const refuse = (problem: string) => new InvalidRecurrenceError(owner, text, problem);
@@ -82,39 +93,47 @@ function cronFields(text: string, owner: string): string[] {
     const names = [...Object.keys(ALIASES), '@every'];
     const near = nearest(alias.slice(0, 50), names);
     throw refuse(
-      `is no alias; ${near ? `did you mean ${JSON.stringify(near)}?` : `allowed: ${names.join(', ')} 15s`}`,
+      'is not a known alias. ' +
+        (near
+          ? `Did you mean ${JSON.stringify(near)}?`
+          : `The aliases are ${names.join(', ')} (as in "@every 15s").`),
     );
   }
   const fields = ((isAlias ? ALIASES[alias] : undefined) ?? text).split(/\s+/);
   if (fields.length === 5) fields.unshift('0');
   if (fields.length !== FIELDS.length) {
     throw refuse(
-      `has ${fields.length === 1 ? 'one field' : `${fields.length} fields`}; a cron text has 5 (minute, hour, day of month, ` +
-        'month, weekday), or 6 with the second before them' +
-        (durationMs(text) ? `; an interval is { every: ${JSON.stringify(text)} }` : ''),
+      `has ${counted(fields.length, 'field')}, but a cron expression must have 5 ` +
+        '(minute, hour, day of month, month, weekday), or 6 if it starts with a field for seconds.' +
+        (durationMs(text) ? ` For an interval, use { every: ${JSON.stringify(text)} }.` : ''),
     );
   }
   if (fields.join(' ').length > LONGEST)
-    throw refuse(`is longer than ${LONGEST} characters; write ranges and steps`);
+    throw refuse(`is longer than ${LONGEST} characters. Use ranges and steps to shorten the expression.`);
   for (const [index, [name, size]] of FIELDS.entries()) {
     const field = fields[index] ?? '';
     const step = [...field.matchAll(/\/(\d+)/g)].find(([, width]) => Number(width) > size);
     if (step) {
       throw refuse(
-        `has the ${name} ${showValue(field)}: a step of ${step[1]} leaves the first value alone; an interval of any length is { every: "90m" }`,
+        `has an invalid ${name} field ${showValue(field)}. A step of ${step[1]} is larger than the range of the ` +
+          'field, so only the first value would match. For a longer period, use an interval such as { every: "90m" }.',
       );
     }
   }
   if (/#(?![1-5]$)/.test(fields[WEEKDAY] ?? '')) {
-    throw refuse(`has the weekday ${showValue(fields[WEEKDAY])}: after # stands which of the month, 1 to 5`);
+    throw refuse(
+      `has an invalid weekday field ${showValue(fields[WEEKDAY])}. The # must be followed by a single number from ` +
+        '1 to 5. For example, MON#2 is the second Monday of the month.',
+    );
   }
   fields[DAY_OF_MONTH] = (fields[DAY_OF_MONTH] ?? '').replace(/H(?![(/])/gi, 'H(1-28)');
   return fields;
 }
 
 /**
- * Spells out what the package `cron` makes of two slips that are refused here: a step wider than its field is the first value alone,
- * and a name in a field that is not its own is its number. A text without them comes back as it is.
+ * Rewrites two mistakes that the `cron` package accepts but Ratchet rejects, so that an adopted `@Cron` method keeps
+ * its times. A step that is larger than its field becomes the first value of the range. A month or weekday name in the
+ * wrong field becomes its number. Any other expression is returned unchanged.
  */
 export function withSlipsSpeltOut(text: string): string {
   const fields = text.trim().split(/\s+/);
@@ -138,20 +157,24 @@ export function withSlipsSpeltOut(text: string): string {
 }
 
 /**
- * What the fields allow. `H` is drawn from the seed.
+ * Returns the values that each field allows. The value of an `H` is derived from `hashSeed`.
  *
- * Each item of each field is read alone. Given a whole text, cron-parser refuses lists that name a value twice (`0,7`, `1-5,3`), cuts
- * the days to the length of a single month, and says what is wrong but not where.
+ * Each list item of each field is parsed separately, because cron-parser has three problems with whole expressions. It
+ * rejects lists that contain a value twice (`0,7` or `1-5,3`). It limits the days to the length of the month if only
+ * one month is given. And its errors do not name the field.
  */
 function readFields(text: string, fields: readonly string[], hashSeed: string, owner: string): WallFields {
   const itemsOf = (index: 0 | 1 | 2 | 3 | 4 | 5): CronFieldCollection[] => {
     const field = fields[index] ?? '';
-    // A # holds for the whole field, so that a list beside it has to be refused; so has one with an empty item.
+    // Do not split a field that has a # or an empty item, so that cron-parser sees the whole list and rejects it. A #
+    // applies to the whole field, and so cannot be part of a list.
     const items = /#|^,|,,|,$/.test(field) ? [field] : field.split(',');
     try {
       return items.map((item) => readItem(index, item, hashSeed));
     } catch (error) {
-      const problem = `has the ${FIELDS[index][0]} ${showValue(field)}: ${mendOf(index, field) ?? escapeControls(describeError(error).message)}`;
+      const problem =
+        `has an invalid ${FIELDS[index][0]} field ${showValue(field)}. ` +
+        (mendOf(index, field) ?? escapeControls(describeError(error).message));
       throw new InvalidRecurrenceError(owner, text, problem, { cause: error });
     }
   };
@@ -180,7 +203,10 @@ function readFields(text: string, fields: readonly string[], hashSeed: string, o
   };
 }
 
-/** What to write instead of a refused field with a wrong name or a range that runs downwards. */
+/**
+ * Suggests a fix for a rejected field that has an invalid name or a descending range. Returns `undefined` for other
+ * mistakes.
+ */
 function mendOf(index: number, field: string): string | undefined {
   const names = namesOf(index);
   const short = field.replace(
@@ -189,14 +215,15 @@ function mendOf(index: number, field: string): string | undefined {
   );
   const words = short.toUpperCase().match(/[A-Z]{2,}/g) ?? [];
   if (names.length > 0 && words.some((word) => !names.includes(word))) {
-    return `allowed: ${index === MONTH ? '1 to 12' : '0 to 7'}, or ${names.join(', ')}`;
+    return `Use the numbers ${index === MONTH ? '1 to 12' : '0 to 7'}, or the names ${names.join(', ')}.`;
   }
   const mended = short
     .split(',')
     .map((item) => upwards(index, item))
     .join(',');
   if (mended === field) return undefined;
-  return `${mended === short ? 'a name has three letters' : 'a range runs upwards'}; write ${showValue(mended)}`;
+  const rule = mended === short ? 'A name must have three letters.' : 'A range must go from low to high.';
+  return `${rule} Use ${showValue(mended)} instead.`;
 }
 
 function namesOf(index: number): string[] {
@@ -204,7 +231,10 @@ function namesOf(index: number): string[] {
   return names.map((name) => name.toUpperCase());
 }
 
-/** A range over the end of its field as a list: `22-4` is `22-23,0-4`. Any other item comes back as it is. */
+/**
+ * Rewrites a range that wraps around the end of its field as a list, so `22-4` becomes `22-23,0-4`. Any other item is
+ * returned unchanged.
+ */
 function upwards(index: number, item: string): string {
   const [, first = '', last = '', step] = /^(\w+)-(\w+)(?:\/([1-9]\d*))?$/.exec(item.toUpperCase()) ?? [];
   const names = namesOf(index);
@@ -223,16 +253,23 @@ function upwards(index: number, item: string): string {
   return halves.map((half) => (half.length > 1 ? [half[0], half.at(-1)] : half).join('-')).join(',');
 }
 
-/** Items without an `H`: a text that has one is read anew for each schedule, and its other items need not be. */
+/**
+ * Caches parsed list items that contain no `H`. An expression with an `H` is parsed again for each schedule, but its
+ * other items can be reused.
+ */
 const knownItems = new Map<string, CronFieldCollection>();
 const MOST_KNOWN = 500;
 
-/** What `H` is drawn as depends on the seed and the field alone, not on what stands beside it. */
+/**
+ * Parses one list item of a field. The value of an `H` depends only on the seed and the field, so parsing the item
+ * alone gives the same result as parsing the whole expression.
+ */
 function readItem(index: number, item: string, hashSeed: string): CronFieldCollection {
   const alone = LEAST.with(index, item.toUpperCase()).join(' ');
   const known = knownItems.get(alone);
   if (known) return known;
-  // An empty seed would be none, and H another time on each node. The date is that of an iterator which is never asked.
+  // cron-parser treats an empty seed as no seed, which would give `H` a different value on each node. `currentDate` is
+  // only used by the parser's iterator, which is never called.
   const options = { hashSeed: hashSeed || '-', tz: 'UTC', currentDate: 0 };
   const { fields } = CronExpressionParser.parse(alone, options);
   if (knownItems.size >= MOST_KNOWN) knownItems.clear();

@@ -1,4 +1,7 @@
-/** Walks a rule: counts the occurrences that have passed, and previews those to come. */
+/**
+ * Iterates over the occurrences of a rule. The schedule runners use it to count past occurrences, and
+ * `RecurringScheduler.preview` to list future ones. A long count must not block the event loop.
+ */
 
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
@@ -8,22 +11,26 @@ import type { RecurrenceRule } from './recurrence-rule.js';
 
 export interface Occurrences {
   readonly count: number;
-  /** Oldest first. */
+  /** The newest of the counted occurrences, sorted oldest first. */
   readonly newest: Date[];
-  /** The first after them; undefined: none ever. */
+  /** The first occurrence after the counted ones, or `undefined` if there are no more occurrences. */
   readonly next: Date | undefined;
 }
 
-/** Below the 10 ms that the event loop may be held: one step of a rule that learns its zone may take the rest. */
+/**
+ * How long a count runs before it yields. The event loop may be blocked for at most 10 ms, and the last step can take
+ * the remaining time if it has to load time zone offsets.
+ */
 const SLICE_MS = 8;
 
 /**
- * All occurrences from `first` up to and including `until`: how many, the newest `keep` of them, and the one after. Counts
- * an outage of any length exactly: intervals by arithmetic, cron texts one by one, in slices between which the event loop
- * runs.
+ * Counts the occurrences from `first` to `until`, inclusive. Returns their number, the newest `keep` of them, and the
+ * next occurrence. The count is exact for an outage of any length. An interval is counted by arithmetic. A cron
+ * expression is counted one occurrence at a time, with regular yields to the event loop.
  *
- * @param first - an occurrence of the rule, counted. When it is later than `until`, it is the next and nothing is counted.
- * @param signal - throws its reason between two slices.
+ * @param first - The first occurrence to count. If it is later than `until`, the count is 0 and `first` is returned as
+ * `next`.
+ * @param signal - Aborts the count at the next yield. The function then throws the signal's reason.
  */
 export async function occurrencesUntil(
   rule: RecurrenceRule,
@@ -33,12 +40,12 @@ export async function occurrencesUntil(
   keep: number,
   signal?: AbortSignal,
 ): Promise<Occurrences> {
-  const limit = millisecondsOf(until, 'the end of the outage');
-  if (millisecondsOf(first, 'the first occurrence') > limit) return { count: 0, newest: [], next: first };
+  const limit = millisecondsOf(until, 'The end of the period to count');
+  if (millisecondsOf(first, 'The first occurrence') > limit) return { count: 0, newest: [], next: first };
   if (rule.everyMs !== undefined) return byArithmetic(rule, rule.everyMs, first, limit, anchor, keep);
 
   let count = 0;
-  /** A ring: the oldest is overwritten. */
+  /** A ring buffer of the newest occurrences, in which each new occurrence overwrites the oldest. */
   const kept: Date[] = [];
   let next: Date | undefined = first;
   while (next !== undefined && next.getTime() <= limit) {
@@ -76,16 +83,17 @@ function byArithmetic(
 const MAX_PREVIEW = 1_000;
 
 /**
- * The occurrences after a date, oldest first: fewer than `count` only when there are no more.
+ * Returns the next `count` occurrences after `from`, oldest first. The result is shorter only if the rule has no more
+ * occurrences.
  *
- * @throws RangeError - `count` is no whole number from 1 to 1000.
+ * @throws RangeError if `count` is not an integer from 1 to 1000.
  */
 export function preview(
   rule: RecurrenceRule,
   { from, count, anchor }: { readonly from: Date; readonly count: number; readonly anchor: Date },
 ): Date[] {
   if (!Number.isInteger(count) || count < 1 || count > MAX_PREVIEW) {
-    throw new RangeError(`count: ${count} is wrong; allowed: a whole number from 1 to ${MAX_PREVIEW}`);
+    throw new RangeError(`count must be an integer from 1 to ${MAX_PREVIEW}, but it is ${count}.`);
   }
   const dates: Date[] = [];
   let next = rule.next(from, anchor);

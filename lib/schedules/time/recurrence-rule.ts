@@ -1,4 +1,8 @@
-/** When a schedule is due: the two kinds of rule (cron text and interval), how they are read, and a cache of them. */
+/**
+ * Parses and caches recurrence rules, which compute when a schedule is due. A rule is a cron expression or an interval.
+ * `@Recurring`, `RecurringScheduler` and the schedule runners use this. A rule must never read a clock, so that all
+ * nodes compute the same times.
+ */
 
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
 import { type Duration, durationMs, TIME_UNITS } from '../../support/input/values.js';
@@ -11,47 +15,57 @@ import { TimeZone, type ZoneSpan } from './time-zone.js';
 import type { WallPattern } from './wall-pattern.js';
 
 /**
- * When a schedule is due, as the user says it: a cron text of 5 or 6 fields, an alias (`@daily`), `'@every 15s'`, or an
- * interval from one second to ten years.
+ * Says when a schedule is due. This can be a cron expression with 5 or 6 fields, an alias such as `'@daily'`, or an
+ * interval such as `{ every: '15s' }` or `'@every 15s'`. An interval must be between one second and ten years.
  */
 export type RuleSource = string | { readonly every: Duration };
 
-/** A rule as the database keeps it: `parseRule(expression, timeZone, …)` gives the same rule again. */
+/** A rule in the form that the database stores. `parseRule(expression, timeZone, …)` recreates the same rule. */
 export interface StoredRule {
-  /** The cron text that the user gave, or `@every 15s`. */
+  /** The cron expression as the user wrote it, or an interval such as `@every 15s`. */
   readonly expression: string;
   readonly timeZone: string;
 }
 
 /**
- * When a schedule is due: a fixed set of instants, of which `next` finds one after the other. Pure: it knows no clock, and
- * two nodes with the same time zone data always agree.
+ * The fixed set of instants at which a schedule is due. A rule never reads a clock, so two nodes with the same time
+ * zone data always compute the same instants.
  */
 export interface RecurrenceRule extends StoredRule {
-  /** The interval in milliseconds; undefined of cron texts. */
+  /** The interval in milliseconds, or `undefined` for a cron expression. */
   readonly everyMs: number | undefined;
   /**
-   * The first occurrence strictly after `after`, whole seconds for cron texts, milliseconds for intervals; undefined: none
-   * until the year 9999. Called with its own results it skips none and repeats none.
+   * Returns the first occurrence strictly after `after`, or `undefined` if there is none until the year 9999. Cron
+   * occurrences are whole seconds, and interval occurrences are whole milliseconds. Passing each result back in visits
+   * every occurrence exactly once.
    *
-   * @param anchor - matters to intervals only: they occur at `anchor + k * every`, `k` from 1.
-   * @throws RangeError - a date is invalid.
+   * @param anchor - The start of an interval, which occurs at `anchor + k * every` for k = 1, 2, … Cron rules ignore
+   * it.
+   * @throws RangeError if a date is invalid.
    */
   next(after: Date, anchor: Date): Date | undefined;
 }
 
 export interface ParseRuleOptions {
-  /** What `H` is drawn from: the schedule's id, so that all nodes draw the same. */
+  /**
+   * The seed for the value of `H` in a cron expression. Pass the schedule's id, so that all nodes compute the same
+   * value.
+   */
   readonly hashSeed: string;
-  /** Who is named in errors: class and method. @defaultValue the hash seed */
+  /**
+   * The class and method to name in errors.
+   *
+   * @defaultValue `hashSeed`
+   */
   readonly owner?: string;
 }
 
 /**
- * Reads a rule, and refuses it when it is wrong or can never occur.
+ * Parses and validates a cron expression or an interval.
  *
- * @throws InvalidRecurrenceError - the expression or the interval.
- * @throws InvalidTimeZoneError - the zone; intervals have one too, though it changes nothing of them.
+ * @throws InvalidRecurrenceError if the expression or the interval is invalid, or can never occur.
+ * @throws InvalidTimeZoneError if the time zone is invalid. The zone is checked for intervals too, although it does not
+ * affect them.
  */
 export function parseRule(source: RuleSource, timeZone: string, options: ParseRuleOptions): RecurrenceRule {
   const owner = options.owner ?? options.hashSeed;
@@ -60,32 +74,38 @@ export function parseRule(source: RuleSource, timeZone: string, options: ParseRu
   if (every !== undefined) return new IntervalRule(every, zone);
   const text = (source as string).trim();
   if (text === '') {
-    const problem = 'is empty; give a cron text such as "0 6 * * *", or { every: "15s" }';
+    const problem =
+      'is empty. Use a cron expression such as "0 6 * * *", or an interval such as { every: "15s" }.';
     throw new InvalidRecurrenceError(owner, source, problem);
   }
   return new CronRule(text, zone, wallPattern(text, options.hashSeed, owner));
 }
 
 /**
- * A cron text in a time zone. What the wall clock cannot say when it is changed, this class says:
+ * A cron expression in a time zone. This class decides what happens when the clocks change, such as for daylight saving
+ * time. A wall time is the time that local clocks show, and a gap is the wall times that a forward change skips. The
+ * next occurrence must depend only on the given instant, and never on when an earlier run happened.
  *
- * **Fixed hours** (the hour field leaves an hour out): each wall time is one instant, the first at which the clocks show it. One
- * that they jump over runs at the first instant after the gap: 02:30 in New York on 2026-03-08 at 03:00. Several in one gap,
- * and one that matches there anyway, are one run. One that they show twice runs the first time.
+ * **Fixed hours** (the hour field excludes at least one hour). Each matching wall time runs once:
+ * - A wall time that occurs twice runs the first time.
+ * - A wall time in a gap runs at the first instant after the gap. In New York on 2026-03-08, 02:30 runs at 03:00.
+ * - Several matches in one gap, and a regular match at the end of that gap, become a single run.
  *
- * **Every hour** (`*`, `0-23`): the pattern runs on real time, at each instant whose wall clock matches, in both passes of a repeated hour:
- * `*` + `/15 * * * *` is due every 15 real minutes on all days, `30 * * * *` every real hour. A wall time in a gap is made up,
- * once, at the first instant after it, unless the pattern runs anyway at the very moment at which it would have been due by the
- * old offset. So a gap of whole hours makes up nothing (what was due at 02:30 runs as 03:30), except where the day field
- * forbids the day after the gap: the date of the missing wall time itself counts.
+ * **Every hour** (the hour field is `*` or `0-23`). The rule follows real time, and runs at every instant whose wall
+ * time matches, in both passes of a repeated hour. So a step of 15 minutes runs every 15 real minutes on all days, and
+ * `30 * * * *` runs every real hour.
+ * - Matches in a gap cause one extra run at the first instant after the gap. There is no extra run if the rule runs
+ *   anyway at the instant when the match would have been due under the old offset.
+ * - A gap of whole hours therefore needs no extra run, because the run for 02:30 happens as 03:30. The exception is a
+ *   day field that excludes the day after the gap, since the date of the skipped wall time is what counts.
  *
- * Lord Howe Island moves by half an hour. In spring 02:00 to 02:30 are missing: `0 * * * *` runs at 01:00, at the end of the gap (02:30
- * on the wall, an hour later) and at 03:00; `15 * * * *` at 01:15, 02:30 and 03:15; what repeats each half hour or oftener (`15,45`,
- * `*` + `/10`) keeps its real interval and makes up nothing. In autumn 01:30 to 02:00 come twice, and both times count: a pattern that
- * repeats each half hour or oftener keeps its real interval; `45 * * * *` runs twice at 01:45, half an hour apart; `0 * * * *`
- * runs at 01:00 and at 02:00, an hour and a half apart.
- *
- * It must never look at the hour of a run that is over: what is next follows from the instant alone.
+ * **Half-hour changes.** On Lord Howe Island, 02:00 to 02:30 is skipped in spring, and 01:30 to 02:00 is repeated in
+ * autumn.
+ * - A rule that repeats at least every half hour, such as `15,45` or a step of 10 minutes, keeps its real interval.
+ * - In spring, `0 * * * *` runs at 01:00, at 02:30 (one real hour later) and at 03:00. `15 * * * *` runs at 01:15,
+ *   02:30 and 03:15.
+ * - In autumn, `45 * * * *` runs twice at 01:45, half an hour apart. `0 * * * *` runs at 01:00 and 02:00, 90 minutes
+ *   apart.
  */
 class CronRule implements RecurrenceRule {
   readonly everyMs = undefined;
@@ -98,8 +118,11 @@ class CronRule implements RecurrenceRule {
   ) {}
 
   next(after: Date): Date | undefined {
-    const second = Math.floor(millisecondsOf(after, 'the date to go on after') / 1_000);
-    // Made here, not with the rule: a formatter costs memory, and most of 100 000 schedules rest.
+    const second = Math.floor(
+      millisecondsOf(after, 'The start of the search for the next occurrence') / 1_000,
+    );
+    // Load the time zone on first use instead of in the constructor. Its Intl formatter costs memory, and in an app
+    // with 100,000 schedules most rules are rarely evaluated.
     this.zone ??= TimeZone.named(this.timeZone);
     const due = this.pattern.everyHour
       ? this.onRealTime(second + 1, this.zone)
@@ -123,7 +146,10 @@ class CronRule implements RecurrenceRule {
     }
   }
 
-  /** Whether a wall time in the gap at the start of the span would otherwise be lost. */
+  /**
+   * True if the rule needs an extra run at the start of the span, because a matching wall time in the gap before the
+   * span would otherwise never run.
+   */
   private makesUp({ start, offset, before }: ZoneSpan): boolean {
     const gap = offset - before;
     if (gap <= 0) return false;
@@ -138,8 +164,9 @@ class CronRule implements RecurrenceRule {
 }
 
 /**
- * An interval in real time: `anchor + k * every`. No clock change moves it; the zone is only kept. It must never count from
- * the last run: a late run would push all later ones.
+ * An interval in real time, which occurs at `anchor + k * every`. Clock changes do not affect it, and the time zone is
+ * only stored. The interval must never be counted from the last run, because one late run would then shift all later
+ * runs.
  */
 class IntervalRule implements RecurrenceRule {
   readonly expression: string;
@@ -152,24 +179,30 @@ class IntervalRule implements RecurrenceRule {
   }
 
   next(after: Date, anchor: Date): Date | undefined {
-    const start = millisecondsOf(anchor, 'the anchor of an interval');
-    const passed = Math.floor((millisecondsOf(after, 'the date to go on after') - start) / this.everyMs);
+    const start = millisecondsOf(anchor, 'The start time (anchor) of the interval');
+    const passed = Math.floor(
+      (millisecondsOf(after, 'The start of the search for the next occurrence') - start) / this.everyMs,
+    );
     const due = start + Math.max(1, passed + 1) * this.everyMs;
     return due <= LAST_SECOND * 1_000 ? new Date(due) : undefined;
   }
 }
 
-/** Below it a loop in the handler is the better tool: each occurrence is a stored job. */
+/**
+ * The shortest interval. Each occurrence is a stored job, so more frequent work is better done by a loop in the
+ * handler.
+ */
 const MIN_EVERY_MS = 1_000;
-/** Ten years of 365 days. */
+/** The longest interval: ten years of 365 days. */
 const MAX_EVERY_MS = 10 * 365 * 86_400_000;
 
-const ALLOWED = 'an interval is a duration from 1s to 3650d: "15s", "90m", or milliseconds';
+const ALLOWED =
+  'An interval must be a duration from 1s to 3650d, such as "15s", "90m" or a number of milliseconds.';
 
 /**
- * The milliseconds of `{ every: … }` or of `'@every …'`; undefined when the source is another text.
+ * Returns the interval of `{ every: … }` or `'@every …'` in milliseconds. Returns `undefined` for any other string.
  *
- * @throws InvalidRecurrenceError - it is neither a text nor an interval, or an interval out of bounds.
+ * @throws InvalidRecurrenceError if the source is neither a string nor an interval, or if the interval is out of range.
  */
 function readEvery(source: unknown, owner: string): number | undefined {
   if (typeof source === 'string') {
@@ -180,7 +213,7 @@ function readEvery(source: unknown, owner: string): number | undefined {
     throw new InvalidRecurrenceError(
       owner,
       source,
-      'is no schedule; allowed: a cron text, or { every: "15s" }',
+      'is not a valid schedule. Use a cron expression, or an interval such as { every: "15s" }.',
     );
   }
   const strange = Object.keys(source).find((key) => key !== 'every');
@@ -188,7 +221,7 @@ function readEvery(source: unknown, owner: string): number | undefined {
     throw new InvalidRecurrenceError(
       owner,
       source,
-      `has ${JSON.stringify(strange)} beside "every"; an interval is { every: "15s" } and nothing else`,
+      `has the unknown key ${JSON.stringify(strange)}. An interval has only the key "every", as in { every: "15s" }.`,
     );
   }
   return checked((source as { every?: unknown }).every, source, owner);
@@ -196,34 +229,44 @@ function readEvery(source: unknown, owner: string): number | undefined {
 
 function checked(every: unknown, source: unknown, owner: string): number {
   const ms = durationMs(every);
-  if (ms === undefined) throw new InvalidRecurrenceError(owner, source, `is no interval; ${ALLOWED}`);
+  if (ms === undefined)
+    throw new InvalidRecurrenceError(owner, source, `is not a valid interval. ${ALLOWED}`);
   if (ms < MIN_EVERY_MS) {
-    throw new InvalidRecurrenceError(owner, source, `is too often; ${ALLOWED}`);
+    throw new InvalidRecurrenceError(owner, source, `is too short. ${ALLOWED}`);
   }
-  if (ms > MAX_EVERY_MS) throw new InvalidRecurrenceError(owner, source, `is too rare; ${ALLOWED}`);
+  if (ms > MAX_EVERY_MS) throw new InvalidRecurrenceError(owner, source, `is too long. ${ALLOWED}`);
   return ms;
 }
 
-/** The text that is stored: `@every 90m`, in the largest unit that needs no fraction, so that `'60s'` and `'1m'` are one. */
+/**
+ * Formats an interval for storage, such as `@every 90m`. It uses the largest unit that gives a whole number, so that
+ * `'60s'` and `'1m'` are stored identically.
+ */
 export function everyText(ms: number): string {
   const [unit, size] = TIME_UNITS.find((each) => ms % each[1] === 0) ?? ['ms', 1];
   return `@every ${ms / size}${unit}`;
 }
 
-/** Rules are small, and what is parsed again when it is due costs microseconds. */
+/** The maximum number of cached rules. Rules are small, and parsing an evicted rule again takes only microseconds. */
 const MOST_CACHED = 5_000;
 
 /**
- * The rules of the schedules that were looked at last, parsed. Schedules that say the same share one, unless a part of it is
- * drawn from their ids.
+ * Caches the parsed rules of the most recently used schedules. Schedules with the same expression and time zone share
+ * one rule, unless the expression contains an `H`, whose value depends on the schedule's id.
  */
 export class RuleCache {
-  /** The one that was used last is the last. */
+  /** The cached rules in order of use, with the most recently used rule last. */
   readonly #rules = new Map<string, RecurrenceRule>();
 
-  /** @throws InvalidRecurrenceError, InvalidTimeZoneError - what is stored is no rule (any more). */
+  /**
+   * Returns the parsed rule of a schedule.
+   *
+   * @throws InvalidRecurrenceError, InvalidTimeZoneError if the stored expression or time zone is not valid, or no
+   * longer valid.
+   */
   of({ id, expression, timeZone }: Pick<ScheduleSpec, 'id' | 'expression' | 'timeZone'>): RecurrenceRule {
-    // `H` in a cron text is drawn from the id. A name may have one too, as THU does.
+    // The value of `H` in a cron expression depends on the schedule's id, so the id must be part of the cache key. This
+    // test also matches the name THU, which only costs an extra cache entry.
     const isDrawn = !expression.startsWith('@') && /h/i.test(expression);
     const key = jsonText([expression, timeZone, ...(isDrawn ? [id] : [])]);
     const rule = this.#rules.get(key) ?? parseRule(expression, timeZone, { hashSeed: id });
@@ -234,10 +277,10 @@ export class RuleCache {
   }
 
   /**
-   * When a stored schedule is due next. Its stored time need not be one of the rule's: the zone may have other rules by now, or an
-   * older version has read the text in another way.
+   * Returns the first occurrence at or after the schedule's stored due time. The stored time may no longer match the
+   * rule, because the time zone data has changed, or because an older version parsed the expression differently.
    *
-   * @throws as {@link RuleCache.of}.
+   * @throws The errors of {@link RuleCache.of}.
    */
   dueAt(schedule: ScheduleSpec & { readonly anchor: Date }, stored: Date): Date | undefined {
     return this.of(schedule).next(new Date(stored.getTime() - 1), schedule.anchor);

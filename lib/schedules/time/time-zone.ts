@@ -1,24 +1,37 @@
+/**
+ * Converts between instants and wall times (the times that local clocks show) in a time zone. `CronRule` uses this. All
+ * times are in seconds since 1970-01-01.
+ */
 import { LAST_SECOND } from './calendar.js';
 
-/** A stretch of time in which the clocks of a zone run on without a jump. Seconds since 1970-01-01, UTC. */
+/** A period in which a time zone's UTC offset does not change. `start` and `end` are in Unix seconds. */
 export interface ZoneSpan {
   readonly start: number;
-  /** Exclusive. */
+  /** The first second after the span. */
   readonly end: number;
-  /** Seconds east of UTC. */
+  /** The UTC offset during the span, in seconds east of UTC. */
   readonly offset: number;
-  /** The offset just before `start`: less than `offset` where clocks were put forward, equal where nothing happened. */
+  /**
+   * The UTC offset just before `start`. It is less than `offset` if the clocks were put forward, and equal if they did
+   * not change.
+   */
   readonly before: number;
 }
 
 const HOUR = 3_600;
-/** No zone is further from UTC: local times of the sun reach 15 h 13 min. */
+/** An upper bound for any zone's UTC offset. The largest historical offset, a local mean time, is 15 h 13 min. */
 const FARTHEST = 16 * HOUR;
-/** No clock was ever put back by more: a day, where the date line moved. */
+/** An upper bound for how far clocks were ever put back. The largest change was one day, when the date line moved. */
 const LONGEST_OVERLAP = 26 * HOUR;
-/** Less than the time between any two changes of one zone; the least since 1970 is just under a week (Brazil, October 2000). */
+/**
+ * The distance between two samples of the offset. It must be shorter than the time between any two clock changes of a
+ * zone. The shortest such time since 1970 is just under a week (Brazil, October 2000).
+ */
 const STEP = 4 * 24 * HOUR;
-/** Learnt at a time: a yearly schedule should not pay for whole years. */
+/**
+ * The length of the period whose offsets are loaded at once. It is short, so that a yearly schedule does not load whole
+ * years.
+ */
 const CHUNK = 7 * STEP;
 const KEPT_CHUNKS = 1_024;
 const KEPT_ZONES = 1_000;
@@ -26,8 +39,8 @@ const KEPT_ZONES = 1_000;
 const zones = new Map<string, TimeZone>();
 
 /**
- * The clock changes of a zone, learnt from Intl once and kept: between two changes, arithmetic is all that is needed.
- * Exact to the second.
+ * The clock changes of one time zone, exact to the second. They are read from `Intl` on demand and cached, so most
+ * conversions need only arithmetic.
  */
 export class TimeZone {
   private readonly offsets: ZoneOffsets;
@@ -38,7 +51,12 @@ export class TimeZone {
     this.offsets = new ZoneOffsets(name);
   }
 
-  /** @throws RangeError - Intl knows no such zone; `zoneName` finds that out before, with a better text. */
+  /**
+   * Returns the shared instance for a time zone.
+   *
+   * @throws RangeError if `Intl` does not know the zone. Callers validate the name first with `zoneName`, which has a
+   * clearer error.
+   */
   static named(name: string): TimeZone {
     let zone = zones.get(name);
     if (!zone) {
@@ -49,7 +67,10 @@ export class TimeZone {
     return zone;
   }
 
-  /** The span that an instant is in. It may begin or end where nothing happens. */
+  /**
+   * Returns the span that contains an instant. Spans are also split at chunk boundaries, so a span's start or end is
+   * not always a clock change.
+   */
   spanAt(second: number): ZoneSpan {
     if (this.last && second >= this.last.start && second < this.last.end) return this.last;
     const number = Math.floor(second / CHUNK);
@@ -64,7 +85,10 @@ export class TimeZone {
     return span;
   }
 
-  /** The latest wall time that the clocks have shown by then: while a repeated hour lasts, its end. */
+  /**
+   * Returns the latest wall time that the clocks have shown up to this instant. During the second pass of a repeated
+   * hour, that is the end of the hour.
+   */
   reached(second: number): number {
     let span = this.spanAt(second);
     let reached = second + span.offset;
@@ -75,7 +99,10 @@ export class TimeZone {
     return reached;
   }
 
-  /** The first instant at which the clocks show this wall time, or, when they jump over it, have passed it. */
+  /**
+   * Returns the first instant at which the clocks show this wall time. If the clocks skip the wall time, returns the
+   * first instant after the jump.
+   */
   firstReaching(wall: number): number {
     let span = this.spanAt(wall - FARTHEST);
     while (wall - span.offset >= span.end) span = this.spanAt(span.end);
@@ -87,7 +114,8 @@ export class TimeZone {
     let offset = this.offsets.at(start);
     let open = { start, offset, before: this.offsets.at(start - 1) };
     for (let from = start; from < start + CHUNK; from += STEP) {
-      // The last second of the chunk, not the first of the next, which may be a change of its own.
+      // Stop at the last second of this chunk. A clock change at the first second of the next chunk belongs to that
+      // chunk.
       const to = Math.min(from + STEP, start + CHUNK - 1);
       const later = this.offsets.at(to);
       if (later === offset) continue;
@@ -100,7 +128,10 @@ export class TimeZone {
     return spans;
   }
 
-  /** The first second with another offset; one change at most is between the two. */
+  /**
+   * Finds the first second with a different offset, by binary search. There must be at most one change between `before`
+   * and `after`.
+   */
   private changeBetween(before: number, after: number, offset: number): number {
     let [same, other] = [before, after];
     while (other - same > 1) {
@@ -114,16 +145,16 @@ export class TimeZone {
 
 function lastOf(chunk: readonly ZoneSpan[]): ZoneSpan {
   const span = chunk.at(-1);
-  if (!span) throw new Error('a chunk has at least one span');
+  if (!span) throw new Error('A time zone lookup found no UTC offset. This is a bug in Ratchet.');
   return span;
 }
 
-/** 1850-01-01: before it, offsets are those of the sun and never change. */
+/** 1850-01-01 in Unix seconds. Before that date, zones use local mean time, and their offsets never change. */
 const FIRST_SECOND = -3_786_825_600;
 
 /**
- * What a time zone's clocks show at an instant, by the data that Node carries. Slow (some microseconds): TimeZone asks it
- * only while it learns.
+ * Reads a time zone's UTC offset from the `Intl` data of Node.js. Each call takes several microseconds, so `TimeZone`
+ * only calls this to fill its cache.
  */
 class ZoneOffsets {
   private readonly format: Intl.DateTimeFormat;
@@ -143,10 +174,11 @@ class ZoneOffsets {
     });
   }
 
-  /** Seconds east of UTC at a second of the epoch. */
+  /** Returns the UTC offset at the given Unix time, in seconds east of UTC. */
   at(second: number): number {
     const instant = Math.min(Math.max(second, FIRST_SECOND), LAST_SECOND - 86_400);
-    // 03/08/2026, 03:00:00, of one width in all these years.
+    // The format is "03/08/2026, 03:00:00". Its fields have fixed positions, because all years in range have four
+    // digits.
     const shown = this.format.format(instant * 1_000);
     const part = (from: number, to: number) => Number(shown.slice(from, to));
     const wall = Date.UTC(part(6, 10), part(0, 2) - 1, part(3, 5), part(12, 14), part(15, 17), part(18, 20));

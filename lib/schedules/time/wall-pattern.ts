@@ -1,21 +1,28 @@
+/**
+ * Finds the wall times that match a cron expression. A wall time is the time that local clocks show, in seconds since
+ * 1970-01-01. `CronRule` uses this. This file must not know about time zones or clock changes.
+ */
 import { calendarDay, dayNumber, LAST_SECOND, monthLength, weekdayOf } from './calendar.js';
 
-/** What a cron text allows, field by field. */
+/** The values that each field of a cron expression allows. */
 export interface WallFields {
   readonly seconds: readonly number[];
   readonly minutes: readonly number[];
   readonly hours: readonly number[];
   readonly months: readonly number[];
   readonly daysOfMonth: readonly number[];
-  /** `L`: the last day of the month too. */
+  /** True if the last day of the month also matches (`L`). */
   readonly lastDayOfMonth: boolean;
-  /** 0 to 6, 0 is Sunday. */
+  /** The allowed weekdays, from 0 (Sunday) to 6. */
   readonly weekdays: readonly number[];
-  /** `1#2`: only the second of the month; 0: each. */
+  /** Limits `weekdays` to their nth occurrence in the month, such as 2 for `1#2`. 0 means every occurrence. */
   readonly nthWeekday: number;
-  /** `5L`: these weekdays when they are the last of the month. */
+  /** The weekdays that match only on their last occurrence in the month, such as 5 for `5L`. */
   readonly lastWeekdays: readonly number[];
-  /** It allows all its values, however that is written: then the other of the two decides. When neither does, a day that either allows is a match. */
+  /**
+   * True if the day-of-month field allows every day, however that is written. The weekday field alone then decides, and
+   * `anyWeekday` works the other way round. If both fields are restricted, a day matches if either field allows it.
+   */
   readonly anyDayOfMonth: boolean;
   readonly anyWeekday: boolean;
 }
@@ -24,12 +31,14 @@ const DAY = 86_400;
 const LAST_DAY = Math.floor(LAST_SECOND / DAY);
 
 /**
- * The wall times that a cron text names, on a calendar without zones: seconds since 1970-01-01 as the clock on the wall shows
- * them. It walks from match to match by tables instead of trying candidates, because misfires are counted one by one. It
- * knows nothing of clock changes, and must not: CronRule says what becomes of the times that they skip or repeat.
+ * The wall times that match a cron expression, on a calendar without time zones. Lookup tables lead directly from one
+ * match to the next. This must be fast, because missed occurrences are counted one at a time. `CronRule` decides what
+ * happens to wall times that a clock change skips or repeats.
  */
 export class WallPattern {
-  /** The hour field allows every hour: such a pattern runs on real time (see CronRule). */
+  /**
+   * True if the hour field allows every hour. Such a pattern follows real time when the clocks change (see `CronRule`).
+   */
   readonly everyHour: boolean;
   private readonly nextSecond: Int8Array;
   private readonly nextMinute: Int8Array;
@@ -38,7 +47,10 @@ export class WallPattern {
   private readonly daysOfMonth: ReadonlySet<number>;
   private readonly weekdays: ReadonlySet<number>;
   private readonly lastWeekdays: ReadonlySet<number>;
-  /** The day that was last found to match: patterns of many times a day ask again and again. */
+  /**
+   * The last day number that matched. It is cached because a pattern with many times per day checks the same day
+   * repeatedly.
+   */
   private matchedDay = Number.NaN;
 
   constructor(private readonly fields: WallFields) {
@@ -56,7 +68,7 @@ export class WallPattern {
     return this.from(wall) === wall;
   }
 
-  /** The first match at or after `wall`; undefined: none until the year 9999. */
+  /** Returns the first matching wall time at or after `wall`, or `undefined` if there is none until the year 9999. */
   from(wall: number): number | undefined {
     const day = Math.floor(wall / DAY);
     if (day === this.matchedDay || this.allows(day)) {
@@ -68,7 +80,10 @@ export class WallPattern {
     return later === undefined ? undefined : later * DAY + (this.timeFrom(0) ?? 0);
   }
 
-  /** Seconds of the day. */
+  /**
+   * Returns the first matching time of day at or after `second`, or `undefined` if there is none. Both are seconds
+   * since midnight.
+   */
   private timeFrom(second: number): number | undefined {
     const hour = Math.floor(second / 3_600);
     const minute = Math.floor((second % 3_600) / 60);
@@ -128,7 +143,10 @@ export class WallPattern {
   }
 }
 
-/** For each value below `size`, and one more, the first allowed value that is not less; -1 when there is none. */
+/**
+ * Builds a lookup table that maps each value from 0 to `size` to the first allowed value at or above it, or to -1 if
+ * there is none.
+ */
 function following(allowed: readonly number[], size: number): Int8Array {
   const next = new Int8Array(size + 1).fill(-1);
   const set = new Set(allowed);
