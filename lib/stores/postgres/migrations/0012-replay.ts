@@ -1,14 +1,19 @@
+/**
+ * Migration 12 stores two facts that a replay needs: the order in which the handler received the results of its steps,
+ * and whether the app's transaction around a step committed. The migration rewrites no rows. Its SQL must not change
+ * once it is released.
+ */
 import { carryGrants, type Migration } from './migration.js';
 
-/** What a faithful replay needs: the order of answers, and whether the app's transaction around a step committed. No row is rewritten. */
 export const replay: Migration = {
   version: 12,
   name: 'replay',
   oldestNode: 3,
   sql: `
--- answer_no: the order in which the handler got its answers. It is null in records of older releases.
--- needs_commit: the step ran inside a transaction of the app, under this claim. The record counts only with its row in step_commit.
--- wrote_rows: the step may have changed rows in that transaction.
+-- answer_no: the order in which the handler received results and failures. Records of older releases have null here.
+-- needs_commit: the claim under which the step ran inside a transaction of the app. Such a record is valid only if
+--   step_commit has a matching row.
+-- wrote_rows: true if the step may have changed rows in that transaction.
 alter table $schema$.step add column answer_no integer, add column needs_commit bigint, add column wrote_rows boolean;
 
 -- These rows are inserted inside the app's transaction, so they exist only if that transaction committed.
@@ -21,7 +26,8 @@ create table $schema$.step_commit (
 
 ${carryGrants(['step_commit'])}
 
--- A trigger does this, so that the retention and the redrive of an older release remove the rows too.
+-- Deletes the step_commit rows of a deleted step. A trigger does this, so that the rows are also deleted when a node
+-- of an older release runs the retention or a redrive.
 create or replace function $schema$.forget_step_commit() returns trigger language plpgsql
   set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
 begin
@@ -32,8 +38,10 @@ $ratchet$;
 create trigger step_forgotten after delete on $schema$.step
   for each row when (old.needs_commit is not null) execute function $schema$.forget_step_commit();
 
--- This runs at the commit of the app's transaction. The commit must fail when the engine has stopped the handler, or when a later execution
--- has not seen the commit and runs the step again. Above READ COMMITTED the transaction cannot see that execution.
+-- Runs when the app commits the transaction around a step, and makes that commit fail in two cases:
+-- 1. Ratchet has stopped the handler.
+-- 2. A later execution did not see the commit and runs the step again. This check needs READ COMMITTED, because a
+--    transaction at a higher isolation level cannot see the later execution.
 create or replace function $schema$.fence_step_commit() returns trigger language plpgsql
   set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
 declare

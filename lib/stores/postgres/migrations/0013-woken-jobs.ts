@@ -1,19 +1,23 @@
 /**
- * Lets woken jobs pass the backlog of a limit, and teaches the schema `HASHED_KEYS_MARK`. It adds one column, replaces functions, a
- * trigger and a view, and rewrites no row.
+ * Migration 13 lets a job that was woken from a wait start before the backlog of its limit, and adds support for
+ * `HASHED_KEYS_MARK`. The migration rewrites no rows. Its SQL must not change once it is released.
+ *
+ * In the SQL, a `line` is a key queue: a queue of jobs that wait for the same permits.
  */
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import { hasMark, withoutMark } from '../version-marks.js';
 import { batchOf } from './0011-steps.js';
 import type { Migration } from './migration.js';
 
-/** The live job `j` has been at a wait or is being undone, so its next start goes on with work that has begun. */
+/** SQL condition: the live job `j` has been at a wait or is being undone, so its next start continues earlier work. */
 export const isResumed = (j: string): string =>
   `(${j}.waits is not null or ${j}.undo is not distinct from 2)`;
 
 /**
- * The first job of a line without an order speaks for all of it, so a job with steps leaves the line in which it was enqueued. Otherwise
- * it would wait behind that line when it is woken, or hide that line from the nodes that cannot run it.
+ * SQL condition: job `j` has steps and is not ordered, so the job must move to a separate key queue.
+ *
+ * An unordered key queue is judged by its first job alone. In its original queue, a woken job would wait behind the
+ * backlog. At the front of that queue, the job would hide all other jobs from nodes that cannot run steps.
  */
 const hasOwnLine = (j: string): string => `${j}.line_order = 0 and ${j}.version > ${HASHED_KEYS_MARK}`;
 
@@ -21,7 +25,8 @@ const ownLineOf = (j: string): string => `left(encode(sha256(convert_to(
       row(${j}.name, ${j}.version, ${j}.lane, ${j}.priority, ${j}.turns, ${j}.rate_turns, ${isResumed(j)})::text, 'UTF8')), 'hex'), 32)::uuid`;
 
 const LINES = `
--- The executions of the first job so far, if that job has been at a wait or is being undone.
+-- The number of executions of the first job in the key queue. Null unless that job has been at a wait or is being
+-- undone.
 alter table $schema$.line add column resumed_after integer;
 
 create or replace function $schema$.note_line_change() returns trigger language plpgsql set search_path = $schema$, pg_temp as $ratchet$
@@ -40,7 +45,8 @@ begin
     insert into line_change (line, name) values (new.line, new.name);
   end if;
   if new.status = 0 or right_line <> new.line then
-    -- A job with limits is never pending, where any claim could take it. This update comes here once more.
+    -- A job with limits must never be pending, because any claim could then take the job without a permit.
+    -- This update fires the trigger a second time.
     update job set status = case when status = 0 then 3 else status end, line = right_line where id = new.id;
   end if;
   return null;
@@ -49,12 +55,14 @@ $ratchet$;
 `;
 
 const REDRIVE = `
--- A trigger, so that the redrive of an older release does the same. It runs at the end of its statement, and sees the job live again.
+-- Updates the batch, the undo state and the key queue of a redriven job. A trigger does this, so that a redrive by an
+-- older release has the same effect. The trigger runs at the end of the statement, when the job is live again.
 create or replace function $schema$.note_redrive() returns trigger language plpgsql
   set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
 begin
   if not exists (select from job j where j.id = old.id) then return null; end if;
-  -- One that had ended no longer fails fast: the jobs that it canceled would stop it again.
+  -- Reopen the batch that the job belongs to. A batch that had already ended stops failing fast, because its canceled
+  -- jobs would otherwise stop the batch again.
   update batch b
      set ended_at = null, failed = null, canceled = null, redrives = b.redrives + 1,
          stopped = b.stopped and b.ended_at is null, fails_fast = b.fails_fast and b.ended_at is null
@@ -68,7 +76,7 @@ begin
         from step s where s.job_id = old.id)
      where j.id = old.id;
   end if;
-  -- This fires line_changed, which chooses the job's line anew.
+  -- This update changes nothing, but fires the trigger line_changed, which chooses the key queue of the job again.
   update job j set status = j.status where j.id = old.id and ${hasOwnLine('j')};
   return null;
 end

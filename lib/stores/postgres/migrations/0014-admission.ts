@@ -1,6 +1,7 @@
 /**
- * The admission as migration 14 defines it, in place of that of migration 10. Nodes of older releases call the same function.
- * This text must not change once it is released. docs/architecture.md ("Limits") has the rules.
+ * Defines the SQL function `admit` of migration 14, which runs an admission: a claim among the jobs that wait for
+ * limits. limits/admit.ts calls the function, and so do nodes of older releases. The SQL must not change once it is
+ * released. See "Limits" in docs/architecture.md for the rules, and 0014-candidates.ts for the terms in the SQL.
  */
 import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
 import { STEPS_MARK } from '../../../jobs/steps.js';
@@ -25,20 +26,30 @@ import {
 } from './0014-candidates.js';
 import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT } from './0014-rivals.js';
 
-/** So long a start counts beyond its window when its node never said that the handler was called. */
+/**
+ * If a node never confirms that it called a handler, the job's start counts against the rate limit for this much longer
+ * than the rate's window.
+ */
 const UNCONFIRMED = `interval '5 seconds'`;
-/** Changes of lines that one admission works in. */
+/** The maximum number of rows of `line_change` that one admission processes. */
 const MAX_CHANGES = 50_000;
-/** An admission looks so often, among so many lines of a stream, for rates that are used up. */
+/**
+ * The maximum number of rounds in one admission. After a round that claims nothing, the next round skips the key queues
+ * that need a used-up rate, or a permit that was left to another bucket.
+ */
 const SPENT_ROUNDS = 5;
+/** The number of key queues per stream that `SPENT_RATES` checks for used-up rates. */
 const SPENT_SAMPLE = 2_000;
-/** How soon a bucket that has left a permit checks whether the permit was taken. */
+/** How soon a bucket that has left a permit to another bucket checks whether the permit was taken. */
 const RECHECK_TIME = `interval '100 milliseconds'`;
 
 const LOOK_AT_LINES = `
--- Writes down the first job of these lines; one that has none, or is held, loses its row. "strict_limits": those of one job at a time.
--- Where an ordered line is under another number by now, jobs may pass a head that is not due.
--- "line_rows": where their rows are, if the caller knows. "not_before": the end of a rest, or "clock" for one that goes to the back.
+-- Stores the current first job of each given key queue in the table "line". The row of a queue is deleted if the queue
+-- is empty, or is blocked by a failed or paused job.
+-- line_rows: the ctids of the rows of the queues, if the caller knows them.
+-- not_before: for each queue, the time until which admissions skip it. The value "clock" moves the queue to the back.
+-- strict_limits: the limits whose concurrency is 1. In an ordered queue of any other limit, later jobs may overtake a
+--   first job that is not due yet.
 create or replace function $schema$.look_at_lines(ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[], clock timestamptz)
 returns void language plpgsql as $ratchet$
 begin
@@ -79,7 +90,10 @@ $ratchet$;
 const leftTurns = (sort: number): string =>
   `(select jsonb_object_agg(turn, true) from outranked where sort = ${sort})`;
 
-/** The step of {@link ADMIT} that chooses jobs and claims them. Most buckets have no rivals, and their statement is the smaller one. */
+/**
+ * The part of `ADMIT` that chooses jobs and claims them. Most buckets do not compete with other buckets for a limit
+ * (`hasRivals` is false), and get a smaller statement.
+ */
 const choose = (hasRivals: boolean): string => `
     with ${findCandidates('for update of j skip locked')},${hasRivals ? RANK_AGAINST_RIVALS : NO_RIVALS},${ASSIGN_SLOTS},
     claimed as (
@@ -99,7 +113,8 @@ const choose = (hasRivals: boolean): string => `
       returning 1
     ),
     looks as materialized (
-      -- Lines that have a new head, and those that yielded nothing: these rest until their rate is free, or for a second.
+      -- The key queues whose rows must be updated. A queue that started a job has a new first job. A queue that had no
+      -- startable job is skipped until its rate allows a start, or else for one second.
       select f.id as line, f.line_row,
              case when not f.has_yielded then case when r.free_at[f.rank] > clock then r.free_at[f.rank] else clock + interval '1 second' end
                   when right(f.turns[1], 1) <> E'\\t' or exists (select from unnest(f.turns || f.rate_turns) t where right(t, 1) <> E'\\t')
@@ -116,8 +131,11 @@ const choose = (hasRivals: boolean): string => `
       from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from looks k) l;`;
 
 /**
- * The step of {@link ADMIT} after lines had to rest. Where many need one rate that is used up, as the users of a tenant do, they would be
- * back before the last of them rests, and nobody behind them would be seen.
+ * The part of `ADMIT` that finds used-up rates which several key queues share, so that the next round skips all of
+ * those queues at once.
+ *
+ * Many queues can share one rate, for example all users of a tenant. If each admission only postponed a few of these
+ * queues, the first would be due again before the last was postponed. The queues behind them would never be reached.
  */
 const SPENT_RATES = `
     select jsonb_object_agg(t.turn, true), least(next_at, min(r.free_at)) into also_spent, next_at from (
@@ -130,9 +148,11 @@ const SPENT_RATES = `
      where r.room = 0;`;
 
 const ADMIT = `
--- A claim among waiting jobs. A function, because it must count with a snapshot that is later than its lock, and must not keep that lock
--- across a round trip. "limits" are those of the node: {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}],
--- "hashed_keys": true}. Nodes of schema 10 and 11 leave the last one out.
+-- Claims jobs that wait for limits. This is a function for two reasons: permits must be counted in a snapshot that is
+-- taken after the lock, and the lock must not be held across a round trip.
+-- "limits" holds the limits that the node declares:
+--   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true}
+-- Nodes of schema 10 and 11 leave out "hashed_keys".
 create or replace function $schema$.admit(
   offset_ms float8, bucket_id uuid, bucket_epoch integer, priorities smallint[], floors timestamptz[], want integer, free integer,
   handlers text[], versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean, among uuid[],
@@ -141,9 +161,10 @@ create or replace function $schema$.admit(
 ) language plpgsql set search_path = $schema$, pg_temp as $ratchet$
 declare
 ${SHARED_VARIABLES}
-  -- By chance, because a counter could fall in step with the admissions of another limit.
+  -- Fair rounds are chosen at random, because a counter could fall into step with the admissions of another limit.
   is_fair_round constant boolean := random() * ${FAIR_ROUND_EVERY} < 1;
-  -- Migration 15 adds this function. A node of an older release gets its claim numbers from the current generation too.
+  -- Migration 15 adds enter_generation. The call is made here, so that nodes of older releases also get claim numbers
+  -- from the current generation of the database.
   claim_base constant bigint := enter_generation(0);
   lane_name text;
   also_spent jsonb;
@@ -157,19 +178,21 @@ ${SHARED_VARIABLES}
   has_due_lines boolean;
   has_rivals boolean;
   missed_offer boolean;
-  -- The turns whose room goes to rivals, in the last round; and whether there were any in some round.
+  -- left_turns and left_rates: the permits that the last round left to other buckets.
+  -- has_left: true if any round left a permit to another bucket.
   left_turns jsonb;
   left_rates jsonb;
   has_left boolean := false;
 begin
   clock := clock_timestamp() + offset_ms * interval '1 millisecond';
-  -- As in any claim: whoever takes the bucket away waits for this one.
+  -- Share-lock the bucket like every other claim, so that a node that takes the bucket away waits for this admission.
   select b.lane, case when b.status = 'active' and exists (select from lane l where l.name = b.lane and l.paused_at is not null)
                       then 'paused' else b.status end
     into lane_name, bucket_status
     from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
 
-  -- The handlers of the bucket's last admission have been called by now. Their starts count from here, which is never too early.
+  -- The node has called the handlers for the previous admission of this bucket by now. Those starts count against their
+  -- rates from this moment, which is never earlier than the real start.
   update limit_start s
      set bucket = null, at = least(clock, s.at + ${UNCONFIRMED}),
          keep_until = s.keep_until - ${UNCONFIRMED} + least(clock - s.at, ${UNCONFIRMED})
@@ -182,7 +205,7 @@ ${FIND_PENDING}
     return;
   end if;
 
-  -- In one snapshot: a change is either still noted, or in its line.
+  -- Read both tables in one snapshot, so that every change is visible either in "line_change" or in "line".
   select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
     from (${firstLines('true')}) l;
   if next_at is null or next_at > clock then return; end if;
@@ -199,7 +222,7 @@ ${FIND_PENDING}
   )
   select array_agg(distinct n.line) filter (where n.line is not null), bool_or(n.line is null), count(*) = ${MAX_CHANGES}
     into lines, limit_changed, more_changes from noted n;
-  -- After the changes were read: what they tell of is due by this time.
+  -- Read the clock again, so that jobs that were enqueued just before the changes were read count as due.
   clock := clock_timestamp() + offset_ms * interval '1 millisecond';
 
 ${READ_LIMITS}
@@ -208,7 +231,8 @@ ${READ_LIMITS}
   end if;
   if cardinality(lines) > 0 then perform look_at_lines(lines, null, null, strict_limits, clock); end if;
 
-  -- Before the heads are read: a job that is given back meanwhile is then seen as running, as the head of its line, or as both.
+  -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
+  -- as running, as first in its queue, or as both, but is never missed.
 ${COUNT_PERMITS}
 ${OPEN_NAMES}
   has_due_lines := next_at is not null;
@@ -222,7 +246,7 @@ ${REGISTER}
     if lines is not null then perform look_at_lines(lines, line_rows, rests, strict_limits, clock); end if;
     exit when jobs is not null;
     if left_turns is not null or left_rates is not null then
-      -- Lines of other keys may stand behind those that have to wait for a rival.
+      -- Try another round, because queues of other keys may be behind the queues that must wait for another bucket.
       has_left := true;
       full_turns := full_turns || coalesce(left_turns, '{}');
       spent_rates := spent_rates || coalesce(left_rates, '{}');

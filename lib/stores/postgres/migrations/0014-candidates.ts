@@ -1,7 +1,13 @@
 /**
- * The steps of an admission that only read: which jobs a bucket could start now. The SQL functions `admit` (0014-admission.ts) and
- * `would_admit` (0014-rivals.ts) are both made of these steps, and declare the variables that they use.
- * This text must not change once it is released.
+ * The read-only parts of an admission (a claim among jobs with limits), which find the jobs that a bucket could start
+ * now. The SQL functions `admit` (0014-admission.ts) and `would_admit` (0014-rivals.ts) are built from these parts, and
+ * declare the variables that the parts use. The SQL must not change once it is released.
+ *
+ * Terms in the SQL:
+ * - `turn`: a permit, written as a limit's name, a tab and a key. `room` is the number of free permits.
+ * - `line`: a key queue, which holds jobs that wait for the same permits. `head` is the first job of that queue.
+ * - `stream`: the key queues of one job name, lane and priority. `fronts` are the queues that the admission takes jobs
+ *   from.
  */
 import { LOOP_EXECUTIONS } from '../../../jobs/turns.js';
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
@@ -10,38 +16,47 @@ import { isInHashedRange } from '../version-marks.js';
 import { holdsLine, placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 
-/** Rows `k` of the permits that handlers keep after a timeout or cancel. A permit ends with its bucket, so the death of a node frees it. */
+/**
+ * Selects the permits (rows `k`) that handlers still hold after a timeout or cancel. Such a permit counts only while
+ * its bucket is in use, so the permits of a dead node become free.
+ */
 export const keptPermits = (now: string, schemaPrefix = ''): string => `
   select k.* from ${schemaPrefix}kept_permit k
    where k.until > ${now} and (select b.status in ('active', 'completing') from ${schemaPrefix}bucket b where b.id = k.bucket)
    order by k.job_id`;
 
-/** Pending jobs of other nodes' handlers that are read past. */
+/** The number of extra pending jobs to scan, because some jobs may have no handler on this node. */
 const READ_AHEAD = 300;
 const MAX_PAYLOAD_BYTES = 8_000_000;
 
-/** The level at which a job is claimed, as `claimOrder` has it. */
+/** SQL for a job's effective priority, which rises while the job waits. The formula must match `claimOrder`. */
 const levelOf = (priority: string, dueAt: string): string =>
   `${priority} + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - ${dueAt}) * 1000 / boost_ms), ${MAX_BOOSTS})::int end`;
 
-/** Which of the node's limits a turn is of; null for one that it does not have. */
+/** SQL for the position of a permit's limit in `limit_names`. Null if the node does not declare that limit. */
 export const limitOf = (turn: string): string =>
   `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
 
-/** Lines whose first job has been woken have streams of their own, so that an admission finds them behind any backlog. */
+/**
+ * This offset is added to the stream number of a key queue whose first job was woken from a wait. Such queues then have
+ * separate streams, so an admission finds them however long the backlog is.
+ */
 export const WOKEN_STREAMS = 5;
 
 export const streamOf = (name: string, lane: string, number: string): string =>
   `hashtextextended(${name} || E'\\t' || ${lane} collate "C", ${number})`;
 
-/** The line `l` is of that name, of the bucket's lane, and of the stream number `p`. */
+/** SQL condition: the key queue `l` has this job name, the bucket's lane and the stream number `p`. */
 const isOfStream = (name: string): string =>
   `l.stream = ${streamOf(name, 'lane_name', 'p')} and l.name = ${name} and l.lane = lane_name and l.priority = p % ${WOKEN_STREAMS}`;
 
 export const heldByFailure = (j: string): string =>
   `(${j}.line_order = 2 and exists (select from dead_letter d where d.line = ${j}.line and ${holdsLine('d')}))`;
 
-/** A node that does not know `HASHED_KEYS_MARK` takes it for a newer version. */
+/**
+ * SQL condition: a handler of version `known` can run a job of version `stored`. For a node that does not support
+ * `HASHED_KEYS_MARK`, a marked job counts as too new.
+ */
 const fitsVersion = (stored: string, known: string): string =>
   `case when knows_hashed_keys and ${isInHashedRange(stored)} and ${known} <= ${MOST_STEPS_VERSION}
         then ${stored} - ${HASHED_KEYS_MARK} else ${stored} % ${STEPS_MARK} end <= ${known}`;
@@ -52,14 +67,20 @@ export const canRun = (j: string): string =>
 const isAmong = (j: string): string =>
   `(among is null or ${j}.id = any (among) or ${j}.parent_id = any (among))`;
 
-/** The waiting job `j` is one that the front `f` stands for. */
+/**
+ * SQL condition: job `j` is waiting and due, this bucket can run the job, and the job needs the same permits as the key
+ * queue `f`.
+ */
 const FITS_FRONT = `j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and ${canRun('j')}
              and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns`;
 
 const CANDIDATE = `j.ctid as place, j.id, j.priority, j.scheduled_at, j.executions > 0 as ran, j.crashes >= 2 as is_suspect,
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, ${isResumed('j')} as is_resumed`;
 
-/** When the first line of each of the node's jobs is worth a look, among those that `when` means. */
+/**
+ * Selects, for each of the node's handlers, the earliest time at which a key queue is due to be checked. Only queues
+ * that match the SQL condition `when` count.
+ */
 export const firstLines = (when: string): string => `
     select h.name, h.version, min(l.due_at) as due_at
       from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
@@ -70,7 +91,10 @@ export const firstLines = (when: string): string => `
      ) l
      group by h.name, h.version`;
 
-/** The step of `admit` that says which names may start how many jobs, by the turns that all their jobs share. */
+/**
+ * The part of `admit` that computes the maximum number of jobs that may start for each job name. It only considers the
+ * permits that all jobs of that name share.
+ */
 export const OPEN_NAMES = `
     with due as materialized (${firstLines('l.due_at <= clock')}
     ),
@@ -85,7 +109,7 @@ export const OPEN_NAMES = `
     names as materialized (
       select d.name, d.version, max(u.free_at) as free_at,
              case when bool_or(u.is_paused) then 0
-                  -- One more than the slots, to learn that it waits.
+                  -- Take one job more than there are free slots, to find out whether another job is waiting for a slot.
                   else least(want, min(u.room), case when bool_or(u.needs_slot) then free + 1 end) end as most
         from due d left join uses u on u.job = d.name group by d.name, d.version
     )
@@ -94,8 +118,9 @@ export const OPEN_NAMES = `
       into open_names, open_versions, open_most, next_at from names;`;
 
 /**
- * The step of `admit` for limits with a key on their concurrency and none on their rate. `rate_room` never sees their keys, so a
- * key that is on hold counts as full.
+ * The part of `admit` that applies holds to limits whose concurrency has a key, but whose rate has none. The SQL
+ * function `rate_room` never sees the keys of such a limit, so a key that is on hold is treated as having no free
+ * permit.
  */
 export const HELD_KEYS = `
   if has_rates then
@@ -106,39 +131,55 @@ export const HELD_KEYS = `
        select h.turn, h.until from limit_hold h where h.turn > n.name || E'\\t' and h.turn < n.name || E'\\n' and h.until > clock offset 0) h;
   end if;`;
 
-/** The line `l` is due, is of the open name `n`, and needs no turn that is known to have no room. */
+/**
+ * SQL condition: the key queue `l` is due, has the startable job name `n`, and needs no permit that is known to be used
+ * up.
+ */
 export const IS_OPEN = `${isOfStream('n.name')} and l.due_at <= clock and ${fitsVersion('l.version', 'n.version')}
               and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))`;
 
-/** Among candidates `c`: claim order, but a job waits only since its line was last served. */
+/**
+ * Sorts the candidates `c` fairly between keys. This is the usual claim order, except that a job's waiting time counts
+ * only from when its key queue last started a job.
+ */
 export const FAIR_ORDER = 'c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id';
 
 const CLAIM_ORDER = 'c.level desc, c.scheduled_at, c.id';
 
 /**
- * The line `l` goes before the backlog. Two kinds of lines could do that for ever: that of a job which waits in a loop, and that of a key
- * with more woken jobs than its last admission took. In a fair round they wait like any other line.
+ * SQL condition: the key queue `l` starts with a woken job, and goes before the backlog.
+ *
+ * Two kinds of queues could starve the backlog this way: the queue of a job that waits in a loop, and the queue of a
+ * key with more woken jobs than its last admission took. So in a fair round (`is_fair_round`), these two kinds lose
+ * their advantage.
  */
 const GOES_FIRST = `l.resumed_after is not null
                   and not (is_fair_round and (l.resumed_after >= ${LOOP_EXECUTIONS} or (not l.ordered and l.since = l.served_at)))`;
 
-/** For the candidate `c` of the front `f`: the time from which it counts as waiting if it goes first, or else null. */
+/**
+ * SQL for the time from which the candidate `c` of the key queue `f` counts as waiting, if the candidate goes before
+ * the backlog. Otherwise null.
+ */
 const FIRST_AT = 'case when c.is_resumed then f.first_at end';
 const FAIR_AT = `coalesce(${FIRST_AT}, greatest(c.scheduled_at, f.served_at))`;
 
-/** Rows `(sort, turn, room)` for the candidate `c`: sort 0 is a concurrency, and 1 a rate. Null is any number. */
+/**
+ * Selects a row `(sort, turn, room)` for each permit that the candidate `c` needs. `sort` is 0 for a concurrency limit
+ * and 1 for a rate limit. `room` is the number of free permits, or null if unlimited.
+ */
 export const ROOMS = `select 0 as sort, t as turn, numbers[${limitOf('t')}] - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
             union all
             select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates`;
 
 /**
- * CTEs that end in the `candidates` of a bucket, and in those of them that find no room (`crowded`).
+ * Returns the CTEs that find the jobs which a bucket could start (`candidates`). The last CTE, `crowded`, lists the
+ * candidates for which no permit is left.
  *
- * @param lock - a locking clause for the rows `j` of the candidates, or nothing.
+ * @param lock - A locking clause for the candidates' rows `j`, or an empty string.
  */
 export const findCandidates = (lock: string): string => `
     open_lines as materialized (
-      -- The first lines of each stream at none of whose turns all room is taken.
+      -- The first key queues of each stream, without the queues that need a permit which is used up.
       select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
        cross join lateral (
          select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority,
@@ -149,7 +190,8 @@ export const findCandidates = (lock: string): string => `
        ) l
     ),
     oldest as materialized (
-      -- A woken job counts as a moment older than the oldest job of its priority, with limits or without. Read only if there is one.
+      -- A woken job counts as slightly older than the oldest job of its priority, whether or not that job has limits.
+      -- This CTE is only evaluated if there is a woken job.
       select o.priority, least(o.since, (
                select j.scheduled_at from job j
                 where j.status = 0 and j.crashes < 2 and j.lane = lane_name and j.priority = o.priority
@@ -158,7 +200,7 @@ export const findCandidates = (lock: string): string => `
         from (select priority, min(since) as since from open_lines group by priority) o
     ),
     fronts as materialized (
-      -- The first of those lines in claim order.
+      -- The key queues from open_lines that come first in claim order.
       select f.*, row_number() over () as rank from (
         select l.* from (
           select l.*, case when l.goes_first then (select o.at from oldest o where o.priority = l.priority) end as first_at
@@ -169,7 +211,8 @@ export const findCandidates = (lock: string): string => `
       ) f
     ),
     kind as materialized (
-      -- The usual case, in which nothing has to be reckoned: each is one job of a key at a time, and under no other limit.
+      -- is_simple marks the usual case, in which no permits need to be counted: every queue runs one job per key at a
+      -- time, and has no other limit.
       select not has_rates and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
     ),
     rated as materialized (
@@ -178,7 +221,8 @@ export const findCandidates = (lock: string): string => `
        cross join lateral rate_room(t.turn, rates[${limitOf('t.turn')}], spans[${limitOf('t.turn')}], clock) r
     ),
     needs as materialized (
-      -- What each front needs, and how much room is there; null: any number. A turn that is not by key, or a rate, needs a free slot.
+      -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
+      -- claimed ahead (needs_slot) if it has a rate limit, or a concurrency limit without a key.
       select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
              ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
              case when paused[t.no] then 0 else numbers[t.no] - coalesce((running ->> t.turn)::int, 0) end as room,
@@ -197,7 +241,8 @@ export const findCandidates = (lock: string): string => `
                greatest(c.scheduled_at, f.served_at) as since, ${FAIR_AT} as fair_at, ${levelOf('c.priority', FAIR_AT)} as fair_level,
                least(c.scheduled_at, ${FIRST_AT}) as claim_at, ${FIRST_AT} is not null as goes_first
           from rooms r cross join fronts f cross join lateral (
-            -- Of a line in order only the head, whoever has locked it. The line's row knows it, unless this snapshot shows a change.
+            -- From a strictly ordered queue, take only the first job, and take nothing if that job is locked. The
+            -- column head_row points to the first job, unless the queue has changes that were not processed yet.
             select * from (
               select ${CANDIDATE}
                 from job j
@@ -208,7 +253,8 @@ export const findCandidates = (lock: string): string => `
                               order by h.line, ${placeOf('h')}, h.id limit 1) end
                  ${lock}) head
             union all
-            -- Of any other as many as there is room for, and the fewer the later its turn.
+            -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
+            -- jobs.
             select * from (
               select ${CANDIDATE}
                 from job j
@@ -220,7 +266,8 @@ export const findCandidates = (lock: string): string => `
          where coalesce(r.room[f.rank], 1) > 0
     ),
     crowded as materialized (
-      -- Those that come too late at one of their turns. The first candidate never does, so that each admission gets on.
+      -- The candidates that get no permit, because earlier candidates use up one of their limits. The first candidate
+      -- always gets its permits, so every admission makes progress.
       select id from (
         select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by ${FAIR_ORDER}) as nth
           from candidates c cross join lateral (
@@ -232,17 +279,22 @@ export const findCandidates = (lock: string): string => `
       ) t where nth > room
     )`;
 
-/** CTEs that give slots to the candidates that are not `refused`, and end in those that are `taken`. */
+/**
+ * CTEs that assign slots to the candidates that are not in the CTE `refused`. The last CTE, `taken`, lists the jobs to
+ * claim.
+ */
 export const ASSIGN_SLOTS = `
     standing as materialized (
-      -- Against jobs without limits the candidates stand in claim order, and share these places in fair order. Null: no such job is due.
+      -- The positions of the candidates in claim order, for the comparison with jobs without limits. The candidates
+      -- then fill these positions in fair order. The arrays are null if no job without limits is due.
       select array_agg(c.level order by ${CLAIM_ORDER}) as levels, array_agg(c.scheduled_at order by ${CLAIM_ORDER}) as times,
              array_agg(c.id order by ${CLAIM_ORDER}) as ids
         from (select c.id, c.claim_at as scheduled_at, ${levelOf('c.priority', 'c.claim_at')} as level from candidates c
                where pending_at <= clock and c.id not in (select id from refused)) c
     ),
     slots as materialized (
-      -- The slots of jobs without limits stay free for the claim that follows.
+      -- Jobs without limits take part in the numbering, so that their slots stay free for the normal claim that
+      -- follows.
       select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
         select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
                case when c.is_large then coalesce((
@@ -272,21 +324,22 @@ export const ASSIGN_SLOTS = `
         from slots where place is not null and slot <= want and slot < coalesce((select slot from cut), want + 1)
     )`;
 
-/** The variables and steps that `admit` and `would_admit` share. */
+/** Declares the PL/pgSQL variables that both `admit` and `would_admit` use. */
 export const SHARED_VARIABLES = `
   knows_hashed_keys constant boolean := limits ? 'hashed_keys';
   streams constant integer[] := array(select p + woken from unnest(priorities) as p, unnest(array[0, ${WOKEN_STREAMS}]) as woken);
-  -- Of the node's limits, as they are in force.
+  -- These arrays have one entry for each limit that the node declares. Overrides made at run time are already applied.
   limit_names text[];
   numbers integer[];
   rates integer[];
   spans float8[];
-  -- Starts are also kept for the rate of the code, which may count again.
+  -- How long starts are kept. This also covers the window declared in code, which applies again when an override ends.
   kept_spans float8[];
   paused boolean[];
   strict_limits text[];
   has_rates boolean;
-  -- By turn: how many jobs hold one that has room, and those without.
+  -- Both are keyed by permit. "running" counts the holders where permits are still free, and "full_turns" lists the
+  -- permits that are used up.
   running jsonb;
   full_turns jsonb;
   spent_rates jsonb := '{}';

@@ -1,12 +1,14 @@
 /**
- * Lets priority and age decide between the buckets that share a limit, and lets a handler keep its permits after a timeout or cancel.
- * It adds two tables, replaces functions, and rewrites no row.
+ * Migration 14 lets priority and age decide between buckets that share a limit, and lets a handler keep its permits
+ * after a timeout or cancel. The migration adds two tables, replaces functions, and rewrites no rows. Its SQL must not
+ * change once it is released.
  */
 import { ADMISSION } from './0014-admission.js';
 import { carryGrants, type Migration } from './migration.js';
 
 const TABLES = `
--- The permits of a claim that has ended while its handler may still run. The node deletes the row when the handler ends.
+-- The permits of a job whose claim has ended, but whose handler may still be running. The node deletes the row when the
+-- handler ends.
 create table $schema$.kept_permit (
   job_id uuid not null,
   claim_seq bigint not null,
@@ -17,10 +19,11 @@ create table $schema$.kept_permit (
   primary key (job_id, claim_seq)
 );
 
--- A bucket that has jobs waiting for limits, with the arguments of its admissions. Only admissions write this table.
+-- One row for each bucket whose jobs wait for limits. The row holds the arguments that the bucket passes to "admit", so
+-- that other buckets can compute which jobs this bucket would take. Only "admit" writes this table.
 create table $schema$.contender (
   bucket uuid primary key,
-  -- A hash of the arguments: buckets of one kind would take the same jobs.
+  -- A hash of the arguments. Buckets with the same hash would take the same jobs.
   kind bigint not null,
   lane text not null,
   ranks smallint[] not null,
@@ -29,11 +32,11 @@ create table $schema$.contender (
   declared jsonb not null,
   declared_names text[] not null,
   aging_ms float8 not null,
-  -- Its free slots after its last admission.
+  -- The number of free slots that the bucket had after its last admission.
   slots integer not null,
-  -- When another bucket left it a permit that it has not come for yet.
+  -- When another bucket left a permit for this bucket. Null if no such offer is open.
   offered_at timestamptz,
-  -- Until then it claims no job without limits.
+  -- Until this time, the bucket claims no jobs without limits, so that its slots stay free for an offered permit.
   reserved_until timestamptz
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
 

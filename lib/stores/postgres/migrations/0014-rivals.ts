@@ -1,6 +1,8 @@
 /**
- * The part of an admission that makes priority and age decide between buckets that share a limit but can run different jobs. A permit
- * is left to a rival only for a short time, so that a full or dead node cannot stop the others. This text must not change once it is released.
+ * The parts of the SQL function `admit` (0014-admission.ts) that deal with rivals: buckets that share a limit, but can
+ * run different jobs. If a rival has a more urgent or older job, a bucket leaves the permit to that rival, which is
+ * called an offer. An offer expires quickly, so that a full or dead node cannot block the other nodes. The SQL must not
+ * change once it is released.
  */
 import { columnsOf } from '../sql.js';
 import {
@@ -18,14 +20,22 @@ import {
   SHARED_VARIABLES,
 } from './0014-candidates.js';
 
-/** Jobs of one kind of rival that are ranked. */
+/** The maximum number of jobs that are ranked for each group of identical competing buckets. */
 const MAX_RIVAL_JOBS = 1_000;
-/** How long a permit is left to a rival. A node polls once a second while its jobs wait, so this is enough without a wakeup too. */
+/**
+ * How long a permit is left to a competing bucket. A node polls once a second while its jobs wait for permits, so this
+ * is long enough even without a wakeup.
+ */
 const OFFER_TIME = `interval '1250 milliseconds'`;
-/** How long a bucket that was too busy for an offer keeps its free slots for the next one. */
+/**
+ * How long a bucket keeps its slots free for the next offered permit, after it was too busy to take an offered permit.
+ */
 const RESERVE_TIME = `interval '1 second'`;
 
-/** Rows `c` of `contender` for the buckets that share a limit with this one, differ in what they can run, and are claiming. */
+/**
+ * Selects the competing buckets (rows `c` of `contender`). These buckets share a limit with this bucket, can run
+ * different jobs, and are currently claiming.
+ */
 const ACTIVE_RIVALS = `
           select c.* from contender c
            where c.kind <> own.kind and c.declared_names && limit_names
@@ -33,13 +43,13 @@ const ACTIVE_RIVALS = `
              and (select l.paused_at from lane l where l.name = c.lane) is null
            order by c.bucket`;
 
-/** What ranks a candidate among those of other buckets. */
+/** The columns that are needed to rank a candidate against the candidates of other buckets. */
 const rankedColumns = (c: string): string =>
   columnsOf(c, 'id, priority, scheduled_at, since, fair_at, fair_level, goes_first, turns, rate_turns');
 
 /**
- * CTEs that find the candidates whose permits go to better jobs of rivals (`outranked`). Every bucket ranks the jobs alike, so no two
- * buckets leave a permit to each other.
+ * CTEs that find the candidates (`outranked`) whose permits go to better-ranked jobs of other buckets. All buckets use
+ * the same ranking, so two buckets never leave a permit to each other.
  */
 export const RANK_AGAINST_RIVALS = `
     rivals as materialized (
@@ -51,7 +61,7 @@ export const RANK_AGAINST_RIVALS = `
         join contender c on c.bucket = r.bucket
     ),
     contest as materialized (
-      -- A woken job goes before all jobs of its priority, also those of other buckets.
+      -- A woken job goes before all other jobs of its priority, including the jobs of other buckets.
       select c.kind, c.id, c.turns, c.rate_turns, c.since, c.scheduled_at,
              case when c.goes_first then max(c.fair_level) over same else c.fair_level end as fair_level,
              case when c.goes_first then min(c.fair_at) over same - interval '1 microsecond' else c.fair_at end as fair_at
@@ -62,7 +72,7 @@ export const RANK_AGAINST_RIVALS = `
              from rivals r cross join lateral jsonb_to_recordset(r.jobs) as j (
                id uuid, priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
                goes_first boolean, turns text[], rate_turns text[], name text, version int, lane text)
-            -- A job that this bucket can run is no reason to leave a permit.
+            -- Ignore jobs that this bucket can run itself. There is no reason to leave a permit for such a job.
             where (j.lane = lane_name and j.priority = any (priorities) and ${canRun('j')}) is not true order by j.id, r.kind)
         ) c window same as (partition by c.priority)
     ),
@@ -79,7 +89,7 @@ export const RANK_AGAINST_RIVALS = `
             and c.kind in (select r.kind from ranks r where r.wins and (r.sort, r.turn) in (select sort, turn from outranked))))
     ),
     retired as (
-      -- A bucket without any line is no rival. It registers again when it has one.
+      -- A bucket with no key queue does not compete for permits. The bucket registers again when it finds a due queue.
       delete from contender c where c.bucket = any (array(
         select c.bucket from (${ACTIVE_RIVALS}) c where c.kind in (select kind from rivals r where r.jobs is null)))
     )`;
@@ -88,7 +98,8 @@ export const NO_RIVALS = `
     refused as not materialized (select id from crowded)`;
 
 export const WOULD_ADMIT = `
--- The jobs that an admission of that bucket would take now for so many free slots, by its own limits. Null: it has no line at all.
+-- Returns the jobs that the bucket "rival" would claim now with "want" free slots, under the limits that it declares.
+-- Returns null if that bucket has no key queue at all.
 create or replace function $schema$.would_admit(rival $schema$.contender, want integer, clock timestamptz, is_fair_round boolean, more_changes boolean)
 returns jsonb language plpgsql stable as $ratchet$
 declare
@@ -121,7 +132,10 @@ end
 $ratchet$;
 `;
 
-/** The step of `admit` that reads or makes the bucket's row of `contender`. The test kit has no grace, does not poll, and takes no part. */
+/**
+ * The part of `admit` that reads or inserts the bucket's row in `contender`. A node of the test kit has a grace period
+ * of 0 and is not registered, because such a node does not poll for offered permits.
+ */
 export const REGISTER = `
   select c.* into own from contender c where c.bucket = bucket_id;
   if not found and has_due_lines and limit_names is not null
@@ -135,15 +149,19 @@ export const REGISTER = `
   end if;
   has_rivals := own.bucket is not null and (select true from (${ACTIVE_RIVALS}) c limit 1) is true;`;
 
-/** The step of `admit` that tells rivals how the bucket stands now. Without rivals the row is hardly ever written. */
+/**
+ * The part of `admit` that updates the bucket's row in `contender`, so that competing buckets see its current state. If
+ * no bucket competes, the row is rarely written.
+ */
 export const UPDATE_CONTENDER = `
   if has_rivals or own.slots = 0 or own.offered_at is not null then
     missed_offer := coalesce(own.offered_at <= clock - ${OFFER_TIME}, false);
-    -- A bucket that claims ahead has quick handlers, so it will have a free slot in a moment.
+    -- A bucket that claims ahead has fast handlers and will soon have a free slot, so it reports at least one slot.
     own.slots := greatest(free - (select count(j.begun_at) from unnest(jobs) j), (want > greatest(free, cardinality(jobs)))::int);
-    -- An offer runs out even while the bucket keeps asking, if the bucket does not take it.
+    -- An offer that the bucket does not take expires, even if the bucket keeps running admissions.
     if jobs is not null or missed_offer or not (more or has_left) then own.offered_at := null; end if;
-    -- A bucket that fills every slot with lesser jobs would never have a slot and a permit at the same time.
+    -- Reserve the slots after a missed offer. Otherwise a bucket that fills every slot with less urgent jobs would
+    -- never have a free slot and a permit at the same time.
     if jobs is not null or more or not has_due_lines then own.reserved_until := null;
     elsif missed_offer then own.reserved_until := clock + ${RESERVE_TIME};
     end if;

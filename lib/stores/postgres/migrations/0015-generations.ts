@@ -1,8 +1,15 @@
-/** Lets a node find out that the server has crashed or was replaced, and may have lost commits. See ../failover/. No row is rewritten. */
+/**
+ * Migration 15 lets a node detect that the database server has crashed or was replaced, and may have lost commits. Each
+ * such event starts a new generation of the database (see ../failover/generation.ts). The migration rewrites no rows.
+ * Its SQL must not change once it is released.
+ */
 import { GENERATION_GAP, UNCHECKED_GENERATION } from '../failover/generation.js';
 import { carryGrants, type Migration } from './migration.js';
 
-/** A standby cannot read an unlogged table, and would report that with a misleading SQLSTATE. */
+/**
+ * Raises a clear error on a standby. A standby cannot read unlogged tables, and its own error for that has a misleading
+ * SQLSTATE.
+ */
 const REJECT_STANDBY = `if pg_is_in_recovery() then
     raise exception 'this server is a standby' using errcode = 'read_only_sql_transaction';
   end if;`;
@@ -12,10 +19,11 @@ export const generations: Migration = {
   name: 'generations',
   oldestNode: 3,
   sql: `
--- The table has one row.
--- heartbeats: the last heartbeat of each node that survived into this generation.
--- timeline: the server's timeline, where the host shows it. promoted_at: when a generation last began on another timeline.
--- lost_commits_at: when a node last found that commits were lost.
+-- Describes the current generation of the database. The table has exactly one row.
+-- heartbeats: for each node, the last heartbeat that the database still had when this generation began.
+-- timeline: the WAL timeline of the server, or null if the host does not expose it.
+-- promoted_at: the last time that a generation began on a different timeline, which indicates a promotion.
+-- lost_commits_at: the last time that a node found that commits were lost.
 create table $schema$.generation (
   is_only boolean primary key default true check (is_only),
   number bigint not null,
@@ -26,7 +34,8 @@ create table $schema$.generation (
   lost_commits_at timestamptz
 );
 
--- PostgreSQL empties an unlogged table after a crash and at a promotion, and a restore gives it another oid. Either ends the generation.
+-- A generation lasts as long as its row in this table is valid. PostgreSQL empties an unlogged table after a crash and
+-- at a promotion. After a restore, the table has a new oid that no longer matches table_oid.
 create unlogged table $schema$.live_generation (number bigint primary key, table_oid oid not null);
 
 ${carryGrants(['generation', 'live_generation'])}
@@ -36,7 +45,7 @@ create or replace function $schema$.require_generation(checked bigint) returns b
 begin
   ${REJECT_STANDBY}
   if exists (select from live_generation l where l.number = checked and l.table_oid = l.tableoid) then return true; end if;
-  -- A test helper has emptied all tables.
+  -- Accept a missing row in the first generation, because test helpers often empty all tables.
   if checked = 0 and not exists (select from generation g where g.is_only) then return true; end if;
   if exists (select from live_generation l where l.number < checked and l.table_oid = l.tableoid) then
     raise exception 'this server is no longer the primary' using errcode = 'read_only_sql_transaction';
@@ -46,8 +55,9 @@ begin
 end
 $ratchet$;
 
--- Returns the number of the current generation, which is at least "known". It starts a generation if the last one has ended.
--- The elapsed seconds make the number differ from that of a generation whose start was itself lost.
+-- Returns the number of the current generation, which is at least "known". Starts a new generation if the previous one
+-- has ended. The new number includes the elapsed seconds. Otherwise it could repeat the number of a generation whose
+-- own start was lost in a crash.
 create or replace function $schema$.enter_generation(known bigint) returns bigint language plpgsql
   set search_path = $schema$, pg_temp as $ratchet$
 declare
@@ -66,7 +76,7 @@ begin
   begin
     current_timeline := left(pg_walfile_name(pg_current_wal_lsn()), 8);
   exception when others then
-    -- A host with storage of its own, instead of a write-ahead log, may reject these functions.
+    -- Ignore the error. A host that uses its own storage instead of a write-ahead log may reject these functions.
   end;
   entered := known;
   if not is_first then
@@ -76,7 +86,8 @@ begin
            heartbeats = (select jsonb_object_agg(n.id, extract(epoch from n.heartbeat_at)) from node n)
      where g.is_only
     returning g.number into entered;
-    -- The epochs of nodes and the tokens of locks come from this sequence. A role that may only use it has to draw the numbers.
+    -- Advance the sequence of node epochs and lock tokens, so that lost numbers are never issued again. A role without
+    -- the UPDATE privilege cannot call setval, and must fetch the numbers one by one.
     if has_sequence_privilege('node_epoch', 'update') then
       perform setval('node_epoch', nextval('node_epoch') + ${GENERATION_GAP});
     else

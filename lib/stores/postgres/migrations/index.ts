@@ -1,3 +1,7 @@
+/**
+ * Lists the migrations of the PostgreSQL schema, for `Migrator` and `migrationSql`. The SQL of a released migration
+ * must never change, so add a new migration instead.
+ */
 import { oneNode } from './0001-one-node.js';
 import { jobControl } from './0002-job-control.js';
 import { manyNodes } from './0003-many-nodes.js';
@@ -15,7 +19,7 @@ import { permits } from './0014-permits.js';
 import { generations } from './0015-generations.js';
 import type { Migration } from './migration.js';
 
-/** Every step, in order. A new one also needs its entry in `LANDMARKS` of migration-sql.ts. */
+/** All migrations, in order. A new migration also needs an entry in `LANDMARKS` in migration-sql.ts. */
 export const MIGRATIONS: readonly Migration[] = [
   oneNode,
   jobControl,
@@ -34,5 +38,5 @@ export const MIGRATIONS: readonly Migration[] = [
   generations,
 ];
 
-/** The schema version that this code is written for. */
+/** The schema version that this release needs, which is the number of its last migration. */
 export const SCHEMA_VERSION = MIGRATIONS.length;

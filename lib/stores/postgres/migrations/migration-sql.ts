@@ -1,13 +1,13 @@
 /**
- * Migrations as SQL text, and how to recognize a schema that somebody has cleaned: test helpers empty every table, that of the
- * migrations too, or drop the tables and leave sequences and functions. The schema may be shared with the app, so no table is
- * ever dropped here.
+ * Builds the SQL text of migrations, for `Migrator` and for the public function `migrationSql`. It also recognizes a
+ * schema that a test helper has cleaned. Such helpers empty every table including `migration`, or drop the tables and
+ * leave the sequences and functions. The app may share the schema, so this file must never drop a table.
  */
 import { quoteLiteral, quoteSchema } from '../sql.js';
 import { MIGRATIONS } from './index.js';
 import type { Migration } from './migration.js';
 
-/** The table that remembers which steps a schema has. */
+/** Returns the SQL that creates the table `migration`, which records the applied migrations. */
 export function migrationTableSql(schema: string): string {
   return (
     `create table if not exists ${quoteSchema(schema)}.migration (version integer primary key, name text not null, ` +
@@ -15,15 +15,15 @@ export function migrationTableSql(schema: string): string {
   );
 }
 
-/** One step as SQL, with the row that records it. */
+/** Returns the SQL of one migration, followed by the insert that records the migration as applied. */
 export function stepSql(schema: string, migration: Migration): string {
   const quoted = quoteSchema(schema);
-  // A function: the name may contain what `replaceAll` takes for a pattern.
+  // Pass a function, because `replaceAll` would interpret patterns such as `$&` in the schema name.
   const body = migration.sql.replaceAll('$schema$', () => quoted).trim();
   return `${body}\n${recordSql(schema, migration)}`;
 }
 
-/** The row that records a step. */
+/** Returns the SQL that records a migration as applied. */
 export function recordSql(schema: string, migration: Migration): string {
   return (
     `insert into ${quoteSchema(schema)}.migration (version, name, oldest_node) ` +
@@ -32,8 +32,12 @@ export function recordSql(schema: string, migration: Migration): string {
 }
 
 /**
- * The migrations as a script for an operator, from a schema at `fromVersion` (0: none) to this version.
+ * Returns a SQL script that migrates the PostgreSQL schema to this version of Ratchet, in one transaction. Use it if
+ * you want to run the migrations yourself.
  *
+ * @param schema - The name of the database schema. Defaults to `ratchet`.
+ * @param fromVersion - The number of the last migration that the schema already has. Defaults to 0, for a new schema.
+ * @throws SchemaNameError if `schema` is not a valid schema name.
  * @example
  * ```ts
  * await writeFile('ratchet.sql', migrationSql('ratchet'));
@@ -54,8 +58,9 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
 }
 
 /**
- * For each migration a column, of a table or an index, that it was the first to make. One that makes none is not listed, and must
- * bear being run twice.
+ * Maps a column of a table or index to the migration that created the column. These columns reveal the schema's version
+ * even if the table `migration` was emptied. A migration that creates no column is not listed, and must be safe to run
+ * twice.
  */
 export const LANDMARKS: Readonly<Record<string, number>> = {
   'job.claim_seq': 1,
@@ -75,7 +80,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'generation.lost_commits_at': 15,
 };
 
-/** What the migrations make that does not go with the tables. */
+/** The sequences and functions that the migrations create, and that remain when the tables are dropped. */
 const SEQUENCES = ['node_epoch', 'schedule_revision'];
 const FUNCTIONS = [
   'ensure_partitions(integer, date)',
@@ -95,7 +100,10 @@ const FUNCTIONS = [
   'enter_generation(bigint)',
 ];
 
-/** The last migration up to which all {@link LANDMARKS} are among `columns`; 0 for none. */
+/**
+ * Returns the highest migration number up to which all `LANDMARKS` appear in `columns`, or 0 if the first landmark is
+ * missing.
+ */
 export function versionShownBy(columns: readonly string[]): number {
   let shown = 0;
   for (const [column, version] of Object.entries(LANDMARKS)) {
@@ -105,7 +113,10 @@ export function versionShownBy(columns: readonly string[]): number {
   return shown;
 }
 
-/** Clears the way for the first migration where the tables were dropped. A single object with a name of ours is taken for the app's. */
+/**
+ * Returns SQL that drops Ratchet's leftover sequences and functions if the tables were dropped, so that the first
+ * migration can run again. If only one such object exists, it probably belongs to the app, and nothing is dropped.
+ */
 export function dropRemainsSql(schema: string): string {
   const inSchema = (name: string): string => `${quoteSchema(schema)}.${name}`;
   const lookUp = (kind: string, name: string): string => `to_reg${kind}(${quoteLiteral(inSchema(name))})`;
@@ -113,7 +124,7 @@ export function dropRemainsSql(schema: string): string {
     ...SEQUENCES.map((name) => lookUp('class', name)),
     ...FUNCTIONS.map((name) => lookUp('procedure', name)),
   ];
-  // Not in dollar quotes, which the name of the schema could end.
+  // The block is a quoted literal, because a schema name could contain the end marker of a dollar-quoted string.
   return `do ${quoteLiteral(`begin
   if ${lookUp('class', 'job')} is null and num_nonnulls(${remains.join(', ')}) > 1 then
     drop sequence if exists ${SEQUENCES.map(inSchema).join(', ')};

@@ -1,14 +1,19 @@
-/** One step of the schema. */
+/** Declares the shape of a migration, and a SQL helper that the migrations in this folder share. */
+
+/** One versioned change to the database schema. */
 export interface Migration {
   readonly version: number;
   readonly name: string;
-  /** The oldest schema version that a node may know and still work with the schema after this step. */
+  /** The minimum schema version that a node must support to keep working after this migration. */
   readonly oldestNode: number;
-  /** `$schema$` stands for the quoted schema name. */
+  /** The SQL to run. The placeholder `$schema$` is replaced with the quoted schema name. */
   readonly sql: string;
 }
 
-/** A part of released migrations: its text must not change. */
+/**
+ * Returns SQL that gives each role the same privileges on the new tables as on the table `job`. Released migrations
+ * contain this SQL, so it must never change.
+ */
 export const carryGrants = (tables: readonly string[]): string =>
   `-- GRANT ON ALL TABLES covers only those that exist: each role gets on the new tables what it has on "job".
 create function $schema$.carry_grants(tables text[]) returns void language plpgsql set search_path = $schema$, pg_temp as $ratchet$

@@ -1,4 +1,8 @@
-/** The start of the store: `Migrator` brings the schema up to date, `StartUp` waits for the database to do so. */
+/**
+ * Prepares the database when the PostgreSQL store starts. `Migrator` checks or migrates the schema, and `StartUp`
+ * retries the migrator until the database is reachable. The command line and `diagnose` also use `Migrator`. A
+ * migration must not block running nodes for long.
+ */
 import { describeError } from '../../../errors/describe-error.js';
 import {
   DatabaseUnavailableError,
@@ -32,26 +36,29 @@ export type MigrationMode = 'auto' | 'check' | 'off';
 const OLDEST_SERVER = 150_000;
 
 /**
- * While a step waits for a table, the running nodes wait behind it, heartbeats included. So it waits briefly, at first for less than
- * the server takes to call a deadlock, and leaves them several times as long before it tries again.
+ * While a migration waits for a table lock, the queries of running nodes queue up behind it, including their
+ * heartbeats. So the migration waits only briefly, and then pauses `PAUSE_FACTOR` times as long before it tries again.
+ * The first wait is shorter than the server's `deadlock_timeout`.
  */
 const FIRST_LOCK_WAIT_MS = 200;
 const LONGEST_LOCK_WAIT_MS = 2_000;
 const PAUSE_FACTOR = 3;
 const TRIES_BEFORE_WARNING = 3;
 
-/** The last migration of a schema; 0 for none. The two differ when somebody has emptied or dropped tables. */
+/** The version of a schema, or 0 if it has no migrations. The two numbers differ if tables were emptied or dropped. */
 interface Versions {
-  /** That it has. */
+  /** The last migration whose changes are really present in the schema. */
   readonly found: number;
-  /** That its table `migration` tells of. */
+  /** The last migration that is listed in the table `migration`. */
   readonly recorded: number;
 }
 
 /**
- * Brings the schema to this version, or says precisely why not. All of it happens in one transaction under a
- * transaction-level advisory lock: nodes that start together wait for the first one, behind a pooler too, and a step that
- * fails leaves nothing behind.
+ * Migrates the schema to this version, or throws an error that explains why it cannot.
+ *
+ * All migrations run in one transaction, so a failed migration leaves nothing behind. The transaction holds an advisory
+ * lock, so nodes that start together wait for the first node. The lock is transaction-level, which also works behind a
+ * pooler.
  */
 export class Migrator {
   static readonly #logger = loggerOf('RatchetStore');
@@ -65,12 +72,15 @@ export class Migrator {
   }
 
   /**
-   * @throws DatabaseVersionError, SchemaOlderError, SchemaNewerError, SchemaPrivilegeError, or StoreError when the database
-   * is away.
+   * Checks or migrates the schema, depending on the mode.
+   *
+   * @throws DatabaseVersionError, SchemaOlderError, SchemaNewerError or SchemaPrivilegeError if the database cannot be
+   * used.
+   * @throws StoreError if the database is unreachable.
    */
   async migrate(): Promise<void> {
     if (this.mode === 'off') return;
-    // The usual start finds everything in place and takes no lock.
+    // On most starts the schema is already up to date, so check that first without taking a lock.
     const { found, recorded } = await this.#look();
     if (found >= SCHEMA_VERSION && (found === recorded || this.mode === 'check')) return;
     if (this.mode === 'check') throw new SchemaOlderError(this.schema, found, SCHEMA_VERSION);
@@ -79,15 +89,19 @@ export class Migrator {
       if (await this.#try(lockWaitMs)) return;
       if (tries === TRIES_BEFORE_WARNING) {
         Migrator.#logger.warn(
-          `Schema "${this.schema}": the migration waits for a transaction that uses its tables (a report, a backup; pg_locks says ` +
-            'which). Running nodes go on; this one starts when that transaction has ended',
+          `The migration of the schema "${this.schema}" is waiting for another transaction that uses its tables, ` +
+            'such as a report or a backup. Running nodes keep working, and this node will start when that ' +
+            'transaction ends. Query pg_locks to find the transaction.',
         );
       }
       await sleep(realTime, PAUSE_FACTOR * lockWaitMs);
     }
   }
 
-  /** The last migration that the schema has; 0 for none. Changes nothing, and throws as {@link migrate}. */
+  /**
+   * Returns the number of the schema's last migration, or 0 if there is none. This method changes nothing, and can
+   * throw the same errors as `migrate`.
+   */
   async version(): Promise<number> {
     return (await this.#look()).found;
   }
@@ -98,14 +112,19 @@ export class Migrator {
     );
   }
 
-  /** False: somebody uses the tables, and nothing was changed. */
+  /**
+   * Tries to apply the missing migrations. Returns false, with nothing changed, if another transaction is using the
+   * tables.
+   */
   async #try(lockWaitMs: number): Promise<boolean> {
     try {
       const applied = await this.#naming('migrate', () =>
         this.client.transaction((transaction) => this.#apply(transaction, lockWaitMs), { patient: true }),
       );
       for (const { version, name } of applied) {
-        Migrator.#logger.log(`Schema "${this.schema}": applied migration ${String(version)} (${name})`);
+        Migrator.#logger.log(
+          `Ratchet applied migration ${String(version)} (${name}) to the schema "${this.schema}".`,
+        );
       }
       return true;
     } catch (error) {
@@ -115,7 +134,8 @@ export class Migrator {
   }
 
   async #apply(transaction: StoreTransaction, lockWaitMs: number): Promise<readonly Migration[]> {
-    // Before the first snapshot: under REPEATABLE READ a node that waited for the lock would not see what was made meanwhile.
+    // Set the isolation level before the first query. Under REPEATABLE READ, a node that waited for the lock would not
+    // see the migrations that another node applied in the meantime.
     await transaction.query('set transaction isolation level read committed', []);
     await transaction.query('set local lock_timeout = 0', []);
     await transaction.query('set local statement_timeout = 0', []);
@@ -138,9 +158,10 @@ export class Migrator {
     if (found !== recorded) {
       Migrator.#logger.warn(
         found === 0
-          ? `Schema "${this.schema}": its tables were dropped, all but "migration"; they are made again`
-          : `Schema "${this.schema}" is at migration ${String(found)}, but its table "migration" was emptied; it is filled again. ` +
-              'Leave that table out when you clean the database',
+          ? `All of Ratchet's tables in the schema "${this.schema}" except "migration" were dropped. ` +
+              'Ratchet is creating them again.'
+          : `The schema "${this.schema}" is at migration ${String(found)}, but its table "migration" was emptied. ` +
+              'Ratchet is restoring the rows. Skip that table when you clean the database.',
       );
     }
     const missing = MIGRATIONS.filter(({ version }) => version > found);
@@ -148,7 +169,10 @@ export class Migrator {
     return missing;
   }
 
-  /** `create schema if not exists` asks for the privilege even when there is nothing to create. */
+  /**
+   * Checks whether the schema exists. `create schema if not exists` cannot replace this check, because that statement
+   * needs the CREATE privilege even if the schema exists.
+   */
   async #hasSchema(transaction: StoreTransaction): Promise<boolean> {
     const rows = await transaction.query('select nspname::text from pg_namespace where nspname = $1', [
       this.schema,
@@ -159,7 +183,8 @@ export class Migrator {
   async #versionOf(
     query: (text: string, parameters: readonly unknown[]) => Promise<Record<string, unknown>[]>,
   ): Promise<Versions> {
-    // Read from the catalog as a table: `to_regclass` would answer from a cache that a transaction keeps while it waits.
+    // Query the catalog tables directly. `to_regclass` uses a cache, which can be stale in a transaction that has
+    // waited for a lock.
     const [server] = await query(
       `select current_setting('server_version_num')::text as number, current_setting('server_version') as name,
               exists (select from pg_class c join pg_namespace n on n.oid = c.relnamespace
@@ -186,6 +211,7 @@ export class Migrator {
     return { found: landmarks.length === 0 ? 0 : Math.max(version, shown), recorded: version };
   }
 
+  /** Runs `work`, and converts a database error into a `SchemaPrivilegeError` or a `StoreError`. */
   async #naming<T>(what: 'migrate' | 'use', work: () => Promise<T>): Promise<T> {
     try {
       return await work();
@@ -201,14 +227,17 @@ export class Migrator {
 }
 
 export interface StartUpOptions {
-  /** The database is away at start: wait for it, or fail at once. */
+  /** Whether to wait or to fail immediately if the database is unavailable at startup. */
   readonly onDatabaseDown: 'wait' | 'fail';
   readonly timeoutMs: number;
 }
 
 const RETRIES: RetryPace = { firstMs: 100, mostMs: 2_000, jitter: 0.5 };
 
-/** The first contact with the database: migrates, and waits for a database that is still starting. */
+/**
+ * Runs the migrator at startup, and retries while the database is unavailable, for example because it is still
+ * starting.
+ */
 export class StartUp {
   static readonly #logger = loggerOf('RatchetStore');
   readonly #stopped = new AbortController();
@@ -235,7 +264,10 @@ export class StartUp {
           throw new DatabaseUnavailableError(waited, message, { cause: error });
         }
         if (failures === 1)
-          StartUp.#logger.warn(`The database is not there yet, waiting for it: ${redactSecrets(message)}`);
+          StartUp.#logger.warn(
+            'The database is not available yet. Ratchet keeps trying, and will start when it can connect. ' +
+              `The error was: ${redactSecrets(message)}`,
+          );
         return retryDelayMs(RETRIES, failures);
       },
     });

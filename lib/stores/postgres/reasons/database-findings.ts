@@ -1,4 +1,7 @@
-/** What can be wrong with the schema and the server. */
+/**
+ * Turns facts about the PostgreSQL schema and server into findings for `diagnose`, such as missing migrations or a
+ * lagging vacuum. `PostgresReasonStore` reads the facts and calls this file, which does no I/O.
+ */
 import { defined } from '../../../support/collections/defined.js';
 import { escapeControls } from '../../../errors/wording.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
@@ -9,26 +12,29 @@ import { firstLine, quoted, span } from '../../../store/findings/words.js';
 
 export interface SchemaFacts {
   readonly schema: string;
-  /** 0: none. */
+  /** The number of the schema's last migration, or 0 if the schema has none. */
   readonly found: number;
   readonly needed: number;
 }
 
 export interface ServerFacts {
-  /** Quoted. */
+  /** The schema name, quoted for SQL. */
   readonly schema: string;
-  /** How far the clock of this process is ahead of the store's, at least. */
+  /**
+   * The minimum amount by which this process's clock is ahead of the database's clock. Negative if the process is
+   * behind.
+   */
   readonly skewMs: number;
   readonly readOnly: boolean;
-  /** The limit that is nearest to being reached. */
+  /** The connection limit (of the server, database or role) that is closest to being reached. */
   readonly connections: {
     readonly of: 'server' | 'database' | 'role';
     readonly used: number;
     readonly max: number;
   };
-  /** The oldest that keep dead rows from being removed. */
+  /** The oldest transactions and replication slots that prevent vacuum from removing dead rows. */
   readonly pins: readonly Pin[];
-  /** Of the live table, if there is one. */
+  /** The vacuum statistics of the table `job`. Absent if that table does not exist. */
   readonly vacuum?: {
     readonly enabled: boolean;
     readonly running: boolean;
@@ -38,10 +44,11 @@ export interface ServerFacts {
   };
 }
 
+/** A session, prepared transaction or replication slot that prevents vacuum from removing dead rows. */
 export type Pin = {
-  /** Absent where the server does not know it, or does not show it to this role. */
+  /** The age in milliseconds. Absent if the server does not know the age, or hides it from this role. */
   readonly ageMs?: number;
-  /** How many have begun since. */
+  /** The age in transactions, that is, the number of transactions that have started since. */
   readonly transactions: number;
 } & (
   | {
@@ -56,21 +63,30 @@ export type Pin = {
 
 const FULL_PART = 0.9;
 const LONG_TRANSACTION_MS = 60_000;
-/** For what has no age that can be seen. */
+/**
+ * If the age in milliseconds is unknown, a transaction or replication slot counts as old after this many later
+ * transactions.
+ */
 const MANY_TRANSACTIONS = 50_000;
-/** Far beyond the 1 000 rows and 2 % at which the live table asks for a vacuum. */
+/**
+ * The number and share of dead rows that indicate a lagging vacuum. Autovacuum should start much earlier on the table
+ * `job`, at 1,000 rows plus 2 %.
+ */
 const MANY_DEAD = { rows: 50_000, part: 0.2 };
 const VACUUM_OVERDUE_MS = 5 * 60_000;
 
 export function* schemaFindings({ schema, found, needed }: SchemaFacts): Iterable<Finding> {
   if (found >= needed) return;
   const flag = schema === 'ratchet' ? [] : [`--schema=${schema}`];
-  const state = found === 0 ? "has none of Ratchet's tables" : `is at migration ${found} of ${needed}`;
+  const state =
+    found === 0 ? "has none of Ratchet's tables" : `is at migration ${found}, but needs migration ${needed}`;
   yield {
     code: found === 0 ? 'schema_missing' : 'schema_behind',
     severity: 'critical',
-    sentence: `Schema ${quoted(schema)} ${state}, so nodes and jobs were not checked.`,
-    mend: `Run ${command('migrate', ...flag)}, or give the output of ${command('sql', `--from=${found}`, ...flag)} to the database's owner.`,
+    sentence: `Schema ${quoted(schema)} ${state}. Nodes and jobs were not checked.`,
+    mend:
+      `Run ${command('migrate', ...flag)}, or ask the owner of the database to run the SQL that ` +
+      `${command('sql', `--from=${found}`, ...flag)} prints.`,
     data: { schema, found, needed },
   };
 }
@@ -81,8 +97,8 @@ export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
     yield {
       code: 'database_read_only',
       severity: 'warning',
-      sentence: 'This connection is read-only: no job can be enqueued, run or changed through it.',
-      mend: 'Connect to the primary, and check `default_transaction_read_only`.',
+      sentence: 'This database connection is read-only, so it cannot be used to enqueue, run or change jobs.',
+      mend: 'Connect to the primary server, and check that `default_transaction_read_only` is off.',
       data: {},
     };
   }
@@ -90,8 +106,12 @@ export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
     yield {
       code: 'connections_low',
       severity: 'warning',
-      sentence: `${connections.used} of the ${connections.of}'s ${connections.max} connections are in use, so new nodes may not start.`,
-      mend: `Shrink the pools of your apps, or raise ${connections.of === 'server' ? '`max_connections`' : 'its `connection limit`'}.`,
+      sentence:
+        `${connections.used} of the ${connections.of}'s ${connections.max} connections are in use, ` +
+        'so new nodes may fail to start.',
+      mend:
+        'Make the connection pools of your apps smaller, or raise ' +
+        `${connections.of === 'server' ? '`max_connections`' : `the ${connections.of}'s \`connection limit\``}.`,
       data: connections,
     };
   }
@@ -106,13 +126,16 @@ function isOld({ ageMs, transactions }: Pin): boolean {
 
 function longTransaction(pin: Pin): Finding {
   const finding = { code: 'long_transaction', severity: 'warning', data: pin } as const;
-  const pins = `has kept dead rows from being removed for ${pin.ageMs === undefined ? `${pin.transactions} transactions` : span(pin.ageMs)}`;
+  const age = pin.ageMs === undefined ? `the last ${pin.transactions} transactions` : span(pin.ageMs);
+  const effect = `has prevented vacuum from removing dead rows for ${age}`;
   if (pin.kind === 'session') {
     const query =
       pin.query === undefined
-        ? 'a role with pg_read_all_stats can see its query'
-        : `last query: ${firstLine(pin.query.replace(/\s+/g, ' '))}`;
-    const sentence = `A transaction of session ${pin.pid} (${quoted(redactSecrets(pin.application))}) ${pins} (${query}).`;
+        ? 'Connect as a role with pg_read_all_stats to see its query.'
+        : `The session's last query was: ${firstLine(pin.query.replace(/\s+/g, ' '))}.`;
+    const sentence =
+      `A transaction of session ${pin.pid} (${quoted(redactSecrets(pin.application))}) ` +
+      `${effect}. ${query}`;
     const data = defined({ ...pin, query: pin.query && redactSecrets(pin.query) });
     return { ...finding, sentence, mend: endSession(pin.pid), data };
   }
@@ -123,8 +146,8 @@ function longTransaction(pin: Pin): Finding {
       : ['Prepared transaction', `rollback prepared ${name}`];
   return {
     ...finding,
-    sentence: `${what} ${quoted(pin.name)} ${pins}.`,
-    mend: `If it is abandoned, run \`${end}\`.`,
+    sentence: `${what} ${quoted(pin.name)} ${effect}.`,
+    mend: `If this ${what.toLowerCase()} is no longer needed, run \`${end}\`.`,
   };
 }
 
@@ -136,7 +159,7 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
     yield {
       code: 'autovacuum_off',
       severity: 'warning',
-      sentence: 'Autovacuum is off for the job table, which grows with every job.',
+      sentence: 'Autovacuum is off for the job table, so the table grows with every job and never shrinks.',
       mend: `Set \`autovacuum = on\`, and run \`alter table ${schema}.job reset (autovacuum_enabled)\`.`,
       data,
     };
@@ -148,8 +171,10 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
     yield {
       code: 'autovacuum_lagging',
       severity: 'warning',
-      sentence: `The job table has ${deadRows} dead rows beside ${liveRows} live ones, and ${last}.`,
-      mend: `Run \`vacuum ${schema}.job\`. If it comes back, raise \`autovacuum_max_workers\` or lower \`autovacuum_naptime\`.`,
+      sentence: `The job table has ${deadRows} dead rows (live rows: ${liveRows}), and ${last}.`,
+      mend:
+        `Run \`vacuum ${schema}.job\`. If the problem returns, raise \`autovacuum_max_workers\` or lower ` +
+        '`autovacuum_naptime`.',
       data,
     };
   }
@@ -158,13 +183,15 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
 export const endSession = (pid: number): string =>
   `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;
 
-/** @param schema - quoted. */
+/** @param schema - The schema name, quoted for SQL. */
 export function partitionsMissing(schema: string): Finding {
   return {
     code: 'partitions_missing',
     severity: 'warning',
-    sentence: 'The history lacks a partition for today or one of the next 3 days.',
-    mend: `Run \`select ${schema}.ensure_partitions(14)\`, and read in the nodes' logs why they did not.`,
+    sentence: 'The job history table is missing a partition for today or for one of the next 3 days.',
+    mend:
+      `Run \`select ${schema}.ensure_partitions(14)\`. ` +
+      'Then check the logs of the nodes to see why they did not create the partition.',
     data: {},
   };
 }

@@ -1,6 +1,7 @@
 /**
- * The statements behind `explain` and `diagnose`. Each answers with one JSON text in the shape of its facts, and takes the clock's offset
- * as `$1`. Their cost goes by the number of nodes and lanes: jobs are read by id, or from the head of an index up to a limit.
+ * The SQL statements that `PostgresReasonStore` sends for `explain` and `diagnose`. Each statement takes the clock
+ * offset as `$1`, and returns its facts as one JSON string. The cost may grow with the number of nodes and lanes, but
+ * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
 import { MOST_COUNTED } from '../../../store/reason-store.js';
 import { NOTES } from '../../../store/step-store.js';
@@ -13,7 +14,10 @@ import { isOf } from '../steps/batches.js';
 import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
 import { STATUS } from '../job-codes.js';
 
-/** Pending and waiting jobs that a diagnosis reads, shared evenly by the lanes and priorities that have any. */
+/**
+ * The maximum number of pending and waiting jobs that `diagnose` reads. The lanes and priorities that have jobs share
+ * this number evenly.
+ */
 const MOST_SAMPLED = 5_000;
 const MOST_LANES = 500;
 const MOST_SCHEDULES = 50_000;
@@ -32,7 +36,10 @@ const all = (query: string): string => `(select coalesce(json_agg(r), '[]') from
 const facts = (query: string): string =>
   `select json_strip_nulls(to_json(f))::text as facts from (${query}) f`;
 
-/** `$2` id, `$3` a time before which it cannot have ended. No row: no such job. */
+/**
+ * Selects the facts about one job, or no row if the job does not exist. `$2` is the job id, and `$3` is the earliest
+ * time at which the job can have ended.
+ */
 export const selectJobFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now,
@@ -63,7 +70,10 @@ select ${NOW} as now,
  where v.id = $2::uuid and (v.ended_at is null or v.ended_at >= $3::timestamptz)`)}`,
 });
 
-/** `$2` the id of a job, `$3` names of its records, `$4` the id of a batch, or null. */
+/**
+ * Selects the facts about a job's waits, undo and batch. `$2` is the job id, `$3` lists the names of step records, and
+ * `$4` is a batch id or null.
+ */
 export const selectStepFacts: MakeStatement = (schema) => {
   const inBatch = (table: string, id: string): string =>
     `(select count(*) from (select from ${schema}.${table} x where ${isOf(`x.${id}`)} order by x.${id} limit ${MOST_COUNTED}) c)`;
@@ -83,8 +93,14 @@ select ${all(`
 };
 
 /**
- * `$2` the grace in ms of nodes that do not say theirs, `$3` names of jobs, `$4` whether to count the jobs of the nodes that have them.
- * A node of an earlier release that takes over an id leaves the profile and vitals of its predecessor: they name their process.
+ * Selects the nodes with their buckets, the paused lanes, and the last departed node that had each handler.
+ *
+ * - `$2`: the grace period in ms for nodes that have not stored their own.
+ * - `$3`: job names.
+ * - `$4`: whether to count the claimed jobs of the nodes that handle those job names.
+ *
+ * A profile and node stats (`vitals`) are only used if the profile names the node's current process. When a node of an
+ * older release takes over an id, it leaves the values of the previous process in the row.
  */
 export const selectClusterFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
@@ -108,7 +124,10 @@ select ${all(`
             where h.name = any (d.handlers) order by d.seen_at desc limit 1) d`)} as "lastHandlers"`)}`,
 });
 
-/** A lost bucket that names a drainer is one whose rescue has failed. */
+/**
+ * Selects recent crashes, lost commits and buckets that were not rescued. If a lost bucket has a `drainer_id`, its
+ * rescue has failed.
+ */
 export const selectNodesFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now,
@@ -121,8 +140,11 @@ select ${NOW} as now,
 });
 
 /**
- * `$2` the quoted schema. A healthy backlog behind a limit stays at the head of its index and hides what comes later, so a head of a line
- * is read too, for each name, lane and priority that has lines. Jobs at a wait are where they should be, and are left out.
+ * Selects a sample of the pending and waiting jobs, and other facts about jobs. `$2` is the quoted schema name.
+ *
+ * A healthy backlog behind a limit fills the start of its index, and would hide later jobs from the sample. So the
+ * statement also reads the first job of one key queue for each job name, lane and priority. Jobs at a wait are left
+ * out, because they are not late.
  */
 export const selectJobsFacts: MakeStatement = (schema) => {
   const columns = `j.id, j.name, ${withoutMark(schema, 'j')} as version, ${hasMark(schema, 'j')} as "hasSteps",
@@ -187,9 +209,12 @@ select ${NOW} as now, $2::text as schema,
 };
 
 /**
- * `$2` the quoted schema, which need not exist. Of another role's session the server shows little more than its pid and how many
- * transactions old it is. Every new snapshot is as old as the oldest open writer, ours too: only the age beyond that is the session's
- * own doing. A vacuum has a snapshot too, but pins nothing.
+ * Selects the facts about the server: connections, old transactions and vacuum. `$2` is the quoted name of the schema,
+ * which does not have to exist.
+ *
+ * For a session of another role, the server shows little more than the pid and the age in transactions. Every new
+ * snapshot is as old as the oldest open write transaction, so only the age beyond that is blamed on such a session.
+ * Running vacuums are left out, because their snapshots do not keep dead rows alive.
  */
 export const selectServerFacts: MakeStatement = () => ({
   text: `with ${CLOCK} ${facts(`

@@ -1,4 +1,7 @@
-/** `ReasonStore` on PostgreSQL. It asks on the application's side, one connection at a time, and waits two seconds for a lock at most. */
+/**
+ * Implements `ReasonStore` for PostgreSQL, which gathers the facts for `explain` and `diagnose`. The queries use the
+ * app's connections, one connection at a time. Queries about jobs and nodes wait at most two seconds for a lock.
+ */
 import { SchemaOlderError } from '../../../errors/store-errors.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import {
@@ -43,15 +46,15 @@ import {
 } from './facts-sql.js';
 
 const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
-/** Names for which a diagnosis looks up who had their handler last. */
+/** The maximum number of job names for which `diagnose` looks up the last node that had a handler. */
 const MOST_NAMES = 200;
-/** Groups of jobs with limits of which it asks what they wait for. */
+/** The maximum number of groups of jobs with limits for which `diagnose` looks up why they are waiting. */
 const MOST_GROUPS = 200;
 
 export class PostgresReasonStore extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
 
-  /** @param graceMs - for nodes that do not say theirs. */
+  /** @param graceMs - The grace period for nodes that have not stored their own. */
   constructor(
     private readonly session: PostgresSession,
     private readonly clock: Pick<Clock, 'now'>,
@@ -102,7 +105,8 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
       selectServerFacts,
       [this.session.schema],
     );
-    // The server read its clock between question and answer: a slow network is no skew.
+    // The server read its clock at some point between the request and the reply. Compare with the nearest time in that
+    // range, so that a slow network is not reported as clock skew.
     const nearestMs = Math.min(Math.max(now.getTime(), askedMs), this.clock.now().getTime());
     return [...serverFindings({ ...facts, skewMs: nearestMs - now.getTime() })];
   }
@@ -110,7 +114,8 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
   nodes(): Promise<NodesFacts> {
     return ownTransaction(this.session, async (inside) => {
       const cluster = await this.#cluster(inside, []);
-      const coordinatorAdvice = 'LISTEN needs a direct URL, or a pooler in session mode.';
+      const coordinatorAdvice =
+        'LISTEN needs a direct connection to PostgreSQL, or a connection pooler in session mode.';
       return {
         cluster: { ...cluster, nodes: cluster.nodes.map((node) => ({ ...node, coordinatorAdvice })) },
         ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
@@ -184,14 +189,20 @@ function isDue({ job, now }: Pick<JobFacts, 'job' | 'now'>): boolean {
   return (job.status === 'waiting' || job.status === 'pending') && job.scheduledAt <= now;
 }
 
-/** Vitals are kept as text, which the server never parses. Under keys that users choose there are no texts. */
+/**
+ * A `JSON.parse` reviver that turns timestamps into dates, and parses the node stats (`vitals`), which are stored as
+ * plain text. A key that users choose may also end in `At`, but such keys never have string values.
+ */
 function revive(key: string, value: unknown): unknown {
   if (typeof value !== 'string') return value;
   if (key === 'vitals') return JSON.parse(value);
   return key === 'now' || key.endsWith('At') ? new Date(value) : value;
 }
 
-/** A group is judged by its oldest job. Where a limit holds that job, this adds the oldest job of the group that lacks only a slot. */
+/**
+ * Adds an entry for the oldest job of a group that is only waiting for a slot. A group is judged by its oldest job, so
+ * if a limit blocks that job, a shortage of slots for the other jobs would go unnoticed.
+ */
 function withStartable(
   groups: readonly WaitingJobs[],
   startable: readonly StartableJobs[],
@@ -203,7 +214,7 @@ function withStartable(
   const hidden = groups.flatMap((group): WaitingJobs[] => {
     const jobs = group.limited && group.cause !== 'claim' ? oldest.get(kindOf(group)) : undefined;
     if (!jobs) return [];
-    // The group has counted these jobs already.
+    // The count is 0, because the original group already includes these jobs.
     return [
       {
         ...group,

@@ -1,4 +1,7 @@
-/** Finds the schedules that are due, and takes the lease to fire them. */
+/**
+ * Finds the schedules that are due, and takes the lease that lets one node fire them. The PostgreSQL schedule store
+ * calls this file. A schedule whose row cannot be read must not block the other schedules.
+ */
 import { describeError } from '../../../errors/describe-error.js';
 import {
   type BrokenSchedule,
@@ -13,13 +16,19 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextDueInMs, promotableSchedules } from './next-due.js';
 import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
 
-/** An answer ends with the schedule whose payload takes it beyond this: by stored bytes, a compressed one counted so many times. */
+/**
+ * A reply ends with the schedule whose payload takes the total above this size. Payloads count by their stored size,
+ * and the size of a compressed payload is multiplied by `COMPRESSION_FACTOR`.
+ */
 const MOST_PAYLOAD_BYTES = 8_000_000;
 const COMPRESSED_COUNTS = 20;
 
 /**
- * `$1` offset, node id, epoch, lease in ms, limit. Walks the index of due schedules from its head: to the first only when nothing is
- * due, and then the lease is not touched.
+ * Builds the statement that takes the lease and selects the due schedules. If nothing is due, the statement reads only
+ * the start of the index and does not touch the lease.
+ *
+ * Parameters: `$1` clock offset, `$2` node id, `$3` node epoch, `$4` lease duration in ms, `$5` maximum number of
+ * schedules.
  */
 const dueText = (schema: string, condition = ''): string => `
 with clock as materialized (select date_trunc('milliseconds', ${storeClock('$1')}) as now),
@@ -63,7 +72,7 @@ select 'end', null, null, json_build_object(
 
 export const due: MakeStatement = (schema) => ({ name: 'ratchet-schedules-due', text: dueText(schema) });
 
-/** `$6` ids to pass over. */
+/** Selects the due schedules like `due`, but skips the schedule ids in `$6`. */
 const dueExcept: MakeStatement = (schema) => ({ text: dueText(schema, 'and s.id <> all ($6::text[])') });
 
 export async function dueSchedules(
@@ -109,7 +118,7 @@ export function decodeDue(rows: readonly Row[]): DueAnswer {
   };
 }
 
-/** One that cannot be read must not hold up the others. */
+/** Returns an unreadable schedule as broken instead of throwing, so that the other schedules still fire. */
 function decodeDueSchedule(row: Row): DueSchedule | BrokenSchedule {
   const id = row['id'] as string;
   const revision = row['revision'] as string;
@@ -117,7 +126,7 @@ function decodeDueSchedule(row: Row): DueSchedule | BrokenSchedule {
     const { schedule, unreadable } = readSchedule(row['row'] as string);
     const { nextAt } = schedule;
     if (unreadable === undefined && nextAt) return { ...schedule, nextAt };
-    return { id, revision, fault: unreadable ?? 'it has no next time' };
+    return { id, revision, fault: unreadable ?? 'The stored schedule has no next due time.' };
   } catch (error) {
     return { id, revision, fault: describeError(error).message };
   }

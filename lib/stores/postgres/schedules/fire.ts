@@ -1,4 +1,7 @@
-/** Firing: due schedules get their occurrences, their jobs and their next time in one statement. */
+/**
+ * Fires due schedules for the PostgreSQL schedule store. One statement writes the occurrences, their jobs and the next
+ * due time, so an occurrence can never become two jobs.
+ */
 import { jsonText } from '../../../jobs/json-writer.js';
 import {
   type FiredJob,
@@ -24,17 +27,19 @@ import {
 } from './occurrence-jobs.js';
 
 /**
- * `$1` offset, `$2` firings as JSON, by id, ascending. What a reader must know:
+ * Fires schedules. `$1` is the clock offset, and `$2` holds the firings as JSON, sorted by id.
  *
- * - `seen` is a plain read of the statement's snapshot, also of the jobs that are live. `locked` takes those rows, unless somebody
- *   holds them, and only as they were seen: a row that was fired, triggered or changed after the snapshot has another `job_seq` or
- *   `revision` under the lock, and is left out, because the snapshot would not show the job that came of it.
- * - A job is made of an occurrence only if its row is new: whatever the caller believes, a time cannot become two jobs.
- * - Of a schedule whose priority is switched off in its lane no occurrence runs or waits: each is skipped, and the answer says why.
- * - So it is while another job holds its business key.
- * - The first run of a firing may find the schedule free; those after it find that one.
- * - Rows are looked up by subqueries with a limit, which no plan can turn round, or by `any (array[…])` (settle.ts): otherwise a plan
- *   that was made on the empty table walks all schedules for each firing.
+ * - `seen` reads the schedules and their live jobs from the statement's snapshot, without a lock.
+ * - `locked` locks those schedules, and skips the rows that another session has locked. It also skips a schedule whose
+ *   `job_seq` or `revision` has changed since the snapshot, because the snapshot would not show the job from that
+ *   change.
+ * - A job is created only if the row of its occurrence is new. So one due time never gets two jobs, even if the caller
+ *   is out of date.
+ * - If the schedule's priority is disabled in its lane, all occurrences are skipped, and the result gives that reason.
+ * - Occurrences are also skipped while an unrelated job holds the schedule's business key.
+ * - Only the first run of a firing can find the schedule idle. For later runs, the first run makes the schedule busy.
+ * - Rows are looked up by subqueries with a limit, or by `any (array[…])` as in settle.ts. Both forms fix the join
+ *   order. Otherwise a plan that was made for an empty table would scan all schedules for each firing.
  */
 export const fire: MakeStatement = (schema) => ({
   name: 'ratchet-schedules-fire',
@@ -104,7 +109,7 @@ union all ${selectOther("case when l.off then 'off' else 'fired' end", 'l.id')} 
 union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`,
 });
 
-/** In the order of ids, as all statements lock schedules. */
+/** Sorts the firings by id, because all statements must lock schedules in the same order. */
 export function fireParameters(firings: readonly Firing[], offsetMs: number): unknown[] {
   const inOrder = [...firings].sort((a, b) => (a.id < b.id ? -1 : 1));
   return [offsetMs, jsonText(inOrder.map(firingRow))];
@@ -131,7 +136,7 @@ function firingRow({ id, revision, nextAt, advanceTo, runs, missed }: Firing): o
   };
 }
 
-/** In the order of `firings`. */
+/** Returns one outcome for each of `firings`, in the same order. */
 function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOutcome[] {
   const fired = new Map<string, { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] }>();
   const off = new Set<string>();
@@ -166,15 +171,16 @@ function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOu
   });
 }
 
-/** Occurrences that one statement writes at most, unless a single firing has more. */
+/** The maximum number of occurrences that one statement writes, unless a single firing has more. */
 const MOST_OCCURRENCES = 2_000;
 
 /**
- * Fires schedules, as many as possible in one statement. A statement that fails for a row is split until that row stands alone, so
- * that one bad schedule costs the others some milliseconds and nothing else. One whose business key is being taken just now stays due.
+ * Fires schedules in as few statements as possible. If one row makes a statement fail, the list is halved until that
+ * row is alone. So a bad schedule only delays the others by a few milliseconds. A schedule stays due if another
+ * transaction is taking its business key at this moment.
  *
- * When the database goes away after a part was committed, the rest has failed with that: what was committed is not hidden behind an
- * error.
+ * If the database becomes unavailable after some firings were committed, the remaining firings get the outcome
+ * `failed`. Throwing would hide the committed firings from the caller.
  */
 export async function fireSchedules(
   session: PostgresSession,

@@ -1,23 +1,31 @@
-/** Conditions on schedules that several statements share, the heartbeat's among them. */
+/**
+ * SQL conditions and subqueries about schedules. The statements in this folder and the heartbeat statement share them.
+ */
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 
 /**
- * That a live job of the schedule exists, whatever its status; `id` is an expression. Served by the index `job_recurring`, and not an
- * `exists`: of that the planner may make a hash of all jobs, or a join.
+ * SQL condition: the schedule has a live job in any status. `id` is a SQL expression for the schedule id.
+ *
+ * The subquery uses the index `job_recurring`. It avoids `exists`, which the planner could turn into a join or a hash
+ * of all jobs.
  */
 export const hasLiveJob = (schema: string, id: string): string =>
   `((select true from ${schema}.job j where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = ${id} limit 1) is not null)`;
 
-/** That a schedule, `s`, may make jobs: neither broken nor removed. A paused one may: what waits was decided before, or by hand. */
+/**
+ * SQL condition: the schedule `s` may create jobs, because it is neither broken nor removed. A paused schedule
+ * qualifies too, because its waiting occurrences were accepted before the pause, or were triggered manually.
+ */
 export const MAKES_JOBS = 's.fault is null and s.removed_at is null';
 
-/** That every node which serves the lane of a schedule, `s`, has switched its priority off. */
+/** SQL condition: every node that serves the lane of the schedule `s` has disabled the schedule's priority. */
 export const isSwitchedOff = (schema: string): string =>
   `exists (select from ${schema}.lane l where l.name = s.lane and l.disabled <> '{}' and s.priority = any (l.disabled))`;
 
 /**
- * A query for the schedules of which an occurrence waits while none of their jobs is live: `schedule_id`, ascending. Hops from
- * schedule to schedule in the index of those that wait, lazily: who asks for one reads up to the first.
+ * Selects the `schedule_id` of each schedule that has a waiting occurrence but no live job, in ascending order. The
+ * query jumps from schedule to schedule in the index of waiting occurrences, and stops as soon as the caller has enough
+ * rows.
  */
 export const promotableSchedules = (schema: string): string => {
   const nextWaiting = (after: string): string =>
@@ -33,7 +41,10 @@ export const promotableSchedules = (schema: string): string => {
    where not ${hasLiveJob(schema, 'w.schedule_id')}`;
 };
 
-/** Milliseconds from `now` until the next schedule is due, rounded up, so that a timer does not ring early. */
+/**
+ * SQL for the milliseconds from `now` until the next schedule is due. The value is rounded up, so that a timer does not
+ * fire early.
+ */
 export const nextDueInMs = (schema: string, now: string, condition = 'true'): string => `
   (select ceil(greatest(0, extract(epoch from s.next_at - ${now}) * 1000)) from ${schema}.schedule s
     where s.next_at is not null and ${condition} order by s.next_at, s.id limit 1)`;

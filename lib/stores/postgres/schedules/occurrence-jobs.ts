@@ -1,22 +1,28 @@
-/** How an occurrence becomes a job, with its schedule's business key: shared by fire, promote and trigger. */
+/**
+ * The SQL that turns occurrences into jobs, and the decoders for its results. fire.ts, promote.ts and trigger.ts share
+ * this file. It also handles a schedule's business key, which only one live job may hold.
+ */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedule-store.js';
 import { isLockTimeout, type StoreError } from '../../../store/store-fault.js';
 import { INLINE_PAYLOAD_BYTES, type Row } from '../sql.js';
 
-/** As `Date.toISOString` writes it: what `recurrenceOf` reads. */
+/** Formats a time in SQL like `Date.toISOString`, which is the format that `recurrenceOf` parses. */
 const isoText = (time: string): string =>
   `to_char(${time} at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"')`;
 
 /**
- * CTEs that make jobs of occurrences, by the template in the row of their schedule. That row is the one of the statement's snapshot:
- * whoever uses this has locked it, and made sure that nobody has changed it since.
+ * Returns CTEs that create a job for each occurrence, from the job template in the schedule's row. That row is read
+ * from the statement's snapshot, so the caller must have locked the row and checked that it has not changed since.
  *
- * They read `clock (now)` and `source`, a query with `schedule_id`, `due_at`, `job_id`, `missed`, `delay_ms`, `payload` (instead of
- * the template's, if not null) and `previous` (a run before it in this very statement, if not null); and make
- * `jobs (id, lane, name, priority, scheduled_at, metadata)`. The first job of a schedule takes its business key, if that is free; with
- * `waitsForKey` it waits for a transaction that has taken the key, as for any lock.
+ * The CTEs read `clock (now)` and produce `jobs (id, lane, name, priority, scheduled_at, metadata)`. The first job of
+ * each schedule takes the schedule's business key, if the key is free. With `waitsForKey`, the insert waits for an open
+ * transaction that has taken the key, as it would for any other lock.
+ *
+ * @param source - A query with the columns `schedule_id`, `due_at`, `job_id`, `missed`, `delay_ms`, `payload` and
+ * `previous`. A non-null `payload` replaces the template's payload. `previous` is the due time of the schedule's
+ * previous run in the same statement, or null.
  */
 export function occurrenceJobs(schema: string, source: string, { waitsForKey = false } = {}): string {
   return `
@@ -45,19 +51,25 @@ large_payloads as (
 )`;
 }
 
-/** The jobs that {@link occurrenceJobs} has made. All columns are text. */
+/** Selects the jobs that `occurrenceJobs` has created. All columns have the type `text`. */
 export const SELECT_JOBS = `
 select 'job' as tag, j.id::text as id, j.metadata::text as occurrence, j.lane, j.name, j.priority::text as priority,
        greatest(0, ceil(extract(epoch from j.scheduled_at - c.now) * 1000))::text as due_in_ms, null::text as held_by
   from jobs j cross join clock c`;
 
-/** Other rows of the same answer: a tag, the schedule's id, a time, and the job that holds its business key. */
+/**
+ * Builds a row with the same columns as `SELECT_JOBS`, for a result that is not a job. The row has a tag, the schedule
+ * id, a time, and the id of the job that holds the schedule's business key.
+ */
 export const selectOther = (tag: string, id: string, at = 'null::timestamptz', heldBy = 'null'): string =>
   `select ${tag}, ${id}, (extract(epoch from ${at}) * 1000)::bigint::text, null, null, null, null, ${heldBy}::text`;
 
 export const dateOf = (row: Row): Date => new Date(Number(row['occurrence']));
 
-/** Undefined: the row is of no occurrence that was skipped for its business key. */
+/**
+ * Decodes an occurrence that was skipped because another job held the business key. Returns `undefined` for any other
+ * row.
+ */
 export function decodeHeld(row: Row): HeldOccurrence | undefined {
   const heldBy = row['held_by'] as string | null;
   return heldBy === null ? undefined : { scheduleId: row['id'] as string, at: dateOf(row), heldBy };
@@ -78,27 +90,35 @@ export function decodeFiredJob(row: Row): FiredJob {
 }
 
 /**
- * A statement decides by its snapshot who holds a schedule's business key. A job that the snapshot does not show (just committed, or in a transaction
- * that is still open) makes the unique index refuse the whole statement: see {@link isKeyRace}.
+ * The unique index on the business keys of live jobs. A statement checks its snapshot to see whether a schedule's key
+ * is free. If a job that the snapshot does not show has the key, this index rejects the whole statement (see
+ * `isKeyRace`).
  */
 const INDEX = 'job_business_key';
 
-/** The key that the jobs of a schedule, `s`, carry, or null: those that may overlap could not share one. */
+/**
+ * SQL for the business key that the jobs of the schedule `s` get. Null if the jobs may overlap, because two live jobs
+ * cannot share a key.
+ */
 const KEY = `case when s.overlap <> 'allow' then s.business_key end`;
 
 const holder = (schema: string, condition = 'true'): string =>
   `(select j.id from ${schema}.job j where j.business_key = ${KEY} and ${condition} limit 1)`;
 
-/** That key while no live job has it, else null. */
+/** SQL for the schedule's business key if no live job holds that key, and null otherwise. */
 const freeKey = (schema: string): string => `case when ${holder(schema)} is null then ${KEY} end`;
 
-/** The id of the live job that has that key and is not of the schedule, or null. Its own jobs are a matter of `overlap`. */
+/**
+ * SQL for the id of an unrelated live job that holds the schedule's business key, or null. The schedule's own jobs are
+ * ignored here, because the `overlap` setting deals with them.
+ */
 export const keyHeldBy = (schema: string): string =>
   holder(schema, `j.metadata ->> '${RECURRENCE_KEYS.schedule}' is distinct from s.id`);
 
 /**
- * True. When `key` is not null, the rest of the statement hardly waits for locks: a transaction of the application that has taken the
- * key may last for minutes, and all schedules are fired on one connection.
+ * A SQL condition that is always true, but sets `lock_timeout` to 10 ms if `key` is not null. An app transaction that
+ * has taken the key may stay open for minutes. Waiting for that transaction would block all schedules, because they are
+ * fired on one connection.
  */
 const hardlyWaitsFor = (key: string): string =>
   `case when ${key} is null then true else set_config('lock_timeout', '10ms', true) is not null end`;
@@ -109,7 +129,10 @@ interface Refusal {
   readonly driverError?: Refusal;
 }
 
-/** The statement met a job with the key that its snapshot did not show. Nothing was done, and nothing is wrong with the schedule. */
+/**
+ * True if a statement failed because another job took the business key after the statement's snapshot, or in a
+ * transaction that is still open. The statement changed nothing, and the schedule is not broken.
+ */
 export function isKeyRace(error: unknown): boolean {
   const cause = (error as Partial<StoreError> | undefined)?.cause as Refusal | undefined;
   const { constraint, where = '' } = cause?.driverError ?? cause ?? {};

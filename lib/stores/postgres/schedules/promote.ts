@@ -1,4 +1,7 @@
-/** Occurrences that waited for an earlier job of their schedule become jobs. */
+/**
+ * Promotes waiting occurrences: when a schedule has no live job any more, its oldest waiting occurrence becomes a job.
+ * The PostgreSQL schedule store calls this file.
+ */
 import { describeError } from '../../../errors/describe-error.js';
 import { showValue } from '../../../errors/wording.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
@@ -20,7 +23,7 @@ import {
 } from './occurrence-jobs.js';
 import { markParameters, markSchedule } from './write.js';
 
-/** `$1` how many at most: schedules of which an occurrence could become a job. */
+/** Selects up to `$1` schedules that have a waiting occurrence which could become a job now. */
 const selectPromotable: MakeStatement = (schema) => ({
   text: `
 select s.id, s.revision::text as revision from (${promotableSchedules(schema)} limit $1::int) p
@@ -28,9 +31,14 @@ select s.id, s.revision::text as revision from (${promotableSchedules(schema)} l
 });
 
 /**
- * `$1` offset, `$2` how many at most, `$3` of these schedules only, or null: the oldest occurrence that waits becomes a job, of each
- * schedule without a live one. As in fire.ts, a schedule that somebody holds or has changed since the snapshot is left out: `held`
- * says so, and the next call finds what came of that. Where another job has taken the business key, all that wait are skipped.
+ * Turns the oldest waiting occurrence into a job, for each schedule without a live job. If an unrelated job holds the
+ * schedule's business key, all waiting occurrences of the schedule are skipped instead.
+ *
+ * A schedule is left out if another session has locked its row, or has changed the row since the snapshot. The result
+ * then contains a row with the tag `held`, so that the caller tries again.
+ *
+ * Parameters: `$1` clock offset, `$2` maximum number of schedules, `$3` schedule ids to restrict the statement to, or
+ * null.
  */
 export const promote: MakeStatement = (schema) => ({
   name: 'ratchet-schedules-promote',
@@ -82,14 +90,20 @@ union all ${selectOther("'skipped'", 'k.schedule_id', 'k.due_at', 'k.held_by')} 
 union all ${selectOther("'held'", 'null')} where (select count(*) from locked) < (select count(*) from seen)`,
 });
 
-/** Waits in milliseconds for whoever holds a schedule: a firing, which is over in some ten. What is still held then is for the next call. */
+/**
+ * The delays before each retry while a schedule is locked. The lock usually belongs to a firing, which takes some tens
+ * of milliseconds. A schedule that is still locked after the last retry is left for the next call.
+ */
 const WAITS_MS = [20, 80, 200];
-/** More lines at once would be noise: the list of schedules shows all. */
+/**
+ * The maximum number of broken schedules that one call logs. More lines would be noise, and the list of schedules shows
+ * every fault.
+ */
 const MOST_LINES = 5;
 
 /**
- * Occurrences that waited become jobs. A schedule of which none can become one, because the database refuses the job, is marked as
- * broken: nobody else would hear of it, and it would be tried for ever.
+ * Turns waiting occurrences into jobs. If the database rejects the data of such a job, the schedule is marked as
+ * broken. Otherwise the insert would be retried for ever, and the user would never see the problem.
  */
 export class Promotion {
   static readonly #logger = loggerOf('RatchetStore');
@@ -138,12 +152,13 @@ export class Promotion {
       } catch (error) {
         if (isKeyRace(error)) continue;
         if (!mayBeOneRow(error)) return jobs;
-        // What a trigger refuses today it may take tomorrow.
+        // Do not mark the schedule as broken for other rejections. A database trigger that rejects the job now may
+        // accept it later.
         if (faultKindOf(error) !== 'bad_row') {
           refusals.push(error);
           continue;
         }
-        const fault = `a waiting occurrence cannot become a job: ${describeError(error).message}`;
+        const fault = `A waiting occurrence could not be turned into a job: ${describeError(error).message}`;
         const mark = { kind: 'broken', fault } as const;
         const marked = await session.service(
           markSchedule,
@@ -158,7 +173,8 @@ export class Promotion {
 
   static #tell(id: string, fault: string): void {
     Promotion.#logger.error(
-      `the recurring schedule ${showValue(id)} is broken, and does not run until it is changed (or its node starts again): ${redactSecrets(fault)}`,
+      `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
+        `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
     );
   }
 }

@@ -1,4 +1,7 @@
-/** Reads schedules and their occurrences, also rows that somebody has damaged by hand. */
+/**
+ * Reads schedules and their occurrences for the PostgreSQL schedule store. A row may have been edited by hand, so an
+ * invalid column must give the schedule a `fault` instead of causing an exception.
+ */
 import { showValue } from '../../../errors/wording.js';
 import type { ResolvedBackoff } from '../../../jobs/backoff.js';
 import { MOST_LIVE_COUNTED } from '../../../jobs/job-status.js';
@@ -17,10 +20,12 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { isSwitchedOff } from './next-due.js';
 
-/** Milliseconds since the epoch, exact, as a number of JSON. */
+/**
+ * SQL that converts a time to milliseconds since the Unix epoch, without rounding. The result becomes a number in JSON.
+ */
 export const epochMs = (time: string): string => `(extract(epoch from ${time}) * 1000)::float8`;
 
-/** The columns of a schedule, `s`, that {@link readSchedule} reads as one JSON object. */
+/** The columns of the schedule `s` that `readSchedule` expects in its JSON object. */
 export const SCHEDULE_COLUMNS = `
        s.id, s.revision::text as revision, s.name, s.expression, s.time_zone, s.origin, s.owner, s.job_name, s.job_version, s.lane,
        s.priority, coalesce(s.payload::text, 'null') as payload, s.max_retries, s.backoff, s.timeout_ms, s.tags, s.misfire,
@@ -29,7 +34,10 @@ export const SCHEDULE_COLUMNS = `
        ${epochMs('s.created_at')} as created_at, ${epochMs('s.updated_at')} as updated_at,
        ${epochMs('s.removed_at')} as removed_at`;
 
-/** Rows of a query for schedules, `s`, each as JSON text. */
+/**
+ * Wraps a query for schedules, so that each schedule is returned as a JSON string with its job counts and current
+ * status.
+ */
 const shown = (schema: string, schedules: string): string => `
 select v.id, to_json(v)::text as row from (
   select ${SCHEDULE_COLUMNS},
@@ -43,7 +51,10 @@ select v.id, to_json(v)::text as row from (
     from (${schedules}) s
 ) v`;
 
-/** `$1` offset, `$2` ids. One row more, without an id, has the time. */
+/**
+ * Selects schedules by id. `$1` is the clock offset, and `$2` lists the ids. An extra row with a null id holds the
+ * store's current time.
+ */
 const selectByIds: MakeStatement = (schema) => ({
   text: `
 ${shown(schema, `select * from ${schema}.schedule where id = any ($2::text[])`)}
@@ -63,7 +74,10 @@ export async function schedulesByIds(
   };
 }
 
-/** `$1` the id after which they begin, `$2` limit, then tag, business key, origin, each or null, and whether removed ones too. */
+/**
+ * Selects one page of schedules, sorted by id. `$1` is the last id of the previous page, and `$2` is the page size.
+ * `$3` to `$5` filter by tag, business key and origin unless they are null. `$6` includes removed schedules.
+ */
 const selectPage: MakeStatement = (schema) => ({
   text: `
 ${shown(
@@ -99,8 +113,11 @@ function decodeSchedule(row: Row): ScheduleRow {
 }
 
 /**
- * `$1` schedule, `$2` limit, `$3` planned before, or null, `$4` planned at or after, or null, `$5` offset: newest first. A job ends
- * after it was made, which spares the days before that.
+ * Selects the occurrences of a schedule, newest first. A job cannot end before it was created, so the lookup of its
+ * status skips older partitions of the history.
+ *
+ * Parameters: `$1` schedule id, `$2` limit, `$3` exclusive upper bound of the due time or null, `$4` inclusive lower
+ * bound or null, `$5` clock offset.
  */
 const selectOccurrences: MakeStatement = (schema) => ({
   text: `
@@ -149,12 +166,15 @@ function decodeOccurrence(row: Row): OccurrenceRow {
   };
 }
 
-/** A schedule as it is stored. */
+/** The stored fields of a schedule, without the fields that are computed when the schedule is read. */
 type StoredSchedule = Omit<ScheduleRow, 'liveJobs' | 'waiting' | 'served' | 'switchedOff'> & {
   readonly untold: number;
 };
 
-/** What could be read of a row: in place of what could not there is something harmless, and `unreadable` names it. */
+/**
+ * The result of reading a schedule's row. Invalid columns are replaced with harmless defaults, and `unreadable`
+ * describes the first invalid column.
+ */
 interface ReadSchedule {
   readonly schedule: StoredSchedule;
   readonly unreadable: string | undefined;
@@ -162,7 +182,7 @@ interface ReadSchedule {
 
 const MOST_CAUGHT_UP = 1_000;
 
-/** Reads a row that anybody may have changed by hand. Throws only for what is no JSON object. */
+/** Reads a schedule's row, which may have been edited by hand. Throws only if `text` is not a JSON object. */
 export function readSchedule(text: string): ReadSchedule {
   const columns = new Columns(JSON.parse(text) as Record<string, unknown>);
   const stored: StoredSchedule = {
@@ -233,14 +253,14 @@ function backoffOf(columns: Columns, value: unknown): ResolvedBackoff | undefine
   return isOne ? (value as ResolvedBackoff) : columns.refuse('backoff', value, undefined);
 }
 
-/** Columns by name, each checked for its kind. The first that is wrong is remembered. */
+/** Reads columns by name and checks their types. The first invalid column is described in `unreadable`. */
 class Columns {
   unreadable: string | undefined;
 
   constructor(private readonly values: Readonly<Record<string, unknown>>) {}
 
   refuse<T>(column: string, value: unknown, instead: T): T {
-    this.unreadable ??= `column ${column} cannot be ${showValue(value, 80)}`;
+    this.unreadable ??= `The column ${column} of the stored schedule has the invalid value ${showValue(value, 80)}.`;
     return instead;
   }
 
@@ -267,7 +287,8 @@ class Columns {
   date(column: string): Date | undefined {
     const value = this.values[column];
     if (value === null || value === undefined) return undefined;
-    // A finer time than a millisecond was not written by us: rounded down, as it is compared.
+    // Ratchet writes whole milliseconds, but a manual edit may be more precise. Round down, as the SQL does when it
+    // compares these times.
     const date = new Date(typeof value === 'number' ? Math.floor(value) : Number.NaN);
     return Number.isNaN(date.getTime()) ? this.refuse(column, value, undefined) : date;
   }

@@ -1,4 +1,8 @@
-/** The end of schedules, with their jobs and occurrences: the statements, and `ScheduleRemoval`, which sends them. */
+/**
+ * Deletes schedules, cancels their jobs and cleans up old occurrences. The PostgreSQL schedule store calls
+ * `ScheduleRemoval`, which is at the end of this file. The work is done in chunks, so that no statement holds its locks
+ * for long.
+ */
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { DeletedSchedule } from '../../../store/schedule-store.js';
@@ -10,15 +14,15 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextRevision } from './write.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
-/** Occurrences that one statement deletes at most. */
+/** The maximum number of occurrences that one statement deletes. */
 const DELETE_CHUNK = 20_000;
 
-/** `$1` ids: nothing is made of a schedule whose row is held. */
+/** Locks the schedules with the ids in `$1`. A schedule cannot create jobs or occurrences while its row is locked. */
 export const lockSchedules: MakeStatement = (schema) => ({
   text: `select s.id from ${schema}.schedule s where s.id = any ($1::text[]) order by s.id for update of s`,
 });
 
-/** `$1` ids. */
+/** Deletes one chunk of the occurrences of the schedules with the ids in `$1`. */
 export const deleteOccurrencesOf: MakeStatement = (schema) => ({
   text: `
 with gone as (
@@ -29,20 +33,25 @@ with gone as (
 select count(*)::text as deleted from gone`,
 });
 
-/** `$1` ids. */
+/** Deletes the schedules with the ids in `$1`. */
 const deleteSchedules: MakeStatement = (schema) => ({
   text: `delete from ${schema}.schedule where id = any ($1::text[])`,
 });
 
-/** Jobs that one statement cancels at most: locked for some ten milliseconds. */
+/**
+ * The maximum number of jobs that one statement cancels. At this size, the jobs stay locked for some tens of
+ * milliseconds.
+ */
 const CANCEL_CHUNK = 500;
 
 const ofSchedule = `j.metadata ->> '${RECURRENCE_KEYS.schedule}'`;
 
 /**
- * Cancels pending and paused jobs as `cancel` does, of schedules that `condition` still means. The order of the candidates is that of
- * their index: with another one, or none, a plan may look for them in the whole table. Returns the canceled ones, and a row without an
- * id: how many candidates there were.
+ * Builds a statement that cancels one chunk of the schedules' jobs in the same way as `cancel`. Jobs that are running,
+ * are being undone or do not match `condition` are left alone. The statement returns the canceled jobs, and a row with
+ * a null id that holds the number of candidates.
+ *
+ * The candidates are sorted like their index. With any other order, or none, the planner might scan the whole table.
  */
 const cancelText = (schema: string, condition: string, locking: string): string => `
 with clock as materialized (select ${storeClock('$1')} as now),
@@ -58,7 +67,7 @@ taken as materialized (
 select o.id::text as id, o.metadata ->> '${RECURRENCE_KEYS.schedule}' as schedule, null as candidates from owned o
 union all select null, null, count(*)::text from candidates`;
 
-/** What one of these statements did. `complete`: there were no more candidates. */
+/** The result of canceling one chunk of jobs. `complete` is true if this was the last chunk. */
 interface CanceledJobs {
   readonly jobs: readonly { readonly id: string; readonly schedule: string }[];
   readonly complete: boolean;
@@ -73,12 +82,15 @@ function decodeCanceledJobs(rows: readonly Row[]): CanceledJobs {
   };
 }
 
-/** `$1` offset, `$2` schedules, whose rows the caller's transaction holds: waits for whoever holds a job. */
+/**
+ * Cancels jobs of the schedules in `$2`, and waits for jobs that are locked. `$1` is the clock offset. The caller's
+ * transaction must have locked the schedules.
+ */
 export const cancelJobsOf: MakeStatement = (schema) => ({ text: cancelText(schema, '', '') });
 
 /**
- * The same of schedules that are removed, on its own: a job that somebody holds is about to run or is dealt with by another hand, and is
- * left.
+ * Cancels jobs of removed schedules, and needs no surrounding transaction. A locked job is skipped, because it is about
+ * to run, or another session is already changing it.
  */
 const cancelJobsOfRemoved: MakeStatement = (schema) => ({
   text: cancelText(
@@ -89,12 +101,14 @@ const cancelJobsOfRemoved: MakeStatement = (schema) => ({
 });
 
 /**
- * `$1` offset, `$2` convergence window in ms: marks annotated schedules that no node has as orphaned, unmarks those that one has
- * again, and removes those that have been orphaned for longer. What the snapshot says of a row is looked at again under its lock,
- * which a node that registers takes too (nodes.ts).
+ * Cleans up the schedules that decorators declare. A schedule that no node declares is marked as orphaned, and the mark
+ * is cleared if a node declares the schedule again. A schedule that stays orphaned for the convergence window is marked
+ * as removed. `$1` is the clock offset, and `$2` is that window in ms.
  *
- * Returns those that were `removed`, and those `left` by an earlier sweep: removed, and still with `orphaned_at`, because their jobs
- * have not been dealt with.
+ * The update checks each row again under its lock. A registering node takes the same lock (see cluster/nodes.ts).
+ *
+ * Returns the tag `removed` for newly removed schedules. The tag `left` marks a schedule that an earlier sweep removed,
+ * but that still has `orphaned_at` because its jobs have not been canceled yet.
  */
 export const sweepSchedules: MakeStatement = (schema) => {
   const isPast = `s.orphaned_at <= c.now - $2::float8 * interval '1 millisecond'`;
@@ -125,7 +139,10 @@ union all select 'left', id from left_over`,
   };
 };
 
-/** `$1` offset, `$2` ids: what waited does not run any more, and with that a removal is complete. */
+/**
+ * Completes the removal of schedules: skips their waiting occurrences and clears `orphaned_at`. `$1` is the clock
+ * offset, and `$2` lists the schedule ids.
+ */
 const completeRemoval: MakeStatement = (schema) => ({
   text: `
 with completed as (
@@ -135,7 +152,10 @@ update ${schema}.occurrence o set outcome = 'skipped', job_id = null, payload = 
   from completed c where o.schedule_id = c.id and o.outcome = 'waiting'`,
 });
 
-/** `$1` offset, `$2` age in ms: occurrences that were decided longer ago, the oldest first. Those that wait are not decided yet. */
+/**
+ * Deletes one chunk of the occurrences that were decided more than `$2` ms ago, oldest first. Waiting occurrences are
+ * kept. `$1` is the clock offset.
+ */
 const forgetOccurrences: MakeStatement = (schema) => ({
   text: `
 with old as materialized (
@@ -153,28 +173,36 @@ gone as (
 select (select count(*) from gone)::text as deleted, (select count(*) from old)::text as read`,
 });
 
-/** `$1` offset, `$2` age in ms: schedules that were removed longer ago, and of which no job is left to be dealt with. */
+/**
+ * Deletes the schedules that were removed more than `$2` ms ago, and whose removal is complete. `$1` is the clock
+ * offset.
+ */
 const forgetSchedules: MakeStatement = (schema) => ({
   text: `
 delete from ${schema}.schedule
  where removed_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond' and orphaned_at is null`,
 });
 
-/** What one transaction of a deletion did. */
+/** The result of one transaction of `ScheduleRemoval.delete`. */
 interface DeleteStep {
   readonly found: readonly string[];
   readonly jobs: CanceledJobs['jobs'];
-  /** Nothing is left. */
+  /** True if no jobs or occurrences were left, so the schedules were deleted. */
   readonly complete: boolean;
 }
 
-/** How schedules come to their end: deleted by hand, removed because their annotation is gone, forgotten. */
+/**
+ * Ends schedules in three ways. `delete` deletes schedules on request, `sweep` removes schedules whose decorator is
+ * gone, and `forget` deletes old occurrences and removed schedules.
+ */
 export class ScheduleRemoval {
   constructor(private readonly session: PostgresSession) {}
 
   /**
-   * Each transaction deals with so many jobs and occurrences that it stays short; the one that finds no more of them deletes the
-   * schedules. They hold the schedules' rows, so that no job can come after the last look. In a caller's `transaction` all steps are part of that.
+   * Deletes schedules with their occurrences, and cancels their jobs. The work is split into short transactions, and
+   * the transaction that handles the last chunk also deletes the schedules. Each transaction locks the schedules, so no
+   * job can be created after the last check. If `transaction` is given, all of the work happens inside that
+   * transaction.
    */
   async delete(ids: readonly string[], transaction?: StoreTransaction): Promise<readonly DeletedSchedule[]> {
     const canceled = new Map<string, string[]>();
@@ -213,7 +241,10 @@ export class ScheduleRemoval {
     return rows.filter((row) => row['tag'] === 'removed').map((row) => row['id'] as string);
   }
 
-  /** Jobs that somebody holds are left to the next sweep, and the removal with them. */
+  /**
+   * Cancels the jobs of removed schedules, and then completes the removal. If a full chunk of jobs is locked by other
+   * sessions, the rest is left to the next sweep.
+   */
   async #complete(ids: readonly string[]): Promise<void> {
     const { session } = this;
     const cancelSome = async (): Promise<CanceledJobs> =>
@@ -237,7 +268,7 @@ export class ScheduleRemoval {
         if (Number(row?.['read']) < RETENTION_CHUNK) break;
       }
     } finally {
-      // Also when occurrences cannot be deleted.
+      // Delete the old schedules even if deleting the occurrences has failed.
       if (!signal?.aborted) await session.service(forgetSchedules, [session.offsetMs, ageMs]);
     }
     return deleted;

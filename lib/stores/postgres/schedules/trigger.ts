@@ -1,4 +1,7 @@
-/** An occurrence that is asked for by hand, outside the plan. */
+/**
+ * Creates an occurrence on request, outside the schedule's regular times. The PostgreSQL schedule store calls this file
+ * for `RecurringScheduler.trigger`.
+ */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { MOST_WAITING, type OccurrenceOutcome, type TriggerRequest } from '../../../store/schedule-store.js';
 import { isLockTimeout, StoreError } from '../../../store/store-fault.js';
@@ -17,15 +20,22 @@ import {
   selectOther,
 } from './occurrence-jobs.js';
 
-/** Other occurrences may have the times from now on: so many milliseconds are tried. */
+/**
+ * The number of consecutive milliseconds to try as the due time. Due times are unique within a schedule, so the current
+ * millisecond may already be taken.
+ */
 const TIMES_TRIED = 1_000;
 
 /**
- * `$1` offset, `$2` id, `$3` id of the job, `$4` what to do when the schedule is busy, or null for what it says itself, `$5` payload
- * or null: an occurrence at the first free millisecond from now on. Those that are whole seconds from its next time are left to the plan:
- * a firing that finds its time taken passes it over. Only `seen` comes back when the row was fired or changed while the statement waited
- * for it: its snapshot would not show the job that came of that, so it has to be sent again. None is made while the schedule's priority is
- * switched off in its lane (`off`).
+ * Creates an occurrence at the first free millisecond from now. Times that are a whole number of seconds away from the
+ * schedule's next due time are avoided, because a regular firing would skip its occurrence if the time were taken.
+ *
+ * If the schedule was fired or changed while the statement waited for the lock, only the row `seen` is returned. The
+ * snapshot would not show the job from that change, so the caller must send the statement again. If the schedule's
+ * priority is disabled in its lane, nothing is created and the row `off` is returned.
+ *
+ * Parameters: `$1` clock offset, `$2` schedule id, `$3` job id, `$4` what to do if the schedule is busy (null uses its
+ * `overlap`), `$5` payload or null.
  */
 export const trigger: MakeStatement = (schema) => ({
   text: `
@@ -82,7 +92,10 @@ select 'off', n.id, (${nodesThatDisable(schema, 'n.lane', 'n.priority')})::text,
 union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`,
 });
 
-/** `again`: nothing was done, and it has to be sent again. Undefined: there is no such schedule. */
+/**
+ * Returns `'again'` if nothing was done and the statement must be sent again, and `undefined` if the schedule does not
+ * exist.
+ */
 function decodeTriggered(rows: readonly Row[]): OccurrenceOutcome | 'again' | undefined {
   const made = rows.find((row) => row['tag'] !== 'seen');
   if (!made) return rows.length > 0 ? 'again' : undefined;
@@ -102,10 +115,15 @@ function decodeTriggered(rows: readonly Row[]): OccurrenceOutcome | 'again' | un
     : { outcome, at: dateOf(made) };
 }
 
-/** One that met a firing, or another trigger, each time: something else is wrong. */
+/**
+ * The maximum number of attempts. If every attempt collides with a firing or another trigger, something else is wrong.
+ */
 const TRIES = 10;
 
-/** An occurrence now. Sent again when the schedule was fired or changed, or its business key taken, while the statement waited for it. */
+/**
+ * Creates an occurrence now. Tries again if the schedule was fired or changed, or its business key was taken, while the
+ * statement waited for a lock.
+ */
 export async function triggerOccurrence(
   session: PostgresSession,
   { id, jobId, ifBusy, payload }: TriggerRequest,
@@ -120,13 +138,16 @@ export async function triggerOccurrence(
     } catch (error) {
       if (!isKeyRace(error)) throw error;
       if (!isLockTimeout(error)) continue;
-      const problem = `an open transaction has enqueued a job with the business key of schedule ${id}; trigger it when that has ended`;
+      const problem =
+        `The schedule "${id}" cannot be triggered now, because an open transaction has enqueued a job with the ` +
+        "schedule's business key. Try again when that transaction has ended.";
       throw new StoreError('unavailable', `STORE_FAULT: ${problem}`, '55P03', { cause: error });
     }
   }
   throw new StoreError(
     'rolled_back',
-    `STORE_FAULT: schedule ${id} is fired or changed all the time`,
+    `STORE_FAULT: The schedule "${id}" could not be triggered, because it was fired or changed during every attempt. ` +
+      'Try again.',
     undefined,
   );
 }

@@ -1,4 +1,7 @@
-/** Writes schedules, and marks them as paused, resumed or broken: each a compare-and-set on the revision. */
+/**
+ * Creates and updates schedules, and marks them as paused, resumed or broken. The PostgreSQL schedule store calls this
+ * file. Every change is a compare-and-set on the schedule's revision, so a concurrent change is never overwritten.
+ */
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { ScheduleMark, ScheduleWrite, WriteOutcome } from '../../../store/schedule-store.js';
@@ -9,11 +12,11 @@ import { writeInside } from '../callers-transaction.js';
 import { type PostgresSession, retriedRollback } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
 
-/** A place in the order of all changes of schedules. */
+/** SQL for a new revision number. All schedules share one sequence, so a later change always has a higher number. */
 export const nextRevision = (schema: string): string =>
   `nextval(${quoteLiteral(`${schema}.schedule_revision`)})`;
 
-/** What a write sets, of a row of `input`, and the column that it sets. */
+/** The columns that a write copies unchanged from the CTE `input` to the table `schedule`. */
 const COLUMNS = [
   'name',
   'expression',
@@ -40,10 +43,12 @@ const COLUMNS = [
 ] as const;
 
 /**
- * `$1` offset, `$2` schedules as JSON. Rows are locked, and new ones enter, in the order of their ids, so that nodes that start
- * together cannot wait for each other. A written schedule is whole again: neither broken nor orphaned nor removed.
+ * Inserts or updates schedules. `$1` is the clock offset, and `$2` holds the schedules as JSON. A write also clears the
+ * marks for broken, orphaned and removed schedules. Rows are locked and inserted in id order, so nodes that start
+ * together cannot deadlock.
  *
- * Returns `written` rows, and `held` ones: who has the business key that a schedule asks for.
+ * Returns the tag `written` for each written schedule. The tag `held` means that another schedule (`holder`) has the
+ * requested business key.
  */
 const upsertSchedules: MakeStatement = (schema) => ({
   text: `
@@ -82,7 +87,10 @@ union all select 'written', id, null from inserted
 union all select 'held', i.id, o.id from input i join ${schema}.schedule o on o.business_key = any (array[i.business_key]) and o.id <> i.id`,
 });
 
-/** The payload is JSON text already. */
+/**
+ * Returns a schedule as a JSON object for `upsertSchedules`. The payload is already a JSON string, so it is appended
+ * unchanged.
+ */
 function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
   const { template, misfire } = spec;
   const row = {
@@ -115,7 +123,7 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
   return `${jsonText(row).slice(0, -1)},"payload":${template.payload}}`;
 }
 
-/** In the order of `writes`. */
+/** Returns one outcome for each of `writes`, in the same order. */
 function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): WriteOutcome[] {
   const ofTag = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
   const written = new Set(ofTag('written').map((row) => row['id']));
@@ -127,13 +135,16 @@ function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): 
   });
 }
 
-/** When a key changed hands during a write the statement is sent again: it then sees who has it. */
+/**
+ * The maximum number of attempts if another schedule takes the business key during a write. The next attempt then sees
+ * which schedule has the key.
+ */
 const KEY_TRIES = 3;
 const UNIQUE_VIOLATION = '23505';
 
 /**
- * Writes schedules in one statement. Only when two of them want the same business key, or somebody takes one meanwhile, can the
- * database refuse it for one of them: then they are written one by one.
+ * Writes schedules in one statement. That statement fails if two of the schedules want the same business key, or
+ * another writer takes a key at the same time. In that case the schedules are written one by one.
  */
 export async function writeSchedules(
   session: PostgresSession,
@@ -149,7 +160,7 @@ export async function writeSchedules(
     ],
     session.byApp(transaction),
   );
-  // What fails there has ended the caller's transaction: nothing can be sent again.
+  // A failed statement aborts the caller's transaction, so no retry is possible there.
   if (transaction) return send(session, writes, transaction);
   if (writes.length === 1) {
     return retry(() => send(session, writes), {
@@ -183,8 +194,10 @@ const isTakenKey = (error: unknown): boolean =>
   faultKindOf(error) === 'bad_row' && (error as { sourceCode?: unknown }).sourceCode === UNIQUE_VIOLATION;
 
 /**
- * `$1` offset, id, revision, `$4` kind of the mark, `$5` fault, `$6` next time. Nothing but a resume leaves it due. A resumed one counts
- * as mended.
+ * Marks a schedule as paused, resumed or broken. Pausing or marking as broken clears the next due time. Resuming sets
+ * that time, and also clears the schedule's fault.
+ *
+ * Parameters: `$1` clock offset, `$2` id, `$3` revision, `$4` kind of mark, `$5` fault, `$6` next due time.
  */
 export const markSchedule: MakeStatement = (schema) => ({
   text: `
@@ -213,7 +226,8 @@ export async function writeMark(
     offsetMs,
   );
   if (transaction) return (await writeInside(session, markSchedule, parameters, 2, transaction)).length > 0;
-  // Only nodes that fire find one broken: an application that has no connection left must not hold up what is due.
+  // Only a node that fires schedules marks a schedule as broken. That node uses the service connection, so that an
+  // exhausted pool in the app cannot delay due schedules.
   const send = (): Promise<readonly unknown[]> =>
     mark.kind === 'broken'
       ? session.service(markSchedule, parameters)

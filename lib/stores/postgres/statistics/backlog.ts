@@ -1,7 +1,8 @@
 /**
- * The live jobs by lane and priority. Each range of an index is counted up to a limit, and only those that reach it are estimated
- * from a sample: a small lane beside a huge one stays exact.
- * `limited-backlog.ts` then says which of the jobs with limits count as due.
+ * Counts the live jobs for each stream (one lane and one priority), for statistics, limits and `diagnose`. Each index
+ * range is counted up to a maximum, and only ranges that reach the maximum are estimated from a sample. So the count of
+ * a small lane stays exact even if another lane is huge. limited-backlog.ts decides which jobs with limits count as
+ * due.
  */
 import type { DeclaredLimit } from '../../../store/limit-store.js';
 import type { BacklogView } from '../../../store/statistics-store.js';
@@ -12,7 +13,10 @@ import { findStartable, type LimitedStream, type StartableJobs } from './limited
 import { sampledRows, strideOf } from './sample.js';
 import { STATUS } from '../job-codes.js';
 
-/** Shared among the streams that have jobs, each of which gets enough for a small lane, unless that would be more than the most. */
+/**
+ * The number of jobs to count exactly, shared by all lanes and priorities that have jobs. Each share is raised to
+ * `SMALL_LANE_JOBS`, as long as the total stays within `MAX_COUNTED_JOBS`.
+ */
 const COUNTED_JOBS = 20_000;
 const SMALL_LANE_JOBS = 500;
 const MOST_COUNTED_JOBS = 50_000;
@@ -21,7 +25,10 @@ const SAMPLED_PAGES = 500;
 const NOW = '(select now from clock)';
 const MOST = '(select jobs from most)';
 const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
-/** The fields of a row, and the kind that is counted for each. Jobs at a wait are found among the delayed, and estimated when those are. */
+/**
+ * Maps each field of a result row to the kind of job that the field counts. Jobs at a wait are stored like delayed
+ * jobs, so their count is an estimate whenever the count of delayed jobs is.
+ */
 const KINDS = {
   due: 'due',
   limited: 'waiting',
@@ -30,27 +37,33 @@ const KINDS = {
   running: 'running',
   paused: 'paused',
 };
-/** The CTEs that list the streams of an index, and its jobs. */
+/** Maps the name of each CTE that lists lanes and priorities to the condition of the index that the CTE reads. */
 const STREAMS = { pending: PENDING, waiting: WAITING };
 const DUE = `j.scheduled_at <= ${NOW}`;
 const DELAYED = `j.scheduled_at > ${NOW}`;
-/** Only where it can be true, since the indexes lack that column. */
+/**
+ * Reads the column `waits` only for delayed jobs. No other job can be at a wait, and the column is not in the indexes,
+ * so reading it is expensive.
+ */
 const atWait = (kind: string): string => `${kind === 'delayed' ? 'j.waits' : 'false'} as waits`;
 const COUNTS = 'count(*) as jobs, count(*) filter (where r.waits) as at_wait';
 
-/** Here `due` and `oldestDueMs` are of the jobs without limits. */
+/** The raw counts for one lane and priority. At this stage, `due` and `oldestDueMs` only cover jobs without limits. */
 type CountedStream = Omit<BacklogView, 'waiting' | 'heldByLimit'> &
   LimitedStream & { readonly atWait: number };
 
 export interface Backlog {
   readonly streams: readonly BacklogView[];
-  /** The jobs with limits that count as due. */
+  /** The jobs with limits that count as due, because they only need a free slot. */
   readonly startable: readonly StartableJobs[];
 }
 
 /**
- * @param ask - on a connection whose plans go by the indexes.
- * @param declared - the limits of this process's handlers. They count where no worker has declared the limit yet.
+ * Returns the backlog for each lane and priority.
+ *
+ * @param ask - Sends a query. The connection must be set up to prefer index scans.
+ * @param declared - Returns the limits that this process's handlers declare. These apply to limits that no worker has
+ * registered yet.
  */
 export async function readBacklog(
   ask: Ask,
@@ -75,7 +88,9 @@ export async function readBacklog(
   return { streams, startable: found.flatMap(({ groups }) => groups) };
 }
 
-/** `$1` offset. Rows of {@link CountedStream}. */
+/**
+ * Counts the live jobs, and returns one `CountedStream` as JSON for each lane and priority. `$1` is the clock offset.
+ */
 const countStreams: MakeStatement = (schema) => {
   const stream = (jobs: string, lane: string, priority: string, when = 'true'): string =>
     `from ${schema}.job j where ${jobs} and j.lane = ${lane} and j.priority = ${priority} and ${when}
@@ -87,7 +102,8 @@ const countStreams: MakeStatement = (schema) => {
   select s.lane, s.priority, '${kind}', c.jobs, c.at_wait, c.jobs = ${MOST}, s.oldest
     from ${streams} s,
          lateral (select ${COUNTS} from (select ${atWait(kind)} ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MOST}) r) c`;
-  // These indexes have no priority: at the limit, every priority of the lane may have more.
+  // These indexes do not include the priority. So if the count of a lane reaches the maximum, any priority of that lane
+  // may have more jobs.
   const ofLanes = (kind: string, jobs: string, order: string): string => `
   select w.lane, c.* from lanes w, lateral (
     select priority, '${kind}', coalesce(g.jobs, 0), coalesce(g.at_wait, 0), sum(g.jobs) over () = ${MOST}, g.oldest

@@ -1,10 +1,16 @@
-/** The dead letter by job name and error. */
+/**
+ * Summarizes the failed jobs by job name and error, for the PostgreSQL statistics store. A large dead letter is
+ * sampled, so the cost stays bounded.
+ */
 import { type DeadLetterSummary, MOST_ERROR_GROUPS } from '../../../store/statistics-store.js';
 import { errorGroup, groupedLine, headline } from '../query/error-text.js';
 import type { MakeStatement } from '../sql.js';
 import { ERROR_REACH, IS_ESTIMATED, survey } from './sample.js';
 
-/** One row. Equal lines are gathered first, so that their group is computed once. */
+/**
+ * Selects the summary as one JSON row. Jobs with the same error line are grouped first, so that the error group is
+ * computed only once for each distinct line.
+ */
 export const selectDeadLetter: MakeStatement = (schema) => ({
   text: `
 with ${survey(schema, 'dead', `d.name, d.ended_at, ${groupedLine('d.error')} as line`, ERROR_REACH)},

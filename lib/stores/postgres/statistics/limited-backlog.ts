@@ -1,9 +1,11 @@
 /**
- * Finds out which jobs with limits could start now, for the backlog. It reads the first jobs of a bounded number of lines, and never the
- * table `line`: only admissions write that table, and the backlog matters most when no worker runs.
+ * Finds the jobs with limits that could start now, for backlog.ts. It reads the first jobs of a bounded number of key
+ * queues (`line` in the SQL). It must never read the table `line`, because only workers update that table, and the
+ * backlog matters most when no worker is running.
  *
- * The lines are those of the oldest jobs of each lane and priority, so a small lane is exact beside a huge one. If there are more jobs,
- * further lines are read in the order of their ids. Ids are hashes, so the first ones are a fair sample of all lines.
+ * The queues of the oldest jobs in each stream (one lane and one priority) are read first, so a small lane is counted
+ * exactly. If there are more jobs, further queues are read in id order. The ids are hashes, so the first ids are a fair
+ * sample.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -26,55 +28,65 @@ import type { Ask, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { LINE_ORDER, STATUS } from '../job-codes.js';
 
-/** The oldest jobs that are read, shared among the streams. Each stream gets enough for a small lane, unless that exceeds the maximum. */
+/**
+ * The number of oldest jobs to read, shared by all lanes and priorities. Each share is raised to `SMALL_LANE_JOBS`, as
+ * long as the total stays within `MAX_OLDEST_JOBS`.
+ */
 const OLDEST_JOBS = 2_000;
 const SMALL_LANE_JOBS = 500;
 const MAX_OLDEST_JOBS = 20_000;
 const MAX_SAMPLED_LINES = 5_000;
-/** Shared among the lines of which several jobs may run at once. */
+/**
+ * The number of jobs to read from the key queues that may run several jobs at once. Those queues share this number
+ * evenly.
+ */
 const JOBS_IN_LINES = 20_000;
 
-/** A lane and priority, and how many jobs with limits have reached their time there. */
+/** A lane and priority, with its number of jobs that have limits and have reached their due time. */
 export interface LimitedStream {
   readonly lane: string;
   readonly priority: PriorityRank;
   readonly limited: number;
 }
 
-/** Jobs of one name and stream that lack only a slot. */
+/** A group of jobs with the same name, lane and priority that only need a free slot to start. */
 export interface StartableJobs extends ReadyJobs {
   readonly lane: string;
   readonly name: string;
-  /** The oldest of them. */
+  /** The id of the oldest job in the group. */
   readonly exampleId: string;
 }
 
 export interface StartableInStream {
   readonly count: number;
   readonly estimated: boolean;
-  /** The oldest first. */
+  /** The groups of startable jobs, oldest first. */
   readonly groups: readonly StartableJobs[];
 }
 
-/** The jobs that were read of one line and have the same name, stream and permits. */
+/**
+ * A group of jobs that were read from the front of one key queue. The jobs have the same name, lane, priority and
+ * permits.
+ */
 interface LineFront extends Omit<StartableJobs, 'count'> {
   readonly line: string;
-  /** How many have reached their time, and how many of those neither order, a pause nor a hold keeps back. */
+  /** The number of jobs in the group that have reached their due time. */
   readonly seen: number;
+  /** The number of due jobs that are not held back by their order, a paused limit or a hold. */
   readonly ready: number;
-  /** Only the first job of the line may start. */
+  /** True if only the first job of the key queue may start. */
   readonly isStrict: boolean;
-  /** The line may have more jobs than were read. */
+  /** True if the key queue may have more jobs than were read. */
   readonly isCut: boolean;
-  /** The line was only found in the sample. */
+  /** True if the key queue was found by sampling, and not through one of the oldest jobs. */
   readonly isSampled: boolean;
 }
 
 interface Facts {
   readonly fronts: readonly LineFront[];
-  /** By permit; null: no limit. */
+  /** The number of free permits for each permit id, or null if unlimited. */
   readonly free: Readonly<Record<string, number | null>>;
-  /** Where the sample ended, if there are more lines. */
+  /** The id of the last sampled key queue, or null if the sample reached the end of all queues. */
   readonly lastLine: string | null;
 }
 
@@ -83,8 +95,15 @@ const ruleOf = (turn: string, field: string, type = 'int'): string =>
   `((select by_name from rules) -> ${limitOfTurn(turn)} ->> '${field}')::${type}`;
 
 /**
- * `$1` offset, `$2` streams as JSON, `$3` jobs to read of each, `$4` whether a stream has more, `$5` the rules of limits that no worker
- * has declared. A permit is `c` and a turn, or `r` and a rate turn. No two large CTEs are joined, because some connections only allow nested loops.
+ * Reads the first jobs of the key queues, and the number of free permits. A permit id starts with `c` for a concurrency
+ * limit and with `r` for a rate limit. The statement never joins two large CTEs, because some connections only allow
+ * nested loops.
+ *
+ * - `$1`: the clock offset.
+ * - `$2`: the lanes and priorities, as JSON.
+ * - `$3`: the number of jobs to read for each lane and priority.
+ * - `$4`: whether any lane and priority has more jobs than `$3`.
+ * - `$5`: the settings to use for limits that no worker has registered.
  */
 const selectFronts: MakeStatement = (schema) => {
   const firstOfLines = (which: string): string => `
@@ -162,8 +181,11 @@ select json_build_object(
 };
 
 /**
- * @param declared - the limits of this process's handlers. They count where no worker has declared the limit yet.
- * @returns one entry for each of `streams`, in their order. Sends nothing if no job has limits.
+ * Finds the jobs with limits that only need a free slot. Sends no query if no job with limits is due.
+ *
+ * @param declared - Returns the limits that this process's handlers declare. These apply to limits that no worker has
+ * registered yet.
+ * @returns One entry for each of `streams`, in the same order.
  */
 export async function findStartable(
   ask: Ask,
@@ -198,7 +220,7 @@ function judge(facts: Facts, streams: readonly LimitedStream[], oldestJobs: numb
 
   const ready = streams.flatMap((stream) => {
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];
-    // The jobs that were not read are taken to be spread evenly over the lines that were cut.
+    // Assume that the unread jobs are spread evenly over the key queues that were only partly read.
     const unread = stream.limited - sum(fronts, (front) => front.seen * weightOf(front));
     const unreadPerLine = Math.max(0, unread) / sum(fronts, (front) => (front.isCut ? weightOf(front) : 0));
     return fronts
@@ -214,7 +236,8 @@ function judge(facts: Facts, streams: readonly LimitedStream[], oldestJobs: numb
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];
     const groups = startable.get(streamOf(stream)) ?? [];
     const isSampled = sampleWeight > 1 && stream.limited > oldestJobs;
-    // Without this rule, the error of the sample would show as jobs that a limit holds.
+    // If every sampled job can start, count all jobs as startable. Otherwise the sampling error would show up as jobs
+    // that a limit holds back.
     const isAllFree =
       isSampled &&
       groups.length > 0 &&
@@ -230,7 +253,10 @@ function judge(facts: Facts, streams: readonly LimitedStream[], oldestJobs: numb
   });
 }
 
-/** A sampled line stands for many lines with other keys. So the permits of a key that no other line needs are multiplied with it. */
+/**
+ * Returns the number of free permits, scaled for the sample. A sampled key queue represents many queues with other
+ * keys. So the permits of a key that only this queue needs are multiplied by the queue's weight.
+ */
 function freePermits({ fronts, free }: Facts, weightOf: (front: LineFront) => number): Map<string, number> {
   const users = new Map<string, LineFront | 'several'>();
   for (const front of fronts) {

@@ -1,12 +1,16 @@
 /**
- * Reads a table of any size at a fixed cost: every n-th page, so that each row stands for n. Jobs come in bursts and so lie in runs
- * of pages, whose lengths even steps measure to within one step; the random pages of TABLESAMPLE would not. The planner's
- * statistics are not used, since a queue's are out of date when it matters.
+ * SQL that samples a table of any size at a fixed cost, for statistics and for the list of limits. It reads every n-th
+ * page, so each sampled row represents n rows. Jobs arrive in bursts that fill consecutive pages, and even steps
+ * measure such a burst more exactly than the random pages of TABLESAMPLE. The planner's statistics are not used,
+ * because they are out of date when a queue grows quickly.
  */
 import { ALIASES, type JobPlace, tableOf, TABLES } from '../query/find-jobs.js';
 import { quoteLiteral } from '../sql.js';
 
-/** One row: `stride`, the n at which about so many pages are read, and `pages`, those of the largest partition. */
+/**
+ * Selects one row that describes how to sample a table. Reading every `stride`-th page reads about as many pages as the
+ * parameter `pages` says. The column `pages` is the number of pages in the largest partition.
+ */
 export function strideOf(schema: string, place: JobPlace, pages: number): string {
   const table = `${quoteLiteral(`${schema}.${TABLES[place]}`)}::regclass`;
   return `
@@ -15,28 +19,31 @@ export function strideOf(schema: string, place: JobPlace, pages: number): string
          lateral (select pg_relation_size(t.part) / current_setting('block_size')::int as size offset 0) z`;
 }
 
-/** For FROM, after a row `s` of {@link strideOf}: the sampled rows under the table's alias. `offset 0` keeps indexes out of the plan. */
+/**
+ * Returns FROM items for the sampled rows, under the table's usual alias. They must follow a row `s` from `strideOf`.
+ * The `offset 0` stops the planner from using an index.
+ */
 export function sampledRows(schema: string, place: JobPlace): string {
   return `generate_series(s.stride / 2, s.pages - 1, s.stride) as page,
     lateral (select * from ${tableOf(schema, place)}
               where ctid >= format('(%s,0)', page)::tid and ctid < format('(%s,0)', page + 1)::tid offset 0) ${ALIASES[place]}`;
 }
 
-/** How much of a table one question may read. */
+/** Limits how much of a table one query may read. */
 export interface Reach {
-  /** So many of the newest rows are all read. */
+  /** The number of newest rows that are read without sampling. */
   readonly rows: number;
-  /** So many pages stand for the rest. */
+  /** The number of pages that are sampled to estimate the older rows. */
   readonly pages: number;
 }
 
 export const USUAL_REACH: Reach = { rows: 10_000, pages: 1_000 };
-/** Where the group of each error has to be computed. */
+/** A smaller budget for queries that must compute the error group of each row, which is expensive. */
 export const ERROR_REACH: Reach = { rows: 2_000, pages: 150 };
 
 /**
- * The CTEs `surveyed (id, …columns, weight)`, the newest rows and a sample of the others, and `rest`, which has a row with the `stride`
- * if there are others.
+ * Returns two CTEs. `surveyed (id, …columns, weight)` holds the newest rows and a sample of the older rows. `rest` has
+ * one row with the `stride` if older rows exist, and is empty otherwise.
  */
 export function survey(schema: string, place: JobPlace, columns: string, { rows, pages }: Reach): string {
   const id = `${ALIASES[place]}.id`;
@@ -52,5 +59,5 @@ surveyed as (
 )`;
 }
 
-/** Of a {@link survey}. */
+/** SQL condition for a statement that uses `survey`: pages were skipped, so the result is an estimate. */
 export const IS_ESTIMATED = 'exists (select from rest where stride > 1)';

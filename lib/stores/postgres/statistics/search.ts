@@ -1,6 +1,7 @@
 /**
- * Lists and counts for any filter, with bounded work. Most conditions have no index, since each would slow every job down. So where an
- * index leaves few rows, those are read; otherwise a list reads a window of ids, and a count reads a sample.
+ * Lists and counts the jobs that match any filter, for the PostgreSQL statistics store. The work for one call must stay
+ * bounded. Most filters have no index, because every index slows down every job. If an index narrows the search to a
+ * few rows, those rows are read. Otherwise a list scans a limited range of ids, and a count uses a sample.
  */
 import { defined } from '../../../support/collections/defined.js';
 import { ACTS_ON, type JobAction, type JobStatus } from '../../../jobs/job-status.js';
@@ -26,13 +27,19 @@ import { ERROR_REACH, IS_ESTIMATED, type Reach, survey, USUAL_REACH } from './sa
 import { STATUS } from '../job-codes.js';
 
 const DAY_MS = 86_400_000;
-/** So many rows are worth fetching one by one, out of the order of ids. */
+/**
+ * If an index narrows the search to at most this many rows, all of those rows are fetched instead of scanning in id
+ * order.
+ */
 const FEW_ROWS = 5_000;
 
-/** How far the clock of who made an id may be ahead of the database's. */
+/** How far the clock of the process that created a job id may be ahead of the database's clock. */
 const CLOCK_SKEW_MS = 60_000;
 
-/** Ids begin with the time of the enqueue. So a search for earlier jobs that finds none among the newest leaps to that time. */
+/**
+ * Returns one page of matching jobs. If the filter has an upper time bound and none of the newest jobs match, the
+ * search jumps to that time. This works because a job id starts with the time of the enqueue.
+ */
 export async function searchJobs(
   ask: Ask,
   session: PostgresSession,
@@ -61,10 +68,11 @@ async function searchWindow(
     windows.push(windowOf(few ?? tableOf(schema, place), place, query, page, parameters));
   }
   if (windows.length === 0) return { jobs: [], before: undefined, partial: false };
-  // One snapshot for all tables, so that a job that ends meanwhile is found once.
+  // Read all tables in one statement, so that a job that ends during the search is found exactly once.
   const text = `select u.id::text, hit::text, edge::text from (${windows.join(' union all ')}) u order by u.id desc`;
   const rows = await ask({ text }, parameters.values);
-  // Below the highest edge one of the tables has not been read.
+  // An edge is the last id that was scanned in a table. Matches below the highest edge are dropped, because one table
+  // has not been scanned that far.
   const edge = rows.find((row) => row['edge'] === 'true')?.['id'] as string | undefined;
   const hits = rows
     .filter((row) => row['hit'] === 'true')
@@ -80,7 +88,11 @@ async function searchWindow(
   return { jobs, before: edge, partial: edge !== undefined && ids.length < page.limit };
 }
 
-/** Rows `(id, hit, edge)`: the first matches, and the last row of the window if it gets that far. It stops when the page is full. */
+/**
+ * Builds a query that scans a limited range of ids in one table, newest first, and stops when the page is full. It
+ * returns rows `(id, hit, edge)`. `hit` marks a match, and `edge` marks the last row of the range, if the scan gets
+ * that far.
+ */
 function windowOf(
   source: string,
   place: JobPlace,
@@ -101,7 +113,10 @@ function windowOf(
   ) w where hit or edge limit ${limit + 1})`;
 }
 
-/** The whole days of history that can hold matches. This spares partitions, and makes no scan skip rows uncounted. */
+/**
+ * Returns a filter for the whole days of history that can contain matches. Whole days let the planner skip partitions.
+ * A finer filter would make the scan pass over rows that do not count towards its limit.
+ */
 function daysOf({ ended, created }: JobQuery): JobQuery {
   const day = (time: Date | undefined, later: number): Date | undefined =>
     time && new Date((Math.floor(time.getTime() / DAY_MS) + later) * DAY_MS);
@@ -141,7 +156,10 @@ function reachOf({ errorGroups }: JobQuery): Reach {
   return errorGroups ? ERROR_REACH : USUAL_REACH;
 }
 
-/** For FROM, under the table's alias: rows among which all matches are, if indexes narrow them down to few. */
+/**
+ * Returns a FROM item, under the table's alias, with a small set of rows that contains all matches. Returns `undefined`
+ * if no index narrows the search that far.
+ */
 async function fewRows(
   ask: Ask,
   { schema, offsetMs }: PostgresSession,
@@ -153,7 +171,8 @@ async function fewRows(
     ranges
       .map((range) => `select ${columns} from ${tableOf(schema, place)} where ${range}`)
       .join(' union all ');
-  // Jobs at a wait lie among those that are due later. What they wait for has a table, which serves as their index.
+  // The index on due times cannot separate jobs at a wait from delayed jobs. So the table `step_wait` is used to find
+  // jobs at a wait.
   const { ids, businessKeys, statuses = [] } = query;
   const byWaits =
     place === 'live' &&
@@ -177,7 +196,10 @@ async function fewRows(
   return `(${select('*', ranges)} offset 0) ${ALIASES[place]}`;
 }
 
-/** Conditions that an index serves, and that together cover the query without overlap, but for jobs at a wait. */
+/**
+ * Returns conditions that can each use an index. The conditions do not overlap, and together they cover all matches
+ * except jobs at a wait. Returns an empty list if no index helps.
+ */
 function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): string[] {
   const { ids, businessKeys, ended, statuses, lanes, priorities } = query;
   const on = (part: JobQuery): string => conditionOn(place, part, parameters);
@@ -185,7 +207,7 @@ function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): 
   if (businessKeys) return [on({ businessKeys })];
   if (place === 'dead' && ended) return [on({ ended })];
   const wants = (status: JobStatus): boolean => statuses?.includes(status) ?? true;
-  // What has a turn at a limit is never stored as pending.
+  // A job with limits is never stored as pending, so a filter by limit can skip the indexes of pending jobs.
   const wantsPlain = wants('pending') && query.limit === undefined;
   if (place !== 'live' || (wantsPlain && !lanes)) return [];
   const inLanes = on(defined({ lanes }));
@@ -195,12 +217,15 @@ function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): 
       : []),
     ...(wants('pending') || wants('waiting') ? [rangeOfWaiting(query, parameters)] : []),
     ...(wants('paused') ? [`${PAUSED} and ${inLanes}`] : []),
-    // No more than the nodes have room for.
+    // There are few running jobs, because their number is bounded by the capacity of the nodes.
     ...(wants('running') ? [`j.status = ${STATUS.running} and ${inLanes}`] : []),
   ];
 }
 
-/** Jobs with limits, which show as pending until they are due. Their index has the time only behind lane and priority. */
+/**
+ * Returns the index condition for jobs with limits, which are shown as pending until they are due. The index is sorted
+ * by lane, priority and then due time, so the due time only helps if the filter names lanes.
+ */
 function rangeOfWaiting(
   { statuses, lanes, priorities = ALL_RANKS }: JobQuery,
   parameters: Parameters,

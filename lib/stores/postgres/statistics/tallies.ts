@@ -1,11 +1,14 @@
 /**
- * The table `tally`. History has no index by time, and knows nothing of jobs with `history: 'drop'`, so charts are drawn from what
- * the nodes count. Each count goes to its lane and to the total, in steps of every length: a chart reads two rings at most.
+ * The statements for the table `tally`, which holds the counters behind the charts. The PostgreSQL statistics store
+ * sends them. Charts cannot use the history, which has no index by time and lacks jobs with `history: 'drop'`.
+ *
+ * The table has one ring buffer for each lane and resolution, and one for the total of all lanes. Each count is added
+ * at every resolution, so a chart reads at most two ring buffers.
  */
 import { BACKLOG_SAMPLE_MS, TALLY_SLOTS, TALLY_STEPS_MS } from '../../../store/statistics-store.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
-/** No lane can have this name. */
+/** The lane name under which the total of all lanes is stored. No real lane can have an empty name. */
 const TOTAL = `''`;
 const SUMS = ['succeeded', 'failed', 'retried', 'started', 'wait_ms', 'timed', 'duration_ms'];
 const PEAKS = ['max_wait_ms', 'backlog'];
@@ -16,8 +19,11 @@ const merged = (column: string, both: string): string =>
   `${column} = case when t.at = excluded.at then ${both} else excluded.${column} end`;
 
 /**
- * `$1` offset, `$2` JSON of `LaneTally` or `{ lane, due }`, `$3` whether it is a sample of the backlog. Rows are locked in one order,
- * so nodes cannot deadlock, and each holds them for one commit: who holds them for a second is no node, and is not waited for.
+ * Adds counts to the table `tally`. `$1` is the clock offset, `$2` is a JSON array of `LaneTally` or `{ lane, due }`,
+ * and `$3` is true for a sample of the backlog.
+ *
+ * All nodes lock the rows in the same order, so they cannot deadlock. The statement waits at most one second for a
+ * lock. Nodes only hold these locks for one commit, so a longer lock belongs to another client.
  */
 export const addTallies: MakeStatement = (schema) => ({
   text: `
@@ -44,7 +50,10 @@ select exists (select from ${schema}.tally t, clock c
                   and t.at > ${timeOf(`c.ms - ${BACKLOG_SAMPLE_MS}`)} and t.at <= ${timeOf('c.ms')})::text as sampled`,
 });
 
-/** `$1` offset. The ring of a busy lane renews itself; this is for lanes that have gone quiet. */
+/**
+ * Deletes expired counters. `$1` is the clock offset. A busy lane overwrites its old rows by itself, so this only
+ * matters for lanes that have become idle.
+ */
 export const forgetTallies: MakeStatement = (schema) => ({
   text: `
 with ${CLOCK}
@@ -53,8 +62,11 @@ delete from ${schema}.tally where ctid = any (array(
 });
 
 /**
- * `$1` offset, `$2` step of the tallies, `$3` step of the points, `$4` their number, `$5` lane or null. Rows of `SeriesPoint`, with `at`
- * in milliseconds. A lane that is missing from a sample had nothing due.
+ * Selects the points of a chart as `SeriesPoint` rows, with `at` in milliseconds. If a sample of the backlog has no row
+ * for a lane, that lane had no due jobs.
+ *
+ * Parameters: `$1` clock offset, `$2` resolution of the stored counters in ms, `$3` interval between points in ms, `$4`
+ * number of points, `$5` lane or null.
  */
 export const selectSeries: MakeStatement = (schema) => {
   const ring = (lane: string): string => `from ${schema}.tally where lane = ${lane} and step_ms = $2::int`;

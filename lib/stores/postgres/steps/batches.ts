@@ -1,4 +1,8 @@
-/** Batches. Nothing counts their jobs as they end: a batch has ended when no live job is left in its range of ids. */
+/**
+ * Opens, closes and checks batches for the PostgreSQL step store. The jobs of a batch have the ids that directly follow
+ * the batch's id. No counter is updated when a job ends. Instead, a closed batch ends when its range of ids has no live
+ * job left.
+ */
 import { isUuid } from '../../../support/input/values.js';
 import type { BatchProgress } from '../../../jobs/batches.js';
 import type { NewJob } from '../../../store/new-job.js';
@@ -15,12 +19,15 @@ import { batchOf, withTail } from '../migrations/0011-steps.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '../sql.js';
 
-/** Open batches that one step of the sweep looks at. */
+/** The number of open batches that one statement of the periodic sweep checks. */
 const SWEEP_PAGE = 500;
-/** A batch without a live parent that got no job for so long, and was never closed, has lost its sender. */
+/**
+ * A batch is stopped as abandoned if it was never closed, has no live parent job, and has received no job for this
+ * long.
+ */
 const ABANDONED_AFTER = `interval '1 hour'`;
 
-/** The row with that id is of a job of the batch `b`. */
+/** SQL condition: the job with this id belongs to the batch `b`. */
 export const isOf = (id: string): string =>
   `${id} > b.id and ${id} <= ${withTail('b.id', `lpad(to_hex(b.sent), 8, '0')`)}`;
 
@@ -31,7 +38,10 @@ const STATE = `json_build_object('id', b.id, 'name', b.name, 'parentId', b.paren
          'status', case when b.ended_at is null then case when b.stopped then 'stopping' when b.closed then 'running' else 'sending' end
                         when b.stopped or b.failed + b.canceled > b.max_failures then 'failed' else 'succeeded' end)::text`;
 
-/** `$1` offset, then id, name, parent, most failures, whether it fails fast. */
+/**
+ * Inserts a batch, or updates `sent_at` if the batch exists. Parameters: `$1` clock offset, `$2` id, `$3` name, `$4`
+ * parent id, `$5` maximum number of failures, `$6` whether the batch fails fast.
+ */
 const insertBatch = markable(
   '$7',
   (schema, inside) => `
@@ -58,7 +68,11 @@ export async function openBatch(
   return decodeState(row as Row);
 }
 
-/** `$1` offset, `$2` id, `$3` how many it had, `$4` how many come. A transaction of our own must not hold the row for ever when its process freezes. */
+/**
+ * Raises a batch's number of jobs from `$3` by `$4`. `$1` is the clock offset, and `$2` is the batch id. In Ratchet's
+ * own transactions, the statement also sets an idle timeout, so that a frozen process cannot keep the row locked for
+ * ever.
+ */
 const raiseSent = markable(
   '$5',
   (schema, inside) => `
@@ -70,7 +84,10 @@ with raised as (
 select id from raised union all select null where not ${inside}`,
 );
 
-/** In the transaction that inserts these jobs of one batch. False: another sender came first, or the batch was stopped. */
+/**
+ * Reserves positions in a batch for these jobs. Call this in the transaction that inserts the jobs. Returns false if
+ * another sender took the positions first, or the batch was stopped.
+ */
 export async function takePlaces(
   session: PostgresSession,
   jobs: readonly NewJob[],
@@ -80,7 +97,7 @@ export async function takePlaces(
   return (await session.write(raiseSent, [session.offsetMs, id, index, jobs.length], transaction)).length > 0;
 }
 
-/** `$1` id, `$2` whether it is stopped. */
+/** Closes the batch `$1` to new jobs. If `$2` is true, the batch is also marked as stopped. */
 const closeOne = markable(
   '$3',
   (schema, inside) => `
@@ -100,8 +117,11 @@ export async function closeBatch(
 }
 
 /**
- * `$1` offset, `$2` as `which` needs it. It looks for a live job from the far end of the range, where one is found at once until the last
- * have ended. Only rows that it changes are locked, and changed only if they still have the jobs that it has seen.
+ * Builds the statement that ends finished batches and stops failed or abandoned batches. `$1` is the clock offset, and
+ * the condition `which` uses `$2` to choose the batches.
+ *
+ * The search for a live job starts at the highest id. Those jobs usually end last, so the search succeeds immediately.
+ * Only batches that will change are locked. A batch ends only if no job was added or redriven since the snapshot.
  */
 const checkText = (schema: string, which: string): string => `
 with clock as materialized (select ${storeClock('$1')} as now),
@@ -153,7 +173,10 @@ export async function checkBatches(
   return { ended: idsTagged(rows, 'ended'), stopping: idsTagged(rows, 'stopping'), next };
 }
 
-/** A CTE that notes which of the canceled rows of `source`, which has `id` and `parent_id`, are jobs of a batch. */
+/**
+ * Returns a CTE that records which of the canceled jobs in `source` belong to a batch. `source` must have the columns
+ * `id` and `parent_id`.
+ */
 export function notedCancels(schema: string, source: string): string {
   return `noted_cancels as (
   insert into ${schema}.batch_canceled (job_id)
@@ -163,7 +186,7 @@ export function notedCancels(schema: string, source: string): string {
 )`;
 }
 
-/** `$1` id. */
+/** Selects the state of the batch with the id `$1`. */
 const selectState: MakeStatement = (schema) => ({
   text: `select ${STATE} as state from ${schema}.batch b where b.id = $1::uuid`,
 });
@@ -173,7 +196,10 @@ export async function batchState(session: PostgresSession, id: string): Promise<
   return row && decodeState(row);
 }
 
-/** `$1` id. One snapshot, so that no job is counted twice or not at all. */
+/**
+ * Selects the state and job counts of the batch `$1`. All counts come from one snapshot, so each job is counted exactly
+ * once.
+ */
 const selectProgress: MakeStatement = (schema) => ({
   text: `
 select ${STATE} as state, (case when b.ended_at is null then ${countOf(schema, 'job')} else 0 end)::text as live,

@@ -1,8 +1,10 @@
 /**
- * Loads the records of jobs for a replay, in pieces of bounded size. Jobs with a few small records are loaded together on the recorder's
- * connection, because a woken job waits for that. Everything larger is read on the service connection, where it delays no outcome.
+ * Loads the step records for a replay, in pieces of bounded size. The PostgreSQL step store calls this file. Jobs with
+ * a few small records are loaded together on the connection that records outcomes, so that woken jobs resume quickly.
+ * Larger jobs use the service connection, where they cannot delay outcomes.
  *
- * Every statement is joined to the claim. A node that was frozen must not take a job that has ended since, and lost its records, for a new one.
+ * Every statement checks the job's claim. Otherwise a node that was frozen could find no records for a job that has
+ * since ended, and would run all of its steps again.
  */
 import type { ClaimRef } from '../../../store/exchange.js';
 import type { StepRecord, StepStore } from '../../../store/step-store.js';
@@ -10,12 +12,15 @@ import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';
 import { claimParameters, isHeld, isRolledBack, send } from './records.js';
 
-/** A job is small when it has no more records than this, and none of their values is larger than this. */
+/**
+ * A job counts as small if it has at most `MAX_SMALL_RECORDS` records, and no value is larger than
+ * `MAX_SMALL_VALUE_BYTES`.
+ */
 const MAX_SMALL_RECORDS = 64;
 const MAX_SMALL_VALUE_BYTES = 1_000;
 
 const PAGE_RECORDS = 500;
-/** A page leaves larger results out. */
+/** Results above this size are left out of a page, and are loaded separately by `loadResults`. */
 const MAX_PAGE_RESULT_BYTES = 200;
 
 const recordOf = (schema: string, value: string, unloadedBytes: string): string =>
@@ -39,7 +44,10 @@ type StoredRecord = [
   unloadedBytes: number | null,
 ];
 
-/** `$1` ids, `$2` claims. The stored size of a value is known without reading the value. */
+/**
+ * Selects the records of small jobs, and only flags the large jobs. `$1` lists the job ids, and `$2` their claim
+ * numbers. `pg_column_size` gives the size of a value without reading the value.
+ */
 const selectSmallJobs: MakeStatement = (schema) => ({
   name: 'ratchet-load-steps',
   text: `
@@ -63,7 +71,10 @@ export async function loadRecords(
   );
 }
 
-/** `$1` id, `$2` claim, `$3` the last name of the page before. The value of an open wait is only for people, and is left out. */
+/**
+ * Selects one page of a job's records. `$1` is the job id, `$2` the claim number, and `$3` the last name of the
+ * previous page. The value of an open wait is left out, because that value is only for display.
+ */
 const selectPage: MakeStatement = (schema) => {
   const isLeftOut = `s.bytes > ${MAX_PAGE_RESULT_BYTES} and s.state = 'succeeded' and s.kind in ('step', 'wait')`;
   const value = `case when not (${isLeftOut}) and not (s.kind = 'wait' and s.state = 'open') then s.value::text end`;
@@ -88,7 +99,10 @@ export async function loadPage(
   return { records, next: records.length === PAGE_RECORDS ? records.at(-1)?.name : undefined };
 }
 
-/** `$1` id, `$2` claim, `$3` names. A claim that is still held gives at least one row. */
+/**
+ * Selects the results of the steps named in `$3`. `$1` is the job id, and `$2` the claim number. The statement returns
+ * at least one row if the claim is still held.
+ */
 const selectResults: MakeStatement = (schema) => ({
   name: 'ratchet-load-step-results',
   text: `

@@ -1,4 +1,8 @@
-/** Writes the records of jobs, and lists them for people. The writes of many jobs travel together, on the recorder's connection. */
+/**
+ * Writes step records and lists them for display, for the PostgreSQL step store. The writes of many jobs are sent in
+ * one statement, on the connection that records outcomes. A record is only written while the job's claim is held and
+ * the job's row is locked.
+ */
 import { isUuid } from '../../../support/input/values.js';
 import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
@@ -13,13 +17,22 @@ import type { PostgresSession } from '../session.js';
 import { idsTagged, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
-/** As the fence of settle.ts: in a form that goes by the primary key. */
+/**
+ * SQL condition: the claim `g` on job `j` is still held. As in settle.ts, the condition is written so that the planner
+ * uses the primary key.
+ */
 const IS_HELD = `j.id = any (array[g.id]) and j.claim_seq = g.seq and j.status is not distinct from ${STATUS.running}`;
 
-/** Joins the claims `g (id, seq)` with the rows `j` of the jobs that still hold them. */
+/**
+ * A join condition that matches each claim `g (id, seq)` with its job `j`, if the claim is still held. The statement
+ * fails if the database has restarted or failed over since this process last checked.
+ */
 export const isHeld = (schema: string): string => `${IS_HELD} and ${requireGeneration(schema)}`;
 
-/** The claims that are not in the CTE `held (id)`. Costs a count while all are. */
+/**
+ * Selects the claims that are missing from the CTE `held (id)`. Each is tagged `skipped` if the job was only locked, or
+ * `lost` if the claim has ended. If no claim is missing, the query only costs one count.
+ */
 export const unserved = (schema: string, ids: string, claims: string): string => `
 select g.id::text as id, case when (select true from ${schema}.job j where ${IS_HELD}) then 'skipped' else 'lost' end as tag
   from unnest(${ids}::uuid[], ${claims}::bigint[]) as g (id, seq)
@@ -28,21 +41,37 @@ select g.id::text as id, case when (select true from ${schema}.job j where ${IS_
 const ms = (number: string): string => `${number} * interval '1 millisecond'`;
 
 /**
- * True for a record `s` that was written inside a transaction of the app which has not committed. An older
- * release leaves `needs_commit` in place when it ends an open record, and gives that record no `answer_no`.
+ * SQL condition: the record `s` belongs to a transaction of the app that has not committed.
+ *
+ * A finished record without `answer_no` is excluded. An older release has finished such a record, and left a stale
+ * `needs_commit` in place.
  */
 export const isRolledBack = (schema: string): string =>
   `(s.needs_commit is not null and (s.state = 'open' or s.answer_no is not null) and (select true from ${schema}.step_commit c
      where c.job_id = s.job_id and c.name = s.name and c.claim_seq = s.needs_commit) is null)`;
 
-/** What a write says of the undo. */
+/**
+ * The numbers that encode `StepWrite.undo` in the statement: leave the setting unchanged, an undo is owed, or no undo
+ * is owed.
+ */
 const UNDO_WRITE = { asItWas: 0, owed: 1, none: 2 };
 
 /**
- * `$1` offset, `$2` records; of their jobs `$3` ids, sorted, `$4` claims, `$5` {@link UNDO_WRITE} and `$6` whether they advance. Unless it is
- * `plain`: `$7` branches, `$8` records to forget or unawait, `$9` records that have got a compensation and `$10` jobs that get hashed keys.
- * The job's row is locked, so that a rescue or a cancel comes before, and this is refused,
- * or after, and sees it. It is written only where something changes. Rows find their values without a join, as in settle.ts.
+ * Builds the statement that writes step records. The statement locks each job's row. So a rescue or cancel either comes
+ * first and this write is rejected, or comes later and sees the records. The job's row is only updated if a column
+ * changes. As in settle.ts, each row finds its parameters by array position, without a join.
+ *
+ * - `$1`: the clock offset.
+ * - `$2`: the records, as JSON.
+ * - `$3` to `$6`: for each job, the id (sorted), the claim number, an `UNDO_WRITE` value, and whether the job made
+ *   progress.
+ *
+ * Unless `plain` is true, there are four more parameters:
+ *
+ * - `$7`: the branches of waits.
+ * - `$8`: the records to delete, and the waits to remove.
+ * - `$9`: the records that have been given a compensation.
+ * - `$10`: the jobs that switch to hashed idempotency keys.
  */
 function writeText(
   schema: string,
@@ -156,7 +185,12 @@ export async function writeRecords(session: PostgresSession, given: readonly Ste
   return unwritten;
 }
 
-/** A plain write reads no record. Under SERIALIZABLE, such a read would conflict with the inserts of other jobs. */
+/**
+ * Writes records inside a transaction of the app. Returns false if the claim is lost.
+ *
+ * The plain statement is used whenever possible, because it reads no records. Under SERIALIZABLE, such a read would
+ * conflict with the inserts of other jobs.
+ */
 export async function writeWithin(
   session: PostgresSession,
   transaction: StoreTransaction,
@@ -179,7 +213,11 @@ export async function isWritable(session: PostgresSession, transaction: StoreTra
   return (await session.app(selectReadOnly, [], transaction))[0]?.['setting'] === 'off';
 }
 
-/** `$1` id, `$2` step, `$3` claim; marked: `$4` the mark. `cmin` counts the statements of the transaction that have written. */
+/**
+ * Builds the statement that inserts a row into `step_commit`. `$1` is the job id, `$2` the step name, `$3` the claim
+ * number, and `$4` the transaction's mark, if it has one. The returned `cmin` is the number of earlier statements in
+ * the transaction that have written.
+ */
 const noteText = (schema: string, inside: string): string => `
 with noted as (
   insert into ${schema}.step_commit as c (job_id, name, claim_seq) select $1::uuid, $2::text, $3::bigint where ${inside}
@@ -200,7 +238,10 @@ export async function noteWithin(
   return transaction.defersWrites ? undefined : Number(row?.['writes']);
 }
 
-/** A handler goes on with a value, so what the database's encoding lacks gets JSON's own escapes, which a column of `json` keeps. */
+/**
+ * Escapes the characters that the database's encoding cannot store. A replay must get exactly the same result, so
+ * results use JSON's `\uXXXX` escapes, which a `json` column preserves.
+ */
 async function storable(
   session: PostgresSession,
   writes: readonly StepWrite[],
@@ -241,7 +282,10 @@ function recordParameters(session: PostgresSession, writes: readonly StepWrite[]
   ];
 }
 
-/** By hand, as the rows of an insert are: each step of each job comes by here. */
+/**
+ * Builds the JSON for a record by hand, which is faster than serializing an object. This function runs for every step
+ * of every job.
+ */
 function recordRow({ id, claimSeq }: StepWrite, record: StepRecord): string {
   const { name, no, kind, state, value = null, error = null, tries, failures, compensates } = record;
   const { answerNo = null, needsCommit, wroteRows = false, tookMs = 0 } = record;
@@ -279,9 +323,10 @@ function rareParameters(
 }
 
 /**
- * A CTE that writes the note with which an undo begins, for the rows of `source`, which has `id`.
+ * Returns a CTE that writes the record which marks the start of an undo, for each job in `source`. `source` must have
+ * the column `id`.
  *
- * @param cause - an expression of JSON.
+ * @param cause - A SQL expression of type `json` that says why the undo started.
  */
 export function notedUndo(schema: string, source: string, cause: string, now: string): string {
   return `noted_undo as (
@@ -290,7 +335,10 @@ export function notedUndo(schema: string, source: string, cause: string, now: st
 )`;
 }
 
-/** `$1` id, `$2` how many steps come with their result. A step is shown as open until the transaction around it has committed. */
+/**
+ * Selects the steps of the job `$1` for display. Only the last `$2` steps include their result, or all steps if `$2` is
+ * null. A step is shown as open until the app's transaction around the step has committed.
+ */
 const selectSteps: MakeStatement = (schema) => ({
   text: `
 select json_build_object('name', name, 'kind', kind, 'state', case when state = 'succeeded' and ${isRolledBack(schema)} then 'open' else state end,

@@ -1,4 +1,7 @@
-/** Sending a signal, and waking the jobs that wait for it. The two are never one statement: a wake must see what was committed before the signal was. */
+/**
+ * Sends signals, and wakes the jobs that wait for them. The PostgreSQL step store calls this file. Sending and waking
+ * must be separate statements, because waking must see every wait that was committed before the signal's commit.
+ */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { NewSignal, Woken } from '../../../store/step-store.js';
@@ -7,11 +10,16 @@ import type { PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
-/** One wake takes so many signals, and so many jobs of each. */
+/**
+ * One call of `wake` processes at most `MAX_SIGNALS` signals, and at most `MAX_JOBS_PER_SIGNAL` jobs for each signal.
+ */
 const MOST_NEWS = 200;
 const MOST_JOBS = 500;
 
-/** `$1` offset, then name, key, id and payload; marked: `$6` the mark. */
+/**
+ * Builds the statement that inserts a signal, and a row in `signal_news` for `wake` to process. Parameters: `$1` clock
+ * offset, `$2` name, `$3` key, `$4` id, `$5` payload, and `$6` the transaction's mark, if it has one.
+ */
 const insertText = (schema: string, inside: string): string => `
 with sent as (
   insert into ${schema}.signal (name, key, id, payload, at) select $2::text, $3::text, $4::text, $5::text::json, ${storeClock('$1')} where ${inside}
@@ -40,9 +48,13 @@ export async function sendSignal(
 }
 
 /**
- * `$1` offset. Takes a job's row whatever its status, since it may be leaving at this moment. One that somebody holds is skipped, and
- * its news kept. A woken job goes to the head of its stream: it has waited already, and must not queue behind the backlog again.
- * Its commit does not wait for the disk: a crash of the server that loses the wake brings its news back, and the claim's commit flushes both.
+ * Wakes the jobs that wait for the signals in `signal_news`. `$1` is the clock offset.
+ *
+ * - A job's row is locked whatever its status, because a running job may be about to suspend. If another session has
+ *   locked the row, the job is skipped and the signal stays in `signal_news`.
+ * - A woken job moves to the front of its lane and priority, so that it does not wait behind the backlog a second time.
+ * - The commit is asynchronous. If a server crash loses this commit, the rows of `signal_news` come back too. The
+ *   commit of the job's next claim flushes both commits to disk.
  */
 const wakeJobs: MakeStatement = (schema) => ({
   name: 'ratchet-wake',
@@ -96,7 +108,7 @@ export async function wake(session: PostgresSession): Promise<Woken> {
   };
 }
 
-/** `$1` name, `$2` key. */
+/** Returns a row if any job waits for the signal with the name `$1` and the key `$2`. */
 const selectAwaited: MakeStatement = (schema) => ({
   text: `select true from ${schema}.step_wait w where w.signal = $1::text and w.key = $2::text limit 1`,
 });

@@ -1,6 +1,7 @@
 /**
- * Reads what has arrived for the open waits of running jobs, and records how the waits ended. The job decides in between which signal goes to
- * which wait (worker/steps/match-waits.ts). A wakeup decides nothing: it only makes the job due.
+ * Reads the signals and timers that have arrived for the open waits of running jobs, and records how the waits ended.
+ * The PostgreSQL step store calls this file. Between those two calls, the worker decides which signal ends which wait
+ * (see worker/steps/match-waits.ts). Waking a job never ends a wait, but only makes the job due.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import {
@@ -14,7 +15,10 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { claimParameters, isHeld, send, unserved, unservedOf } from './records.js';
 
-/** Tells a signal from its repeats, and from others. */
+/**
+ * SQL for the identity of the signal `s`. Repeats of a signal have the same identity, and a job receives only one of
+ * them.
+ */
 const IDENTITY = `s.name || E'\\t' || s.key || E'\\t' || s.id`;
 
 const micros = (time: string): string => `(date_part('epoch', ${time}) * 1000000)::bigint`;
@@ -22,10 +26,12 @@ const IS_SIGNAL = `w.signal <> '${BATCH_END}'`;
 const SOURCE = `w.signal || E'\\t' || w.key || E'\\t' || ${micros('w.since')}`;
 
 /**
- * `$1` ids, `$2` claims, `$3` offset, `$4` how many signals to read ahead, or -1 for none at all.
+ * Selects the branches of the open waits, and the signals that each job has not received yet. Parameters: `$1` job ids,
+ * `$2` claim numbers, `$3` clock offset, `$4` the number of extra signals to read for each job, or -1 to read no
+ * signals.
  *
- * The signals that a job has taken are a set, not a position: a signal of a long transaction can appear before signals that were taken
- * already. `not in` makes the server hash that set once for each job, and only when it meets a signal.
+ * Received signals are tracked as a set instead of a cursor, because a signal from a long transaction can appear behind
+ * the cursor. With `not in`, the server hashes that set once for each job, and only if it finds a signal.
  */
 const selectWaits: MakeStatement = (schema) => ({
   name: 'ratchet-check-waits',
@@ -90,7 +96,10 @@ function stateOf({ branches, sources }: Row): OpenWaitsState {
   };
 }
 
-/** `$1` ids, `$2` claims, `$3` offset, `$4` endings. */
+/**
+ * Ends waits and records their results. Parameters: `$1` job ids, `$2` claim numbers, `$3` clock offset, `$4` the
+ * endings as JSON.
+ */
 const updateWaits: MakeStatement = (schema) => ({
   name: 'ratchet-end-waits',
   text: `
