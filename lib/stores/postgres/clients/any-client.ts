@@ -1,4 +1,8 @@
-/** Whose handle is it? TypeORM is not in the list: it tells of every boundary of a transaction, and so has a way of its own. */
+/**
+ * Finds the database client (Prisma, Drizzle, pg…) that a handle from the app belongs to. The code in `transactions/`
+ * and the check of the module options call this. TypeORM is not in the list. TypeORM reports the start and end of every
+ * transaction and savepoint, so `transactions/joined-transactions.ts` handles it separately.
+ */
 import type { Client } from './client.js';
 import { drizzle } from './drizzle.js';
 import { executor } from './executor.js';
@@ -11,9 +15,10 @@ import { postgresJs } from './postgres-js.js';
 import { prisma } from './prisma.js';
 import { isEntityManager, isQueryRunner } from './typeorm.js';
 
-/** The loosest shape comes last. */
+/** The first match wins, so the clients with the least specific shape come last. */
 const CLIENTS = [prisma, drizzle, kysely, knex, mikroOrm, postgresJs, pgPromise, pg, executor];
 
+/** Returns the adapter for a handle, or `undefined` for a handle of TypeORM or of an unknown client. */
 export function clientOf(handle: unknown): Client | undefined {
   if (isQueryRunner(handle) || isEntityManager(handle)) return undefined;
   return CLIENTS.find((client) => client.owns(handle));

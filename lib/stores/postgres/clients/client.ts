@@ -1,6 +1,8 @@
 /**
- * What Ratchet needs of an app's database client: to send statements into its transactions, and to begin some for handlers.
- * Clients are known by shape and never imported: the app has one of them, in a version of its own choice.
+ * Declares what Ratchet needs from the app's database client: sending statements into the app's transactions, and
+ * beginning transactions for handlers. The other files in this folder implement this, one for each client. A *handle*
+ * is the object that the app passes. A *root handle* is the client itself, outside any transaction. Clients are
+ * recognized by their shape and never imported, because the app chooses the client and its version.
  */
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import { readOption } from '../../../support/input/option-section.js';
@@ -10,73 +12,111 @@ import type { WithStrings } from '../../../support/input/with-strings.js';
 
 export type ClientRows = Record<string, unknown>[];
 
+/** The adapter for one database client, such as Prisma or Knex. */
 export interface Client {
-  /** Of its handles, in errors. */
+  /** The name that error messages use for a handle of this client, such as `Knex instance`. */
   readonly name: string;
-  /** What to give instead of a root handle. */
+  /** Describes the object to pass instead of a root handle. In the error message, this follows the word "Pass". */
   readonly wanted: string;
-  /** The client keeps changes in memory until the commit, so the database cannot tell who made them. */
+  /** True if the client keeps changes in memory until the commit, so the database cannot tell which code made them. */
   readonly defersWrites?: boolean;
-  /** Whether it is a handle of this client, inside a transaction or not. */
+  /** True if the value is a handle of this client, whether or not the handle is inside a transaction. */
   owns(handle: unknown): boolean;
   /**
-   * `undefined` for a root handle, whose writes commit on their own.
+   * Returns the transaction of a handle. Returns `undefined` for a root handle, whose writes commit on their own.
    *
-   * @throws ForeignTransactionError when it is not for PostgreSQL.
+   * @throws ForeignTransactionError if the handle is not connected to PostgreSQL.
    */
   open(handle: unknown): ClientTransaction | undefined;
 }
 
-/** Its identities come from inside the handle, which may be one proxy for the transactions of all requests. */
+/**
+ * An open transaction of the app's client. `key`, `database` and `scope` are objects from inside the handle, because
+ * the handle itself may be a single proxy that serves the transactions of all requests.
+ */
 export interface ClientTransaction {
-  /** Calls with the same key at the same moment mean the same transaction or savepoint. */
+  /** Simultaneous calls that have the same key belong to the same transaction or savepoint. */
   readonly key: unknown;
-  /** Shared only by transactions of one database. */
+  /** An object that identifies the database. Transactions on different databases never share this object. */
   readonly database: object;
-  /** Stands for this transaction alone. For clients that let a kept handle send into whatever its connection does later. */
+  /**
+   * An object that belongs to this transaction only. It is set for clients whose handle still works after the
+   * transaction has ended, and would then send statements into the connection's next transaction.
+   */
   readonly scope?: object;
-  /** A statement that is queued behind the transaction's end may be neither sent nor refused. */
+  /** True if a statement that is queued after the COMMIT or ROLLBACK may hang, without being sent or rejected. */
   readonly dropsLate?: boolean;
   query(text: string, parameters: (string | null)[]): Promise<ClientRows>;
-  /** Where the client tells that it has ended, in whatever way. Returns the function that stops listening. */
+  /**
+   * Calls `listener` when the transaction ends, by a commit or a rollback. Returns a function that stops listening.
+   * Only set for clients that report the end.
+   */
   readonly onEnd?: (tell: () => void) => () => void;
-  /** Makes the pool close the connection when it gets it back. The transaction goes on. False: this pool cannot be told. */
+  /**
+   * Makes the pool close the connection when the connection is released. The transaction is not affected. Returns
+   * `false` if the pool does not support this.
+   */
   readonly discardOnRelease?: () => boolean;
-  /** For clients without `discardOnRelease`. It breaks the transaction, so it is only for one that Ratchet has begun and rolls back next. */
+  /**
+   * Discards the connection, for clients without `discardOnRelease`. This breaks the transaction, so use it only on a
+   * transaction that Ratchet began and is about to roll back.
+   */
   readonly discardNow?: () => Promise<unknown>;
 }
 
-/** What the module option `handlerTransactions` takes. Made by `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm` or `fromPg`. */
+/**
+ * The value of the module option `handlerTransactions`. It begins the transactions of transactional handlers and steps.
+ * Create it with `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm` or `fromPg`.
+ */
 export interface HandlerTransactionSource {
-  /** Connections of the client's pool. */
+  /** The maximum number of connections in the client's pool. */
   readonly poolSize: number;
-  /** How long `run` may take to begin a transaction, in milliseconds. @defaultValue `10_000` */
+  /**
+   * How long `run` may take to begin a transaction, in milliseconds.
+   *
+   * @defaultValue `10_000`
+   */
   readonly maxWaitMs?: number;
-  /** The client rolls a transaction back by itself after so many milliseconds. */
+  /**
+   * The time in milliseconds after which the client itself rolls a transaction back. Leave this out if the client has
+   * no such limit.
+   */
   readonly timeoutMs?: number;
-  /** A sentence for the log when `run` rejects before it has begun a transaction. */
+  /** A sentence with advice. It is added to the logged error when `run` fails to begin a transaction. */
   readonly advice?: string;
-  /** Commits when `work` resolves, and rolls back when it rejects. `isolation` is in lower case. */
+  /**
+   * Runs `work` in a new transaction. Commits if `work` resolves, and rolls back if `work` rejects. `isolation` is in
+   * lower case, such as `repeatable read`.
+   */
   run(work: (transaction: unknown) => Promise<void>, isolation: string | undefined): Promise<unknown>;
-  /** What the handler gets, where the client would let it write on after the end. `requireOpen` throws from then on. */
+  /**
+   * Wraps the transaction that the handler receives. Implement this method if the client would still accept statements
+   * after the transaction has ended. The wrapper calls `requireOpen` before each statement, and `requireOpen` throws
+   * once the transaction has ended.
+   */
   guard?(transaction: unknown, requireOpen: (statement: unknown) => void): unknown;
-  /** Sends what the client has kept in memory. */
+  /** Writes the changes that the client has kept in memory. Ratchet calls this method before the commit. */
   flush?(transaction: unknown): Promise<unknown>;
 }
 
+/** The options of `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm` and `fromPg`. */
 export interface HandlerTransactionOptions {
   /**
-   * Connections of the client's pool: two fewer transactional handlers run at once.
+   * The maximum number of connections in the client's pool. Ratchet leaves two connections free for other queries, so
+   * at most `poolSize - 2` transactional handlers run at once.
    *
-   * @defaultValue what the client tells, else `10`
+   * @defaultValue the size that the client reports, or else `10`
    */
   poolSize?: number | undefined;
 }
 
-/** That of pg, postgres.js and Knex. */
+/** The default pool size of pg, postgres.js and Knex. */
 export const DEFAULT_POOL_SIZE = 10;
 
-/** The same object with some methods replaced. The others run on the original, which may have private fields. */
+/**
+ * Returns a proxy of `original` in which some methods are replaced. All other methods are bound to `original`, because
+ * they may use private fields.
+ */
 export function withMethods<T extends object>(original: T, methods: Record<string, unknown>): T {
   return new Proxy(original, {
     get(_, key): unknown {
@@ -87,13 +127,23 @@ export function withMethods<T extends object>(original: T, methods: Record<strin
   });
 }
 
-/** @throws InvalidOptionError, which does not show what was given: a client holds its password. */
+/**
+ * Checks that a function such as `fromPg` has received a root handle.
+ *
+ * @throws InvalidOptionError if `isRoot` is false. The message does not show the argument, because a client contains
+ * the database password.
+ */
 export function requireRoot(call: string, isRoot: boolean, allowed: string): void {
   if (isRoot) return;
-  throw new InvalidOptionError([{ option: 'handlerTransactions', problem: `${call}() takes ${allowed}` }]);
+  const problem = `is invalid. The first argument of ${call}() must be ${allowed}.`;
+  throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
 }
 
-/** @throws InvalidOptionError */
+/**
+ * Returns the option `poolSize`, or else the size that the client reports, or else the default.
+ *
+ * @throws InvalidOptionError if an option is invalid.
+ */
 export function poolSizeOf(
   options: WithStrings<HandlerTransactionOptions> | undefined,
   told?: unknown,
@@ -101,7 +151,11 @@ export function poolSizeOf(
   return readSourceOptions(options, told, {}).poolSize;
 }
 
-/** Reads `poolSize`, and the options that only one client has. @throws InvalidOptionError */
+/**
+ * Reads `poolSize`, and the client-specific options that `rules` describes.
+ *
+ * @throws InvalidOptionError if an option is invalid.
+ */
 export function readSourceOptions<Rules extends RulesFor<Rules>>(
   options: WithStrings<HandlerTransactionOptions> | undefined,
   toldPoolSize: unknown,

@@ -1,6 +1,7 @@
 /**
- * Drizzle, on node-postgres or postgres.js. Statements go to the driver inside: Drizzle's logger and errors would show their
- * parameters, which hold payloads.
+ * The adapter for Drizzle on node-postgres or postgres.js, used by `any-client.ts`. Ratchet sends its statements
+ * directly to the underlying driver, because Drizzle's logger and errors would show the parameters, which contain job
+ * payloads.
  */
 import type { DrizzleHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
@@ -42,9 +43,11 @@ export const drizzle: Client = {
 };
 
 /**
- * For the module option `handlerTransactions`: `ctx.transaction` is the `tx` of `db.transaction()`.
+ * Creates the module option `handlerTransactions` for Drizzle. `ctx.transaction` is then the `tx` of
+ * `db.transaction()`.
  *
- * @throws InvalidOptionError
+ * @throws InvalidOptionError if `db` is not a Drizzle database on a `Pool` of pg or on postgres.js, or if an option is
+ * invalid.
  */
 export function fromDrizzle(
   db: DrizzleHandle,
@@ -52,21 +55,25 @@ export function fromDrizzle(
 ): HandlerTransactionSource {
   const pool = at(db, 'session', 'client');
   const isRoot = drizzle.owns(db) && !hasMethods(db, 'rollback') && (isPgPool(pool) || isSql(pool));
-  requireRoot('fromDrizzle', isRoot, 'what drizzle() returned, on a Pool of pg or on postgres.js');
+  requireRoot('fromDrizzle', isRoot, 'a database that drizzle() created on a Pool of pg or on postgres.js');
   return {
     poolSize: poolSizeOf(options, at(pool, 'options', 'max')),
     run: (work, isolationLevel) =>
       (db as Drizzle).transaction(work, isolationLevel ? { isolationLevel } : undefined),
     guard(tx: Drizzle, requireOpen) {
       const { client } = tx.session;
-      // The session is this transaction's own, and all its builders send through it.
+      // Replacing the session's client guards all query builders of this transaction. No other transaction uses this
+      // session.
       tx.session.client = isSql(client) ? guardedSql(client, requireOpen) : guardedPg(client, requireOpen);
       return tx;
     },
   };
 }
 
-/** Drizzle's own end of the transaction comes the same way as the handler's statements. */
+/**
+ * Wraps a pg client so that it rejects statements once `requireOpen` throws. Drizzle sends its own `commit` and
+ * `rollback` through the same client, so these two are allowed until the client is released.
+ */
 function guardedPg(client: PgClient, requireOpen: (statement: unknown) => void): PgClient {
   surviveLoss(client);
   let isReleased = false;

@@ -1,6 +1,7 @@
 /**
- * Anything with `query(text, parameters)` that sends into one transaction, as `wrapTransaction(tx)` of an executor of
- * @nestjs/store-kit returns it. Only the database can tell whether it does.
+ * The fallback adapter of `any-client.ts`, for any object whose `query(text, parameters)` sends statements into one
+ * transaction. An example is the result of `executor.wrapTransaction(tx)` in `@nestjs/store-kit`. The shape of such an
+ * object does not show whether a transaction is open, so only the database can check that.
  */
 import type { QueryHandle } from '../../../jobs/transaction-types.js';
 import type { Client, ClientRows } from './client.js';
@@ -8,12 +9,12 @@ import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export const executor: Client = {
   name: 'executor',
-  wanted: 'what executor.wrapTransaction(tx) returns',
+  wanted: 'the result of executor.wrapTransaction(tx)',
   owns: (handle) => hasMethods(handle, 'query') && !hasMethods(handle, 'createQueryBuilder'),
   open(handle: QueryHandle) {
     if (hasMethods(handle, 'wrapTransaction')) return undefined;
     return {
-      // It may send into another transaction for each caller.
+      // Every call gets a new key, because the same object may use a different transaction for each caller.
       key: Symbol(),
       database: handle,
       async query(text, parameters) {

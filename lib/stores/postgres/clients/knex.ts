@@ -1,4 +1,7 @@
-/** Knex: a transaction. Statements go to its connection: `raw()` rewrites their text, and `postProcessResponse` their answers. */
+/**
+ * The adapter for Knex, used by `any-client.ts` and `mikro-orm.ts`. Ratchet sends its statements directly to the
+ * transaction's connection, because `raw()` would rewrite the SQL, and `postProcessResponse` would change the results.
+ */
 import type { KnexHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -34,14 +37,14 @@ export const knex: Client = {
       key: client,
       database: client.config,
       async query(text, parameters) {
-        // That of a transaction always gives the same one, and wants no release.
+        // The client of a transaction always returns the same connection, and that connection needs no release.
         connection ??= await client.acquireConnection();
         if (isCompleted()) throw TransactionNotActiveError.ended();
         return (await connection.query(text, parameters)).rows;
       },
       onEnd: (tell) => whenIdle(connection, tell),
       discardOnRelease() {
-        // Knex sets this itself when a connection fails, and its pool then replaces the connection.
+        // Knex sets this same property when a connection fails, and its pool then replaces the connection.
         if (connection) Object.assign(connection, { __knex__disposed: 'the server is read-only' });
         return connection !== undefined;
       },
@@ -50,15 +53,15 @@ export const knex: Client = {
 };
 
 /**
- * For the module option `handlerTransactions`: `ctx.transaction` is a `Knex.Transaction`.
+ * Creates the module option `handlerTransactions` for Knex. `ctx.transaction` is then a `Knex.Transaction`.
  *
- * @throws InvalidOptionError
+ * @throws InvalidOptionError if `db` is not an instance that `knex()` returned, or if an option is invalid.
  */
 export function fromKnex(
   db: KnexHandle,
   options?: WithStrings<HandlerTransactionOptions>,
 ): HandlerTransactionSource {
-  requireRoot('fromKnex', knex.owns(db) && !db.isTransaction, 'what knex() returned');
+  requireRoot('fromKnex', knex.owns(db) && !db.isTransaction, 'the instance that knex() returned');
   return {
     poolSize: poolSizeOf(options, at(db, 'client', 'pool', 'max')),
     run: (work, isolationLevel) => (db as Knex).transaction(work, { isolationLevel }),

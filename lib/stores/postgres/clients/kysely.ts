@@ -1,4 +1,8 @@
-/** Kysely: a transaction, controlled or not. Statements pass by the app's plugins, which rename columns and parse texts. */
+/**
+ * The adapter for Kysely's callback transactions and controlled transactions, used by `any-client.ts` and
+ * `mikro-orm.ts`. Ratchet's statements bypass the app's plugins, because plugins can rename columns and parse strings
+ * in the results.
+ */
 import type { KyselyHandle } from '../../../jobs/transaction-types.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
 import {
@@ -44,7 +48,7 @@ export const kysely: Client = {
       scope: executor,
       database: executor.adapter,
       async query(sql, parameters) {
-        // As CompiledQuery.raw() makes it.
+        // This object has the same shape as the query node that `CompiledQuery.raw()` creates.
         const query = { kind: 'RawNode', sqlFragments: [sql], parameters: [] };
         return (await plain.executeQuery({ sql, parameters, query, queryId: { queryId: 'ratchet' } })).rows;
       },
@@ -54,24 +58,26 @@ export const kysely: Client = {
 };
 
 /**
- * Kysely hides its pool, but newer versions close a connection whose rollback has failed. The rollback is still sent, so that older
- * versions get a clean connection back. Ending the session instead would end the process, because Kysely listens for no errors.
+ * Makes the next rollback on a connection throw, so that Kysely discards the connection. Kysely hides its pool, but
+ * newer versions close a connection whose rollback has failed. The rollback is still sent, so that older versions get a
+ * clean connection back. Terminating the session instead would crash the process, because Kysely does not listen for
+ * connection errors.
  */
 function failRollback(connection: Connection): void {
   const { executeQuery } = connection;
   connection.executeQuery = async (compiled, ...rest) => {
     connection.executeQuery = executeQuery;
     const result = await connection.executeQuery(compiled, ...rest);
-    if (compiled.sql === 'rollback') throw new Error('Ratchet gives this connection up');
+    if (compiled.sql === 'rollback') throw new Error('Ratchet is discarding this connection on purpose.');
     return result;
   };
 }
 
 /**
- * For the module option `handlerTransactions`: `ctx.transaction` is a `Transaction` of Kysely. Kysely hides its pool: give
- * `poolSize` unless that has 10 connections.
+ * Creates the module option `handlerTransactions` for Kysely. `ctx.transaction` is then a Kysely `Transaction`. Ratchet
+ * cannot read the size of Kysely's pool, so set `poolSize` unless the pool has 10 connections.
  *
- * @throws InvalidOptionError
+ * @throws InvalidOptionError if `db` is not a Kysely instance outside a transaction, or if an option is invalid.
  */
 export function fromKysely(
   db: KyselyHandle,

@@ -1,4 +1,7 @@
-/** MikroORM: an EntityManager inside a transaction, which is one of Knex in version 6 and one of Kysely in version 7. */
+/**
+ * The adapter for MikroORM, used by `any-client.ts`. An EntityManager wraps a Knex transaction in MikroORM 6 and a
+ * Kysely transaction in MikroORM 7, so this adapter delegates to one of those two adapters.
+ */
 import type { MikroOrmHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError } from '../../../errors/enqueue-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -21,7 +24,7 @@ interface Manager extends MikroOrmHandle {
 }
 
 export const mikroOrm: Client = {
-  name: 'EntityManager of MikroORM',
+  name: 'MikroORM EntityManager',
   wanted: 'the em that em.transactional() hands to its callback',
   defersWrites: true,
   owns: (handle) => hasMethods(handle, 'getTransactionContext'),
@@ -29,23 +32,23 @@ export const mikroOrm: Client = {
     const inner = em.getTransactionContext();
     if (!inner) return undefined;
     const client = [knex, kysely].find((one) => one.owns(inner));
-    if (!client) throw new ForeignTransactionError('database of a MikroORM driver without SQL');
+    if (!client) throw new ForeignTransactionError('database of a non-SQL MikroORM driver');
     return client.open(inner);
   },
 };
 
 /**
- * For the module option `handlerTransactions`: `ctx.transaction` is a fork of the EntityManager, which is flushed when the handler
- * returns.
+ * Creates the module option `handlerTransactions` for MikroORM. `ctx.transaction` is then a fork of the EntityManager.
+ * Ratchet flushes the fork when the handler returns.
  *
- * @throws InvalidOptionError
+ * @throws InvalidOptionError if `orm` is neither a MikroORM instance nor an EntityManager, or if an option is invalid.
  */
 export function fromMikroOrm(
   orm: MikroOrmHandle | { readonly em: MikroOrmHandle },
   options?: WithStrings<HandlerTransactionOptions>,
 ): HandlerTransactionSource {
   const em = (at(orm, 'em') ?? orm) as Manager;
-  requireRoot('fromMikroOrm', mikroOrm.owns(em), 'an instance of MikroORM, or its EntityManager');
+  requireRoot('fromMikroOrm', mikroOrm.owns(em), 'an instance of MikroORM or its EntityManager');
   return {
     poolSize: poolSizeOf(options, at(em.config.get('pool'), 'max')),
     run: (work, isolationLevel) => em.fork().transactional(work, { isolationLevel }),

@@ -1,13 +1,18 @@
-/** pg-promise: the `t` of `db.tx()`. Its database object and its tasks have the same methods, but are in no transaction. */
+/**
+ * The adapter for pg-promise, used by `any-client.ts`. The app passes the `t` of `db.tx()`. The database object and
+ * plain tasks have the same methods as `t`, but are not inside a transaction.
+ */
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { Client, ClientRows } from './client.js';
 import { hasMethods } from '../../../support/input/shapes.js';
 import { pg } from './pg.js';
 
 interface PgPromiseHandle {
-  /** A task or transaction has this context. `finish` is the time at which it ended. */
+  /** Only tasks and transactions have this context. `finish` is the time at which the task or transaction ended. */
   readonly ctx?: { readonly inTransaction?: boolean; readonly finish?: unknown };
-  /** The result of `db.connect()` has this client of pg, on which the app may have sent BEGIN. */
+  /**
+   * The underlying pg client, which only the result of `db.connect()` has. The app may have sent BEGIN on this client.
+   */
   readonly client?: unknown;
   query(statement: { text: string; values: unknown[] }): Promise<ClientRows>;
 }
@@ -23,9 +28,9 @@ export const pgPromise: Client = {
       key: ctx,
       database: ctx,
       async query(text, values) {
-        // A kept handle of a nested transaction would send into the outer one.
+        // After a nested transaction has ended, its handle would send statements into the outer transaction.
         if (ctx.finish) throw TransactionNotActiveError.ended();
-        // In this form the server binds the values, and pg-promise does not format the text.
+        // With `{ text, values }`, the server binds the values, and pg-promise does not format the SQL.
         return handle.query({ text, values });
       },
     };

@@ -1,4 +1,7 @@
-/** node-postgres: a client after `BEGIN`. Drizzle and Knex have one inside, and its socket tells when a transaction ends. */
+/**
+ * The adapter for node-postgres, used by `any-client.ts`. The app passes a client on which it has sent `BEGIN`.
+ * Drizzle, Knex, pg-promise and TypeORM have a pg client inside, so the code for those clients reuses these helpers.
+ */
 import type { EventEmitter } from 'node:events';
 import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
 import type { WithStrings } from '../../../support/input/with-strings.js';
@@ -15,16 +18,19 @@ import {
 import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export interface PgClient extends EventEmitter {
-  /** Not of pg-native. */
+  /** The protocol connection. A client of pg-native does not have one. */
   readonly connection?: EventEmitter;
   readonly readyForQuery?: boolean;
-  /** Not of older versions: there the database refuses the write. */
+  /**
+   * Older versions of pg lack this method. With those, a missing transaction is only noticed by the database, which
+   * then writes nothing.
+   */
   getTransactionStatus?(): string | null;
   query(...given: unknown[]): Promise<{ rows: ClientRows }>;
   release(destroy?: boolean): void;
 }
 
-/** The server's status of a connection without a transaction. */
+/** The status that the server reports for a connection that is not in a transaction. */
 const IDLE = 'I';
 
 export const pg: Client = {
@@ -53,15 +59,21 @@ export function pgTransaction(client: PgClient): ClientTransaction {
 }
 
 /**
- * Only the borrower can pass an error to `release()`. But the pool also closes a client that has reached `maxUses`, whose default is
- * Infinity. False: the client belongs to no pool.
+ * Makes pg's pool close a client when the client is released. Returns `false` if the client does not belong to a pool.
+ *
+ * Passing an error to `release()` would do this, but only the app calls `release()`. The pool also closes a client
+ * whose use count has reached `maxUses`, which is Infinity by default.
  */
 export function discardOnRelease(client: object): boolean {
   Object.assign(client, { _poolUseCount: Infinity });
   return hasMethods(client, 'release');
 }
 
-/** Tells once: a busy connection ends many more transactions before the database has answered about this one. */
+/**
+ * Calls `onIdle` when the client's current transaction ends, and returns a function that stops listening. `onIdle` is
+ * called only once, because a busy connection can end many more transactions while Ratchet is still querying the result
+ * of the first.
+ */
 export function whenIdle(client: PgClient | undefined, tell: () => void): () => void {
   const connection = client?.connection;
   const stop = (): void => void connection?.off('readyForQuery', listener);
@@ -76,12 +88,18 @@ export function whenIdle(client: PgClient | undefined, tell: () => void): () => 
 
 const ignore = (): void => undefined;
 
-/** A pool does not listen to the clients that it has handed out: the loss of one would end the process. Its statements fail all the same. */
+/**
+ * Adds an `error` listener, so that a lost connection does not crash the process. A pool does not listen to clients
+ * that are checked out. The statements on a lost connection still fail.
+ */
 export function surviveLoss(client: PgClient): void {
   client.off('error', ignore).on('error', ignore);
 }
 
-/** Its `query`, refused once `requireOpen` throws. Not async: a cursor is answered with itself. */
+/**
+ * Returns a replacement for `client.query` that rejects statements once `requireOpen` throws. The replacement is not
+ * async, because `query(cursor)` must return the cursor itself and not a promise.
+ */
 export function guardedQuery(client: PgClient, requireOpen: (statement: unknown) => void) {
   return (...given: unknown[]): unknown => {
     try {
@@ -97,9 +115,10 @@ export function guardedQuery(client: PgClient, requireOpen: (statement: unknown)
 }
 
 /**
- * For the module option `handlerTransactions`: `ctx.transaction` is a client of the pool, after `BEGIN`.
+ * Creates the module option `handlerTransactions` for node-postgres. `ctx.transaction` is then a client from `pool`, on
+ * which `BEGIN` has been sent.
  *
- * @throws InvalidOptionError
+ * @throws InvalidOptionError if `pool` is not a `Pool` of pg, or if an option is invalid.
  */
 export function fromPg(
   pool: { readonly totalCount: number; connect(): Promise<unknown> },

@@ -1,4 +1,7 @@
-/** postgres.js: what `sql.begin()` hands to its callback. Drizzle may have one inside. */
+/**
+ * The adapter for postgres.js, used by `any-client.ts` and `drizzle.ts`. The app passes the `sql` that `sql.begin()`
+ * gives to its callback.
+ */
 import { type Client, type ClientRows, type ClientTransaction, withMethods } from './client.js';
 import { hasMethods } from '../../../support/input/shapes.js';
 
@@ -8,7 +11,7 @@ export interface Sql {
 }
 
 export const postgresJs: Client = {
-  name: 'sql of postgres.js',
+  name: 'postgres.js client',
   wanted: 'the sql that sql.begin() hands to its callback',
   owns: (handle) => hasMethods(handle, 'unsafe'),
   open: (sql: Sql) => (hasMethods(sql, 'savepoint') ? sqlTransaction(sql) : undefined),
@@ -21,15 +24,16 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
     key,
     scope: key,
     database: key,
-    // Version 3 does.
+    // In postgres.js 3, a statement that is queued after the end of the transaction may never settle.
     dropsLate: true,
     query: async (text, parameters) => [...(await sql.unsafe(text, parameters))],
-    // The session must end between two statements. Version 3 keeps the error of a statement that is cut off, and throws it uncaught later.
+    // This timeout ends the session between two statements. If a running statement were cut off instead, postgres.js 3
+    // would keep the error and later throw it as an uncaught exception.
     discardNow: async () => sql.unsafe('set local idle_in_transaction_session_timeout = 1'),
   };
 }
 
-/** The two methods that Drizzle calls, refused once `requireOpen` throws. */
+/** Wraps the two methods of `sql` that Drizzle calls, so that they fail once `requireOpen` throws. */
 export function guardedSql(sql: Sql, requireOpen: (statement: unknown) => void): Sql {
   return withMethods(sql, {
     unsafe(text: string, ...rest: unknown[]) {

@@ -1,4 +1,7 @@
-/** Prisma 6 and 7, also with `$extends`: the client of an interactive transaction. It does not tell of its end. */
+/**
+ * The adapter for Prisma 6 and 7, including clients made with `$extends`, used by `any-client.ts`. The app passes the
+ * client of an interactive transaction. Prisma does not report when a transaction ends, so this adapter has no `onEnd`.
+ */
 import type { PrismaHandle } from '../../../jobs/transaction-types.js';
 import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { accept } from '../../../support/input/reader.js';
@@ -17,14 +20,15 @@ import { at, hasMethods } from '../../../support/input/shapes.js';
 /** The options of {@link fromPrisma}. */
 export interface PrismaTransactionOptions extends HandlerTransactionOptions {
   /**
-   * Prisma rolls the transaction of a handler or step back after this time, and the attempt fails. Set it where a proxy limits
-   * transactions, as Prisma Accelerate does.
+   * The time after which Prisma rolls back the transaction of a handler or step. The attempt then fails. Set this
+   * option if a proxy, such as Prisma Accelerate, limits how long a transaction may take.
    *
-   * @defaultValue `2_147_483_647` ms, so that only the timeout of the job counts
+   * @defaultValue `2_147_483_647` ms, so that only the job's timeout applies
    */
   timeout?: Duration | undefined;
   /**
-   * How long Prisma waits for a connection for the transaction. After that the job is released, which does not use a retry.
+   * How long Prisma waits for a connection to begin the transaction. After this time the job is released and runs again
+   * later, which does not use a retry.
    *
    * @defaultValue `'10s'`
    */
@@ -38,20 +42,26 @@ interface Prisma extends PrismaHandle {
   $transaction(work: (tx: unknown) => Promise<void>, options: object): Promise<unknown>;
 }
 
-/** Where a transaction's client says which one it is: with savepoints, and in versions without them. */
+/**
+ * Prisma identifies the transaction of a client with one of these symbols. Versions that support savepoints use
+ * `SCOPE`, and older versions use `ID`.
+ */
 const SCOPE = Symbol.for('prisma.client.transaction.scope_context');
 const ID = Symbol.for('prisma.client.transaction.id');
 
-/** Prisma ends a transaction after 5 s, and waits 2 s for a connection. A handler has the timeout of its job. */
+/**
+ * These two defaults replace Prisma's own, which end a transaction after 5 s and wait 2 s for a connection. A handler
+ * should only be limited by the timeout of its job.
+ */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 const DEFAULT_MAX_WAIT_MS = 10_000;
 const timeLimit = accept.durationIn(
   1,
   MAX_TIMER_MS,
-  `for fromPrisma, a duration of 1 to ${MAX_TIMER_MS} ms, such as '15s'`,
+  `a duration of 1 to ${MAX_TIMER_MS} ms for fromPrisma, such as '15s'`,
 );
 
-/** Every role may do this. */
+/** Terminates the current session. Every database role may do this without an extra grant. */
 const END_OWN_SESSION = 'select pg_terminate_backend(pg_backend_pid())::text';
 
 const ISOLATIONS: Readonly<Record<string, string>> = {
@@ -75,16 +85,18 @@ export const prisma: Client = {
       key: scope ?? at(tx, ID) ?? Symbol(),
       database,
       async query(text, parameters) {
-        // Prisma would send what comes after the end of a nested transaction into the outer one.
+        // After a nested transaction has ended, Prisma would send its statements into the outer transaction.
         if (Array.isArray(openScopes) && !openScopes.includes(at(scope, 'scopeId')))
           throw TransactionNotActiveError.ended();
         const rows = (await tx.$queryRawUnsafe(text, ...parameters)) as ClientRows;
-        // It rolls a nested one back in two statements, and our first may land between them. A round trip later the scope shows that.
+        // Prisma rolls back a nested transaction with two statements, and Ratchet's first statement may run between the
+        // two. After one more round trip, `openScopes` shows whether that rollback has happened.
         if (mayBeOvertaken) await tx.$queryRawUnsafe('select 1');
         mayBeOvertaken = false;
         return rows;
       },
-      // Older adapters do not listen for the loss of a connection in use, which would end the process.
+      // Before Prisma 7, adapters do not listen for errors on a connection in use, so terminating the session would
+      // crash the process.
       discardNow:
         parseInt(tx._clientVersion ?? '', 10) >= 7
           ? async () => tx.$queryRawUnsafe(END_OWN_SESSION)
@@ -94,10 +106,11 @@ export const prisma: Client = {
 };
 
 /**
- * For the module option `handlerTransactions`: `ctx.transaction` is the `tx` of `prisma.$transaction()`, without Prisma's time
- * limit unless you set `timeout`. Give `poolSize` unless the client uses `@prisma/adapter-pg`.
+ * Creates the module option `handlerTransactions` for Prisma. `ctx.transaction` is then the `tx` of
+ * `prisma.$transaction()`. The transaction has no time limit of its own unless you set `timeout`. Set `poolSize` unless
+ * the client uses `@prisma/adapter-pg`, whose pool size Ratchet can read.
  *
- * @throws InvalidOptionError
+ * @throws InvalidOptionError if `client` is not a `PrismaClient`, or if an option is invalid.
  */
 export function fromPrisma(
   client: PrismaHandle,
@@ -115,7 +128,8 @@ export function fromPrisma(
     maxWaitMs: maxWait,
     timeoutMs: timeout,
     advice:
-      'If Prisma rejects the time limits of the transaction, as Accelerate does, set them: fromPrisma(prisma, { timeout, maxWait }).',
+      'If Prisma rejects the time limits of the transaction, as Accelerate does, ' +
+      'set them with fromPrisma(prisma, { timeout, maxWait }).',
     run: (work, isolation) =>
       (client as Prisma).$transaction(work, {
         timeout,

@@ -1,17 +1,17 @@
 /**
- * What we use of TypeORM, 0.3 and 1.x, by shape: two copies of the package in one process must both work, so nothing here
- * asks `instanceof`.
+ * Describes the parts of TypeORM 0.3 and 1.x that the code in `transactions/` uses. Objects are recognized by their
+ * shape and never with `instanceof`, because a process may have loaded two copies of TypeORM.
  */
 
-/** A QueryRunner: one connection, perhaps inside a transaction. */
+/** A TypeORM QueryRunner, which is one connection that may be inside a transaction. */
 export interface QueryRunnerShape {
   readonly isTransactionActive: boolean;
   readonly isReleased: boolean;
-  /** The client of pg, once the runner is connected. */
+  /** The underlying pg client. It is set once the runner is connected. */
   readonly databaseConnection?: object;
-  /** 1.x. */
+  /** The runner's DataSource in TypeORM 1.x. */
   readonly dataSource?: DataSourceShape;
-  /** 0.3. */
+  /** The runner's DataSource in TypeORM 0.3. */
   readonly connection?: DataSourceShape;
   query(
     text: string,
@@ -21,16 +21,16 @@ export interface QueryRunnerShape {
 }
 
 export interface DataSourceShape {
-  /** Emptied and filled again by `initialize()`. */
+  /** `DataSource.initialize()` rebuilds this list, which removes Ratchet's subscriber. */
   readonly subscribers: SubscriberShape[];
   readonly options: { readonly type: string };
-  /** Knows the database's name when it was given within a URL, too. */
+  /** The driver knows the name of the database, even if the name was only given as part of a URL. */
   readonly driver?: { readonly database?: unknown };
 }
 
 /**
- * The events of an EntitySubscriber that we hear. TypeORM awaits promises: a rejection, or a throw, after the commit would
- * reject a committed transaction.
+ * The EntitySubscriber events that Ratchet listens to. The `after…` listeners must not throw or reject, because TypeORM
+ * awaits them and would report a committed transaction as failed.
  */
 export interface SubscriberShape {
   beforeTransactionStart?(event: { readonly queryRunner: object }): Promise<void> | undefined;
@@ -52,7 +52,7 @@ export function isQueryRunner(value: unknown): value is QueryRunnerShape {
   );
 }
 
-/** An EntityManager; its `queryRunner` is undefined outside a transaction. */
+/** True if the value is an EntityManager. Outside a transaction, the manager's `queryRunner` is undefined. */
 export function isEntityManager(
   value: unknown,
 ): value is { readonly queryRunner: QueryRunnerShape | undefined } {

@@ -1,22 +1,28 @@
-/** Turns errors of PostgreSQL, poolers and sockets into a `StoreError` that says what is known of the statement. */
+/**
+ * Turns an error from PostgreSQL, a pooler or a socket into a `StoreError`. The kind of that error says whether the
+ * statement may have taken effect, and whether a retry can help. The whole PostgreSQL store classifies its errors here.
+ */
+import { asSentence, withFullStop } from '../../../errors/wording.js';
 import { StoreError, type StoreFaultKind } from '../../../store/store-fault.js';
 import { UNCHECKED_GENERATION } from '../failover/generation.js';
 import { tlsFixOf } from './tls-faults.js';
 
-/** What drivers put on their errors: pg itself, and TypeORM's QueryFailedError around it. */
+/** The fields of an error from pg, or from the QueryFailedError in which TypeORM wraps such an error. */
 export interface DriverError {
   readonly message: string;
   readonly code?: string;
-  /** Of an answer, in the language of whoever gave it. */
+  /**
+   * Only set if the error is a reply from a server or pooler. The value may be translated into the server's language.
+   */
   readonly severity?: string;
-  /** Where in its source PostgreSQL raised it. Poolers name none. */
+  /** The function in PostgreSQL's source code that raised the error. Errors from poolers do not have this field. */
   readonly routine?: string;
   readonly constraint?: string;
-  /** Of a socket's error. */
+  /** The system call that failed. Only socket errors have this field. */
   readonly syscall?: string;
 }
 
-/** The socket could not be opened: the statement was never sent. */
+/** The error codes for a socket that could not be opened, so the statement was never sent. */
 const NOT_CONNECTED = new Set([
   'ECONNREFUSED',
   'ENOTFOUND',
@@ -25,13 +31,22 @@ const NOT_CONNECTED = new Set([
   'ENETUNREACH',
   'ENOENT',
 ]);
-/** Refused while connecting: a login, a database, a server that starts or is full. */
+/**
+ * The SQLSTATEs with which a server rejects a new connection: a failed login, an unknown database, too many
+ * connections, or a server that is still starting.
+ */
 const AT_CONNECT = /^(28...|3D000|53300|57P03)$/;
-/** SQLSTATEs of sessions and servers that end, and of a COMMIT whose end the server itself does not know. */
+/**
+ * The SQLSTATEs that can mean that the session or the server is ending. 40003 is included too, and means that the
+ * server itself does not know whether a COMMIT succeeded.
+ */
 const OF_AN_END = /^(08...|25P03|25P04|40003|57P0.|58...|XX...)$/;
-/** PgBouncer gives the first to nearly everything, Supavisor the second. */
+/** PgBouncer reports nearly all of its own errors as 08P01, and Supavisor reports them as XX000. */
 const OF_POOLERS = new Set(['08P01', 'XX000']);
-/** What PostgreSQL would have said, where a pooler's words show that nothing reached a server. */
+/**
+ * Maps the message of a pooler to the SQLSTATE that PostgreSQL would use for the same problem. All of these messages
+ * mean that the statement never reached a server.
+ */
 const POOLER_WORDS: readonly (readonly [RegExp, string])[] = [
   [
     /authentication failed|login rejected|no such user|user not found|(SSL|TLS) .*required|is insecure/i,
@@ -42,24 +57,30 @@ const POOLER_WORDS: readonly (readonly [RegExp, string])[] = [
   [/query_wait_timeout|no more connections allowed|max client/i, '53300'],
   [/server login has been failing|cannot connect to server|client_login_timeout/i, '57P03'],
 ];
-/** What a person can do, where the SQLSTATE knows. */
+/**
+ * The advice that is added to the error message for a SQLSTATE. No advice may contain the word "options", because
+ * `refusesOptions` searches the finished message for that word.
+ */
 const MENDS: readonly (readonly [RegExp, string])[] = [
-  [/^28...$/, "check the role's login and password"],
-  [/^3D000$/, 'create the database, or correct its name'],
-  [/^42501$/, 'grant the role what it needs to use the schema'],
+  [/^28...$/, 'Check the user name and password of the database role.'],
+  [/^3D000$/, 'Create the database, or correct its name.'],
+  [/^42501$/, 'Grant the database role the privileges that it needs to use the schema.'],
   [
     /^(42P07|42723)$/,
-    'give Ratchet a schema of its own (the option schema), or drop what is left of its tables',
+    "Give Ratchet a schema of its own with the option schema, or drop the leftovers of Ratchet's tables.",
   ],
-  [/^22P05$/, 'leave the character out, or use a database in UTF8'],
-  [/^25P02$/, 'an earlier statement of this transaction has failed: look for its error, and roll back'],
-  [/^25006$/, 'Ratchet has to write: it needs the primary server, and a transaction that is not READ ONLY'],
-  [/^(3F000|42P01|42703|42883)$/, 'check the name of the schema, and that its migrations have been run'],
+  [/^22P05$/, 'Remove the character, or use a database with the encoding UTF8.'],
+  [/^25P02$/, 'An earlier statement of this transaction has failed. Look for that error, and roll back.'],
+  [/^25006$/, 'Ratchet must write, so it needs the primary server and a transaction that is not READ ONLY.'],
+  [
+    /^(3F000|42P01|42703|42883)$/,
+    'Check that the schema name is correct, and that its migrations have been run.',
+  ],
 ];
-/** The socket was lost on the way. */
+/** The error codes for a socket that broke after it was opened, so the statement may have been sent. */
 const CONNECTION_LOST = new Set(['ECONNRESET', 'EPIPE', 'ETIMEDOUT', 'ECONNABORTED', 'ERR_STREAM_DESTROYED']);
 
-/** Exact SQLSTATEs that differ from their class. */
+/** The fault kind for single SQLSTATEs. These entries take precedence over `BY_CLASS`. */
 const BY_STATE: Readonly<Record<string, StoreFaultKind>> = {
   '40003': 'unknown',
   '08001': 'unavailable',
@@ -76,6 +97,7 @@ const BY_STATE: Readonly<Record<string, StoreFaultKind>> = {
   [UNCHECKED_GENERATION]: 'unavailable',
 };
 
+/** The fault kind for each SQLSTATE class, which is the first two characters of the code. */
 const BY_CLASS: Readonly<Record<string, StoreFaultKind>> = {
   '08': 'unknown',
   '22': 'bad_row',
@@ -87,26 +109,32 @@ const BY_CLASS: Readonly<Record<string, StoreFaultKind>> = {
   '58': 'unavailable',
 };
 
-/** Not 53400: a statement that exceeds `temp_file_limit` does so on a healthy server too. */
+/**
+ * The SQLSTATEs of a server that lacks resources. 53400 is left out, because a statement can exceed `temp_file_limit`
+ * on a healthy server too.
+ */
 const LACK_OF_RESOURCES = /^(53[0-3]00|580[03]0)$/;
 /**
- * PostgreSQL reports an exceeded disk quota as an internal error, a read-only file system as a missing privilege, and the end of
- * its transaction ids as a program limit. A missing file may be its own, or one that a handler has named. Only the routine that raised
- * such an error tells it from the error of a row.
+ * The SQLSTATEs that can hide a lack of resources. PostgreSQL reports an exceeded disk quota as an internal error, a
+ * read-only file system as a missing privilege, and exhausted transaction ids as a program limit. A missing file may be
+ * a data file of the server, or a file that a handler has named. Only the `routine` of such an error shows whether the
+ * server or a single row is the cause.
  */
 const MISLEADING_STATES = new Set(['XX000', '42501', '54000', '58P01', '58P02']);
 const STORAGE_ROUTINES =
   /^(md(zero)?extend|mdwritev?|mdcreate|mdopenfork|GetNew(TransactionId|MultiXactId))$/;
 
-/** Whether the error of a driver says that the server lacks disk, memory, connections or transaction ids. */
+/** True if a driver error says that the server lacks disk space, memory, connections or transaction ids. */
 export function lacksResources(error: unknown): boolean {
   const { code = '', routine = '' } = read(error);
   return LACK_OF_RESOURCES.test(code) || (MISLEADING_STATES.has(code) && STORAGE_ROUTINES.test(routine));
 }
 
 /**
- * What the error of a statement means. Only this file decides it, and by two questions before any code: had anything been sent
- * (if not, see {@link toConnectError}), and is the session over? The last words of a session say nothing of its last statement.
+ * Returns the fault kind for the error of a statement. If nothing was sent yet, use {@link toConnectError} instead.
+ *
+ * An error that ends the session is `unknown` regardless of its code, unless the code means a rejected connection. Such
+ * an error says why the session ended, but not whether the last statement was committed.
  */
 export function classifyFault(error: unknown): StoreFaultKind {
   const fault = read(error);
@@ -114,16 +142,22 @@ export function classifyFault(error: unknown): StoreFaultKind {
   return endsSession(fault) && !AT_CONNECT.test(stateOf(fault)) ? 'unknown' : byCode(fault);
 }
 
-/** The server has said no to a statement, whatever it said (a trigger may raise anything), and the session goes on. */
+/**
+ * True if the server rejected a statement and kept the session open. The code can be anything, because a trigger can
+ * raise any SQLSTATE.
+ */
 export function isRefusal(error: unknown): boolean {
   const fault = read(error);
   const { severity, code = '' } = fault;
   if (severity === undefined || endsSession(fault)) return false;
-  // In another language the severity tells nothing.
+  // A server in another language translates the severity, so the code must decide in that case.
   return severity === 'ERROR' || !OF_AN_END.test(code);
 }
 
-/** A RAISE in a trigger and a row security policy are about a row, whatever their code. */
+/**
+ * Decides whether a row or the database setup caused a rejection. A RAISE in a trigger and a row security policy always
+ * concern a row, regardless of their code.
+ */
 function refusalOf({ code = '', routine }: DriverError): 'row' | 'set_up' {
   const ofRow = routine === 'exec_stmt_raise' || routine === 'ExecWithCheckOptions';
   return ofRow || !/^(3F|42)/.test(code) ? 'row' : 'set_up';
@@ -139,7 +173,10 @@ function isOfPooler({ code = '', routine }: DriverError): boolean {
   return OF_POOLERS.has(code) && routine === undefined;
 }
 
-/** The code by which it is judged. All that is known of a pooler's other errors is that the connection has failed. */
+/**
+ * Returns the code by which an error is classified. A pooler's error is translated by its message. If the message is
+ * not recognized, the error counts as a connection failure (08006).
+ */
 function stateOf(fault: DriverError): string {
   if (!isOfPooler(fault)) return fault.code ?? '';
   return POOLER_WORDS.find(([words]) => words.test(fault.message))?.[1] ?? '08006';
@@ -158,7 +195,7 @@ function byCode(fault: DriverError): StoreFaultKind {
   return BY_STATE[code] ?? (/^[0-9A-Z]{5}$/.test(code) ? BY_CLASS[code.slice(0, 2)] : undefined) ?? 'fatal';
 }
 
-/** pg and its pool report a lost connection without a code. */
+/** Classifies an error by its message, because pg and its pool report a lost connection without a code. */
 function byMessage(message: string): StoreFaultKind {
   if (
     /when trying to connect|connection timeout|timeout expired|not established|not connected/i.test(message)
@@ -171,17 +208,23 @@ function byMessage(message: string): StoreFaultKind {
   return 'fatal';
 }
 
-/** The error of a statement as a {@link StoreError}, its cause kept; what the store itself says stays as it is. */
+/**
+ * Converts the error of a statement to a {@link StoreError}, and keeps the original as `cause`. The store's own errors
+ * are returned unchanged.
+ */
 export function toStoreError(error: unknown): StoreError {
   const fault = read(error);
   if (fault.code === 'STORE_FAULT' || fault.code === 'STORE_CLOSED') return error as StoreError;
   const kind = classifyFault(error);
   const refused = isRefusal(error) ? refusalOf(fault) : undefined;
-  const what = refused ? 'the database refused a statement' : whatHappened(kind, stateOf(fault));
+  const what = refused ? 'The database rejected a statement' : whatHappened(kind, stateOf(fault));
   return new StoreError(kind, wordsOf(what, fault), fault.code, { cause: error, refused });
 }
 
-/** The same for what went wrong before a statement was sent: nothing is in doubt, and no row is to blame. */
+/**
+ * Converts an error that happened before a statement was sent to a {@link StoreError}. The kind is never `unknown` or
+ * `bad_row`, because the database has not received any row.
+ */
 export function toConnectError(error: unknown): StoreError {
   const fault = read(error);
   if (fault.code === 'STORE_FAULT' || fault.code === 'STORE_CLOSED') {
@@ -191,30 +234,36 @@ export function toConnectError(error: unknown): StoreError {
   }
   const kind = ['fatal', 'bad_row'].includes(byCode(fault)) ? 'fatal' : 'unavailable';
   const what =
-    fault.severity === undefined ? 'the database cannot be reached' : 'the database refused the connection';
+    fault.severity === undefined ? 'The database cannot be reached' : 'The database refused the connection';
   return new StoreError(kind, wordsOf(what, fault), fault.code, { cause: error });
 }
 
-/** The error for a connection that is known to lead to a read-only server, before a write has been tried on it. */
+/**
+ * Creates the error for a connection that is known to lead to a read-only server, before any write has been tried.
+ *
+ * @param connection - Describes the connection, such as `a connection of the pool`. The message starts with this.
+ */
 export function readOnlyFault(whose: string): StoreError {
   return new StoreError(
     'unavailable',
-    `STORE_FAULT: ${whose} leads to a read-only server (25006). After a failover, this is the old primary. Ratchet needs the current primary.`,
+    `STORE_FAULT: ${asSentence(`${whose} leads to a read-only server (25006)`)} ` +
+      'After a failover, this is the old primary. Ratchet needs the current primary.',
     '25006',
   );
 }
 
 function whatHappened(kind: StoreFaultKind, code: string): string {
-  if (kind === 'unknown') return 'the connection to the database broke';
-  if (code === '' ? kind === 'unavailable' : NOT_CONNECTED.has(code)) return 'the database cannot be reached';
-  return AT_CONNECT.test(code) ? 'the database refused the connection' : 'the database refused a statement';
+  if (kind === 'unknown') return 'The connection to the database was lost';
+  if (code === '' ? kind === 'unavailable' : NOT_CONNECTED.has(code)) return 'The database cannot be reached';
+  return AT_CONNECT.test(code) ? 'The database refused the connection' : 'The database rejected a statement';
 }
 
 function wordsOf(what: string, fault: DriverError): string {
   const { message, code } = fault;
   const byState = MENDS.find(([state]) => state.test(stateOf(fault)))?.[1];
   const mend = lacksResources(fault) ? undefined : (tlsFixOf(fault) ?? byState);
-  return `STORE_FAULT: ${what}: ${message}${code === undefined ? '' : ` (${code})`}${mend === undefined ? '' : `; ${mend}`}`;
+  const cause = withFullStop(code === undefined ? message : `${message} (${code})`);
+  return `STORE_FAULT: ${what}: ${cause}${mend === undefined ? '' : ` ${mend}`}`;
 }
 
 function read(error: unknown): DriverError {

@@ -1,6 +1,7 @@
 /**
- * Our statements through a client of the app's. Each has its own idea of arrays, JSON, numbers and errors, and all agree on
- * text: so parameters travel as text and are cast by the server, and errors are brought back to the form that pg gives them.
+ * Sends Ratchet's statements through a database client of the app, for the code in `transactions/`. Each client treats
+ * arrays, JSON, numbers and errors differently, but all treat strings alike. So every parameter is sent as text and
+ * cast by the server, and every error is converted to the form that pg uses.
  */
 import type { ClientTransaction } from '../clients/client.js';
 import { at } from '../../../support/input/shapes.js';
@@ -13,17 +14,24 @@ import { lacksResources } from './classify-fault.js';
 type Scalar = string | number | boolean | null | undefined;
 
 const PARAMETER = /(\$\d+)(::\w+\[\])?/g;
-/** Prisma's own codes, P1001 and up, look like one. */
+/** Matches a SQLSTATE. Prisma's own codes (P1001 and up) have the same format, and are excluded. */
 const SQLSTATE = /^(?!P[1-9])[0-9A-Z]{5}$/;
-/** How Prisma, Kysely, postgres.js and we ourselves say that a transaction is over. */
+/**
+ * Matches the errors with which Prisma, Kysely, postgres.js and Ratchet report that a transaction has already ended.
+ * The pattern is tested against the code, a space and the message.
+ */
 const OVER =
   /^(P2028|UNSAFE_TRANSACTION|TRANSACTION_(NOT_ACTIVE|OVER|ROLLED_BACK)) |^ Transaction is already/;
-/** How Prisma and postgres.js say that the connection is gone. */
+/** Matches the codes with which Prisma and postgres.js report a lost connection. */
 const LOST = /^(P1017|CONNECTION_(CLOSED|DESTROYED|ENDED))$/;
 const PRISMA_ENGINE_CODE = /PostgresError \{ code: "(\w{5})"/;
 const MOST_WRAPPERS = 5;
 
-/** Sends within the call. @throws TransactionNotActiveError when the client knows that the transaction is over. */
+/**
+ * Sends a statement into a transaction of the app. The client receives the statement before this function returns.
+ *
+ * @throws TransactionNotActiveError if the client reports that the transaction has ended.
+ */
 export async function sendThrough(
   transaction: ClientTransaction,
   text: string,
@@ -43,7 +51,7 @@ export function asTextStatement(
   text: string,
   parameters: readonly unknown[],
 ): { readonly text: string; readonly values: (string | null)[] } {
-  // As a subquery an array is parsed once, and not for each row.
+  // The subquery makes PostgreSQL parse an array parameter once, instead of once for each row.
   const cast = text.replace(PARAMETER, (_, name: string, array?: string) =>
     array ? `(select ${name}::text${array})${array}` : `${name}::text`,
   );
@@ -58,7 +66,10 @@ function asText(value: Scalar | Scalar[]): string | null {
   return `{${items.join()}}`;
 }
 
-/** What the server or the socket said, without the wrappers around it: they may show the parameters, and so payloads. */
+/**
+ * Returns the error of the server or socket without the client's wrapper errors. The wrappers may show the parameters
+ * of the statement, which contain job payloads.
+ */
 export function driverErrorOf(thrown: unknown): Error & { readonly code?: string } {
   let inner = thrown;
   for (let depth = 0; depth < MOST_WRAPPERS; depth += 1) inner = causeOf(inner) ?? inner;
@@ -70,7 +81,8 @@ export function driverErrorOf(thrown: unknown): Error & { readonly code?: string
     new Error(field('originalMessage', 'message', 'kind') ?? describeError(thrown).message),
     {
       code: LOST.test(code ?? '') ? '08006' : code,
-      // Without its word, the code tells whether the session goes on.
+      // Some clients drop the severity. The placeholder marks the error as a server reply, so that `isRefusal` decides
+      // by the code whether the session is still open.
       severity: field('severity') ?? (isAnswer ? 'untold' : undefined),
       routine: field('routine'),
       constraint: field('constraint', 'constraint_name'),
@@ -79,18 +91,21 @@ export function driverErrorOf(thrown: unknown): Error & { readonly code?: string
   );
 }
 
-/** Finds a fault of the server behind whatever a handler has thrown, through the wrappers of its client. Never throws. */
+/**
+ * Recognizes a database error in any value that a handler has thrown, even if a client has wrapped the error. Never
+ * throws.
+ */
 export function faultIn(thrown: unknown): TransactionFault | undefined {
   try {
     const error = driverErrorOf(thrown);
-    // With an engine of its own, Prisma has the code only in its message.
+    // When Prisma uses its own query engine instead of a driver adapter, the SQLSTATE appears only in the message.
     const code = PRISMA_ENGINE_CODE.exec(error.message)?.[1] ?? at(thrown, 'sourceCode') ?? error.code;
-    // Other services number their errors too, and some of those numbers look like a SQLSTATE.
+    // Errors of other services can have numeric codes, and some of those numbers look like a SQLSTATE.
     if (typeof at(thrown, 'code') === 'number') return undefined;
     if (code === '25006') return 'read_only';
     if (lacksResources({ code, routine: at(error, 'routine') })) return 'out_of_resources';
     const described = describeError(thrown);
-    // A COMMIT raises serialization_failure without our wrapping.
+    // A serialization failure at COMMIT comes straight from the client, and is not wrapped in a `StoreError`.
     if (described.code === '40001') return 'conflict';
     return described.message.includes('transaction is aborted') ? 'aborted' : undefined;
   } catch {
@@ -98,7 +113,10 @@ export function faultIn(thrown: unknown): TransactionFault | undefined {
   }
 }
 
-/** Prisma keeps it in `meta`: as its adapter's error, or, with an engine of its own, as code and message. */
+/**
+ * Returns the error that a wrapper error contains. Prisma keeps the inner error in `meta`, either as the error of the
+ * driver adapter, or as a code and a message from Prisma's own query engine.
+ */
 function causeOf(error: unknown): unknown {
   const meta = at(error, 'meta');
   return at(meta, 'driverAdapterError') ?? (at(meta, 'code') ? meta : at(error, 'cause'));

@@ -1,11 +1,14 @@
-/** Settings for `pg`, from a DataSource, a URL or the option `connection`. */
+/**
+ * Builds the `pg` settings for Ratchet's own connections from a DataSource, a URL or the option `connection`.
+ * `database.ts` calls this. The app's pool sizes, statement timeouts and type parsers must not reach these connections.
+ */
 import type { ClientConfig } from 'pg';
 import type { DataSource } from '../../../jobs/transaction-types.js';
 import { defined } from '../../../support/collections/defined.js';
 import { DataSourceUnsupportedError } from '../../../errors/store-errors.js';
 import { type MergedTls, mergeTls, TLS_PARAMETERS } from './tls-settings.js';
 
-/** Connection settings in TypeORM's words. */
+/** Connection settings, with the same names as the options of a TypeORM DataSource. */
 export interface ConnectionSettings {
   readonly url?: string;
   readonly host?: string;
@@ -15,11 +18,14 @@ export interface ConnectionSettings {
   readonly database?: string;
   readonly ssl?: boolean | object;
   readonly connectTimeoutMS?: number;
-  /** Passed on to `pg`, without what concerns pools, timeouts and parsers. */
+  /** Further settings for `pg`. Settings for pools, statement timeouts and type parsers are ignored. */
   readonly extra?: Readonly<Record<string, unknown>>;
 }
 
-/** Settings in `extra` that are the application's own: pool sizes, timeouts of statements, type parsers, the name. */
+/**
+ * The settings in `extra` or the URL that only apply to the app's connections: pool settings, statement timeouts, type
+ * parsers and the application name.
+ */
 const NOT_OURS = new Set([
   'max',
   'min',
@@ -45,17 +51,19 @@ const NOT_OURS = new Set([
 ]);
 
 /**
- * The connection settings of a DataSource, and nothing else of it (never entities, `synchronize`, `dropSchema`, logging or
- * pool sizes). Of a replicated one the master's. A `password` function is passed on and so called for each connect.
+ * Returns a function that gives the `pg` settings for the database of a DataSource. Only connection settings are
+ * copied, and never entities, `synchronize`, `dropSchema`, logging or pool sizes. With replication, the settings of the
+ * master are used. A `password` function is passed on, so `pg` calls it for each new connection.
  *
- * @throws DataSourceUnsupportedError when the DataSource is not of type `postgres`.
+ * @throws DataSourceUnsupportedError if the DataSource is not of type `postgres`.
  */
 export function connectionConfigOf(dataSource: DataSource): () => Promise<ClientConfig> {
   const options = dataSource.options as { type: string; replication?: { master: ConnectionSettings } };
   if (options.type !== 'postgres') throw new DataSourceUnsupportedError(options.type);
   const common = options as ConnectionSettings;
   const endpoint = options.replication?.master ?? common;
-  // The DataSource is connected, so what `pg` made of its URL and `ssl` works. Merged settings might not.
+  // The TLS settings are not merged here. The DataSource is already connected, so the way `pg` reads its URL and `ssl`
+  // is known to work, and merged settings might not.
   return configOf({
     ...endpoint,
     ...(common.connectTimeoutMS === undefined ? {} : { connectTimeoutMS: common.connectTimeoutMS }),
@@ -64,9 +72,10 @@ export function connectionConfigOf(dataSource: DataSource): () => Promise<Client
 }
 
 /**
- * The same for settings of our own, or a URL. The option `ssl` is merged with the TLS parameters of the URL.
+ * Returns a function that gives the `pg` settings for the option `connection` or a URL. The option `ssl` is merged with
+ * the TLS parameters of the URL.
  *
- * @param warn - is called if the option weakens or contradicts the URL.
+ * @param warn - Called if the option `ssl` weakens or contradicts the URL.
  */
 export function clientConfigOf(
   settings: ConnectionSettings | string,
@@ -78,7 +87,7 @@ export function clientConfigOf(
   return configOf(given, tls);
 }
 
-/** The parameters of the URL that `pg` will use. */
+/** Returns the query parameters of the URL that `pg` will connect to. */
 export function urlParametersOf(settings: ConnectionSettings): URLSearchParams {
   return new URLSearchParams(splitUrl(settings).query.replace(/#.*/s, ''));
 }
@@ -88,7 +97,8 @@ function configOf(given: ConnectionSettings, tls?: MergedTls): () => Promise<Cli
     ([key]) => key !== 'connectionString' && !NOT_OURS.has(key),
   );
   const { address, query } = splitUrl(given);
-  // pg lets a URL's parameters win over everything else, ours included: they are taken out of it.
+  // In pg, URL parameters override all other settings, so the parameters that Ratchet sets itself are removed from the
+  // URL.
   const rest = withoutParameters(query, ['options', ...NOT_OURS, ...(tls ? TLS_PARAMETERS : [])]);
   const config = {
     connectionString: address && address + (rest && `?${rest}`),
@@ -102,7 +112,8 @@ function configOf(given: ConnectionSettings, tls?: MergedTls): () => Promise<Cli
     options: new URLSearchParams(query).get('options') ?? undefined,
     ...Object.fromEntries(extra),
   };
-  // pg reads its environment variables for what is absent, and `undefined` would count as given.
+  // pg falls back to environment variables for absent settings, but a key with the value `undefined` would count as
+  // set.
   const present = defined(config) as ClientConfig;
   return () => Promise.resolve().then(() => ({ ...present, ...(tls && { ssl: tls.settings() }) }));
 }
@@ -115,7 +126,10 @@ function splitUrl({ url: given, extra }: ConnectionSettings): { address: string 
   return { address: url.slice(0, at), query: url.slice(at + 1) };
 }
 
-/** The other parameters stay as they are written: pg escapes a URL with a space or a bare % once more. */
+/**
+ * Removes the named parameters from a query string. The other parameters are not re-encoded, because pg escapes the
+ * whole URL once more if the URL contains a space or a bare `%`.
+ */
 function withoutParameters(query: string, names: readonly string[]): string {
   return query
     .split('&')

@@ -1,4 +1,7 @@
-/** Statements on connections that are borrowed from the application's TypeORM pool. */
+/**
+ * Runs Ratchet's statements on connections that are borrowed from the app's TypeORM pool. `database.ts` creates the
+ * client for the option `dataSource`, and transactional handlers get their connections from `borrowRunner`.
+ */
 import type { ClientBase } from 'pg';
 import { DEFAULT_POOL_SIZE } from '../clients/client.js';
 import type { DataSource, QueryRunner } from '../../../jobs/transaction-types.js';
@@ -14,14 +17,20 @@ import { guarded, STATEMENT_GUARD_MS, withPlainNames } from './driver.js';
 import { beginOn, type Borrowed, onPrimary } from './pool-sql-client.js';
 import { meetSession, type ServerSession } from './server-session.js';
 
-/** A pool may keep its callers waiting for ever, and does when each of its connections waits for one of them. */
+/**
+ * The maximum wait for a connection from the pool. Without a limit, the pool would deadlock when all of its connections
+ * are held by code that is waiting for one more connection.
+ */
 const CONNECT_TIMEOUT_MS = 10_000;
 
-/** The application's own TypeORM DataSource (0.3 and 1.x). Never closes it. */
+/** A `SqlClient` on the app's own TypeORM DataSource (0.3 or 1.x). Closing the client does not close the DataSource. */
 export class DataSourceSqlClient implements SqlClient {
   #closed = false;
 
-  /** @param guardMs - a statement that gets no reply for so long is rejected, and its connection is closed. */
+  /**
+   * @param guardMs - If a statement gets no reply within this time, the statement is rejected and its connection is
+   * closed.
+   */
   constructor(
     private readonly dataSource: DataSource,
     private readonly connectTimeoutMs = CONNECT_TIMEOUT_MS,
@@ -48,7 +57,7 @@ export class DataSourceSqlClient implements SqlClient {
         await guard(runner.commitTransaction());
         return result;
       } catch (error) {
-        // The first error says what happened; a rollback that fails too means that the connection is gone.
+        // The original error is rethrown. If the rollback fails too, the connection is lost and must be discarded.
         if (runner.isTransactionActive)
           await guard(runner.rollbackTransaction()).catch(() => release('useless'));
         throw error;
@@ -75,16 +84,23 @@ export class DataSourceSqlClient implements SqlClient {
 
 export interface BorrowedRunner extends Borrowed {
   readonly runner: QueryRunner;
-  /** The driver's connection inside the runner. */
+  /** The pg client inside the runner. */
   readonly client: ClientBase;
   readonly release: Borrowed['release'];
 }
 
 const sessions = new WeakMap<object, ServerSession>();
-/** When each connection was opened. Those that are older than our first use of their pool are missing. */
+/**
+ * The time at which each connection was opened. Connections that were opened before Ratchet first used the pool have no
+ * entry.
+ */
 const openedMs = new WeakMap<object, number>();
 
-/** @throws StoreError, never of the kind `unknown`. */
+/**
+ * Borrows a connected QueryRunner from the pool of a DataSource.
+ *
+ * @throws StoreError if no connection is available. The kind is never `unknown`, because no statement was sent.
+ */
 export async function borrowRunner(
   dataSource: DataSource,
   timeoutMs = CONNECT_TIMEOUT_MS,
@@ -100,7 +116,7 @@ export async function borrowRunner(
       session,
       openedMs: openedMs.get(client) ?? -Infinity,
       release: (state) =>
-        state === 'useless' ? giveUp(runner, new Error('closed by Ratchet')) : runner.release(),
+        state === 'useless' ? giveUp(runner, new Error('Ratchet closed this connection.')) : runner.release(),
     };
   } catch (error) {
     await giveUp(runner, error);
@@ -108,7 +124,7 @@ export async function borrowRunner(
   }
 }
 
-/** Makes the pool close the connection of a runner, instead of taking it back. Never rejects. */
+/** Releases a runner so that the pool closes the connection instead of reusing it. Never rejects. */
 export async function giveUp(
   runner: { release(): Promise<void>; releasePostgresConnection?: (error: unknown) => Promise<void> },
   error: unknown,
@@ -117,24 +133,26 @@ export async function giveUp(
     if (runner.releasePostgresConnection) await runner.releasePostgresConnection(error);
     else await runner.release();
   } catch {
-    // The pool has nothing of it any more.
+    // The pool has already dropped this connection.
   }
 }
 
-/** The part of pg's pool that is used of it, by shape. */
+/** The members of pg's `Pool` that this file uses. */
 interface Pool {
   readonly options: { readonly max: number };
   readonly waitingCount: number;
   on(event: 'connect', listener: (client: { on(event: 'error', listener: () => void): void }) => void): void;
 }
 
-/** Whose connections are listened to from their first moment. */
+/** The pools to which `listenForConnectionErrors` has already added its listener. */
 const heard = new WeakSet<object>();
 
 /**
- * The pool listens to connections that are idle, TypeORM to those that it has handed out. One that the server ends in the very
- * packet that ends the connect falls between the two, and would end the process. Nothing is swallowed: what is sent on such a
- * connection is rejected.
+ * Adds an `error` listener to each new connection of the pool, and records when the connection was opened.
+ *
+ * The pool listens to idle connections, and TypeORM listens to connections in use. If the server ends a connection in
+ * the same packet that completes the connect, neither is listening yet, and the error would crash the process. The
+ * listener hides no failure, because statements on such a connection are still rejected.
  */
 function hearLosses(dataSource: DataSource): void {
   const { master } = dataSource.driver as { master?: Partial<Pool> };
@@ -147,16 +165,17 @@ function hearLosses(dataSource: DataSource): void {
 }
 
 /**
- * A runner that has its connection.
+ * Creates a QueryRunner, and waits until the runner has a connection.
  *
- * @throws StoreError, never of the kind `unknown`.
+ * @throws StoreError if no connection is available. The kind is never `unknown`, because no statement was sent.
  */
 async function connectedRunner(dataSource: DataSource, timeoutMs: number): Promise<QueryRunner> {
   hearLosses(dataSource);
   const runner = dataSource.createQueryRunner();
   const connecting = runner.connect();
   if (!(await within(realTime, timeoutMs, connecting))) {
-    // A runner that is released before it has its connection never gives that connection back.
+    // The release must wait for the connect. A runner that is released earlier never returns its connection to the
+    // pool.
     const giveBack = (): Promise<void> => runner.release();
     void connecting.then(giveBack, giveBack);
     throw noneFree(`within ${String(timeoutMs)} ms`);
@@ -170,7 +189,10 @@ async function connectedRunner(dataSource: DataSource, timeoutMs: number): Promi
   }
 }
 
-/** What the pool says when its own limit strikes sounds like a server that is away. */
+/**
+ * Rethrows a connect error as a `StoreError`. The pool's own timeout gets a clearer message, because pg's wording
+ * suggests that the server is unreachable.
+ */
 function rethrowNamed(error: unknown): never {
   const { message } = describeError(error);
   throw /timeout exceeded when trying to connect/.test(message)
@@ -178,18 +200,22 @@ function rethrowNamed(error: unknown): never {
     : toConnectError(error);
 }
 
-/** Nothing was sent. */
+/** Creates the error for a pool without a free connection. The kind is `unavailable`, because no statement was sent. */
 function noneFree(when: string, cause?: unknown): StoreError {
   return new StoreError(
     'unavailable',
-    `STORE_FAULT: no connection of the DataSource's pool was to be had ${when}; inside a transaction give its manager as the ` +
-      'option "transaction", or the call waits for a connection that your transactions hold; otherwise raise the poolSize',
+    `STORE_FAULT: No connection of the DataSource's pool became available ${when}. If the call is inside a ` +
+      'transaction, pass its manager as the option "transaction", so that the call does not wait for a connection ' +
+      'that your own transactions hold. Otherwise, raise the poolSize of the DataSource.',
     undefined,
     { cause },
   );
 }
 
-/** With the structured result `records` are rows for every command; the plain one differs between INSERT and UPDATE. */
+/**
+ * Runs a statement on a runner and returns the rows. TypeORM's structured result is used, because the plain result has
+ * different shapes for INSERT and UPDATE.
+ */
 export async function run(
   runner: Pick<QueryRunner, 'query'>,
   text: string,

@@ -1,6 +1,7 @@
 /**
- * How we use `pg`: rows as the server sent them, whatever the application has patched; a time limit on replies; pinned server
- * settings; cancel requests.
+ * Low-level helpers for `pg` that all connections of the store share: type parsers, a time limit for replies, fixed
+ * server settings, and cancel requests. Rows must come out the same, even if the app has patched `pg` or changed its
+ * global type parsers.
  */
 import { connect, type Socket } from 'node:net';
 import pg, { type Client } from 'pg';
@@ -10,7 +11,7 @@ import type { Row } from '../sql.js';
 
 const number = (text: string): number => Number(text);
 
-/** A PostgreSQL `text[]` literal as strings. */
+/** Parses a PostgreSQL `text[]` literal into an array of strings. */
 function textArray(text: string): string[] {
   const parser = pg.types.arrayParser as unknown as {
     create(source: string, transform: (item: string) => string): { parse(): string[] };
@@ -18,6 +19,7 @@ function textArray(text: string): string[] {
   return parser.create(text, (item) => item).parse();
 }
 
+/** The parsers by type id: boolean, int2, int4, oid, float4, float8, text[] and uuid[]. */
 const PARSERS: Readonly<Record<number, (text: string) => unknown>> = {
   16: (text) => text === 't',
   21: number,
@@ -32,8 +34,9 @@ const PARSERS: Readonly<Record<number, (text: string) => unknown>> = {
 const JSON_TYPES = new Set([114, 3802]);
 
 /**
- * The type parsers of our own connections: an application may have changed pg's global ones (int8 as number, timestamps
- * as text), which must not change what the engine reads. bigint, uuid and timestamps stay text, and JSON until {@link plainRows}.
+ * The type parsers for Ratchet's own connections. The app may have changed pg's global parsers, for example to read
+ * int8 as a number, and that must not affect Ratchet. bigint, uuid and timestamp values stay strings. JSON stays a
+ * string until {@link plainRows} parses it.
  */
 export const plainTypes = {
   getTypeParser(oid: number) {
@@ -41,9 +44,12 @@ export const plainTypes = {
   },
 };
 
-/** The rows of one of our own connections. JSON is parsed only here, out of the reach of a patch that renames keys at every depth. */
+/**
+ * Returns the rows of a result from one of Ratchet's own connections. JSON is parsed this late, because some apps patch
+ * `pg` to rename keys at every depth, which would also change the keys inside payloads.
+ */
 export function plainRows(result: pg.QueryResult<Row>): Row[] {
-  // A text of several statements (a migration) is answered with a list of results, which nobody reads.
+  // A script with several statements, such as a migration, returns an array of results. No caller needs those rows.
   if (Array.isArray(result)) return [];
   const rows = withPlainNames(result.rows);
   for (const field of result.fields) {
@@ -57,7 +63,10 @@ export function plainRows(result: pg.QueryResult<Row>): Row[] {
   return rows;
 }
 
-/** Applications patch `pg` to answer `claimSeq` for `claim_seq`. No column of ours has a capital, so that can be undone. */
+/**
+ * Restores snake_case column names, because some apps patch `pg` to return `claimSeq` for `claim_seq`. This is safe,
+ * because none of Ratchet's columns has a capital letter.
+ */
 export function withPlainNames(rows: Row[]): Row[] {
   const given = Object.keys(rows[0] ?? {});
   if (!given.some((name) => /[A-Z]/.test(name))) return rows;
@@ -69,7 +78,7 @@ function plainName(name: string): string {
   return name.replace(/(?<=[a-z\d])(?=[A-Z])/g, '_').toLowerCase();
 }
 
-/** Cuts a connection off: pg's own `end()` waits for a server that may be gone. */
+/** Closes a connection immediately. pg's own `end()` would wait for the server, which may be unreachable. */
 export function destroySocket(client: object | undefined): void {
   const { connection } = (client ?? {}) as Partial<Client> & {
     connection?: { stream: { destroy(): void } };
@@ -77,17 +86,25 @@ export function destroySocket(client: object | undefined): void {
   connection?.stream.destroy();
 }
 
-/** The reply to what was sent on a connection. After `ms` of silence its socket is destroyed and the outcome is unknown. */
+/**
+ * Waits for the reply to a statement. If there is no reply within `ms`, this destroys the socket and rejects with a
+ * `StoreError` of kind `unknown`.
+ */
 export function guarded<T>(client: object, ms: number, reply: Promise<T>): Promise<T> {
   return inTime(realTime, ms, reply, () => {
     destroySocket(client);
-    return new StoreError('unknown', `STORE_FAULT: no reply within ${String(ms)} ms`, 'ETIMEDOUT');
+    return new StoreError(
+      'unknown',
+      `STORE_FAULT: The database did not reply within ${String(ms)} ms.`,
+      'ETIMEDOUT',
+    );
   });
 }
 
 /**
- * Set at connect on the engine's own connections, so that every hot statement has one shape from the first row to the
- * millionth: a plan made on a young table otherwise costs 50 to 800 ms a claim until somebody analyzes.
+ * Planner settings for the engine's own connections. They make each frequent statement use the same plan, whether a
+ * table has one row or a million. Otherwise, a plan that was made for an almost empty table costs 50 to 800 ms per
+ * claim until the table is analyzed.
  */
 export const PLAN_SETTINGS: Readonly<Record<string, string>> = {
   plan_cache_mode: 'force_generic_plan',
@@ -102,8 +119,9 @@ export const PLAN_SETTINGS: Readonly<Record<string, string>> = {
 };
 
 /**
- * What the engine's connections pin besides plans. The server gives up before the client does (`statement_timeout` is
- * below the client's guard), so that a slow statement is known to be rolled back.
+ * All server settings of the engine's own connections. `statement_timeout` is shorter than the client's
+ * `STATEMENT_GUARD_MS`, so the server cancels a slow statement first, and Ratchet knows that the statement was rolled
+ * back.
  */
 export const PINNED: Readonly<Record<string, string>> = {
   ...PLAN_SETTINGS,
@@ -111,20 +129,30 @@ export const PINNED: Readonly<Record<string, string>> = {
   lock_timeout: '5s',
   statement_timeout: '25s',
   idle_in_transaction_session_timeout: '30s',
-  // A frozen process reads no reply, and a server that cannot finish sending one would keep the claim's locks for ever.
+  // A frozen process does not read its replies. Without this timeout, the server would block while sending a reply, and
+  // would keep the locks of the claim forever.
   tcp_user_timeout: '20s',
   default_transaction_isolation: 'read committed',
   datestyle: 'ISO',
   timezone: 'UTC',
 };
 
-/** The client's own limit for one statement: a socket that answers nothing (no FIN either) is destroyed after it. */
+/**
+ * The client-side time limit for one statement. After this time the socket is destroyed, which catches a connection
+ * that has died without being closed.
+ */
 export const STATEMENT_GUARD_MS = 30_000;
 
-/** A connection to a read-only server is replaced at this age, because its address may lead to a new primary by then. */
+/**
+ * A connection to a read-only server is replaced at this age, because the same address may lead to a new primary by
+ * then.
+ */
 export const READ_ONLY_LIFETIME_MS = 1_000;
 
-/** As the `options` start-up parameter: no round trip, and a reconnect cannot forget it. */
+/**
+ * Appends the `PINNED` settings to the startup parameter `options`. Sending them at connect needs no extra round trip,
+ * and also applies them after every reconnect.
+ */
 export function pinnedOptions(given: string | undefined): string {
   const pinned = Object.entries(PINNED).map(([name, value]) => `-c ${name}=${value.replaceAll(' ', '\\ ')}`);
   return [...(given ? [given] : []), ...pinned].join(' ');
@@ -133,7 +161,7 @@ export function pinnedOptions(given: string | undefined): string {
 const CANCEL_REQUEST = 80_877_102;
 const CANCEL_MS = 1_000;
 
-/** What pg's client knows of its session. */
+/** The fields of a pg client that a cancel request needs. */
 interface Session {
   readonly host?: string;
   readonly port?: number;
@@ -142,9 +170,12 @@ interface Session {
 }
 
 /**
- * Asks the server to end the statement that runs on a connection: a closed socket is noticed only when the statement is over.
- * As a request of the protocol, since a pooler between us and the server passes that on, and no second connection of the pool is
- * needed. Best effort, bounded in time, never rejects. The request may strike late: the connection must not be used for other work.
+ * Asks the server to cancel the statement that is running on a connection. Closing the socket is not enough, because
+ * the server only notices that when the statement has finished. This uses the protocol's cancel request, which poolers
+ * forward and which needs no second connection from the pool.
+ *
+ * The cancel may fail silently. This function takes a limited time and never rejects. The request may arrive late and
+ * cancel a later statement, so the connection must not be used for other work afterwards.
  */
 export async function cancelStatement(client: object): Promise<void> {
   const { host = 'localhost', port = 5432, processID, secretKey } = client as Session;
@@ -156,13 +187,16 @@ export async function cancelStatement(client: object): Promise<void> {
   socket.destroy();
 }
 
-/** The server closes the connection once it has passed the request on. */
+/**
+ * Sends a cancel request, and resolves when the socket closes. The server closes the socket once it has processed the
+ * request.
+ */
 function handled(socket: Socket, request: Buffer): Promise<void> {
   return new Promise((resolve) => {
     socket.on('error', () => resolve());
     socket.on('close', () => resolve());
     socket.on('connect', () => socket.write(request));
-    // Else the end of the stream is never noticed.
+    // A socket that is not being read would never notice that the server has closed it.
     socket.resume();
   });
 }

@@ -1,4 +1,9 @@
-/** The engine's own connections: which ones a node has, how one of them works, and how the worker's two loops share theirs. */
+/**
+ * Manages the database connections that a node opens for itself. `session.ts` creates them. `EngineConnections` is the
+ * set of all connections, and `EngineConnection` is a single one. `LoopConnections` shares connections between the
+ * worker's two loops: the *claimer*, which claims jobs, and the *recorder*, which writes their outcomes. A request must
+ * never keep a transaction open across a round trip, because a frozen process would keep its locks.
+ */
 import type { RequestUse } from '../../../store/store.js';
 import type { Writable } from 'node:stream';
 import pg, { type ClientConfig } from 'pg';
@@ -23,28 +28,31 @@ import {
 import { meetSession, refusesOptions, type ServerSession } from './server-session.js';
 
 const BEHIND_A_POOLER =
-  'The database is reached through a pooler, whose sessions may serve others: Ratchet leaves nothing in them, so each of its ' +
-  'statements is planned anew, and in transaction mode the work of other processes is found by polling, unless the option ' +
-  'coordinator names Redis, NATS or AMQP. ' +
-  'For full speed give Ratchet a direct URL (the option connection, or a second DataSource).';
+  'The database is reached through a pooler, which may share sessions with other clients. Ratchet therefore keeps ' +
+  'no state in a session, and PostgreSQL must plan each statement again. If the pooler is in transaction mode, jobs ' +
+  'from other processes are only found by polling, unless the option coordinator uses Redis, NATS or AMQP. ' +
+  'For full speed, give Ratchet a direct URL with the option connection or with a second DataSource.';
 
 /**
- * The connections of a worker node: those of its two loops, and one for everything that may wait (probe, reconcile, rescue,
- * maintenance), so that nothing of the second kind can delay the first.
+ * The connections of a worker node. Statements that may be slow or wait for locks (probe, reconcile, rescue,
+ * maintenance) use the separate `service` connection, so that they cannot delay claims and outcomes.
  */
 export class EngineConnections {
   readonly loops: LoopConnections;
   readonly service: EngineConnection;
-  /** Opened only where heartbeats are not sent by a worker thread. */
+  /** This connection is only opened if heartbeats are not sent from a worker thread. */
   readonly heartbeat: EngineConnection;
   readonly applicationName: string;
-  /** One of them has met a pooler. */
+  /** True once any of the connections has detected a pooler. */
   pooled = false;
-  /** Sees each request of the store as it is made, for metrics. Must not throw. */
+  /** Called for each request when the request is made, to collect metrics. Must not throw. */
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
-  /** Sees the error of each statement that fails, and of each connection that ends. Must not throw. */
+  /** Called with the error of each failed statement and of each lost connection. Must not throw. */
   onFault: ((fault: StoreError) => void) | undefined;
-  /** Called when a new connection finds another server than the last one did, or finds that it is read-only or no longer so. */
+  /**
+   * Called when a new connection reaches a different server than the previous connection did, or finds that the server
+   * has become read-only or writable.
+   */
   onServerChange: (() => void) | undefined;
   #newest: { readonly connection: EngineConnection; readonly found: string } | undefined;
 
@@ -79,7 +87,10 @@ export class EngineConnections {
     );
   }
 
-  /** The server that the newest connection writes to, if that is known. See {@link ServerSession.server}. */
+  /**
+   * The {@link ServerSession.server} id of the server that the newest connection writes to, or `undefined` if that is
+   * not known.
+   */
   get primary(): string | undefined {
     return this.#newest?.connection.primary;
   }
@@ -97,24 +108,34 @@ export class EngineConnections {
 const CONNECT_TIMEOUT_MS = 10_000;
 const CLOSE_TIMEOUT_MS = 2_000;
 
-/** After these the session is of no more use: another server may be the primary now, or its prepared statements are stale. */
+/**
+ * The SQLSTATEs after which a connection is discarded. They mean that another server may be the primary now, that the
+ * prepared statements are stale, or that the session is stuck in a failed transaction.
+ */
 const DISCARD_AFTER = new Set(['25006', '26000', '0A000', '25P02']);
 
 export interface EngineConnectionOptions {
-  /** Settings for one connect; asked anew each time. */
+  /** Returns the `pg` settings. It is called again for each connect. */
   readonly config: () => Promise<pg.ClientConfig>;
   readonly applicationName: string;
-  /** The longest that one statement may take before the socket counts as dead. @defaultValue `30_000` */
+  /**
+   * The maximum time to wait for the reply to one statement. After this time the socket counts as dead.
+   *
+   * @defaultValue `30_000`
+   */
   readonly guardMs?: number;
-  /** What is asked for at the same moment travels in one flush, where `pg` can do that (from 8.23) and no pooler is in the way. */
+  /**
+   * True to send simultaneous requests in one socket write. This needs `pg` 8.23 or later, and has no effect behind a
+   * pooler.
+   */
   readonly pipeline?: boolean;
-  /** Told at each connect that finds a pooler between us and the server. Must not throw. */
+  /** Called after each connect that detects a pooler between Ratchet and the server. Must not throw. */
   readonly onPooler?: () => void;
-  /** Must not throw. */
+  /** Called after each successful connect. Must not throw. */
   readonly onConnect?: (connection: EngineConnection, session: ServerSession) => void;
-  /** Must not throw. */
+  /** Called for each request, with the promise of its reply. Must not throw. */
   readonly onRequest?: (reply: Promise<unknown>) => void;
-  /** Must not throw. */
+  /** Called when a statement fails or the connection is lost. Must not throw. */
   readonly onFault?: (fault: StoreError) => void;
 }
 
@@ -124,8 +145,9 @@ export interface Call {
 }
 
 /**
- * The statements of one request. Several are one transaction, and allowed only where the connection is `pipelined`: sent one after
- * the other they would leave it open, with its locks, when the process freezes.
+ * Returns the statements of one request. Several statements run as one transaction, and are only allowed if `pipelined`
+ * is true. If they were sent one by one, a process that freezes in between would leave the transaction open and keep
+ * its locks.
  */
 type Calls = (pipelined: boolean) => readonly Call[];
 
@@ -147,15 +169,15 @@ interface Request {
 }
 
 /**
- * One connection of the engine: opened at first use and again after a loss, plan settings pinned, requests answered
- * in call order. It never ends the process (an idle loss is only noted) and never answers late: a statement
- * whose reply does not come is rejected as `unknown` and its socket destroyed.
+ * One database connection of the engine. It opens at first use, reopens after a loss, and applies the `PINNED` server
+ * settings. Requests are answered in call order. Losing the connection while idle is reported, but never crashes the
+ * process. If a reply does not arrive in time, the statement is rejected as `unknown` and the socket is destroyed.
  */
 export class EngineConnection {
   readonly #options: EngineConnectionOptions;
   #link: Link | undefined;
   #connecting: pg.Client | undefined;
-  /** Sent or waiting, until they are answered. */
+  /** The requests that have not been answered yet, whether already sent or still waiting. */
   readonly #requests: Request[] = [];
   readonly #free = new Waiters();
   #closed = false;
@@ -165,7 +187,7 @@ export class EngineConnection {
     this.#options = options;
   }
 
-  /** Requests that run or wait here. */
+  /** The number of requests that are running or waiting on this connection. */
   get load(): number {
     return this.#requests.length;
   }
@@ -178,7 +200,10 @@ export class EngineConnection {
     return this.#link?.session.pooled ?? false;
   }
 
-  /** Undefined while it is closed, behind a pooler, and on a read-only server. */
+  /**
+   * The id of the server that this connection writes to. It is `undefined` while the connection is closed, behind a
+   * pooler, and on a read-only server.
+   */
   get primary(): string | undefined {
     const session = this.#link?.session;
     return session && !session.pooled && !session.isReadOnly ? session.server : undefined;
@@ -188,12 +213,20 @@ export class EngineConnection {
     return this.#free.wait(this.load === 0);
   }
 
-  /** @throws StoreError with its kind; `unavailable` when no connection could be made, so nothing was sent. */
+  /**
+   * Sends one statement and returns its rows.
+   *
+   * @throws StoreError if the statement fails. If the connect failed, nothing was sent, and the kind is `unavailable`
+   * or `fatal`.
+   */
   query(statement: Statement, parameters: readonly unknown[] = []): Promise<Row[]> {
     return this.send(() => [{ statement, parameters }]);
   }
 
-  /** As {@link EngineConnection.query}; the rows are those of the last call. */
+  /**
+   * Sends the statements of one request, and returns the rows of the last statement. Throws like
+   * {@link EngineConnection.query}.
+   */
   send(calls: Calls, guardMs = this.#options.guardMs ?? STATEMENT_GUARD_MS): Promise<Row[]> {
     const reply = new Promise<Row[]>((resolve, reject) => {
       if (this.#requests.push({ calls, guardMs, resolve, reject }) === 1) void this.#work();
@@ -202,12 +235,18 @@ export class EngineConnection {
     return reply;
   }
 
-  /** Closes the socket, so that the next statement reaches the server that the address names now. Statements in flight fail as `unknown`. */
+  /**
+   * Closes the socket, so that the next statement connects to the server that the address points to now. Statements in
+   * flight fail as `unknown`.
+   */
   disconnect(): void {
     if (this.#link) this.#discard(this.#link.client);
   }
 
-  /** Refuses new statements, waits a moment for the running one, then closes. Idempotent and bounded. */
+  /**
+   * Rejects new statements, waits briefly for the running ones, and closes the connection. This takes a limited time,
+   * and may be called more than once.
+   */
   async close(): Promise<void> {
     this.#closed = true;
     destroySocket(this.#connecting);
@@ -219,7 +258,7 @@ export class EngineConnection {
     if (!ended) destroySocket(client);
   }
 
-  /** Runs while there are requests. Never rejects. */
+  /** Sends the queued requests until the queue is empty. Never rejects. */
   async #work(): Promise<void> {
     const requests = this.#requests;
     while (requests.length > 0) {
@@ -227,7 +266,7 @@ export class EngineConnection {
       try {
         if (this.#closed) throw new StoreClosedError();
         this.#leaveReadOnlyServer();
-        // Also lets the other requests of this moment arrive.
+        // This `await` also yields on an open connection, so that other requests of the same tick can join the write.
         link = await (this.#link ?? this.#connect());
       } catch (error) {
         for (const { reject } of requests.splice(0, this.#options.pipeline ? Infinity : 1)) reject(error);
@@ -237,9 +276,14 @@ export class EngineConnection {
       for (const { request, reply } of flush(link, requests.slice(0, link.pipelined ? Infinity : 1))) {
         try {
           const rows = await guarded(link.client, request.guardMs, reply);
-          // Another server may be the primary by now, so what was read here may be outdated. Every caller copes with a lost reply.
+          // The server has just become read-only, so another server may be the primary, and these rows may be outdated.
+          // The reply is treated as lost, which every caller can handle.
           if (link.session.isReadOnly && !wasReadOnly)
-            throw new StoreError('unknown', 'STORE_FAULT: the server has turned read-only (25006)', '25006');
+            throw new StoreError(
+              'unknown',
+              'STORE_FAULT: The database server has become read-only (25006).',
+              '25006',
+            );
           request.resolve(rows);
         } catch (error) {
           const fault = toStoreError(error);
@@ -253,7 +297,10 @@ export class EngineConnection {
     this.#free.tell();
   }
 
-  /** Reads succeed on an old primary, so a connection that only reads would never leave it. */
+  /**
+   * Discards a connection to a read-only server after a short time. Reads still succeed on an old primary, so a
+   * connection that only reads would otherwise stay there forever.
+   */
   #leaveReadOnlyServer(): void {
     const link = this.#link;
     if (link?.session.isReadOnly && realTime.monotonicMs() - link.openedMs >= READ_ONLY_LIFETIME_MS)
@@ -286,7 +333,7 @@ export class EngineConnection {
       application_name: this.#options.applicationName.slice(0, 63),
       ...(startUpOptions ? { options: pinnedOptions(config.options) } : {}),
     });
-    // Without a listener the loss of an idle connection would end the process; the next statement opens another one.
+    // Without a listener, losing an idle connection would crash the process. The next statement opens a new connection.
     client.on('error', (error) => {
       this.#forget(client);
       this.#options.onFault?.(toStoreError(error));
@@ -297,7 +344,7 @@ export class EngineConnection {
       await client.connect();
       const session = await guarded(client, CONNECT_TIMEOUT_MS, meetSession(client, PINNED));
       if (session.pooled) this.#options.onPooler?.();
-      // An older pg knows no such setting.
+      // Older versions of pg do not have the `pipeline` setting.
       const pipelined = 'pipeline' in client && client.pipeline && !session.pooled;
       return { client, session, pipelined, openedMs: realTime.monotonicMs() };
     } catch (error) {
@@ -318,19 +365,22 @@ export class EngineConnection {
   }
 }
 
-/** Sends requests by one write. */
+/** Sends several requests in one socket write. */
 function flush(link: Link, requests: readonly Request[]): { request: Request; reply: Promise<Row[]> }[] {
-  // A stream that the application gave to pg may have no cork.
+  // A custom stream that the app has given to pg may not support `cork`.
   const stream: Partial<Pick<Writable, 'cork' | 'uncork'>> = link.client.connection.stream;
   stream.cork?.();
   const sent = requests.map((request) => ({ request, reply: ask(link, request.calls) }));
   stream.uncork?.();
-  // Each is awaited in its turn, and may fail before.
+  // The replies are awaited one by one. A later reply may fail early, and must not cause an unhandled rejection.
   for (const { reply } of sent) reply.catch(() => undefined);
   return sent;
 }
 
-/** Every answer is looked at, since the COMMIT of a failed transaction answers ROLLBACK, without an error. */
+/**
+ * Runs the statements of one request. In a transaction, every reply is checked, because the COMMIT of a failed
+ * transaction returns the command tag ROLLBACK instead of an error.
+ */
 async function ask({ session, pipelined }: Link, callsOf: Calls): Promise<Row[]> {
   const calls = callsOf(pipelined);
   if (calls.length === 1) return (await run(session, calls[0] as Call)).rows;
@@ -338,12 +388,12 @@ async function ask({ session, pipelined }: Link, callsOf: Calls): Promise<Row[]>
   const results = answers.map((answer, place) => {
     if (answer.status === 'fulfilled') return answer.value;
     if (place > 0) throw answer.reason;
-    // Without their BEGIN the others were each committed alone.
+    // BEGIN failed, so each of the following statements may have been committed on its own.
     const { message, sourceCode } = toStoreError(answer.reason);
     throw new StoreError('unknown', message, sourceCode, { cause: answer.reason });
   });
   if (results.at(-1)?.command !== 'COMMIT')
-    throw new StoreError('rolled_back', 'STORE_FAULT: the database rolled a transaction back', undefined);
+    throw new StoreError('rolled_back', 'STORE_FAULT: The database rolled back a transaction.', undefined);
   return results.at(-2)?.rows ?? [];
 }
 
@@ -354,35 +404,43 @@ async function run(
   const values = [...parameters];
   const result = await session.query({ name, text, values, types: plainTypes });
   const rows = plainRows(result);
-  // A query of pg lives until the next full collection, and would keep the text of every job for so long.
+  // pg's query object stays in memory until the next full garbage collection. Clear its values and rows, so that the
+  // job data does not stay in memory with it.
   values.length = 0;
   result.rows = [];
   return { command: result.command, rows };
 }
 
-/** Load is counted in stretches of this length. */
+/** The load on the connections is measured in windows of this length. */
 const STRETCH_MS = 2_000;
-/** So often in a stretch a request must find its connection in use, before another is opened. */
+/** Another connection is opened when this many requests in one load window find their connection busy. */
 const CLASHES_TO_OPEN = 10;
-/** With fewer batches of outcomes in a stretch the recorder's own connections are closed. */
+/** The recorder's own connections are closed after a load window with fewer batches of outcomes than this. */
 const BATCHES_TO_KEEP = 10;
-/** One loop waits for the other no longer than this, before another connection is opened. */
+/** Another connection is opened when the claimer or the recorder has waited this long for the other loop. */
 const LONG_WAIT_MS = 100;
-/** After a connection did not come. */
+/** After an extra connection has failed to open, the next attempt waits this long. */
 const OPEN_AGAIN_MS = 30_000;
-/** An enqueue waits so long for the claimer's connection to be free, and so long for its answer: just above `lock_timeout`. */
+/** How long an enqueue that also claims its job waits for the claimer's connection to become free. */
 const ENQUEUE_WAITS_MS = 10;
+/** How long an enqueue on the claimer's connection waits for its reply. This is just above `lock_timeout`. */
 const ENQUEUE_GUARD_MS = 6_000;
 
 /**
- * The connections of a worker's two loops. The claimer has one, the only one that shares locks on bucket rows: several sharers of one
- * row would make multixacts. A quiet node records its outcomes there too. Under load the recorder gets connections of its own, opened
- * in the background and closed when the load is over; nothing depends on their coming, since a pooler may have no place for them.
+ * The connections of the claimer and the recorder. The claimer has exactly one connection, and no other connection
+ * takes share locks on bucket rows. Several share locks on one row would create multixacts in PostgreSQL.
+ *
+ * A quiet node also records its outcomes on the claimer's connection. Under load, the recorder gets its own
+ * connections, which are opened in the background and closed when the load drops. Everything must also work without
+ * those extra connections, because a pooler may have no capacity for them.
  */
 class LoopConnections {
   readonly #stretch = new Alarm(realTime, { background: true });
   readonly #warning = new Throttle();
-  /** Requests of one loop that wait for those of the other, or for a further connection. */
+  /**
+   * The requests that wait until the other loop has finished with the shared connection, or until an extra connection
+   * is open.
+   */
   readonly #waiting = new Waiters();
   #claimer: EngineConnection;
   #recorders: EngineConnection[] = [];
@@ -416,7 +474,11 @@ class LoopConnections {
     }
   }
 
-  /** For a caller who waits, and has another way: sends nothing, and returns no row, unless the connection is open and free in a moment. */
+  /**
+   * Sends a claim only if the claimer's connection is open and becomes free within a moment. Otherwise, this sends
+   * nothing and returns no rows. An enqueue uses this to insert and claim in one statement, and can fall back to a
+   * plain insert.
+   */
   async claimAtOnce(call: Call): Promise<Row[]> {
     const claimer = this.#claimer;
     if (claimer.load > this.#claims) this.#clashed();
@@ -449,7 +511,10 @@ class LoopConnections {
     ]);
   }
 
-  /** One that was lost is not opened again by its next statement: its place may be taken by now. */
+  /**
+   * Returns the recorder connection with the fewest requests. Lost connections are dropped instead of reopened, because
+   * the server or pooler may have no capacity for them any more.
+   */
   #idlestRecorder(): EngineConnection | undefined {
     this.#keep((one) => one.isOpen);
     return this.#recorders.toSorted((a, b) => a.load - b.load)[0];
@@ -467,7 +532,10 @@ class LoopConnections {
     this.#closing.delete(connection);
   }
 
-  /** False while outcomes hold the claimer's connection. If one of the recorder's is idle by now, the two trade places. */
+  /**
+   * Tries to free the claimer's connection, and returns `false` if outcomes still occupy it. If the recorder has an
+   * idle connection, the claimer and the recorder swap connections.
+   */
   #freeClaimer(): boolean {
     if (this.#claims > 0 || this.#claimer.load === 0) return true;
     const idle = this.#idlestRecorder();
@@ -494,13 +562,14 @@ class LoopConnections {
     this.#clashes = 0;
     this.#batches = 0;
     this.#stretch.set(STRETCH_MS, () => {
-      // A place in a pooler is given up after each stretch: somebody may be waiting for it who has no other.
+      // An extra connection through a pooler is closed after every window, because another client that has no
+      // connection at all may be waiting.
       this.#keep((one) => !one.isPooled && (one.load > 0 || this.#batches >= BATCHES_TO_KEEP));
       if (this.#recorders.length > 0) this.#beginStretch();
     });
   }
 
-  /** Never rejects. */
+  /** Opens an extra connection for the recorder, if one is allowed now. Never rejects. */
   async #open(): Promise<void> {
     if (this.#opening || this.#recorders.length + this.#closing.size >= this.mostRecorders) return;
     if (!this.#claimer.isOpen || realTime.monotonicMs() < this.#openAgainMs) return;
@@ -519,13 +588,14 @@ class LoopConnections {
   }
 
   #didNotCome(error: unknown): void {
-    // An outage is told by those whose statements fail.
+    // No warning is needed during shutdown or an outage. An outage is logged by the code whose statements fail.
     if (this.#openAgainMs === Infinity || !this.#claimer.isOpen) return;
     this.#openAgainMs = realTime.monotonicMs() + OPEN_AGAIN_MS;
     if (!this.#warning.allows()) return;
     this.logger.warn(
-      `a further connection for outcomes did not come: ${redactedMessage(error)}; they share one that is open, which is slower ` +
-        'and loses nothing; allow each node the connections that docs/operations.md lists (said once)',
+      `Could not open an extra database connection for job outcomes (${redactedMessage(error)}). ` +
+        'Outcomes share an existing connection instead, which is slower but loses nothing. Allow each node the ' +
+        'number of connections that docs/operations.md lists. This warning is logged only once.',
     );
   }
 }

@@ -1,3 +1,7 @@
+/**
+ * A short-lived connection without a lock timeout. `history/retention.ts` uses it to remove old history partitions,
+ * because `DETACH … CONCURRENTLY` waits for every reader and would exceed the lock timeout of the engine's connections.
+ */
 import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import { realTime, within } from '../../../support/timing/clock.js';
@@ -5,22 +9,33 @@ import { toConnectError, toStoreError } from './classify-fault.js';
 import { cancelStatement, destroySocket, guarded, plainTypes } from './driver.js';
 import { meetSession, type ServerSession } from './server-session.js';
 
-/** A retirement that waits behind a reader for longer is finished by the next round. */
+/**
+ * The maximum time for one statement. If removing a partition waits longer for a reader, the next retention round
+ * finishes the removal.
+ */
 const PATIENCE_MS = 5 * 60_000;
 const SETTINGS = { lock_timeout: '0', statement_timeout: String(PATIENCE_MS) };
 const CLOSE_TIMEOUT_MS = 2_000;
 
 export interface PatientClientLimits {
-  /** For everything until the first statement. @defaultValue `15_000` */
+  /**
+   * The time limit for connecting and setting up the session, in milliseconds.
+   *
+   * @defaultValue `15_000`
+   */
   readonly connectMs?: number;
-  /** For the reply to one statement: longer than the server lets it run. @defaultValue `330_000` */
+  /**
+   * The time limit for the reply to one statement, in milliseconds. It must be longer than the server's statement
+   * timeout.
+   *
+   * @defaultValue `330_000`
+   */
   readonly replyMs?: number;
 }
 
 /**
- * A short-lived connection for what must not run under the engine's lock timeout: `DETACH … CONCURRENTLY` waits for
- * every reader. It waits for the server only, and no longer than its limits: one that has gone silent ends the work.
- * `abandon` cuts it off for good.
+ * Runs statements that may wait a long time for locks. Every wait still has a limit, so the work fails if the server
+ * stops responding. `abandon` closes the connection, and makes all later calls fail.
  */
 export class PatientClient {
   readonly #config: () => Promise<pg.ClientConfig>;
@@ -35,7 +50,10 @@ export class PatientClient {
     this.#replyMs = limits.replyMs ?? PATIENCE_MS + 30_000;
   }
 
-  /** Runs `work` with a function that sends one statement, which commits by itself. */
+  /**
+   * Opens a connection, runs `work`, and closes the connection. Each statement that `work` passes to `send` commits on
+   * its own.
+   */
   async use(work: (send: (text: string) => Promise<void>) => Promise<void>): Promise<void> {
     const client = new pg.Client({
       ...(await this.#config()),
@@ -76,8 +94,9 @@ export class PatientClient {
 }
 
 /**
- * Behind a pooler settings need a transaction, which `CONCURRENTLY` refuses. It runs under the role's own limits and is canceled at
- * ours; the next round finishes what either cuts short.
+ * Sends one statement. Behind a pooler, `SETTINGS` can only be applied inside a transaction, and `CONCURRENTLY` cannot
+ * run in a transaction. Such a statement therefore runs with the timeouts of the database role, and is canceled after
+ * `STATEMENT_TIMEOUT_MS`. The next retention round finishes a statement that was interrupted either way.
  */
 async function send(client: pg.Client, session: ServerSession, text: string): Promise<unknown> {
   if (!session.pooled || !/ concurrently;?$/.test(text)) return session.query({ text });

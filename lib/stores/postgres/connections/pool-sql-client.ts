@@ -1,3 +1,8 @@
+/**
+ * Ratchet's own connection pool for enqueues and queries. `database.ts` creates it when the app gives no DataSource.
+ * This file also has `onPrimary`, which moves work away from the old primary after a failover, and is shared with
+ * `data-source-sql-client.ts`.
+ */
 import pg from 'pg';
 import { StoreClosedError } from '../../../errors/store-errors.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
@@ -20,12 +25,13 @@ const CONNECT_TIMEOUT_MS = 10_000;
 const CLOSE_TIMEOUT_MS = 2_000;
 
 /**
- * A small pool of our own, opened at first use: for `connection` and `database: 'embedded'`. A server that falls silent costs
- * a statement its time and the pool one socket, never the pool; closing is bounded in time too.
+ * A small pool for the options `connection` and `database: 'embedded'`, opened at first use. If the server stops
+ * responding, the statement times out and its connection is closed, so the pool never stays blocked. Closing the pool
+ * also takes a limited time.
  */
 export class PoolSqlClient implements SqlClient {
   #pool: Promise<pg.Pool> | undefined;
-  /** With the time at which each was opened. */
+  /** The open connections, each with the time at which it was opened. */
   readonly #open = new Map<pg.PoolClient, number>();
   readonly #sessions = new WeakMap<pg.PoolClient, ServerSession>();
   #made: pg.Pool | undefined;
@@ -75,7 +81,7 @@ export class PoolSqlClient implements SqlClient {
     this.#closed = true;
     const pool = await this.#pool?.catch(() => undefined);
     if (!pool || pool.ending) return;
-    // The pool waits for statements in flight, whose server may be gone.
+    // `pool.end()` waits for statements in flight, which never finish if the server is unreachable.
     if (await within(realTime, CLOSE_TIMEOUT_MS, pool.end())) return;
     for (const client of this.#open.keys()) destroySocket(client);
   }
@@ -88,7 +94,7 @@ export class PoolSqlClient implements SqlClient {
         client,
         session: this.#sessions.get(client) ?? (await this.#meet(client)),
         openedMs: this.#open.get(client) ?? -Infinity,
-        // After any error its session, or what it has prepared, may be of no more use.
+        // The connection is closed after any error, because its session or its prepared statements may be broken.
         release: (state) => client.release(state !== 'good'),
       };
     } catch (error) {
@@ -97,7 +103,10 @@ export class PoolSqlClient implements SqlClient {
     }
   }
 
-  /** A part of the connect: a pooler lets clients in while its server is away. */
+  /**
+   * Inspects the session of a new connection. A failure counts as a connect error, because a pooler accepts clients
+   * even while its server is unreachable.
+   */
   async #meet(client: pg.PoolClient): Promise<ServerSession> {
     const session = await guarded(client, CONNECT_TIMEOUT_MS, meetSession(client)).catch(nothingSent);
     this.#sessions.set(client, session);
@@ -122,12 +131,12 @@ export class PoolSqlClient implements SqlClient {
       types: plainTypes,
       max: this.size,
     });
-    // An idle connection that dies is replaced by the pool; without a listener it would end the process.
+    // The pool replaces an idle connection that dies. Without this listener, the error would crash the process.
     pool.on('error', () => undefined);
     pool.on('connect', (client) => {
       this.#open.set(client, realTime.monotonicMs());
-      // The pool listens to idle clients only: a loss between two statements of ours, or in the very packet that ends the
-      // connect, would end the process.
+      // The pool only listens to idle clients. Without this listener, the process would crash if a connection were lost
+      // between two statements, or in the same packet that completes the connect.
       client.on('error', () => undefined);
     });
     pool.on('remove', (client) => this.#open.delete(client));
@@ -136,12 +145,15 @@ export class PoolSqlClient implements SqlClient {
   }
 }
 
-/** A connection of this pool or of the app's DataSource. */
+/** A connection that is borrowed from Ratchet's pool or from the app's DataSource. */
 export interface Borrowed {
   readonly session: ServerSession;
-  /** On the monotonic clock. */
+  /** The time at which the connection was opened, on the monotonic clock. */
   readonly openedMs: number;
-  /** `failed`: the work was rejected, and the connection may be fine. `useless`: the pool must close the connection. */
+  /**
+   * Returns the connection to its pool. `failed` means that the work threw an error, but the connection may be fine.
+   * `useless` means that the pool must close the connection.
+   */
   release(state: 'good' | 'failed' | 'useless'): unknown;
 }
 
@@ -150,11 +162,12 @@ type BorrowedClient = Borrowed & { readonly client: pg.PoolClient };
 const WRITES = /\b(insert|update|delete)\b/i;
 
 /**
- * Runs `work` on a connection of a pool. After a failover, a pool may keep connections to the old primary, which rejects writes and
- * gives outdated answers. Such connections are closed and the work moves to the next one, until a newly opened connection shows where
- * the address leads now. So reading from a standby still works.
+ * Runs `work` on a pooled connection, and avoids connections to an old primary. After a failover, a pool may still have
+ * connections to the old primary, which rejects writes and returns outdated rows. Such a connection is closed, and
+ * `work` is tried on the next connection. The search stops at a newly opened connection, so reading from a standby on
+ * purpose still works.
  *
- * @param statement - all that `work` sends, if that is one statement.
+ * @param statement - The statement that `work` sends, if `work` sends only one.
  */
 export async function onPrimary<Connection extends Borrowed, T>(
   poolSize: number,
@@ -173,7 +186,8 @@ export async function onPrimary<Connection extends Borrowed, T>(
       if (wasReadOnly && mayMove && startMs - openedMs >= READ_ONLY_LIFETIME_MS) continue;
       const result = await work(connection);
       if (!hasTurnedReadOnly(session, wasReadOnly)) state = 'good';
-      // The server has said with this very reply that it is read-only now. A write that has passed must not be repeated.
+      // This reply reported that the server has become read-only. A read is repeated on another connection, but a write
+      // that has succeeded must not be repeated.
       else if (mayMove && statement && !WRITES.test(statement.text)) continue;
       return result;
     } catch (error) {
@@ -186,7 +200,10 @@ export async function onPrimary<Connection extends Borrowed, T>(
   }
 }
 
-/** Begins a transaction inside {@link onPrimary}, and makes it move on if the reply says that the server has turned read-only. */
+/**
+ * Begins a transaction inside {@link onPrimary}. If the reply reports that the server has become read-only, this
+ * throws, so that `onPrimary` tries another connection.
+ */
 export async function beginOn(session: ServerSession, begin: () => Promise<unknown>): Promise<void> {
   const wasReadOnly = session.isReadOnly;
   await begin();

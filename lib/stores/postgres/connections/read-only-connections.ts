@@ -1,4 +1,8 @@
-/** Gets rid of a connection of the app's own client that leads to a read-only server, or says how to do that. */
+/**
+ * Removes a connection to a read-only server from the pool of the app's database client. If the client does not allow
+ * that, a warning tells the user what to do. `client-calls.ts` and `lent-transactions.ts` call this, usually after a
+ * failover.
+ */
 import type { ClientTransaction } from '../clients/client.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { Throttle } from '../../../support/logging/throttle.js';
@@ -10,7 +14,7 @@ export class ReadOnlyConnections {
   readonly #logger = loggerOf('RatchetTransaction');
   readonly #warnings = new Throttle({ clock: realTime, gapMs: WARN_EVERY_MS });
 
-  /** For a transaction of a caller, which must go on undisturbed. */
+  /** Makes the pool close the connection later, without disturbing the transaction that the app is running on it. */
   discardOnRelease(clientName: string, { discardOnRelease }: ClientTransaction): void {
     if (!discardOnRelease?.()) this.warnOfKept(clientName);
   }
@@ -18,9 +22,9 @@ export class ReadOnlyConnections {
   warnOfKept(clientName: string): void {
     if (!this.#warnings.allows(clientName)) return;
     this.#logger.warn(
-      `A connection of your ${clientName} is read-only, and Ratchet cannot remove it from its pool. If the primary has changed, ` +
-        'writes on that connection fail until the pool closes it. Restart the app now, and limit the lifetime of connections: ' +
-        'maxLifetimeSeconds in a pool of pg, or max_lifetime in postgres.js.',
+      `A connection of your ${clientName} is read-only, and Ratchet cannot remove it from its pool. If the primary ` +
+        'has changed, writes on that connection fail until the pool closes it. Restart the app now. For the future, ' +
+        'limit the lifetime of connections with maxLifetimeSeconds in a pg Pool, or with max_lifetime in postgres.js.',
     );
   }
 }

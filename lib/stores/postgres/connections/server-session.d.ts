@@ -1,24 +1,35 @@
+/**
+ * The types of `server-session.js`. That file is plain JavaScript, because the heartbeat's worker thread imports it
+ * too.
+ */
 import type { ClientBase, QueryConfig, QueryResult } from 'pg';
 
 export interface ServerSession {
-  /** It is a pooler's, and the next statement may run in another. */
+  /** True if the connection goes through a pooler, so the next statement may run in a different server session. */
   readonly pooled: boolean;
-  /** Tells one running server from another. A restart changes it. */
+  /** Identifies the running server by its start time, so the value changes after a restart. */
   readonly server: string;
-  /** The server is a standby, or is set to read-only, as of the last reply. A pooler may hide a change. */
+  /**
+   * True if, at the last reply, the server was a standby or was set to read-only. A pooler may hide a change of this
+   * state.
+   */
   readonly isReadOnly: boolean;
-  /** Sends a statement under the settings. Where there are any, not within a transaction: it may need one of its own. */
+  /**
+   * Sends a statement with the settings that were given to `meetSession`. If there are any settings, do not call this
+   * inside a transaction, because behind a pooler the statement needs a transaction of its own.
+   */
   query(query: QueryConfig<unknown[]>): Promise<QueryResult<Record<string, unknown>>>;
 }
 
 /**
- * Finds out whose session a client has that has just connected, and sees to it that `settings` hold for its statements, whether
- * or not they were sent as start-up options, and arrived. Has no limit in time.
+ * Inspects a client that has just connected, and detects whether the connection goes through a pooler. The returned
+ * session applies `settings` to its statements, even if the startup options were not sent or were dropped. This
+ * function has no time limit, so the caller must add one.
  */
 export function meetSession(
   client: ClientBase,
   settings?: Readonly<Record<string, string>>,
 ): Promise<ServerSession>;
 
-/** Whether a connect failed for its start-up options, so that one without them may succeed. */
+/** True if a connect failed because of its startup options, so a connect without those options may succeed. */
 export function refusesOptions(error: { readonly message: string }): boolean;

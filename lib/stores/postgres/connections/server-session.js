@@ -1,28 +1,36 @@
 /**
- * The session on the server behind a connection, which is ours or a pooler's. In our own, settings are set once and statements
- * are prepared by name. A pooler may lend its session to another application after each transaction: nothing must stay in it.
- * Plain JavaScript, because the heartbeat's thread runs it too; server-session.d.ts describes what it exports.
+ * Detects whether a new connection goes through a pooler, and applies Ratchet's settings accordingly. On a direct
+ * connection, settings are applied once and statements are prepared by name. A pooler may give the session to another
+ * app after each transaction, so nothing may be left in the session there. This file is plain JavaScript, because the
+ * heartbeat's worker thread imports it too. The types are in `server-session.d.ts`.
  */
 import pg from 'pg';
 
 /**
- * `$1` settings as JSON, `$2` the process id that the client was told: a pooler invents one. In a session of our own it applies the
- * settings at once, since start-up options may have been dropped on the way, or be the application's.
+ * Reads the process id and the state of the server. `$1` is the settings as JSON. `$2` is the process id that the
+ * client received at connect, which differs from the real one behind a pooler. On a direct connection, the statement
+ * also applies the settings, because the startup options may have been dropped on the way, or may be the app's own.
  */
 const MEET = `select pg_backend_pid()::text as pid, count(set_config(key, value, false)),
                      extract(epoch from pg_postmaster_start_time())::text as server, pg_is_in_recovery()::text as standby,
                      current_setting('default_transaction_read_only') as readonly
                 from json_each_text($1::json) where pg_backend_pid()::text = $2`;
-/** `$1` settings as JSON. */
+/** Applies settings to the current transaction only. `$1` is the settings as JSON. */
 const SET_LOCAL = 'select count(set_config(key, value, true)) from json_each_text($1::json)';
 
-/** The host of a Neon endpoint. With `-pooler` at the end of its first label, it leads to PgBouncer. */
+/**
+ * Matches the host of a direct Neon endpoint. A host whose first label ends with `-pooler` leads to PgBouncer, and does
+ * not match.
+ */
 const NEON_DIRECT_HOST = /^ep-[^.]+(?<!-pooler)\.([^.]+\.)*neon\.tech\.?$/i;
-/** The session's process id, if the client's start-up message began the session. PgBouncer sets the name with SET instead. */
+/**
+ * Returns the process id only if this client started the session. On a direct connection, `application_name` comes from
+ * the startup message, whereas PgBouncer sets it with SET.
+ */
 const SELECT_OWN_PID = `select pg_backend_pid()::text from pg_settings where name = 'application_name' and source <> 'session'`;
 
 export async function meetSession(client, settings = {}) {
-  // Without a prototype, on which the application may have put a toJSON.
+  // The object has no prototype, because the app may have added a `toJSON` method to `Object.prototype`.
   const json = JSON.stringify({ __proto__: null, ...settings });
   const told = (await directNeonPid(client)) ?? String(client.processID);
   const { rows } = await client.query(MEET, [json, told]);
@@ -38,7 +46,10 @@ export async function meetSession(client, settings = {}) {
   return session;
 }
 
-/** PostgreSQL reports a change of these two settings with the next reply, so following them costs no statement. */
+/**
+ * Keeps `session.isReadOnly` up to date. PostgreSQL reports a change of these two settings with the next reply, so no
+ * extra statement is needed.
+ */
 function followReadOnly(client, session, settings) {
   const update = () => (session.isReadOnly = Object.values(settings).includes('on'));
   update();
@@ -49,7 +60,10 @@ function followReadOnly(client, session, settings) {
   });
 }
 
-/** Neon's proxy invents a process id as a pooler does, although each direct connection has a session of its own. */
+/**
+ * Returns the real process id of a direct Neon connection. Neon's proxy gives the client a made-up id as a pooler does,
+ * although each direct connection has its own session.
+ */
 async function directNeonPid(client) {
   if (!NEON_DIRECT_HOST.test(client.host)) return undefined;
   const { rows } = await client.query(SELECT_OWN_PID);
@@ -67,15 +81,16 @@ async function withLocal(client, json, query) {
     });
     return results.at(-2);
   } catch (error) {
-    // The server has skipped the COMMIT. The first error says what happened; a second, that the connection is gone.
+    // After an error, the server skips the COMMIT, so the transaction needs a rollback. A failed rollback only means
+    // that the connection is lost, so the original error is rethrown.
     await client.query('rollback').catch(() => {});
     throw error;
   }
 }
 
 /**
- * BEGIN, the settings, a statement and COMMIT in one flush. Sent one by one they would take four round trips, and a process that
- * stands still before the last would keep its locks.
+ * Sends BEGIN, the settings, a statement and COMMIT in one socket write. Sending them one by one would take four round
+ * trips, and a process that froze before the COMMIT would keep its locks.
  */
 class LocalQuery extends pg.Query {
   #json;
@@ -85,7 +100,10 @@ class LocalQuery extends pg.Query {
     this.#json = json;
   }
 
-  /** Also without values: only the extended protocol takes several statements before one Sync. */
+  /**
+   * Forces the extended protocol even for a statement without values, because only that protocol accepts several
+   * statements before one Sync message.
+   */
   requiresPreparation() {
     return true;
   }
@@ -105,7 +123,7 @@ class LocalQuery extends pg.Query {
     try {
       add('begin isolation level read committed');
       add(SET_LOCAL, [this.#json]);
-      // pg ends its statement with the Sync, before which the COMMIT has to come.
+      // pg ends the statement with a Sync message. `sync` is overridden here to send the COMMIT before that message.
       return super.submit(Object.create(connection, { sync: { value: sync } }));
     } finally {
       connection.stream.uncork?.();

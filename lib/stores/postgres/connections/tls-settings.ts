@@ -1,6 +1,7 @@
 /**
- * Merges the option `ssl` with the TLS parameters of a connection URL, for `connection-config.ts`. On its own, `pg` drops the
- * whole option as soon as the URL has such a parameter. The URL decides whether TLS is used, and the option adds to its settings.
+ * Merges the option `ssl` with the TLS parameters of a connection URL, for `connection-config.ts`. Without this merge,
+ * `pg` ignores the whole option as soon as the URL has a TLS parameter. The URL decides whether TLS is used, and the
+ * option adds further settings.
  */
 import { readFileSync } from 'node:fs';
 import type { ConnectionOptions } from 'node:tls';
@@ -9,11 +10,15 @@ import { describeError } from '../../../errors/describe-error.js';
 
 const FILE_PARAMETERS = ['sslrootcert', 'sslcert', 'sslkey'];
 
-/** With any of these in the URL, `pg` ignores its setting `ssl`. */
+/** If the URL has any of these parameters, `pg` ignores its `ssl` setting. */
 export const TLS_PARAMETERS = ['ssl', 'sslmode', ...FILE_PARAMETERS];
 
 export interface MergedTls {
-  /** Returns the setting `ssl` for `pg`. @throws when a file that the URL names cannot be read. */
+  /**
+   * Returns the `ssl` setting for `pg`.
+   *
+   * @throws if a file that the URL names cannot be read.
+   */
   settings(): ConnectionOptions | false;
   readonly warning?: string | undefined;
 }
@@ -21,7 +26,10 @@ export interface MergedTls {
 /** The mode says whether TLS is used, and how much of the server's certificate is verified. */
 type Mode = 'disable' | 'no-verify' | 'verify-ca' | 'verify-full';
 
-/** Returns `undefined` when there is nothing to merge, and `pg` can read the URL by itself. */
+/**
+ * Merges the TLS parameters of a URL with the option `ssl`. Returns `undefined` if there is nothing to merge and `pg`
+ * reads the URL correctly by itself.
+ */
 export function mergeTls(query: URLSearchParams, option: unknown): MergedTls | undefined {
   const url = parametersOf(query);
   const hasOption = option !== undefined && option !== null;
@@ -33,7 +41,10 @@ export function mergeTls(query: URLSearchParams, option: unknown): MergedTls | u
   return { warning, settings: () => mode !== 'disable' && settingsOf(mode, url, given) };
 }
 
-/** What a string means as the value of `ssl`, in the options or in a URL. As in `pg` 8, `prefer` and `require` verify fully. */
+/**
+ * Returns the mode that a string means as the value of `ssl`, in the options or in a URL. As in `pg` 8, `prefer` and
+ * `require` mean full verification.
+ */
 export function modeOfWord(text: string): Mode | undefined {
   const word = text.trim().toLowerCase();
   if (/^(0|false|off|no|disabled?)$/.test(word)) return 'disable';
@@ -41,14 +52,18 @@ export function modeOfWord(text: string): Mode | undefined {
   return word === 'no-verify' ? word : undefined;
 }
 
-/** Says what is wrong with the TLS parameters of a URL. Each problem is a sentence without its subject, which is the URL. */
+/**
+ * Returns the problems with the TLS parameters of a URL. Each problem is a sentence without its subject, and follows
+ * the option name `connection` in the error message.
+ */
 export function findTlsProblems(query: URLSearchParams): string[] {
   const url = parametersOf(query);
   const problems: string[] = [];
   const word = decidingWord(url);
   if (word && !modeOfWord(word)) {
     problems.push(
-      `has ssl=${JSON.stringify(word)}, which does not say whether to use TLS. Write sslmode=verify-full or sslmode=disable instead`,
+      `has ssl=${JSON.stringify(word)}, which does not say whether to use TLS. ` +
+        'Write sslmode=verify-full or sslmode=disable instead.',
     );
   }
   for (const name of FILE_PARAMETERS) {
@@ -59,7 +74,7 @@ export function findTlsProblems(query: URLSearchParams): string[] {
     } catch (error) {
       problems.push(
         `has ${name}=${JSON.stringify(path)}, but that TLS file cannot be read (${describeError(error).message}). ` +
-          'Correct the path, which is relative to the working directory',
+          'Correct the path. A relative path starts at the working directory.',
       );
     }
   }
@@ -68,18 +83,24 @@ export function findTlsProblems(query: URLSearchParams): string[] {
 
 type Parameters = Readonly<Record<string, string | undefined>>;
 
-/** As in `pg`, the last value of a repeated parameter counts, and an empty one is left out. Only an empty `ssl` means "off". */
+/**
+ * Reads the URL parameters as `pg` does. The last value of a repeated parameter wins, and empty parameters are ignored.
+ * An empty `ssl` is kept, because it turns TLS off.
+ */
 function parametersOf(query: URLSearchParams): Parameters {
   const entries = Object.entries(Object.fromEntries(query));
   return Object.fromEntries(entries.filter(([name, value]) => value !== '' || name === 'ssl'));
 }
 
-/** The URL's `ssl`, unless another TLS parameter overrules it. */
+/** Returns the URL's `ssl` parameter, or `undefined` if another TLS parameter overrides it. */
 function decidingWord(url: Parameters): string | undefined {
   return TLS_PARAMETERS.some((name) => name !== 'ssl' && name in url) ? undefined : url['ssl'];
 }
 
-/** `pg` takes most words for "on", even `false`, and then throws in a socket's listener. It also looks for a file named `system`. */
+/**
+ * True if `pg` would misread the URL. `pg` treats most values of `ssl` as "on", even `false`, and then throws inside a
+ * socket listener. It also treats `sslrootcert=system` as the name of a file.
+ */
 function isMisreadByPg(url: Parameters): boolean {
   return url['sslrootcert'] === 'system' || !/^(|0|1|true|no-verify)$/.test(decidingWord(url) ?? '');
 }
@@ -87,11 +108,15 @@ function isMisreadByPg(url: Parameters): boolean {
 function readOption(option: unknown): ConnectionOptions {
   if (option === 'no-verify') return { rejectUnauthorized: false };
   if (typeof option !== 'object' || option === null) return {};
-  // If the app's own pool uses the same object, `pg` has made `key` non-enumerable.
+  // `key` is copied by name, because `pg` makes that property non-enumerable if the app's own pool uses the same
+  // object.
   return defined({ ...option, key: (option as ConnectionOptions).key });
 }
 
-/** Reads the URL as `pg` 8 does: `prefer`, `require` and `verify-ca` mean `verify-full`, unless it asks for the rules of libpq. */
+/**
+ * Returns the TLS mode of a URL, by the rules of `pg` 8. `prefer`, `require` and `verify-ca` all mean `verify-full`,
+ * unless the URL has `uselibpqcompat=true`.
+ */
 function modeOf(url: Parameters, given: ConnectionOptions): Mode {
   const { sslmode, sslrootcert, uselibpqcompat } = url;
   if (sslmode === 'disable') return 'disable';
@@ -100,7 +125,8 @@ function modeOf(url: Parameters, given: ConnectionOptions): Mode {
   if (uselibpqcompat !== 'true') return sslmode === 'no-verify' ? 'no-verify' : 'verify-full';
   const hasOwnCa = given.ca !== undefined || (sslrootcert !== undefined && sslrootcert !== 'system');
   if (hasOwnCa && (sslmode === 'require' || sslmode === 'verify-ca')) return 'verify-ca';
-  // Anybody can get a certificate from a public CA, so `verify-ca` without a CA of its own checks the host name too.
+  // Anybody can get a certificate from a public CA, so `verify-ca` also checks the host name unless a custom CA is
+  // given.
   const skipsChecks = sslmode === 'prefer' || (sslmode === 'require' && sslrootcert === undefined);
   return skipsChecks && given.rejectUnauthorized !== true ? 'no-verify' : 'verify-full';
 }
@@ -123,14 +149,18 @@ function settingsOf(mode: Mode, url: Parameters, given: ConnectionOptions): Conn
   return settings;
 }
 
-/** Like `pg`, reads the file for each new connection, so that a renewed certificate is used. Only the first read throws. */
+/**
+ * Returns a function that reads the file again for each new connection, as `pg` does, so that a renewed certificate is
+ * used. Only the first read can throw.
+ */
 function fileReader(path: string): () => string {
   let content = readFileSync(path, 'utf8');
   return () => {
     try {
       content = readFileSync(path, 'utf8');
     } catch {
-      // The file is being replaced. This runs in a socket's listener, where an error would end the process.
+      // The file is probably being replaced, so the previous content is used. This code runs in a socket listener,
+      // where an error would crash the process.
     }
     return content;
   };
@@ -165,8 +195,9 @@ function warningOf(mode: Mode, option: unknown, given: ConnectionOptions): strin
   }
   if (given.rejectUnauthorized === false) {
     return (
-      "connection.ssl has rejectUnauthorized: false, which weakens the sslmode of the connection URL: the server's TLS certificate " +
-      "is not verified, so another server could pose as the database. Give the server's CA as connection.ssl.ca instead."
+      'connection.ssl has rejectUnauthorized: false, which weakens the sslmode of the connection URL. ' +
+      "The server's TLS certificate is not verified, so another server could pose as the database. " +
+      "Pass the server's CA as connection.ssl.ca instead."
     );
   }
   return mode === 'verify-full' && given.checkServerIdentity

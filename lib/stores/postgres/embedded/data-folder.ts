@@ -1,3 +1,7 @@
+/**
+ * Creates and manages the data folder of embedded PostgreSQL, and tracks which processes use the server.
+ * `embedded-postgres.ts` calls this. Several processes may share one folder, and any of them may be killed at any time.
+ */
 import { randomBytes } from 'node:crypto';
 import { readdirSync, readlinkSync, realpathSync, rmSync } from 'node:fs';
 import { chown, mkdir, readdir, readFile, rename, rm, rmdir, stat, writeFile } from 'node:fs/promises';
@@ -11,8 +15,8 @@ import { type Programs, reachablePlace, requireOwned } from './programs.js';
 const logger = loggerOf('RatchetEmbedded');
 
 /**
- * The server's data, and beside it `<dataDir>.run`: the lock, the server's log, and a file for each application that uses
- * the server.
+ * The data folder of the server, and the folder `<dataDir>.run` next to it. The `.run` folder contains the lock file,
+ * the server's log, and one file for each app that uses the server.
  */
 export class DataFolder {
   path: string;
@@ -32,12 +36,15 @@ export class DataFolder {
     return join(this.#run, 'server.log');
   }
 
-  /** Whom the folder was last prepared for. */
+  /** Returns the id of the system user for whom the folder was last prepared, or `undefined` for a new folder. */
   async lastUid(): Promise<number | undefined> {
     return (await stat(this.#run).catch(() => undefined))?.uid;
   }
 
-  /** Makes what lies beside the data; moves to where the server's user can go when it cannot come here. */
+  /**
+   * Creates the `.run` folder. If the server's system user cannot enter that folder, both folders are placed in a
+   * location that every user can enter.
+   */
   async prepare(programs: Programs): Promise<void> {
     await this.#make(programs);
     const { user } = programs;
@@ -47,14 +54,15 @@ export class DataFolder {
     this.#run = `${this.path}.run`;
     await this.#make(programs, (made) => requireOwned(made, [0, user.uid]));
     logger.warn(
-      `the server cannot run as root, and the user ${user.name} cannot enter ${asked}: its data are in ${this.path} instead`,
+      `PostgreSQL cannot run as root, so it runs as the user ${user.name}. That user cannot enter ${asked}, ` +
+        `so the data is stored in ${this.path} instead.`,
     );
   }
 
   async #make(programs: Programs, check?: (made: string) => Promise<void>): Promise<void> {
     try {
       await mkdir(this.#run, { recursive: true });
-      // Before anything in it is written or given away.
+      // The check must run before anything is written into the folder, and before its owner is changed.
       await check?.(this.#run);
       await mkdir(join(this.#run, 'users'), { recursive: true });
       if (programs.user) await chown(this.#run, programs.user.uid, programs.user.gid);
@@ -63,14 +71,15 @@ export class DataFolder {
     }
   }
 
-  /** Sets up the data if there is none. */
+  /** Runs `initdb` if the folder has no data yet. Throws if the data belongs to another major version of PostgreSQL. */
   async initialize(programs: Programs): Promise<void> {
     const installed = await programs.majorVersion();
     const found = await this.#version();
     if (found !== undefined && found !== installed)
       throw new EmbeddedVersionError(this.path, found, installed);
     if (found !== undefined) return;
-    // In another place first: what a killed process leaves half done must not look like a data folder.
+    // The data is created in another folder and then renamed, so that a killed process cannot leave a half-initialized
+    // data folder.
     const fresh = join(this.#run, 'new');
     const passwordFile = join(this.#run, 'password');
     await rm(fresh, { recursive: true, force: true });
@@ -80,7 +89,8 @@ export class DataFolder {
         ...['-D', fresh, '-U', LOGIN.user, `--pwfile=${passwordFile}`],
         ...['--auth=scram-sha-256', '--encoding=UTF8', '--locale=C'],
       ]);
-      if (code !== 0) throw new EmbeddedFolderError(this.path, `could not be set up: ${output.trim()}`);
+      if (code !== 0)
+        throw new EmbeddedFolderError(this.path, `could not be set up by initdb: ${output.trim()}`);
       await rmdir(this.path).catch(() => undefined);
       await rename(fresh, this.path);
     } catch (error) {
@@ -90,12 +100,15 @@ export class DataFolder {
     }
   }
 
-  /** From now on this application uses the server. */
+  /** Registers this app as a user of the server, so that other processes do not stop the server. */
   async join(): Promise<void> {
     await writeFile(join(this.#run, 'users', this.#user), '');
   }
 
-  /** Not any more. Synchronous, because the last chance to say so is the process's `exit` event. Returns how many others do. */
+  /**
+   * Unregisters this app, and returns the number of other running apps that still use the server. This method is
+   * synchronous, because it also runs in the process's `exit` event.
+   */
   leave(): number {
     const users = join(this.#run, 'users');
     rmSync(join(users, this.#user), { force: true });
@@ -107,7 +120,7 @@ export class DataFolder {
     return others.length;
   }
 
-  /** The end of the server's log, to say why it would not start. */
+  /** Returns the last lines of the server's log, which explain why the server did not start. */
   async logTail(): Promise<string> {
     const log = await readFile(this.logFile, 'utf8').catch(() => '');
     return log.trim().split('\n').slice(-5).join('\n');
@@ -123,7 +136,7 @@ export class DataFolder {
     if (entries.length === 0) return undefined;
     throw new EmbeddedFolderError(
       this.path,
-      'is not empty and holds no PostgreSQL data; choose another dataDir',
+      'is not empty and contains no PostgreSQL data. Choose another dataDir.',
     );
   }
 
@@ -132,18 +145,21 @@ export class DataFolder {
     if (code === 'EMBEDDED_FOLDER' || code === undefined) return error;
     return new EmbeddedFolderError(
       this.path,
-      `cannot be used (${code}); choose another dataDir, or mend it`,
+      `cannot be used (${code}). Fix the folder, or choose another dataDir.`,
       error,
     );
   }
 }
 
-/** One folder has one lock and one list of users, however it is reached. It need not exist yet. */
+/**
+ * Resolves the symbolic links in a path that may not exist yet. All paths to the same folder must share one lock and
+ * one list of users.
+ */
 function withoutLinks(path: string): string {
   try {
     return realpathSync(path);
   } catch (error) {
-    // What else is wrong with it is told when it is used.
+    // Errors other than a missing folder are reported later, when the folder is used.
     if (describeError(error).code !== 'ENOENT' || dirname(path) === path) return path;
   }
   const parent = withoutLinks(dirname(path));

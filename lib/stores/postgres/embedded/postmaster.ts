@@ -1,4 +1,7 @@
-/** Finds out whether a server runs on a data folder, and whether it is ours. */
+/**
+ * Finds out whether a PostgreSQL server is already running on a data folder, and whether Ratchet set that server up.
+ * `embedded-postgres.ts` calls this before and after it starts a server. "Postmaster" is the server's main process.
+ */
 
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -27,9 +30,12 @@ const LOOK_EVERY_MS = 100;
 const PATIENCE_MS = 60_000;
 
 /**
- * The server that already runs on the folder, if one does: left behind by a killed process, or shared with a live one.
- * Trusts `postmaster.pid` only as far as the server behind it answers. One that is starting, recovering or stopping is
- * waited for; a file whose process is gone, or is another program by now, is removed.
+ * Returns the server that is already running on the folder, or `undefined` if there is none. The server may have been
+ * left by a killed process, or be in use by another process.
+ *
+ * `postmaster.pid` may be stale, so the server must confirm that it uses this folder. This function waits for a server
+ * that is starting, recovering or stopping. It removes the file if the process is gone, or if the id now belongs to
+ * another program.
  */
 export async function findPostmaster(dataDir: string): Promise<Postmaster | undefined> {
   const giveUpAt = performance.now() + PATIENCE_MS;
@@ -45,25 +51,27 @@ export async function findPostmaster(dataDir: string): Promise<Postmaster | unde
     if (answer === 'stranger') {
       throw new EmbeddedFolderError(
         dataDir,
-        `is in use by a PostgreSQL (pid ${noted.pid}, port ${noted.port}) that Ratchet did not set up; choose another dataDir`,
+        `is in use by a PostgreSQL server (pid ${noted.pid}, port ${noted.port}) that Ratchet did not set up. ` +
+          'Choose another dataDir.',
       );
     }
     if (performance.now() > giveUpAt) {
       throw new EmbeddedFolderError(
         dataDir,
-        `is held by a PostgreSQL (pid ${noted.pid}, port ${noted.port}) that does not answer; stop it (kill -INT ${noted.pid}) and start again`,
+        `is in use by a PostgreSQL server (pid ${noted.pid}, port ${noted.port}) that does not respond. ` +
+          `Stop that server with \`kill -INT ${noted.pid}\`, and start the app again.`,
       );
     }
     await sleep(LOOK_EVERY_MS);
   }
 }
 
-/** What the folder says of its server. */
+/** Reads the process id and port of the server from `postmaster.pid`. */
 function readPidFile(dataDir: string): Postmaster | undefined {
   try {
     const lines = readFileSync(pidFile(dataDir), 'utf8').split('\n');
     const pid = Number.parseInt(lines[0] ?? '', 10);
-    // Not there yet while the server starts.
+    // The port is still missing from the file while the server is starting.
     const port = Number.parseInt(lines[3] ?? '', 10);
     return pid > 0 ? { pid, port: Number.isNaN(port) ? 0 : port } : undefined;
   } catch {
@@ -75,7 +83,7 @@ function pidFile(dataDir: string): string {
   return join(dataDir, 'postmaster.pid');
 }
 
-/** Whether a process of that id exists, whoever owns it. */
+/** True if a process with this id exists, even if the process belongs to another user. */
 export function isLive(pid: number): boolean {
   try {
     process.kill(pid, 0);
@@ -85,14 +93,20 @@ export function isLive(pid: number): boolean {
   }
 }
 
-/** Pids are used again, and a container without an init leaves zombies: alive alone says little. */
+/**
+ * True if the process is a running PostgreSQL. Checking that the process exists is not enough, because process ids are
+ * reused, and a container without an init process leaves zombies.
+ */
 function isLivePostgres(pid: number): boolean {
   if (!isLive(pid)) return false;
   const state = programOf(pid);
   return state === undefined || (!state.startsWith('Z') && state.includes('postgres'));
 }
 
-/** `S postgres`: state and program of a process, where the system tells. */
+/**
+ * Returns the state and program name of a process, such as `S postgres`, or `undefined` if the system does not report
+ * them.
+ */
 function programOf(pid: number): string | undefined {
   if (process.platform === 'win32') return undefined;
   try {
@@ -107,7 +121,11 @@ function programOf(pid: number): string | undefined {
   }
 }
 
-/** A pid that was used again may be a server of another folder: it is asked which one it serves. */
+/**
+ * Connects to the server and checks which data folder it uses, because a reused process id may belong to the server of
+ * another folder. The result `elsewhere` means another folder, `silent` means no reply, and `stranger` means that
+ * Ratchet's login was rejected.
+ */
 async function ask(
   { port }: Postmaster,
   dataDir: string,
@@ -120,11 +138,11 @@ async function ask(
     const { rows } = await client.query<{ folder: string }>(
       `select current_setting('data_directory') as folder`,
     );
-    // The server says it as it was told: links and all, and with forward slashes on Windows.
+    // The server reports the path as it was given, with symbolic links, and with forward slashes on Windows.
     const served = await realpath(rows[0]?.folder ?? '').catch(() => undefined);
     return served === (await realpath(dataDir)) ? 'ours' : 'elsewhere';
   } catch (error) {
-    // 28P01 and 28000: it let us knock, and does not know our login.
+    // The codes 28P01 and 28000 mean that a server is running, but does not accept Ratchet's login.
     return describeError(error).code?.startsWith('28') ? 'stranger' : 'silent';
   } finally {
     await client.end().catch(() => undefined);

@@ -1,3 +1,8 @@
+/**
+ * Listens to the transaction events of TypeORM, by adding a subscriber to the app's DataSource.
+ * `callers-transactions.ts` uses this to wake workers after a commit, and to keep `JoinedTransactions` informed. The
+ * subscriber must never make a transaction of the app fail.
+ */
 import {
   dataSourceOf,
   type DataSourceShape,
@@ -5,32 +10,38 @@ import {
   type SubscriberShape,
 } from '../clients/typeorm.js';
 
-/** Called once, after the commit. What it throws is swallowed: a fault of ours must never reject a committed transaction. */
+/**
+ * Called once after the commit. Errors from the listener are ignored, because a failure in Ratchet must never make a
+ * committed transaction reject.
+ */
 export type CommitListener = () => void;
 
-/** Hears of the beginnings and ends of transactions and savepoints, of every query runner of a DataSource that is watched. */
+/** Receives the start and end of every transaction and savepoint, for all query runners of a watched DataSource. */
 export interface TransactionBoundaries {
-  /** A transaction or a savepoint is asked for. It begins when the promise has resolved; it must not reject. */
+  /** Called before a transaction or savepoint begins. TypeORM waits for the returned promise, which must not reject. */
   beforeStart(runner: object): Promise<void> | undefined;
-  /** A commit, or the release of a savepoint, is asked for. The same holds. */
+  /**
+   * Called before a commit or the release of a savepoint. TypeORM waits for the returned promise, which must not
+   * reject.
+   */
   beforeCommit(runner: object): Promise<void> | undefined;
   beforeRollback(runner: object): void;
-  /** Committed, released or rolled back. */
+  /** Called after a commit, a rollback, or the release of a savepoint. */
   afterEnd(runner: object): void;
-  /** Whatever the runner sends, right before it does. Must not throw. */
+  /** Called directly before the runner sends any statement. Must not throw. */
   beforeQuery(runner: object, text: unknown): void;
 }
 
 /**
- * Tells when somebody else's TypeORM transaction was committed, by a subscriber in its DataSource.
+ * Reports when a TypeORM transaction of the app has been committed.
  *
- * It is a hint and nothing may be correct because of it: a commit whose reply was lost is never announced. It tells
- * only of query runners that were given to {@link AfterCommit.listen}, and cannot throw. After a commit nobody waits for it.
+ * This is only a hint, and correctness must not depend on it. A commit whose reply was lost is never reported. Only
+ * runners that were passed to {@link AfterCommit.listen} are reported, and TypeORM does not wait for the listeners.
  *
- * - A released savepoint announces itself as a commit while the transaction is still active: ignored.
- * - A rollback to a savepoint keeps the listeners of the outer transaction, and those of the inner one too: a wakeup too
- *   many costs one look at an empty queue.
- * - A commit that fails is followed by a rollback: the listeners are dropped.
+ * - TypeORM reports a released savepoint as a commit while the transaction is still active. That event is ignored.
+ * - A rollback to a savepoint keeps all listeners, including those that were added after the savepoint. An unnecessary
+ *   wakeup only costs one poll of an empty queue.
+ * - A failed commit is followed by a rollback, which drops the listeners.
  */
 export class AfterCommit {
   readonly #listeners = new WeakMap<object, CommitListener[]>();
@@ -47,7 +58,10 @@ export class AfterCommit {
 
   constructor(private readonly boundaries?: TransactionBoundaries) {}
 
-  /** Calls `listener` after the commit of the transaction that `runner` is in now; never, when it is rolled back. */
+  /**
+   * Calls `listener` after the current transaction of `runner` has committed. After a rollback, `listener` is never
+   * called.
+   */
   listen(runner: QueryRunnerShape, listener: CommitListener): void {
     this.watch(runner);
     const listeners = this.#listeners.get(runner);
@@ -56,24 +70,25 @@ export class AfterCommit {
   }
 
   /**
-   * Sees to it that the events of `runner` are heard from now on.
+   * Adds Ratchet's subscriber to the DataSource of `runner`, unless the subscriber is already there.
    *
-   * @returns whether they were heard before: false at first, when `initialize()` has made a new list, and always for a
-   *   DataSource whose list takes nothing in.
+   * @returns True if the subscriber was already there, so that no event was missed. The result is false on the first
+   * call, after `initialize()` has rebuilt the list of subscribers, and always if that list is frozen.
    */
   watch(runner: QueryRunnerShape): boolean {
     const source = dataSourceOf(runner);
     const subscribers = source?.subscribers;
     if (!source || !Array.isArray(subscribers)) return false;
     if (subscribers.includes(this.#subscriber)) return true;
-    // First in the list: a subscriber of the app that throws ends the round.
+    // Ratchet's subscriber goes first, because TypeORM skips the remaining subscribers when one of the app's
+    // subscribers throws.
     if (Object.isExtensible(subscribers)) subscribers.unshift(this.#subscriber);
     if (!this.#watched.some((reference) => reference.deref() === source))
       this.#watched.push(new WeakRef(source));
     return false;
   }
 
-  /** Takes the subscriber out of every DataSource again. */
+  /** Removes Ratchet's subscriber from every watched DataSource. */
   close(): void {
     for (const reference of this.#watched) {
       const subscribers = reference.deref()?.subscribers;
@@ -93,7 +108,7 @@ export class AfterCommit {
       try {
         listener();
       } catch {
-        // See CommitListener.
+        // A failing listener must not make the committed transaction reject.
       }
     }
   }

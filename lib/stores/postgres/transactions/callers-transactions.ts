@@ -1,4 +1,9 @@
-/** From what a caller gives as `transaction`, or the module option returns, to a place in that transaction. */
+/**
+ * The `Transactions` part of the PostgreSQL store, created by `postgres-store.ts`. It joins the transaction that the
+ * app passes as the option `transaction`, or that the module option `transaction` returns. It also chooses where the
+ * transactions of transactional handlers come from. TypeORM has its own code path, and `ClientCalls` serves all other
+ * clients.
+ */
 import { clientOf } from '../clients/any-client.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
@@ -23,12 +28,12 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly forHandlers: AppTransactions<StoreTransaction> | undefined;
   readonly faultIn = faultIn;
   readonly #clients: ClientCalls;
-  /** These three are TypeORM's way. */
+  /** The next three fields are only used for TypeORM transactions. */
   readonly #enlistment: Enlistment;
   readonly #joined: JoinedTransactions;
   readonly #afterCommit: AfterCommit;
 
-  /** @param handlerTransactions - the module option. */
+  /** @param handlerTransactions - The value of the module option with the same name. */
   constructor(
     store: JobStore,
     link: Partial<Pick<DatabaseLink, 'client' | 'dataSource'>> = {},
@@ -57,7 +62,8 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   }
 
   /**
-   * Nothing is awaited: it is the transaction of the moment of the call.
+   * Joins the transaction that `handle` is in at the moment of the call. This method must stay synchronous, because
+   * after an `await` the handle could be in another transaction.
    *
    * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
    */
@@ -73,7 +79,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     return new TransactionalNeedsDataSourceError(owners);
   }
 
-  /** Takes its listeners out of the app's clients. */
+  /** Removes Ratchet's listeners from the app's database clients. */
   close(): Promise<void> {
     this.#afterCommit.close();
     return this.watch.close();

@@ -1,8 +1,8 @@
 /**
- * Calls into transactions of clients that do not tell of their savepoints and ends beforehand: all but TypeORM.
- *
- * So nothing is known from one call to the next. Each marks the transaction at once, and writes only where that mark still stands;
- * the database says which transaction it is, and later how that has ended.
+ * Runs Ratchet's calls inside the transactions of all clients except TypeORM, for `callers-transactions.ts`. These
+ * clients do not announce savepoints, commits or rollbacks, so the transaction may change between any two calls. Each
+ * call therefore first sets a *mark*, a unique value in a transaction-local setting, and writes only while that mark is
+ * still set. The database supplies the id of the transaction, and later reports how the transaction ended.
  */
 import { randomBytes } from 'node:crypto';
 import type { Client, ClientTransaction } from '../clients/client.js';
@@ -18,25 +18,28 @@ import { Turns } from '../../../support/timing/turns.js';
 import type { JoinedCall } from '../../../store/transactions.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
-/** An answer that is on its way has arrived by then. */
+/** How long to wait for a reply before suspecting that the client has dropped the statement. */
 const PATIENCE_MS = 1_000;
 
 interface Marked {
   readonly transaction: StoreTransaction;
   readonly opened: ClientTransaction;
-  /** Of the whole transaction; undefined where the store does not tell. */
+  /** The database id of the whole transaction, or `undefined` if the store does not report an id. */
   readonly id: Promise<string | undefined>;
-  /** Those that rely on it. */
+  /** The number of running calls that use this mark. */
   calls: number;
 }
 
 export class ClientCalls {
-  /** Marks begin with it, and sort by age. */
+  /** Every mark is this prefix followed by a counter, so marks sort by age. */
   readonly #prefix = randomBytes(9).toString('hex');
   #count = 0;
-  /** Oldest first. */
+  /** The marks that running calls still use, with the oldest first. */
   readonly #inUse = new Set<Marked>();
-  /** By key, until the answer: the calls of one `Promise.all` share a mark. */
+  /**
+   * The marks that were sent but not yet confirmed, by transaction key. This lets all calls of one `Promise.all` share
+   * a single mark.
+   */
   readonly #onItsWay = new Map<unknown, Marked>();
   readonly #idOfScope = new WeakMap<object, string | undefined>();
   readonly #reaching = new WeakSet();
@@ -81,8 +84,9 @@ export class ClientCalls {
         try {
           writer = await this.store.writerOf(transaction, jobId);
         } catch (error) {
-          // The job is written: a commit that has overtaken this question must not make the call fail. Any other fault has
-          // aborted the transaction, whose COMMIT would then roll back and look like a success.
+          // The job is already written, so the call must not fail if the app committed before this query ran. Any other
+          // error is rethrown, because it has aborted the transaction. The app's COMMIT would then roll back, and still
+          // look like a success.
           if (!(error instanceof TransactionNotActiveError)) throw error;
         }
       },
@@ -112,7 +116,10 @@ export class ClientCalls {
     return marked;
   }
 
-  /** Gives up on an answer once its transaction is over. Before that has an id only a mark is sent, and only time can tell. */
+  /**
+   * Waits for a reply from a client that may drop a statement silently, and rejects soon after the transaction has
+   * ended. While the mark is being set, the id of the transaction is still unknown, so a fixed timeout is used instead.
+   */
   async #unlessDropped<T>(reply: Promise<T>, id: string | undefined): Promise<T> {
     if (await within(realTime, PATIENCE_MS, reply)) return reply;
     if (id !== undefined) await Promise.race([reply, new Promise((resolve) => this.watch.add(id, resolve))]);
@@ -121,7 +128,12 @@ export class ClientCalls {
     );
   }
 
-  /** @throws TransactionNotActiveError when the handle was in another transaction before: its connection has moved on. */
+  /**
+   * Sets the mark, and returns the database id of the transaction.
+   *
+   * @throws TransactionNotActiveError if the handle was in a different transaction before. The handle's own transaction
+   * has then ended, and its connection is being reused.
+   */
   async #enlist({ scope }: ClientTransaction, transaction: StoreTransaction): Promise<string | undefined> {
     const { id } = await this.store.enlist(transaction);
     if (!scope) return id;

@@ -1,6 +1,7 @@
 /**
- * Learns from the database how callers' transactions have ended: one question for all that are open. It is a hint and nothing may
- * be correct because of it: without it a job is found by the next poll.
+ * Polls the database to learn whether the app's transactions have committed or rolled back, with one query for all open
+ * transactions. `client-calls.ts` uses this to wake workers after a commit. The result is only a hint, and correctness
+ * must not depend on it. Without the hint, a worker finds the job at its next poll.
  */
 import type { ClientTransaction } from '../clients/client.js';
 import type { LineLogger } from '../../../support/logging/line-logger.js';
@@ -9,7 +10,10 @@ import { Throttle } from '../../../support/logging/throttle.js';
 import type { JobStore } from '../../../store/job-store.js';
 import { Alarm, type Clock, inOwnContext, realTime, within } from '../../../support/timing/clock.js';
 
-/** The wait after a write. It doubles with each question that finds a transaction open. */
+/**
+ * The delay between a write and the first check. The delay doubles after each check that finds a transaction still
+ * open, up to `MAX_DELAY_MS`.
+ */
 const FIRST_MS = 50;
 const LONGEST_MS = 1_000;
 
@@ -35,7 +39,7 @@ export class CommitWatch {
     this.#alarm = new Alarm(clock, { background: true });
   }
 
-  /** Calls `listener`, which must not throw, once that transaction or savepoint is over. */
+  /** Calls `listener` when the transaction or savepoint with this id has ended. The listener must not throw. */
   add(id: string, listener: (committed: boolean) => void, onEnd?: ClientTransaction['onEnd']): void {
     if (this.#closed) return;
     const watched = this.#open.get(id) ?? { listeners: [], stopListening: onEnd?.(this.askNow) };
@@ -45,14 +49,17 @@ export class CommitWatch {
     this.#alarm.setIfSooner(FIRST_MS, this.askNow);
   }
 
-  /** One of them may have ended. A question that is on its way may not have seen that. */
+  /**
+   * Checks now, because a transaction may have ended. If a check is already running, another check follows, because the
+   * running one may have missed the end.
+   */
   readonly askNow = (): void => {
     if (this.#open.size === 0) return;
     this.#askAgain = true;
     this.#asking ??= inOwnContext(() => this.#askWhileWanted());
   };
 
-  /** Asks a last time: a script that commits and closes must still wake the workers. */
+  /** Checks one last time and stops. A script that commits and then closes the app must still wake the workers. */
   async close(): Promise<void> {
     this.#closed = true;
     this.askNow();
@@ -85,7 +92,8 @@ export class CommitWatch {
     } catch (error) {
       if (this.#closed || !this.#once.allows()) return;
       this.logger.warn(
-        `cannot ask whether transactions with new jobs are committed; until it works again, such jobs start at the next poll: ${redactedMessage(error)}`,
+        'Could not check whether transactions with new jobs have been committed. Until the check works again, ' +
+          `such jobs start at the next poll. The cause: ${redactedMessage(error)}`,
       );
     }
   }

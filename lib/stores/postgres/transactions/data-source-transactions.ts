@@ -1,4 +1,8 @@
-/** The transactions in which transactional handlers run, on the application's TypeORM DataSource. */
+/**
+ * Begins and ends the transactions of transactional handlers and steps on the app's TypeORM DataSource.
+ * `callers-transactions.ts` uses this unless the option `handlerTransactions` is set. The job's outcome must be the
+ * last statement before the COMMIT, and the handler must not end the transaction itself.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
 import type { DataSource, EntityManager, QueryRunner } from '../../../jobs/transaction-types.js';
@@ -22,12 +26,12 @@ import { borrowRunner, giveUp, run } from '../connections/data-source-sql-client
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from '../connections/driver.js';
 import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
 
-/** A rollback that is not answered in this time costs the pool the connection. */
+/** The maximum wait for a rollback. After this time, the connection of a DataSource is closed. */
 export const ROLLBACK_MS = 5_000;
-/** What is still under way at a rollback may take so long; then it is canceled. */
+/** How long a rollback waits for the handler's running statements before they are canceled. */
 export const ANSWER_MS = 250;
 
-/** What is there at run time, in TypeORM 0.3 and 1.x alike. */
+/** The members that a QueryRunner has at run time in both TypeORM 0.3 and 1.x, including internal ones. */
 type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> & {
   isReleased: boolean;
   startTransaction: (...given: unknown[]) => Promise<void>;
@@ -37,15 +41,15 @@ type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> &
   commitTransaction: () => Promise<void>;
   rollbackTransaction: () => Promise<void>;
   release: () => Promise<void>;
-  /** Gives the connection up instead of back. */
+  /** Releases the runner so that the pool closes the connection instead of reusing it. */
   releasePostgresConnection?: (error: unknown) => Promise<void>;
 };
 
-/** Transactions on the application's own TypeORM DataSource (0.3 and 1.x). */
+/** Begins transactions on the app's own TypeORM DataSource (0.3 or 1.x). */
 export class DataSourceTransactions implements TransactionSource {
   readonly option = 'dataSource';
 
-  /** @param guardMs - a statement of ours that gets no answer for so long costs the connection. */
+  /** @param guardMs - If a statement of Ratchet gets no reply within this time, the connection is closed. */
   constructor(
     private readonly dataSource: DataSource,
     private readonly guardMs = STATEMENT_GUARD_MS,
@@ -67,7 +71,8 @@ export class DataSourceTransactions implements TransactionSource {
       const query = (text: string, parameters: readonly unknown[]): Promise<Row[]> =>
         guard(run(runner, text, parameters));
       const isWanted = await wanted({ query });
-      // An old primary knows no new claim, so its answer does not count. A pooler does not report that its server has changed.
+      // `isWanted` cannot be trusted on an old primary, which does not know newer claims. A pooler does not report that
+      // its server has changed, so behind a pooler the read-only state needs a query.
       const isReadOnly = session.pooled
         ? (await query(`select ${READ_ONLY_COLUMN}`, []))[0]?.['readonly'] === 'on'
         : session.isReadOnly;
@@ -87,28 +92,33 @@ export class DataSourceTransactions implements TransactionSource {
 
 type State = 'open' | 'closed' | 'settling' | 'refused' | 'sent' | 'committed' | 'over' | 'gone';
 
-/** Whose end the calling code is part of: ours, and what subscribers of the application do when they hear of it. */
+/**
+ * Holds the transaction that Ratchet is committing or rolling back. This separates Ratchet's own statements, and those of
+ * the app's subscribers, from late statements of the handler.
+ */
 const ending = new AsyncLocalStorage<DataSourceTransaction>();
 
 /**
- * One of them. It stands between the handler's manager and the connection: the handler may send what it likes and nest
- * transactions, but not end this one, nor send anything once it has ended itself. So nothing can come between the statement
- * that records the outcome and the COMMIT: that statement is sent when TypeORM, having told its subscribers, asks for the COMMIT.
+ * One transaction of a handler. This class wraps the methods of the QueryRunner. The handler may send any statement and
+ * nest transactions, but cannot end this transaction, and cannot send anything after the handler has finished.
  *
- * - `open`: the handler works.
- * - `closed`: nothing of the handler's is sent any more, only what subscribers do before the commit.
- * - `settling`: nothing but our last statement.
- * - `refused`: that statement said no.
- * - `sent`: the COMMIT is on its way.
- * - `committed`, `over`: subscribers hear of it.
- * - `gone`: the connection is another's.
+ * Nothing may run between the statement that records the outcome and the COMMIT. So that statement is sent only when
+ * TypeORM has notified its subscribers and is about to send the COMMIT. The states are:
+ *
+ * - `open`: The handler is running.
+ * - `closed`: The handler can no longer send statements. Subscribers still can, before the commit.
+ * - `settling`: Only Ratchet's last statement, which records the outcome, may be sent.
+ * - `refused`: The last statement did not record the outcome, so there is no commit.
+ * - `sent`: The COMMIT has been sent, and has no reply yet.
+ * - `committed`, `over`: The transaction is ending, and subscribers are being notified.
+ * - `gone`: The connection has been released, and other code may be using it.
  */
 class DataSourceTransaction implements BegunTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
   readonly handle: EntityManager;
   readonly manager: EntityManager;
-  /** The runner's own methods. */
+  /** The original methods of the runner, which bypass the checks of this class. */
   readonly #own: Pick<
     Runner,
     | 'connect'
@@ -123,7 +133,7 @@ class DataSourceTransaction implements BegunTransaction {
   #state: State = 'open';
   #last: () => Promise<boolean> = () => Promise.resolve(false);
   #ending: Promise<void> | undefined;
-  /** Why it was ended before its handler had. */
+  /** The reason why the transaction was ended while its handler was still running. */
   #reason: Error | undefined;
   readonly #whenEnding: Promise<void>;
   #tellEnding!: () => void;
@@ -153,13 +163,14 @@ class DataSourceTransaction implements BegunTransaction {
       stream: (...given: unknown[]) => this.#ifOpen(given[0], () => stream(...given)),
       commitTransaction: () => this.#nested('commitTransaction()', commitTransaction),
       rollbackTransaction: () => this.#nested('rollbackTransaction()', rollbackTransaction),
-      // TypeORM releases what is still connected when the application closes its DataSource.
+      // A handler must not call `release()`. TypeORM also calls it on connected runners when the app closes its
+      // DataSource, so the call succeeds once the transaction is ending.
       release: () => this.#ending ?? Promise.reject(new TransactionEndedByHandlerError(owner, 'release()')),
     });
   }
 
   query(text: string, parameters: readonly unknown[]): Promise<Row[]> {
-    // Within the call, as the store's enlistment has it.
+    // The statement is sent before anything is awaited, as `JobStore.enlist` requires.
     const reply = run(this.#own as unknown as QueryRunner, text, parameters);
     return this.#client().then(
       (client) => guarded(client, this.guardMs, reply),
@@ -172,9 +183,9 @@ class DataSourceTransaction implements BegunTransaction {
     await Promise.race([this.#quiet(), this.#whenEnding]);
     if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
     const { isReleased, isTransactionActive, transactionDepth } = this.runner;
-    // TypeORM releases a runner whose connection is lost; the handler cannot.
+    // The handler cannot release the runner, so a released runner means that TypeORM has lost the connection.
     if (isReleased) throw new TransactionCutOffError(this.owner);
-    if (!isTransactionActive) throw new TransactionEndedByHandlerError(this.owner, 'what it called');
+    if (!isTransactionActive) throw new TransactionEndedByHandlerError(this.owner, 'one of its calls');
     if (transactionDepth > 1) throw new NestedTransactionOpenError(this.owner);
   }
 
@@ -190,10 +201,11 @@ class DataSourceTransaction implements BegunTransaction {
       }
       if (!this.#is('committed')) throw error;
       loggerOf('RatchetTransaction').warn(
-        `${this.owner}: a subscriber failed after the commit, which stands: ${redactedMessage(error)}`,
+        `${this.owner}: A TypeORM subscriber failed after the commit. The transaction is still committed. ` +
+          `The cause: ${redactedMessage(error)}`,
       );
     }
-    // A subscriber that left a nested transaction open: TypeORM has ended that instead.
+    // If a subscriber left a nested transaction open, TypeORM has committed only that nested transaction.
     if (!this.#is('committed')) throw new NestedTransactionOpenError(this.owner);
     return 'committed';
   }
@@ -209,7 +221,8 @@ class DataSourceTransaction implements BegunTransaction {
 
   async abandon(reason: Error): Promise<void> {
     if (!this.#is('settling') && !this.#is('sent')) return this.end(reason);
-    // What was sent is answered by the socket's end, and whoever waits for it ends the transaction.
+    // Destroying the socket makes the pending statement fail. The code that waits for that statement then ends the
+    // transaction.
     destroySocket(await this.#client());
     await this.#whenEnding;
     await this.#ending;
@@ -225,12 +238,14 @@ class DataSourceTransaction implements BegunTransaction {
       await this.#own.release();
     } catch (error) {
       loggerOf('RatchetTransaction').warn(
-        `${this.owner}: its transaction could not be rolled back, so its connection is closed: ${redactedMessage(error)}`,
+        `${this.owner}: The handler's transaction could not be rolled back, so Ratchet closes its connection. ` +
+          `The cause: ${redactedMessage(error)}`,
       );
       await this.#giveUp(error);
     } finally {
       this.#state = 'gone';
-      // TypeORM would refuse with an error of its own that does not say why.
+      // With `isReleased` set, TypeORM would reject late statements with its own error. Ratchet's error explains the
+      // cause better.
       runner.isReleased = false;
     }
   }
@@ -240,26 +255,27 @@ class DataSourceTransaction implements BegunTransaction {
     const canceled = !(await within(realTime, ANSWER_MS, this.#quiet()));
     if (canceled) {
       await cancelStatement(await this.#client());
-      // What was sent behind it is refused by the broken transaction. Only then is the connection free for the ROLLBACK.
+      // The cancel aborts the transaction, so the statements in the queue fail too. The ROLLBACK can only be sent after
+      // all of them have failed.
       await this.#answered(this.#quiet());
     }
-    // Whatever savepoints are open: all of it.
+    // A depth of 1 makes TypeORM roll back the whole transaction, even if savepoints are still open.
     runner.transactionDepth = 1;
     await this.#answered(ending.run(this, () => this.#own.rollbackTransaction()));
-    if (runner.isTransactionActive) throw new Error('a nested transaction began meanwhile');
-    if (canceled) await this.#giveUp(new Error('a statement was canceled'));
+    if (runner.isTransactionActive) throw new Error('A nested transaction began during the rollback.');
+    if (canceled) await this.#giveUp(new Error('A statement on this connection was canceled.'));
   }
 
-  /** What the handler has sent is answered. */
+  /** Resolves when all statements that the handler has sent are answered. */
   #quiet(): Promise<unknown> {
     return Promise.allSettled(this.#inFlight);
   }
 
-  /** Costs the connection when it takes too long. */
+  /** Waits for a reply. If the reply takes longer than `ROLLBACK_MS`, this closes the connection and throws. */
   async #answered(reply: Promise<unknown>): Promise<void> {
     if (!(await within(realTime, ROLLBACK_MS, reply))) {
       destroySocket(await this.#client());
-      throw new Error(`no answer within ${String(ROLLBACK_MS)} ms`);
+      throw new Error(`The database did not reply within ${String(ROLLBACK_MS)} ms.`);
     }
     await reply;
   }
@@ -269,7 +285,9 @@ class DataSourceTransaction implements BegunTransaction {
     return giveUp({ release: this.#own.release, releasePostgresConnection: giving }, error);
   }
 
-  /** What the manager sends, and what the runner sends of itself to end the transaction. */
+  /**
+   * Replaces `runner.query`. It receives the handler's statements, and also the COMMIT or ROLLBACK that TypeORM sends.
+   */
   #send(...given: Parameters<Runner['query']>): Promise<unknown> {
     const [text] = given;
     if (text === 'COMMIT' && ending.getStore() === this)
@@ -277,7 +295,10 @@ class DataSourceTransaction implements BegunTransaction {
     return this.#ifOpen(text, () => this.#own.query(...given));
   }
 
-  /** Past the runner, which does not tell what was answered: a broken transaction answers COMMIT with ROLLBACK, not with an error. */
+  /**
+   * Records the outcome and commits. The COMMIT goes directly to the pg client, because the runner hides the command
+   * tag. An aborted transaction answers a COMMIT with the tag ROLLBACK instead of an error.
+   */
   async #commit(): Promise<void> {
     this.#state = 'settling';
     await Promise.race([this.#quiet(), this.#whenEnding]);
@@ -296,7 +317,10 @@ class DataSourceTransaction implements BegunTransaction {
     return this.#own.connect() as Promise<{ query(text: string): Promise<{ command: string }> }>;
   }
 
-  /** Ours do not come this way. */
+  /**
+   * Handles a commit or rollback from the app's code, which may only end a nested transaction. Ratchet's own commit and
+   * rollback bypass this method.
+   */
   #nested(call: string, end: () => Promise<void>): Promise<void> {
     if (!this.#maySend()) return this.#refuse(call);
     if (this.runner.transactionDepth <= 1)

@@ -1,3 +1,8 @@
+/**
+ * Finds the transaction of a TypeORM EntityManager or QueryRunner, and checks that the transaction is on Ratchet's
+ * database. `callers-transactions.ts` calls this. The transaction belongs to the app, so this file never begins or ends
+ * one.
+ */
 import {
   ForeignTransactionError,
   TransactionNotActiveError,
@@ -14,33 +19,32 @@ import {
 } from '../clients/typeorm.js';
 
 export interface EnlistmentOptions {
-  /** The DataSource that Ratchet's own tables are reached by, if it shares the app's. */
+  /** The app's DataSource, if Ratchet uses that DataSource for its own tables. */
   readonly dataSource: object | undefined;
-  /** Whether a transaction reaches the store's own tables; it must not fail the transaction. */
+  /**
+   * Checks whether a transaction is on the database that has Ratchet's tables. The check must not abort the
+   * transaction.
+   */
   readonly reaches: (transaction: StoreTransaction) => Promise<boolean>;
-  /** What the runner is in now. */
+  /** Joins the transaction or savepoint that the runner is currently in. */
   readonly join: (runner: QueryRunnerShape) => JoinedTransaction;
 }
 
-/**
- * Finds the transaction of an EntityManager or QueryRunner.
- * TypeORM 0.3 and 1.x alike, by shape.
- *
- * It never begins, ends or marks a transaction: it is the caller's.
- */
+/** Finds and checks the TypeORM transaction that the app has passed. Works with TypeORM 0.3 and 1.x. */
 export class Enlistment {
-  /** Further DataSources whose transactions were found to reach Ratchet's tables. */
+  /** The other DataSources that are already known to connect to Ratchet's database, so they need no further check. */
   readonly #reaching = new WeakSet<DataSourceShape>();
 
   constructor(private readonly options: EnlistmentOptions) {}
 
   /**
-   * The transaction to join. Nothing is awaited: it is the one of the moment of the call.
+   * Returns the transaction that `given` is in at the moment of the call. This method must stay synchronous, because
+   * after an `await` the runner could be in another transaction.
    *
-   * @throws TransactionNotActiveError when `given` is no manager or runner inside a transaction, or when the connection of
-   *   that transaction is gone.
-   * @throws TransactionReleasedError when the runner of `given` was released after its transaction.
-   * @throws ForeignTransactionError when it is no transaction of PostgreSQL.
+   * @throws TransactionNotActiveError if `given` is not a manager or runner inside a transaction, or if the transaction
+   * has lost its connection.
+   * @throws TransactionReleasedError if the transaction has ended and its runner was released.
+   * @throws ForeignTransactionError if the transaction is not on PostgreSQL.
    */
   find(given: unknown): JoinedTransaction {
     const runner = runnerOf(given);
@@ -49,7 +53,7 @@ export class Enlistment {
         ? new TransactionReleasedError()
         : new TransactionNotActiveError(describe(given));
     }
-    // TypeORM releases a runner whose connection was lost, and leaves its transaction marked as active.
+    // When a connection is lost, TypeORM releases the runner, but leaves `isTransactionActive` set.
     if (runner.isReleased) throw TransactionNotActiveError.cutOff();
     const source = dataSourceOf(runner);
     if (source && source.options.type !== 'postgres') throw new ForeignTransactionError(nameOf(source));
@@ -60,7 +64,7 @@ export class Enlistment {
     return runnerOf(given)?.isTransactionActive === true;
   }
 
-  /** @throws ForeignTransactionError when the transaction's database is not Ratchet's. */
+  /** @throws ForeignTransactionError if the transaction is on a different database than Ratchet's tables. */
   async requireReach(transaction: JoinedTransaction): Promise<void> {
     const source = dataSourceOf(transaction.runner);
     if (source === this.options.dataSource || !source || this.#reaching.has(source)) return;

@@ -1,4 +1,9 @@
-/** The transactions of TypeORM that jobs are written into, from the first enqueue to the commit or rollback. */
+/**
+ * Tracks the app's TypeORM transactions from the first enqueue to the commit or rollback, for
+ * `callers-transactions.ts`. A job must be written inside the transaction or savepoint in which it was enqueued, or not
+ * at all. To ensure that, Ratchet sets a *mark*, a unique value in a transaction-local setting, and writes only while
+ * that mark is still set.
+ */
 import { randomUUID } from 'node:crypto';
 import { discardOnRelease } from '../clients/pg.js';
 import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
@@ -8,38 +13,43 @@ import type { TransactionBoundaries } from './after-commit.js';
 import { Turns } from '../../../support/timing/turns.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
-/** A boundary that is sent as text, perhaps. Wrong guesses cost a statement. */
+/** Matches raw SQL that may begin or end a transaction or savepoint. A false match only costs one extra statement. */
 const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|start|end)\b/i;
 
 /**
- * Keeps enqueues inside the transactions that they were made for, although they wait for each other: a connection does one
- * thing at a time, and keys are taken in call order.
+ * Keeps each enqueue inside the transaction that it was made in. Enqueues on one connection wait for each other,
+ * because a connection runs one statement at a time, and keys must be taken in call order.
  *
- * While they wait, the caller may ask for the transaction's end: one of them rejects in a `Promise.all`, and TypeORM sends
- * ROLLBACK. The next insert would then run behind it, on its own. So a commit and a savepoint wait for what was enqueued
- * before, after a rollback was asked for nothing more is sent, and the store refuses what comes too late all the same: a
- * caller may send ROLLBACK as text, and the events of TypeORM may be out of reach.
+ * The app may end the transaction while enqueues are still waiting. For example, one enqueue in a `Promise.all`
+ * rejects, and TypeORM sends ROLLBACK. The next insert would then run after the ROLLBACK and commit on its own. Three
+ * rules prevent this:
  *
- * A mark that was made behind a savepoint goes with it. So what is enqueued after a text that may be a boundary is marked
- * anew, and what was enqueued before it keeps the mark that it had: it is written where it was meant to be, or refused.
+ * - A commit or a new savepoint waits for the earlier enqueues.
+ * - Nothing more is sent once a rollback has been requested.
+ * - The store rejects a write whose mark is gone. This covers a ROLLBACK that is sent as raw SQL, and a DataSource
+ *   whose events Ratchet does not receive.
+ *
+ * A rollback to a savepoint also removes the marks that were set after that savepoint. So an enqueue gets a new mark if
+ * raw SQL may have begun or ended a savepoint since the last mark. Earlier enqueues keep their old mark.
  */
 export class JoinedTransactions implements TransactionBoundaries {
-  /** By query runner: where an enqueue that is made now belongs. */
+  /** For each query runner, the transaction or savepoint that a new enqueue joins. */
   readonly #current = new WeakMap<object, JoinedTransaction>();
   readonly #turns = new Turns();
   readonly #rollingBack = new WeakSet();
   readonly #ends = new WeakMap<object, TransactionEnd>();
-  /** The innermost. */
+  /** For each query runner, the innermost transaction or savepoint that is open. */
   readonly #levels = new WeakMap<object, TransactionLevel>();
 
-  /** @param enlist - has the store mark a transaction. */
+  /** @param enlist - Makes the store set the mark of a transaction. */
   constructor(private readonly enlist: (transaction: StoreTransaction) => Promise<unknown>) {}
 
   /**
-   * The transaction or savepoint that the runner is in at the moment of the call.
+   * Returns the transaction or savepoint that the runner is in at the moment of the call.
    *
-   * @param heard - whether its boundaries were told so far; otherwise every call has to find out anew.
-   * @throws TransactionNotActiveError while it is being rolled back.
+   * @param wasWatched - True if Ratchet has been receiving the runner's transaction events. If false, the cached state
+   * may be outdated and is not used.
+   * @throws TransactionNotActiveError if the transaction is being rolled back.
    */
   of(runner: QueryRunnerShape, heard: boolean): JoinedTransaction {
     if (heard && this.#rollingBack.has(runner)) throw TransactionNotActiveError.ended();
@@ -51,12 +61,15 @@ export class JoinedTransactions implements TransactionBoundaries {
     return joined;
   }
 
-  /** Runs `work` when all that was enqueued before on that connection is done. Rejects as `work` does. */
+  /** Runs `work` after all earlier enqueues on the same connection have finished, and returns its result or error. */
   inTurn<T>({ runner }: JoinedTransaction, work: () => Promise<T>): Promise<T> {
     return this.#turns.run(runner, work);
   }
 
-  /** Something of it failed, perhaps because its mark is gone: what is enqueued from now on does not rely on that. */
+  /**
+   * Called after a write has failed, perhaps because the transaction's mark is gone. Later enqueues then set a new
+   * mark.
+   */
   doubt(joined: JoinedTransaction): void {
     if (this.#current.get(joined.runner) === joined) this.#current.delete(joined.runner);
   }
@@ -80,7 +93,7 @@ export class JoinedTransactions implements TransactionBoundaries {
     this.#current.get(runner)?.rollBack();
     this.#levels.get(runner)?.rollBack();
     this.#rollingBack.add(runner);
-    // Nothing of it is sent any more, so nobody need wait for it.
+    // The waiting enqueues will not send anything after this rollback, so later work does not need to wait for them.
     this.#turns.forget(runner);
   }
 
@@ -88,7 +101,7 @@ export class JoinedTransactions implements TransactionBoundaries {
     this.#forget(runner);
     const outer = this.#levels.get(runner)?.end();
     this.#levels.delete(runner);
-    // A savepoint ends within a transaction that goes on.
+    // If the transaction is still active, only a savepoint has ended.
     if ('isTransactionActive' in runner && runner.isTransactionActive) {
       if (outer) this.#levels.set(runner, outer);
       return;
@@ -97,7 +110,9 @@ export class JoinedTransactions implements TransactionBoundaries {
     this.#ends.delete(runner);
   }
 
-  /** Savepoints of one transaction share it. */
+  /**
+   * Returns the `TransactionEnd` of the runner's whole transaction. All savepoints of a transaction share that object.
+   */
   #endOf(runner: QueryRunnerShape, heard: boolean): TransactionEnd {
     const known = heard ? this.#ends.get(runner) : undefined;
     if (known && !known.isOver) return known;
@@ -123,28 +138,32 @@ export class JoinedTransactions implements TransactionBoundaries {
 }
 
 /**
- * One transaction or savepoint of a caller, from the first enqueue that meant it to its end. It carries the mark by which
- * the store tells it from whatever the connection does later.
+ * One transaction or savepoint of the app, from its first enqueue to its end. The store uses `mark` to tell this
+ * transaction from later transactions on the same connection.
  */
 export class JoinedTransaction implements StoreTransaction {
   readonly mark = randomUUID();
   #marked: Promise<unknown> = Promise.resolve();
   #rolledBack = false;
 
-  /** @param end - of the whole transaction, also when this is a savepoint. */
+  /** @param end - Tracks the end of the whole transaction, even if this object represents a savepoint. */
   constructor(
     readonly runner: QueryRunnerShape,
     readonly end: TransactionEnd,
     private readonly level = new TransactionLevel(undefined),
   ) {}
 
-  /** What was written is rolled back, with it or with what it is part of. Savepoints that are sent as text are not heard of. */
+  /**
+   * True if the writes were rolled back, with this savepoint or with an enclosing transaction. Savepoints that are sent
+   * as raw SQL are not detected.
+   */
   get isUndone(): boolean {
     return this.level.isUndone;
   }
 
   async query(text: string, parameters: readonly unknown[]): Promise<Record<string, unknown>[]> {
-    // Structured: otherwise UPDATE and DELETE … RETURNING answer with [rows, count].
+    // `true` requests the structured result. Otherwise, TypeORM returns `[rows, count]` for UPDATE and DELETE …
+    // RETURNING.
     const { records } = await this.runner.query(text, [...parameters], true);
     return records ?? [];
   }
@@ -154,21 +173,25 @@ export class JoinedTransaction implements StoreTransaction {
   }
 
   /**
-   * Has the transaction marked. Sent at once, whatever else waits for the connection: only what is sent during the call is
-   * certain to reach the transaction that the caller has in mind.
+   * Sets the mark of this transaction. The statement is sent immediately, without waiting for earlier enqueues. Only a
+   * statement that is sent during the app's call is certain to reach the transaction that the app means.
    */
   enlist(send: (transaction: StoreTransaction) => Promise<unknown>): void {
     this.#marked = send(this);
-    // Whoever writes hears of it; there may be nobody.
+    // `requireOpen` reports a failure to each writer. There may be no writer, so this prevents an unhandled rejection.
     this.#marked.catch(() => undefined);
   }
 
-  /** Its rollback was asked for: what still waits must not be sent. */
+  /** Records that a rollback was requested, so that waiting enqueues do not send their statements. */
   rollBack(): void {
     this.#rolledBack = true;
   }
 
-  /** @throws TransactionNotActiveError once a rollback was asked for. */
+  /**
+   * Waits until the mark is set.
+   *
+   * @throws TransactionNotActiveError if a rollback has been requested.
+   */
   async requireOpen(): Promise<void> {
     await this.#marked;
     if (this.#rolledBack) throw TransactionNotActiveError.ended();
@@ -176,8 +199,8 @@ export class JoinedTransaction implements StoreTransaction {
 }
 
 /**
- * A transaction or a savepoint, as far as it was heard of: what was written in it is undone with it, or with one that it was
- * part of. A released savepoint goes on as a part of what is around it.
+ * One nesting level of a transaction, as known from TypeORM's events. A write is undone if its own level or any outer
+ * level is rolled back. This also holds after a savepoint has been released.
  */
 class TransactionLevel {
   #rolledBack = false;
@@ -192,7 +215,7 @@ class TransactionLevel {
     this.#rolledBack = true;
   }
 
-  /** Where the connection is when this one has ended. */
+  /** Returns the outer level, which the connection is in after this level has ended. */
   end(): TransactionLevel | undefined {
     return this.outer;
   }

@@ -1,6 +1,7 @@
 /**
- * The transactions in which transactional handlers run, on the client of the option `handlerTransactions`. Clients lend a
- * transaction to a callback; ours waits there until the engine has decided, and then returns or throws.
+ * Begins and ends the transactions of transactional handlers and steps on the client in the option
+ * `handlerTransactions`, for `callers-transactions.ts`. Such a client only lends a transaction to a callback. Ratchet's
+ * callback therefore waits until the engine has decided, and then returns to commit or throws to roll back.
  */
 import { randomUUID } from 'node:crypto';
 import { clientOf } from '../clients/any-client.js';
@@ -12,6 +13,7 @@ import {
   TransactionCutOffError,
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
+import { withFullStop } from '../../../errors/wording.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions.js';
@@ -28,20 +30,26 @@ import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-a
 
 const CONNECT_MS = 10_000;
 const DISCARD_MS = 1_000;
-/** Most clients hide the queue of their pool. A transaction that takes longer to begin is taken to be in it. */
+/**
+ * Most clients hide the queue of their pool. A transaction that takes longer than this to begin is assumed to be
+ * waiting for a connection.
+ */
 const QUEUED_AFTER_MS = 250;
 
-/** Names the transaction in pg_stat_activity, without giving it an id that would hold up vacuum. */
+/**
+ * Identifies the transaction in pg_stat_activity by process id and start time. A transaction id is not used, because
+ * assigning one would hold up vacuum.
+ */
 const SELECT_BACKEND = `select pg_backend_pid()::text as pid, extract(epoch from now())::text as began, ${READ_ONLY_COLUMN}`;
 const CANCEL = `select pg_cancel_backend(pid) from pg_stat_activity
   where pid = $1::int and extract(epoch from xact_start) = $2::numeric and state = 'active' and query !~* '^rollback'`;
 
 export interface LentTransactionsParts {
   readonly source: HandlerTransactionSource;
-  /** For questions beside the transaction. */
+  /** The client for statements that must run outside the handler's transaction. */
   readonly beside: SqlClient;
   readonly store: Pick<JobStore, 'reachedBy'>;
-  /** Told when one has ended, since its client may not tell. */
+  /** Called when a transaction has ended, because the app's client may not report the end itself. */
   readonly onEnd: () => void;
 }
 
@@ -49,7 +57,7 @@ export class LentTransactions implements TransactionSource {
   readonly option = 'handlerTransactions';
   readonly #borrowers = new Set<{ readonly sinceMs: number }>();
   readonly #readOnly = new ReadOnlyConnections();
-  /** The sessions that were discarded since a transaction last began. */
+  /** The process ids of the read-only sessions that were discarded since a transaction last began successfully. */
   readonly #discardedPids = new Set<unknown>();
   #reaches = false;
 
@@ -77,7 +85,7 @@ export class LentTransactions implements TransactionSource {
       const backend = await transaction.findBackend();
       if (backend?.['readonly'] === 'on') {
         await this.#discard(transaction, backend['pid']);
-        throw readOnlyFault('a connection of handlerTransactions');
+        throw readOnlyFault('a connection of the client in handlerTransactions');
       }
       this.#discardedPids.clear();
       this.#reaches ||= await store.reachedBy(transaction);
@@ -90,7 +98,10 @@ export class LentTransactions implements TransactionSource {
     }
   }
 
-  /** Whether a discard works depends on the version of the client. It has not worked if the pool gives out the same session again. */
+  /**
+   * Discards a read-only connection. Not every version of a client supports this, so a warning is logged if the pool
+   * returns the same session again.
+   */
   async #discard(transaction: LentTransaction, pid: unknown): Promise<void> {
     if (this.#discardedPids.has(pid)) this.#readOnly.warnOfKept('client in handlerTransactions');
     if (this.#discardedPids.size > this.poolSize) this.#discardedPids.clear();
@@ -99,17 +110,26 @@ export class LentTransactions implements TransactionSource {
   }
 }
 
+/** A transaction that the client has begun, and that stays open until `decide` is called. */
 interface Loan {
   readonly handle: unknown;
-  /** Only the first call counts. */
+  /** Makes the client commit or roll back. Only the first call has an effect. */
   decide(commit: boolean): void;
-  /** Resolves when the client has committed. */
+  /** Resolves when the client has committed, and rejects when the transaction has failed or was rolled back. */
   readonly ended: Promise<unknown>;
-  /** The client has given it up. Nothing may be sent then: on a lost connection postgres.js 3 throws where nobody can catch it. */
+  /**
+   * True if the client has given up the transaction. Nothing may be sent after that, because on a lost connection
+   * postgres.js 3 throws an error that cannot be caught.
+   */
   isLost(): boolean;
 }
 
-/** @throws StoreError. A connection that comes too late is given back at once. */
+/**
+ * Makes the client begin a transaction. If the connection only arrives after the time limit, the transaction is rolled
+ * back immediately.
+ *
+ * @throws StoreError if the client does not begin a transaction in time.
+ */
 async function borrow(source: HandlerTransactionSource, isolation: string | undefined): Promise<Loan> {
   let decide!: Loan['decide'];
   const decision = new Promise<boolean>((resolve) => (decide = resolve));
@@ -119,9 +139,10 @@ async function borrow(source: HandlerTransactionSource, isolation: string | unde
     ended = source.run(async (handle) => {
       resolve(handle);
       const commit = await decision;
-      // Nobody waits for this callback any more, and its end would send a ROLLBACK.
+      // After the connection is lost, this callback must never finish, because the client would then send a ROLLBACK.
+      // Nothing waits for the callback any more.
       if (isLost) await new Promise(() => undefined);
-      if (!commit) throw new Error('Ratchet rolls the transaction of a handler back');
+      if (!commit) throw new Error("Ratchet threw this error to roll back a handler's transaction.");
     }, isolation?.toLowerCase());
     ended.catch(() => (isLost = true));
     ended.catch(reject);
@@ -133,15 +154,18 @@ async function borrow(source: HandlerTransactionSource, isolation: string | unde
       realTime,
       waitMs,
       lent,
-      () => new Error(`no connection came within ${waitMs} ms`),
+      () => new Error(`No connection became available within ${waitMs} ms.`),
     );
     return { handle, decide, ended, isLost: () => isLost };
   } catch (thrown) {
     decide(false);
     const error = driverErrorOf(thrown);
     if (isRefusal(error)) throw toConnectError(error);
-    // Each pool has words of its own for being full or closed, and none of that is the job's fault.
-    const words = `STORE_FAULT: handlerTransactions: its client did not begin a transaction: ${error.message}${advice ? ` (${advice})` : ''}`;
+    // Every pool reports being full or closed in its own way. The job is never the cause, so all such errors count as
+    // `unavailable`.
+    const words =
+      'STORE_FAULT: The client in handlerTransactions did not begin a transaction: ' +
+      `${withFullStop(error.message)}${advice ? ` ${withFullStop(advice)}` : ''}`;
     throw new StoreError('unavailable', words, error.code, { cause: error });
   }
 }
@@ -150,14 +174,14 @@ class LentTransaction implements BegunTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
   readonly handle: unknown;
-  /** Ours, past the guard. */
+  /** The transaction for Ratchet's own statements, which bypass the guard around the handler's `handle`. */
   readonly #own: ClientTransaction;
   readonly #abandoned = new AbortController();
   readonly #beganMs = realTime.monotonicMs();
   #backend: Row | undefined;
   #isOpen = true;
   #ending: Promise<void> | undefined;
-  /** Why it was ended before its handler had. */
+  /** The reason why the transaction was ended while its handler was still running. */
   #reason: Error | undefined;
 
   constructor(
@@ -168,7 +192,8 @@ class LentTransaction implements BegunTransaction {
   ) {
     const own = clientOf(loan.handle)?.open(loan.handle);
     if (!own) {
-      const problem = 'its client began no transaction; switch transactions on in its settings';
+      const problem =
+        'has a client that did not begin a transaction. Turn on transactions in the settings of that client.';
       throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
     }
     this.#own = own;
@@ -188,13 +213,13 @@ class LentTransaction implements BegunTransaction {
     }
   }
 
-  /** Keeps the pool from using the connection again, where the client allows that. A rollback must follow. Never rejects. */
+  /** Stops the pool from reusing the connection, if the client allows that. A rollback must follow. Never rejects. */
   async discard(): Promise<void> {
     const { discardOnRelease, discardNow, dropsLate } = this.#own;
     if (discardOnRelease?.() || !discardNow) return;
     await within(realTime, DISCARD_MS, discardNow());
-    // postgres.js must notice the loss before the callback ends (see Loan.isLost). After a blocked event loop, the first timer can
-    // fire before the socket is read.
+    // postgres.js must notice the lost connection before the callback ends (see `Loan.isLost`). The wait is repeated,
+    // because after a blocked event loop the first timer can fire before the socket is read.
     if (dropsLate && !(await within(realTime, DISCARD_MS, this.loan.ended)))
       await within(realTime, DISCARD_MS, this.loan.ended);
   }
@@ -202,7 +227,7 @@ class LentTransaction implements BegunTransaction {
   query(text: string, parameters: readonly unknown[]): Promise<Row[]> {
     if (this.loan.isLost())
       return Promise.reject(
-        new StoreError('unknown', 'STORE_FAULT: the connection to the database broke', undefined),
+        new StoreError('unknown', 'STORE_FAULT: The connection to the database was lost.', undefined),
       );
     return this.#answered(sendThrough(this.#own, text, parameters));
   }
@@ -213,7 +238,9 @@ class LentTransaction implements BegunTransaction {
     if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
     const { timeoutMs = Infinity } = this.parts.source;
     if (realTime.monotonicMs() - this.#beganMs < timeoutMs) return;
-    const problem = `${this.owner} took longer than ${timeoutMs} ms, so the client rolled its transaction back. Raise the timeout, or do less in one transaction`;
+    const problem =
+      `was exceeded. ${this.owner} took longer than ${timeoutMs} ms, so the client rolled its transaction back. ` +
+      'Raise the timeout, or do less work in one transaction.';
     throw new InvalidOptionError([{ option: 'handlerTransactions.timeout', problem }]);
   }
 
@@ -230,7 +257,8 @@ class LentTransaction implements BegunTransaction {
       if (isRefusal(error)) throw error;
       return { inDoubt: toStoreError(error) };
     }
-    // A statement that the handler left behind may have failed after ours. COMMIT then rolls back, and clients call that a success.
+    // Check that the commit really happened. A statement that the handler did not await may have failed after Ratchet's
+    // last statement. COMMIT then rolls back, and clients still report a success.
     try {
       if (await isThere()) return 'committed';
     } catch (error) {
@@ -253,12 +281,14 @@ class LentTransaction implements BegunTransaction {
     this.#isOpen = false;
     this.loan.decide(false);
     const deadlineMs = realTime.monotonicMs() + ROLLBACK_MS;
-    let trouble = 'its connection does not answer';
-    // The ROLLBACK waits behind whatever the handler has sent.
+    let trouble = 'The connection does not respond.';
+    // The ROLLBACK is queued behind the handler's statements, so those statements are canceled until the ROLLBACK has
+    // run.
     while (!(await within(realTime, ANSWER_MS, this.loan.ended))) {
       if (realTime.monotonicMs() > deadlineMs) {
         loggerOf('RatchetTransaction').warn(
-          `${this.owner}: its transaction has not ended within ${ROLLBACK_MS} ms, and keeps its connection and locks until it does: ${trouble}`,
+          `${this.owner}: The handler's transaction has not ended within ${ROLLBACK_MS} ms. ` +
+            `It keeps its connection and its locks until it ends. The cause: ${trouble}`,
         );
         return;
       }
@@ -271,7 +301,8 @@ class LentTransaction implements BegunTransaction {
   }
 
   #answered<T>(reply: Promise<T>): Promise<T> {
-    const silence = (): Error => new StoreError('unknown', 'STORE_FAULT: no reply came in time', 'ETIMEDOUT');
+    const silence = (): Error =>
+      new StoreError('unknown', 'STORE_FAULT: The database did not reply in time.', 'ETIMEDOUT');
     return inTime(realTime, STATEMENT_GUARD_MS, reply, silence, this.#abandoned.signal);
   }
 }

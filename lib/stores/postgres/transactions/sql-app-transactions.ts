@@ -1,4 +1,8 @@
-/** The transactions of handlers on a SQL store. A source begins them on the app's client, and the methods of `JobStore` work inside them. */
+/**
+ * Implements `AppTransactions`, the transactions of transactional handlers and steps, for `callers-transactions.ts`. A
+ * `TransactionSource` begins each transaction on the app's database client. The methods of `JobStore` then check the
+ * claim and record the outcome.
+ */
 import type {
   AppTransaction,
   AppTransactionRequest,
@@ -13,18 +17,27 @@ export interface TransactionSource extends TransactionPool {
 }
 
 export interface SourceRequest extends AppTransactionRequest {
-  /** Is asked before the transaction begins. When it returns false, there is none. */
+  /**
+   * Checks that the job's claim is still held. It is called before the transaction begins, and if it returns `false`,
+   * no transaction is begun.
+   */
   readonly wanted: (connection: StoreTransaction) => Promise<boolean>;
 }
 
-/** The handler can end it by accident. Its mark shows that. */
+/**
+ * A transaction that a source has begun. The handler can end the transaction by accident, which the store detects with
+ * the transaction's `mark`.
+ */
 export type BegunTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict'>;
 
 export function sqlAppTransactions(
   store: JobStore,
   source: TransactionSource,
 ): AppTransactions<StoreTransaction> {
-  /** Whether the app's connections default to more than READ COMMITTED, once a transaction has shown it. */
+  /**
+   * True if the app's connections default to a stricter level than READ COMMITTED. This is assumed until a transaction
+   * has shown the real default.
+   */
   let isStrictByDefault = true;
   return {
     pool: source,
@@ -48,5 +61,5 @@ export function sqlAppTransactions(
   };
 }
 
-/** The snapshot of such a transaction is fixed from its first statement on. */
+/** True for the isolation levels at which a transaction keeps the snapshot of its first statement. */
 const isStrictIsolation = (isolation: string): boolean => !/^read (un)?committed$/i.test(isolation);

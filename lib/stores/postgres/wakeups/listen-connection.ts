@@ -1,4 +1,8 @@
-/** The `LISTEN` connection of a node, and how it finds out that it has gone deaf. */
+/**
+ * The connection on which a node receives wakeups with `LISTEN`, used by `postgres-coordinator.ts`. It detects when
+ * notifications can no longer arrive, and reconnects. An *echo* is a test notification that the node sends to itself.
+ * The main channel must never be listened to in a session that a pooler shares with other clients.
+ */
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { destroySocket, guarded, plainRows, plainTypes } from '../connections/driver.js';
@@ -7,49 +11,60 @@ import type { Row } from '../sql.js';
 import { type Clock, sleep, within } from '../../../support/timing/clock.js';
 import { type ListenTiming, reasonOf, reconnectPace } from '../../../cluster/coordinators/hearing.js';
 
-/** The reason that does not pass by itself. */
+/**
+ * The reason that is reported behind a pooler in transaction mode. Unlike the other reasons, this problem does not go
+ * away by itself. All reasons are clauses, because log lines and health checks show them in parentheses.
+ */
 export const SHARED_SESSIONS =
-  'a pooler in transaction mode cannot LISTEN; give Ratchet a direct URL, or a coordinator for Redis, NATS or AMQP';
+  'a pooler in transaction mode cannot LISTEN, so Ratchet needs a direct URL or a coordinator for Redis, NATS or AMQP';
 
-const READ_ONLY = 'its server is read-only, as an old primary is after a failover';
-const OTHER_SERVER = "its server is not the one that the node's other connections write to";
+const READ_ONLY = 'the server is read-only, and may be the old primary after a failover';
+const OTHER_SERVER = "the listening connection leads to a different server than the node's other connections";
 
 type Ask = (text: string, parameters?: unknown[]) => Promise<Row[]>;
 
 export interface ListenConnectionParts {
-  /** Settings for one connect; asked anew each time. */
+  /** Returns the `pg` settings. It is called again for each connect. */
   readonly config: () => Promise<pg.ClientConfig>;
   readonly applicationName: string;
   readonly channel: string;
   readonly clock: Clock;
   readonly timing: ListenTiming;
   readonly onPayload: (payload: string) => void;
-  /** Sends a statement on another connection to the same address. Without it, nothing is listened to behind a pooler. */
+  /**
+   * Sends a statement on another connection to the same address. Listening behind a pooler is only possible with this
+   * function.
+   */
   readonly elsewhere?: Ask;
-  /** The server that the node's other connections write to, where that is known. */
+  /** Returns the id of the server that the node's other connections write to, or `undefined` if that is not known. */
   readonly primary?: () => string | undefined;
-  /** The session listens from now on, and has heard itself. */
+  /** Called when the connection is listening, and has received its echo. */
   readonly onUp: () => void;
-  /** It does not, or could not; it is tried again. */
+  /** Called when the connection has stopped listening or could not start. Another attempt follows. */
   readonly onDown: (reason: string) => void;
-  /** Makes a client that is not connected. @defaultValue one of `pg` */
+  /**
+   * Creates a client that is not connected yet.
+   *
+   * @defaultValue a function that creates a `pg.Client`
+   */
   readonly createClient?: (config: pg.ClientConfig) => pg.Client;
 }
 
 const CLOSE_MS = 500;
-/** Until it is tried again whether a pooler still shares its sessions. */
+/** How long to wait before checking again whether a pooler still shares its sessions. */
 const SHARED_RETRY_MS = 10 * 60_000;
-/** Which session a busy pooler lends is a matter of chance: what depends on it is done so many times. */
+/** A busy pooler picks a session by chance, so steps that depend on the session are repeated this many times. */
 const ROUNDS = 10;
 
 /**
- * A connection that does nothing but listen. A socket that has died without a word hears nothing, which looks like peace: so it
- * asks the server at intervals whether this session listens, and at any doubt the socket is destroyed and a new one opened.
- * An old primary that stays open after a failover is just as silent, so the connection also leaves a server that nobody writes to.
- * One attempt follows the other until {@link ListenConnection.close}; none of them throws.
+ * A connection that is only used for `LISTEN`. A dead socket looks the same as a quiet channel, so the connection
+ * regularly asks the server whether the session is still listening. If in doubt, the socket is destroyed and a new one
+ * is opened. An old primary is just as quiet after a failover, so the connection also leaves a server that the node
+ * does not write to. Attempts continue until {@link ListenConnection.close} is called, and never throw.
  *
- * That LISTEN succeeds proves nothing: behind a pooler in transaction mode it does, and stays in a session that others use. So it is
- * sent only where the session stays with this connection, and believed only when an echo has come back.
+ * A successful LISTEN proves nothing. Behind a pooler in transaction mode, LISTEN succeeds too, but stays in a session
+ * that other clients use. So LISTEN is only sent if this connection keeps its session, and is only trusted after an
+ * echo has arrived.
  */
 export class ListenConnection {
   readonly #parts: ListenConnectionParts;
@@ -58,24 +73,24 @@ export class ListenConnection {
   #running: Promise<void> | undefined;
   #closed = false;
   #endPause: () => void = () => {};
-  /** Its abort ends the wait for the next check or the next attempt. */
+  /** Aborting this controller ends the wait for the next check or the next attempt to connect. */
   #checkSoon = new AbortController();
 
   constructor(parts: ListenConnectionParts) {
     this.#parts = parts;
   }
 
-  /** Idempotent. */
+  /** Starts listening. Calling this again has no effect. */
   start(): void {
     if (!this.#closed) this.#running ??= this.#run();
   }
 
-  /** The primary may have changed. The next check, or the next attempt to connect, is made now. */
+  /** Runs the next check, or the next attempt to connect, immediately. Call this when the primary may have changed. */
   checkNow(): void {
     this.#checkSoon.abort();
   }
 
-  /** Idempotent and bounded. */
+  /** Stops listening and closes the connection. This takes a limited time, and may be called more than once. */
   async close(): Promise<void> {
     this.#closed = true;
     this.#endPause();
@@ -99,7 +114,7 @@ export class ListenConnection {
     }
   }
 
-  /** Listens for as long as that goes well. Returns why it does not any more; undefined at the close. */
+  /** Connects, and listens until something goes wrong. Returns the reason, or `undefined` if `close` was called. */
   async #listen(): Promise<string | undefined> {
     let client: pg.Client | undefined;
     try {
@@ -110,7 +125,8 @@ export class ListenConnection {
       const { pooled } = session;
       const isReadOnly = (): boolean => session.isReadOnly;
       if (isReadOnly()) return READ_ONLY;
-      // Through a pooler its own echo would come with the answer, even where it hears nothing between its statements.
+      // Behind a pooler, the echo must be sent on another connection. An echo on this connection would arrive with the
+      // reply, even if no notification can arrive between statements.
       const speak = pooled ? this.#parts.elsewhere : ask;
       if (!speak || (pooled && !(await keepsSession(ask, speak)))) throw new Error(SHARED_SESSIONS);
       await this.#subscribe(client, speak, lost);
@@ -122,8 +138,8 @@ export class ListenConnection {
         if (!pooled && (this.#parts.primary?.() ?? session.server) !== session.server) return OTHER_SERVER;
         const [row] = await ask(LISTENING_TEXT, [this.#parts.channel]);
         if (isReadOnly()) return READ_ONLY;
-        if (row?.['listening'] !== true) return 'the session does not listen any more';
-        // A pooler's mode can be changed while it runs.
+        if (row?.['listening'] !== true) return 'the database session is no longer listening';
+        // The echo is repeated, because a pooler can be switched to transaction mode while it is running.
         if (pooled) await this.#hearEcho(client, speak, lost);
       }
     } catch (error) {
@@ -160,13 +176,13 @@ export class ListenConnection {
     }
   }
 
-  /** A password function may hang. */
+  /** Gets the `pg` settings with a time limit, because a password function of the app may hang. */
   async #settings(): Promise<pg.ClientConfig> {
     const { config, timing } = this.#parts;
     const told = config();
     const limit = this.#pause(timing.replyMs).then(() => {
       throw new Error(
-        `the connection settings (a password function?) did not come within ${timing.replyMs} ms`,
+        `the connection settings were not ready within ${timing.replyMs} ms, perhaps because a password function hangs`,
       );
     });
     try {
@@ -176,7 +192,10 @@ export class ListenConnection {
     }
   }
 
-  /** Answers with the rows of a text's first statement. */
+  /**
+   * Returns a query function for the client. If the SQL has several statements, the function returns the rows of the
+   * first.
+   */
   #askOn(client: pg.Client): Ask {
     return async (text, parameters) => {
       const reply = await guarded(client, this.#parts.timing.replyMs, client.query<Row>(text, parameters));
@@ -184,7 +203,10 @@ export class ListenConnection {
     };
   }
 
-  /** To the echo first: should the session be shared after all, nobody else is ever sent our messages. */
+  /**
+   * Listens to the echo channel first, and to the real channel only after the echo has arrived. If the session turns
+   * out to be shared, other clients of the pooler therefore never receive Ratchet's wakeups.
+   */
   async #subscribe(client: pg.Client, speak: Ask, lost: Loss): Promise<void> {
     const ask = this.#askOn(client);
     const listener = await pidOf(ask, listenText('listen', this.#echoChannel));
@@ -216,11 +238,15 @@ export class ListenConnection {
     }
     if (hasHeard()) return;
     throw new Error(
-      lost.reason ?? 'it does not hear itself; behind a pooler or proxy give Ratchet a direct URL',
+      lost.reason ??
+        'a test notification did not arrive, so Ratchet needs a direct URL if there is a pooler or proxy',
     );
   }
 
-  /** A pause that {@link ListenConnection.checkNow} ends too, even if that call came before the pause. */
+  /**
+   * Waits like `#pause`, but {@link ListenConnection.checkNow} also ends the wait, even if it was called before the
+   * wait began.
+   */
   async #rest(ms: number, lost?: Loss): Promise<void> {
     const { signal } = this.#checkSoon;
     const end = (): void => this.#endPause();
@@ -230,7 +256,7 @@ export class ListenConnection {
     this.#checkSoon = new AbortController();
   }
 
-  /** Ends early when the connection is lost, or at the close. Keeps no process alive. */
+  /** Waits for `ms`, or until the connection is lost or closed. The timer does not keep the process alive. */
   #pause(ms: number, lost?: Loss): Promise<void> {
     if (this.#closed || lost?.reason !== undefined) return Promise.resolve();
     const pause = new AbortController();
@@ -240,7 +266,10 @@ export class ListenConnection {
   }
 }
 
-/** Whether a pooler gives a connection the same session each time, and lends it to no other in between. Changes nothing. */
+/**
+ * True if a pooler gives this connection the same session every time, and never gives that session to the other
+ * connection. The check leaves no state in any session.
+ */
 async function keepsSession(here: Ask, elsewhere: Ask): Promise<boolean> {
   const first = await pidOf(here);
   for (let round = 0; round < ROUNDS; round += 1) {
@@ -254,7 +283,7 @@ async function pidOf(ask: Ask, text = SESSION_TEXT): Promise<unknown> {
   return row?.['pid'];
 }
 
-/** What ended a connection: the first word of it counts. */
+/** Records why a connection ended. Only the first reason is kept. */
 class Loss {
   reason: string | undefined;
   onLoss: () => void = () => {};
@@ -270,19 +299,22 @@ function newClient(config: pg.ClientConfig): pg.Client {
   return new pg.Client(config);
 }
 
-/** Nothing but listening is done on that connection, so nothing but silence may end its session. */
+/** The listening session is idle most of the time, so the server must not end the session for being idle. */
 const LISTEN_SETTINGS = { idle_session_timeout: '0' };
 
 const SESSION_TEXT = 'select pg_backend_pid() as pid';
 
-/** `$1` a channel to which only one connection listens. */
+/** Sends the echo. `$1` is a channel to which only one connection listens. */
 const ECHO_TEXT = `select pg_notify($1, '')::text as sent`;
 
-/** Two statements, which even a pooler gives to one session: the first says which. */
+/**
+ * Builds a LISTEN or UNLISTEN command that also returns the process id of its session. Both statements are in one
+ * string, so even a pooler runs them in the same session.
+ */
 function listenText(command: 'listen' | 'unlisten', channel: string): string {
   return `${SESSION_TEXT}; ${command} "${channel.replaceAll('"', '""')}"`;
 }
 
-/** `$1` the channel. Whether this very session listens to it. */
+/** Checks whether the current session listens to the channel `$1`. */
 const LISTENING_TEXT =
   'select exists (select from pg_listening_channels() as channel where channel = $1) as listening';

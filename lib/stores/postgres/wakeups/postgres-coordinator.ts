@@ -1,3 +1,8 @@
+/**
+ * The default coordinator of the PostgreSQL store, created by `postgres-store.ts`. It delivers wakeups between nodes
+ * with `LISTEN` and `NOTIFY`, so no other service is needed. `NOTIFY` must be sent outside the transactions that write
+ * jobs, because the commits of notifying transactions wait for each other.
+ */
 import { createHash } from 'node:crypto';
 import type { Client, ClientConfig } from 'pg';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
@@ -12,20 +17,19 @@ import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {
   readonly store: PostgresJobStore;
-  /** Others are told only where there is a node beside this one. */
+  /** The id of this node. Notifications are only sent if a node with a different id is registered. */
   readonly nodeId: string;
-  /** A process without a worker tells, but never listens. */
+  /** True if this process runs a worker. A process without a worker sends wakeups, but never listens. */
   readonly worker: boolean;
-  /** Called when the state changes. */
+  /** Called when the health state of the coordinator changes. */
   readonly onHealth?: (health: CoordinatorHealth) => void;
   readonly timing?: Partial<ListenTiming>;
   readonly createClient?: (config: ClientConfig) => Client;
 }
 
 /**
- * `LISTEN` and `NOTIFY`: no service beside the database. Listens on a connection of its own, opened when the engine begins; tells
- * on the service connection, outside any transaction (a process without a worker: on the application's side). A notification
- * within the writers' transactions would make their commits wait for each other.
+ * Receives wakeups on a dedicated connection, which is opened when the engine starts. A worker sends wakeups on its
+ * service connection, and a process without a worker sends them through the pool that it uses for enqueues.
  */
 export class PostgresCoordinator extends BroadcastCoordinator {
   readonly #session: PostgresSession;
@@ -85,26 +89,30 @@ export class PostgresCoordinator extends BroadcastCoordinator {
   }
 
   #down(reason: string): void {
-    const warning = `not listening on channel ${this.#channel} (${redactSecrets(reason)}): work of other nodes is found by polling; trying again`;
-    // Of the pooler the store has warned.
+    const warning =
+      `This node is not listening for wakeups on channel ${this.#channel} (${redactSecrets(reason)}). ` +
+      'It finds jobs from other nodes by polling, and keeps trying to listen again.';
+    // The store has already logged a warning about the pooler, so no second warning is needed.
     this.#hearing.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
   }
 }
 
-/** PostgreSQL cuts longer names, and refuses to notify them. */
+/**
+ * The maximum length of a channel name. PostgreSQL truncates a longer name in LISTEN, and rejects it in `pg_notify`.
+ */
 const NAME_BYTES = 63;
 const PREFIX = 'ratchet:';
 const HASH_LENGTH = 8;
 
-/** `NOTIFY` takes no longer payload. */
+/** The maximum size of a `NOTIFY` payload. */
 const PAYLOAD_BYTES = 7_999;
 
-/** The channel on which the nodes of a schema tell each other of work. */
+/** Returns the name of the channel on which the nodes of one schema send wakeups to each other. */
 export function channelOf(schemaName: string): string {
   const name = PREFIX + schemaName;
   if (Buffer.byteLength(name) <= NAME_BYTES) return name;
   const hash = createHash('sha256').update(schemaName).digest('hex').slice(0, HASH_LENGTH);
-  // Cut by bytes, and without the rest of a character that was cut in two.
+  // The name is cut by bytes. A character that the cut splits becomes U+FFFD, and is removed below.
   const head = Buffer.from(name)
     .subarray(0, NAME_BYTES - HASH_LENGTH - 1)
     .toString();
@@ -112,8 +120,8 @@ export function channelOf(schemaName: string): string {
 }
 
 /**
- * `$1` the channel, the node that speaks, the payloads. Costs nothing where there is nobody else: a commit that notifies waits for
- * all others that do.
+ * Sends notifications. `$1` is the channel, `$2` the id of the sending node, and `$3` the payloads. Nothing is sent if
+ * no other node exists, because a commit with a notification waits for all other such commits.
  */
 const notifyOthers: MakeStatement = (schema) => ({
   name: 'ratchet-notify',
