@@ -1,4 +1,9 @@
-/** Joining a transaction of the application: whether it reaches our tables, the mark that shows that it is still open, and how it ended. */
+/**
+ * Joins a transaction of the app: checks that the transaction reaches Ratchet's tables, marks it, and finds out how it
+ * ended. `PostgresJobStore` calls this file, and so does all code that writes inside an app's transaction.
+ * A mark is a unique string in a transaction-local setting. A write must only happen while its mark is still set, so
+ * that nothing is written after the transaction has been committed or rolled back.
+ */
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
 import type { EndedTransaction } from '../../store/job-store.js';
 import type { StoreTransaction } from '../../store/sql-transaction.js';
@@ -14,12 +19,14 @@ import {
   type Row,
 } from './sql.js';
 
-/** Marks of the transaction and its open savepoints, separated by spaces. */
+/** The name of the setting that holds the marks of a transaction and of its open savepoints, separated by spaces. */
 const SETTING = 'ratchet.joined';
 
 /**
- * `$1` the mark. A local setting lasts as long as the transaction that it was made in, and goes with a savepoint that is
- * rolled back: exactly as long as the rows that are written there. Outside a transaction it is gone with the statement.
+ * Builds the statement that adds the mark `$1` to the current transaction.
+ *
+ * A local setting disappears when its transaction ends or its savepoint is rolled back. So the mark is undone together
+ * with the rows that were written there. Outside a transaction, the mark disappears as soon as the statement ends.
  */
 const markText = (roleColumn: string) => ({
   text: `select set_config('${SETTING}', concat_ws(' ', nullif(current_setting('${SETTING}', true), ''), $1::text), true),
@@ -28,7 +35,13 @@ const markText = (roleColumn: string) => ({
 const markTransaction: MakeStatement = () => markText(READ_ROLE);
 const markHandlers: MakeStatement = () => markText(NOTE_ROLE);
 
-/** The same with the transaction's id, which a standby cannot give. Forgets the marks from `$2` to before `$3`: else each call would be slower than the last. */
+/**
+ * Adds the mark `$1` for a client that does not report its savepoints and commits, and returns the transaction id. The
+ * id is null on a standby, which cannot assign ids.
+ *
+ * Each call through such a client adds a new mark. To keep calls from getting slower and slower, the statement removes
+ * the old marks from `$2` (inclusive) to `$3` (exclusive).
+ */
 const markUnheard: MakeStatement = () => ({
   text: `select set_config('${SETTING}', concat_ws(' ', string_agg(mark, ' '), $1::text), true) is null as ignored,
        current_setting('transaction_isolation') as isolation, ${READ_ROLE},
@@ -56,12 +69,18 @@ export async function enlist(
   return { isolation: row?.['isolation'] as string };
 }
 
-/** True while the statement runs where `mark` (a parameter) was made. */
+/**
+ * Returns a SQL condition that is true inside the transaction or savepoint that set the mark. `mark` is a SQL
+ * expression, such as `$3`.
+ */
 export function isInside(mark: string): string {
   return `coalesce(${mark}::text = any (string_to_array(current_setting('${SETTING}', true), ' ')), false)`;
 }
 
-/** Makes both forms of a statement from a text that takes the condition {@link isInside}. Without a mark that condition is `true`. */
+/**
+ * Builds the plain and the marked form of a statement. `text` receives a SQL condition, which is `isInside(mark)` in
+ * the marked form and `true` in the plain form.
+ */
 export function markable(mark: string, text: (schema: string, inside: string) => string): MarkableStatement {
   return {
     plain: (schema) => ({ text: text(schema, 'true') }),
@@ -70,9 +89,11 @@ export function markable(mark: string, text: (schema: string, inside: string) =>
 }
 
 /**
- * `$1` the schema's name. A text that two connections share when both reach the same live table of the same server, and
- * `null` when there is no such table. Read from the catalog, which needs no privilege: `to_regclass` would fail on a schema
- * that the role may not use, and so end a caller's transaction.
+ * Returns a string that identifies the server, the database and the table `job` in the schema named `$1`. Two
+ * connections get the same string if they reach the same table. The result is null if the table does not exist.
+ *
+ * The statement reads the catalog, which needs no privileges. `to_regclass` would fail on a schema that the role may
+ * not use, and that error would abort the caller's transaction.
  */
 const databaseIdentity: MakeStatement = () => ({
   text: `select (select d.oid::text || '/' || c.oid::text || '/' || extract(epoch from pg_postmaster_start_time())::text
@@ -88,18 +109,19 @@ export async function reachedBy(session: PostgresSession, transaction: StoreTran
   if (typeof theirs?.['identity'] !== 'string') return false;
   const [ours] = await session.app(databaseIdentity, parameters);
   if (theirs['identity'] === ours?.['identity']) return true;
-  // In a failover the two sides may be on different servers for a while. That is an outage, and not a foreign database.
+  // During a failover, the app's connection and Ratchet's connection may briefly lead to different servers. Report that
+  // as an outage, and not as a transaction on the wrong database.
   if (theirs['readonly'] === 'on') {
     transaction.onReadOnly?.();
     throw readOnlyFault('the connection of the transaction');
   }
-  // Without the code 25006, which would say that the transaction itself cannot write.
+  // Leave out the error code 25006, because that code would mean that the caller's transaction is read-only.
   if (ours?.['readonly'] === 'on')
     throw new StoreError('unavailable', readOnlyFault("Ratchet's own connection").message, undefined);
   return false;
 }
 
-/** @throws TransactionNotActiveError when the transaction or savepoint of the mark is over. */
+/** @throws TransactionNotActiveError if the transaction or savepoint that set the mark has ended. */
 async function requireInside(session: PostgresSession, transaction: StoreTransaction): Promise<void> {
   if (transaction.mark === undefined) return;
   const [row] = await session.app(
@@ -111,9 +133,11 @@ async function requireInside(session: PostgresSession, transaction: StoreTransac
 }
 
 /**
- * Sends a statement that writes nothing when its parameter number `subject` is null, as that is outside of a marked transaction.
+ * Sends a write that only takes effect while the caller's transaction is still open. The statement must write nothing
+ * if its parameter number `guardedParameter` is null. This function makes that parameter null outside the marked
+ * transaction.
  *
- * @throws TransactionNotActiveError when no row came back for that reason.
+ * @throws TransactionNotActiveError if no rows were returned because the transaction has ended.
  */
 export async function writeInside(
   session: PostgresSession,
@@ -139,9 +163,12 @@ const OVERTAKEN =
   'Ratchet refuses a COMMIT in the middle of a call: await every call that is given the transaction';
 
 /**
- * Runs writes of several statements so that a COMMIT which does not wait for them fails, and keeps no half. A cursor WITH HOLD is
- * read at the commit, and this one cannot be read. It is declared and closed on conditions, since the connection may be in
- * somebody else's transaction by then.
+ * Runs a write that consists of several statements. If the app sends COMMIT before `work` has finished, that COMMIT
+ * fails, so a half-finished write is never committed.
+ *
+ * To achieve this, a cursor WITH HOLD stays open during `work`. PostgreSQL reads such a cursor at commit, and reading
+ * this cursor raises an error. Declaring and closing the cursor are both conditional, because the connection may
+ * already be in a different transaction by then.
  */
 export async function asWhole<T>(
   session: PostgresSession,
@@ -162,7 +189,8 @@ export async function asWhole<T>(
     `declare ${name} no scroll cursor with hold for select concat('${OVERTAKEN}')::int`,
   );
   const result = await work().catch(async (error: unknown) => {
-    // In a transaction that has failed there is nothing to close.
+    // Closing the cursor fails in an aborted transaction. That error can be ignored, because the abort removes the
+    // cursor.
     await close().catch(() => undefined);
     throw error;
   });
@@ -170,7 +198,10 @@ export async function asWhole<T>(
   return result;
 }
 
-/** `$1` ids. One that the snapshot has not reached is open; pg_xact_status would fail for one that a failover has lost. */
+/**
+ * Returns the status of each transaction id in `$1`. An id beyond the current snapshot counts as in progress, because
+ * `pg_xact_status` would fail for an id that was lost in a failover.
+ */
 const selectEnds: MakeStatement = () => ({
   text: `select id::text as id, case when id < pg_snapshot_xmax(pg_current_snapshot()) then pg_xact_status(id) else 'in progress' end as status
            from unnest($1::xid8[]) as id`,
@@ -185,7 +216,11 @@ export async function transactionEnds(
     .map(({ id, status }) => ({ id: id as string, committed: status === 'committed' }));
 }
 
-/** `$1` a job. Its `xmin` is the lower half of the id of the savepoint that wrote it, which follows the transaction's own. */
+/**
+ * Returns the id of the transaction or savepoint that wrote the job `$1`, if the mark `$2` is still set. The row's
+ * `xmin` holds only the lower 32 bits of that id. The full id can be computed, because a savepoint's id comes after the
+ * id of its transaction.
+ */
 const selectWriter: MakeStatement = (schema) => ({
   text: `select (t.id + ((j.xmin::text::bigint - t.id) & 4294967295))::text as id
            from ${schema}.job j, (select pg_current_xact_id_if_assigned()::text::bigint as id) t

@@ -1,4 +1,7 @@
-/** Reads the options that say where the database is. A connection URL or password is never shown in an error. */
+/**
+ * Reads and validates the options that say where the database is: `dataSource`, `connection` and `database`.
+ * nest/resolve-options.ts and `postgresStore` call this file. An error must never show a connection URL or a password.
+ */
 import type { InjectionToken } from '@nestjs/common';
 import { clientOf } from './clients/any-client.js';
 import type { DataSource } from '../../jobs/transaction-types.js';
@@ -9,35 +12,40 @@ import { type ConnectionSettings, urlParametersOf } from './connections/connecti
 import { findTlsProblems, modeOfWord } from './connections/tls-settings.js';
 import { DEFAULTS } from '../../settings/defaults.js';
 
-/** The way to the database, as the options chose it. */
+/** Describes how to connect to the database, according to the options. */
 export type DatabaseChoice =
   | { readonly kind: 'dataSource'; readonly dataSource: DataSource | InjectionToken }
   | {
       readonly kind: 'connection';
       readonly settings: ConnectionSettings;
-      /** `connection.url` is undefined, so only `pg.defaults` can say where the database is. */
+      /**
+       * Set if `connection.url` is `undefined` and no other option gives an address. The address must then come from
+       * `pg.defaults`.
+       */
       readonly needsDefaults?: true;
     }
   | { readonly kind: 'embedded'; readonly dataDir: string; readonly port: number | undefined };
 
 type ConnectionChoice = Omit<Extract<DatabaseChoice, { kind: 'connection' }>, 'kind'>;
 
-/** Reads `dataSource`, `connection` or `database`: exactly one must be there. */
+/** Reads the option `dataSource`, `connection` or `database`. Exactly one of the three must be set. */
 export function readDatabase(reader: OptionSection): DatabaseChoice {
   const ways = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (ways.length === 0 && reader.keys().includes('connection')) {
     return { kind: 'connection', settings: { url: readUrl(reader, 'connection') } };
   }
   if (ways.length !== 1) {
-    const found = ways.length === 0 ? 'none of them is given' : `${ways.join(' and ')} are given`;
-    reader.refuse('dataSource, connection, database', `${found}; give exactly one`);
+    const found =
+      ways.length === 0 ? 'are all missing' : `cannot be combined, but ${ways.join(' and ')} are set`;
+    reader.refuse('dataSource, connection, database', `${found}. Set exactly one of these options.`);
     return { kind: 'dataSource', dataSource: 'default' };
   }
   const misplaced = ways.find((key) => !isDataSource(reader.peek(key)) && clientOf(reader.peek(key)));
   if (misplaced) {
     reader.refuse(
       misplaced,
-      'is a database client; give its URL instead: { connection: process.env.DATABASE_URL }',
+      'is a database client, which Ratchet cannot use here. ' +
+        'Pass the URL of the database instead, as in { connection: process.env.DATABASE_URL }.',
     );
     return { kind: 'dataSource', dataSource: 'default' };
   }
@@ -63,13 +71,19 @@ function readDataSource(reader: OptionSection): DataSource | InjectionToken {
     typeof value === 'function' ||
     isDataSource(value);
   if (!fits)
-    reader.wrong('dataSource', "'default', a name, an injection token, or a TypeORM DataSource instance");
+    reader.wrong(
+      'dataSource',
+      "'default', the name of a DataSource, an injection token or a TypeORM DataSource instance",
+    );
   return value as DataSource | InjectionToken;
 }
 
 const POSTGRES_URL = 'a URL such as postgres://user:password@host:5432/database';
 
-/** As `pg` takes them: also without a host (`@/db?host=/cloudsql/…`), which is no URL to others, and the forms for a socket. */
+/**
+ * Returns true for the connection strings that `pg` accepts. These include socket paths, and URLs without a host
+ * (`@/db?host=/cloudsql/…`), which the standard URL parser rejects.
+ */
 function isPostgresUrl(value: string): boolean {
   if (/^(socket:)?\/[^/]/i.test(value)) return true;
   return (
@@ -78,30 +92,38 @@ function isPostgresUrl(value: string): boolean {
   );
 }
 
-/** Without the spaces and line ends that files of variables leave. */
+/**
+ * Reads a connection URL. Surrounding spaces and line breaks are removed, because `.env` files often leave them in a
+ * value.
+ */
 function readUrl(reader: OptionSection, key: string): string {
   const value = reader.peek(key) ?? 'undefined';
   const url = typeof value === 'string' ? value.trim() : undefined;
   if (url === '' || url === 'undefined') {
     reader.refuse(key, urlIsMissing(url || 'empty'));
   } else if (url === undefined || !isPostgresUrl(url)) {
-    // Not shown: it may hold a password.
-    reader.refuse(key, `is no PostgreSQL URL${slipIn(url ?? '')}; allowed: ${POSTGRES_URL}`);
+    // The message leaves out the value, because the value may contain a password.
+    reader.refuse(key, `is not a PostgreSQL URL. It must be ${POSTGRES_URL}.${slipIn(url ?? '')}`);
   }
   return url ?? '';
 }
 
 export function urlIsMissing(how: string): string {
-  return `is ${how}; is DATABASE_URL set? allowed: ${POSTGRES_URL}`;
+  return `is ${how}, but it must be ${POSTGRES_URL}. Check that the environment variable DATABASE_URL is set.`;
 }
 
+/** Returns a hint for a common mistake in a URL, with a leading space. Returns an empty string if no hint applies. */
 function slipIn(url: string): string {
-  if (/^["']/.test(url)) return ' (take the quotes off)';
-  if (/^prisma[+:]/i.test(url)) return ' (only Prisma can use this one: give the direct URL)';
-  return /:\/\/.*[#/?].*@/.test(url) ? ' (in a password write # as %23, / as %2F, ? as %3F)' : '';
+  if (/^["']/.test(url)) return ' Remove the quotes around the URL.';
+  if (/^prisma[+:]/i.test(url))
+    return ' Only Prisma can use this URL, so pass the direct URL of the database instead.';
+  return /:\/\/.*[#/?].*@/.test(url) ? ' In the password, write # as %23, / as %2F and ? as %3F.' : '';
 }
 
-/** A `url` without a value, and nothing else that says where the database is: `pg` would try one on this machine. */
+/**
+ * Returns true if the key `url` is present, but no other option or environment variable says where the database is.
+ * Without a URL, `pg` would then silently connect to localhost.
+ */
 function lacksUrl(given: OptionSection, parts: object): boolean {
   const inEnvironment = ['PGHOST', 'PGPORT', 'PGDATABASE', 'PGUSER'].some((name) => process.env[name]);
   return (
@@ -119,7 +141,11 @@ function readConnection(reader: OptionSection): ConnectionChoice {
 function readConnectionObject(given: OptionSection): ConnectionChoice {
   const parts = readParts(given);
   if (given.has('url') && Object.keys(parts).length > 0) {
-    given.refuse('url', 'is given beside its parts; give one or the other');
+    given.refuse(
+      'url',
+      'cannot be combined with host, port, username, password or database. ' +
+        'Set either the URL or these separate options.',
+    );
   }
   const url = given.has('url') ? readUrl(given, 'url') : undefined;
   const extra = given.get('extra', readExtra);
@@ -128,11 +154,14 @@ function readConnectionObject(given: OptionSection): ConnectionChoice {
 }
 
 function readExtra(input: Input): Record<string, unknown> {
-  const extra = accept.when(isPlainObject, 'an object, passed on to pg')(input);
+  const extra = accept.when(isPlainObject, 'an object with settings for the pg driver')(input);
   return extra['ssl'] === undefined ? extra : { ...extra, ssl: readSsl(input.at('ssl')) };
 }
 
-/** Strings and numbers must not reach `pg`. It takes `'false'` as a request for TLS, and then throws in a socket's listener. */
+/**
+ * Reads the option `ssl`, and converts strings and numbers, which must not reach `pg`. For example, `pg` would treat
+ * the string `'false'` as a request for TLS, and then throw inside a socket listener.
+ */
 function readSsl(input: Input): ConnectionSettings['ssl'] {
   const ssl = input.value;
   if (typeof ssl === 'string' || typeof ssl === 'number') {
@@ -143,16 +172,16 @@ function readSsl(input: Input): ConnectionSettings['ssl'] {
   if (!isPlainObject(ssl) || typeof ssl['rejectUnauthorized'] !== 'string')
     return ssl as ConnectionSettings['ssl'];
   const rejectUnauthorized = accept.flag(input.at('rejectUnauthorized'));
-  // The key is copied by name, because pg makes it non-enumerable in an object that it has used.
+  // Copy the TLS key explicitly, because pg makes that property non-enumerable in an object that it has used before.
   return defined({ ...ssl, key: ssl['key'], rejectUnauthorized });
 }
 
 function readParts(given: OptionSection): Record<string, unknown> {
   const anyText = (key: string): string | undefined =>
-    given.text(key, (value) => value.trim() !== '', 'a text that is not empty')?.trim();
+    given.text(key, (value) => value.trim() !== '', 'a non-empty string')?.trim();
   const password = given.peek('password');
   if (password !== undefined && typeof password !== 'string' && typeof password !== 'function') {
-    given.refuse('password', 'is neither a text nor a function that returns one');
+    given.refuse('password', 'must be a string, or a function that returns a string.');
   }
   return defined({
     host: anyText('host'),
@@ -168,7 +197,7 @@ function readEmbedded(reader: OptionSection): DatabaseChoice {
   const value = reader.peek('database');
   if (value === 'embedded') return chosen;
   if (!isPlainObject(value)) {
-    reader.wrong('database', "'embedded', or { embedded: { dataDir, port } }");
+    reader.wrong('database', "'embedded' or an object such as { embedded: { dataDir, port } }");
     return chosen;
   }
   const isPath = (text: string): boolean => text !== '' && !text.includes('\0');

@@ -1,10 +1,11 @@
 /**
- * Sends Ratchet's statements inside the transaction of a handler or step that may have changed its role, as apps with row-level
- * security do. `PostgresSession` calls this for every statement in an app's transaction.
+ * Sends Ratchet's statements inside the transaction of a handler or step that may have changed its database role, as
+ * apps with row-level security do. `PostgresSession` calls this file for every statement in an app's transaction.
  *
- * The rule: only Ratchet's statement runs under the role that the transaction began with. The handler's statements may arrive between
- * any two of ours, and deferred triggers run after our last. So one DO block switches the role, runs the statement and switches back.
- * A DO block has neither parameters nor results, so both travel in local settings.
+ * Only Ratchet's own statement may run under the transaction's original role. The handler's statements may arrive
+ * between any two of Ratchet's statements, and deferred triggers run at the end. So a single DO block switches the
+ * role, runs the statement and switches back. A DO block has no parameters or results, so both are passed in local
+ * settings.
  */
 import { randomUUID } from 'node:crypto';
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
@@ -12,25 +13,37 @@ import type { StoreTransaction } from '../../store/sql-transaction.js';
 import { asTextStatement } from './connections/client-statements.js';
 import { quoteLiteral, type Row } from './sql.js';
 
-/** An array of the session's user and role at the start. Only the transactions of handlers and steps have this setting. */
+/**
+ * The setting that holds the session user and the role at the start of the transaction, as an array. Only the
+ * transactions of handlers and steps have this setting.
+ */
 const BEGAN_AS = 'ratchet.began_as';
 const CALL = 'ratchet.call';
 const RESULT = 'ratchet.result';
 
 const CURRENT = `array[session_user::text, current_setting('role')]`;
 
-/** A column for the first statement of a handler's transaction. */
+/** A SQL column that saves the current user and role. It belongs in the first statement of a handler's transaction. */
 export const NOTE_ROLE = `set_config('${BEGAN_AS}', ${CURRENT}::text, true) as began`;
-/** A column for the statement that joins any other transaction, which may be a handler's too: `ctx.enqueue` joins that one. */
+/**
+ * A SQL column that reads the saved user and role, for the statement that joins an existing transaction. That
+ * transaction may belong to a handler, for example when `ctx.enqueue` joins it.
+ */
 export const READ_ROLE = `current_setting('${BEGAN_AS}', true) as began`;
 
-/** `$1` the schema's name. A role may also have been set before Ratchet's first statement, by a subscriber of TypeORM. */
+/**
+ * Checks whether the role must be switched: it has changed, or it may not use the schema named `$1`. The second case
+ * happens if a TypeORM subscriber set the role before Ratchet's first statement.
+ */
 const SELECT_NEEDS_SWITCH = `select (nullif(current_setting('${BEGAN_AS}', true), '') is not null
   and (current_setting('${BEGAN_AS}', true) <> ${CURRENT}::text or not has_schema_privilege($1::text, 'usage')))::text as needed`;
 
 /**
- * `$1` the schema's name, `$2` the call's id, its statement and the parameters. Puts the role to switch to before them: the role at
- * the start or else `none`, whichever may end jobs. Null means that neither may, so the handler's role stays.
+ * Saves a call in a local setting, for the DO block to run. `$1` is the schema name. `$2` is an array of the call's id,
+ * its SQL and its parameters.
+ *
+ * The role to switch to is added at the front of the array. It is the transaction's original role or else `none`,
+ * whichever may delete from the table `job`. If neither may, the role is null, and the handler's role stays active.
  */
 const STORE_CALL = `select (set_config('${CALL}', array_prepend((
     select candidate.role
@@ -42,8 +55,11 @@ const STORE_CALL = `select (set_config('${CALL}', array_prepend((
      order by candidate.rank limit 1), $2::text[])::text, true) is null)::text as ignored`;
 
 /**
- * A connection that began without a role gets that state back for the whole session, and the handler's role only until the commit.
- * Otherwise `SET ROLE` without `LOCAL` would stay on the pooled connection, and fail the next job or enqueue there.
+ * Builds the DO block that switches the role, runs the saved call and switches back.
+ *
+ * If the connection started without a role, the block resets the role for the whole session, and restores the handler's
+ * role only until the commit. Otherwise, a handler's `SET ROLE` without `LOCAL` would stay on the pooled connection,
+ * and break the next job or enqueue there.
  */
 const runCall = (parameterCount: number): string => {
   const parameters = Array.from({ length: parameterCount }, (_, index) => `stored[${index + 4}]`);
@@ -93,12 +109,18 @@ export class HandlerRoles {
     private readonly quotedSchema: string,
   ) {}
 
-  /** Takes the row of a statement with {@link NOTE_ROLE} or {@link READ_ROLE}. */
+  /**
+   * Remembers whether the transaction belongs to a handler. `row` comes from a statement with the column `NOTE_ROLE` or
+   * `READ_ROLE`.
+   */
   note(transaction: StoreTransaction, row: Row | undefined): void {
     if (row?.['began']) this.#ofHandlers.add(transaction);
   }
 
-  /** Other transactions of the app, and statements that touch no table of ours, are sent at once and unchanged. */
+  /**
+   * Sends a statement, and switches the role for it if necessary. A statement is sent unchanged if the transaction does
+   * not belong to a handler, or if the statement does not use Ratchet's schema.
+   */
   query(transaction: StoreTransaction, text: string, parameters: readonly unknown[]): Promise<Row[]> {
     return this.#ofHandlers.has(transaction) && text.includes(`${this.quotedSchema}.`)
       ? this.#queryForHandler(transaction, text, parameters)
@@ -118,7 +140,8 @@ export class HandlerRoles {
     await transaction.query(runCall(parameters.length), []);
     const [row] = await transaction.query(SELECT_RESULT, []);
     const result = row?.['result'];
-    // The transaction or savepoint has ended in between, and its settings with it.
+    // A missing result means that the transaction or savepoint ended during the call, which discarded its local
+    // settings.
     if (typeof result !== 'string' || !result.startsWith(id)) throw TransactionNotActiveError.ended();
     return JSON.parse(result.slice(id.length)) as Row[];
   }

@@ -1,5 +1,5 @@
 /**
- * The store for PostgreSQL. The module options `connection`, `dataSource` and `database` are short for it.
+ * The PostgreSQL store. The module options `connection`, `dataSource` and `database` are shorthands for this store.
  *
  * @packageDocumentation
  */
@@ -13,8 +13,8 @@ import { PostgresStore } from './lazy-store.js';
 export { type PostgresStoreOptions } from './options.js';
 
 /**
- * Creates the PostgreSQL store. `schema`, `migrations`, `pool` and `startup` remain options of the module. Like those,
- * its options are checked when the app boots.
+ * Creates the PostgreSQL store, for the module option `store`. Set `schema`, `migrations`, `pool` and `startup` on the
+ * module, not here. Invalid options cause an `InvalidOptionError` when the app starts.
  *
  * @example
  * RatchetModule.forRoot({ store: postgresStore({ connection: process.env.DATABASE_URL }) });
@@ -24,7 +24,7 @@ export function postgresStore(options: WithStrings<PostgresStoreOptions, 'dataSo
   return { connect: async (context) => new PostgresStore(readOptions(given)).connect(context) };
 }
 
-/** @throws InvalidOptionError */
+/** @throws InvalidOptionError if an option is missing, invalid or unknown. */
 function readOptions(given: Record<string, unknown>): DatabaseChoice {
   return OptionSection.collect(given, (reader) => {
     const database = readDatabase(reader);

@@ -1,15 +1,21 @@
-/** The numbers in the columns of the table `job`. They are stored, and migrations and indexes name them, so they never change. */
+/**
+ * Names the numeric codes in the columns of the table `job`, for all SQL of the PostgreSQL store. The codes are stored
+ * in rows, and appear in migrations and indexes, so they must never change.
+ */
 import type { LiveJobStatus } from '../../jobs/job-status.js';
 import type { LimitOrder } from '../../jobs/limits.js';
 
-/** The column `status`. Each number is the index in `LIVE_STATUSES`. */
+/** The values of the column `status`. Each number is the index of that status in `LIVE_STATUSES`. */
 export const STATUS = { pending: 0, running: 1, paused: 2, waiting: 3 } satisfies Record<
   LiveJobStatus,
   number
 >;
 
-/** The column `undo`. It is null for a job that has nothing to undo. */
+/**
+ * The values of the column `undo`: the job has steps to compensate if it fails or is canceled (`owed`), or its undo has
+ * started (`begun`). The column is null if there is nothing to undo.
+ */
 export const UNDO = { owed: 1, begun: 2 };
 
-/** The column `line_order`. Each number is the index in `LINE_ORDERS`. */
+/** The values of the column `line_order`. Each number is the index of that order in `LINE_ORDERS`. */
 export const LINE_ORDER = { none: 0, kept: 1, held: 2 } satisfies Record<LimitOrder, number>;

@@ -1,6 +1,7 @@
 /**
- * The columns that a job takes along from table to table. Statements that insert, end, redrive or show jobs take them from here,
- * and name only those that they compute themselves. The jobs of schedules and of failure handlers are made from other rows, with lists of their own.
+ * Lists the columns that are copied when a job moves between the tables `job`, `job_history` and `dead_letter`.
+ * Statements that insert, end, redrive or read jobs use these lists, and only name the columns that they compute
+ * themselves. The statements that create jobs for schedules and failure handlers have their own lists.
  */
 
 import type { JobAttributes, ShownAttributes } from '../../jobs/job-attributes.js';
@@ -8,13 +9,16 @@ import type { JobAttributes, ShownAttributes } from '../../jobs/job-attributes.j
 interface AttributeColumn<Name> {
   readonly column: string;
   readonly type: string;
-  /** Whether history keeps it, and `get` and `find` read it. */
+  /** True if the history keeps this attribute, and `get` and `find` return it. */
   readonly isShown: Name extends keyof ShownAttributes ? true : false;
-  /** Keys are inserted and moved by statements of their own. */
+  /**
+   * True for the business key and the idempotency key, which the statements insert and copy separately from the other
+   * attributes.
+   */
   readonly isKey?: true;
 }
 
-/** The column of each attribute. A new one also needs a migration. */
+/** Maps each job attribute to its column. A new attribute also needs a migration. */
 const COLUMNS: { readonly [Name in keyof Required<JobAttributes>]: AttributeColumn<Name> } = {
   maxRetries: { column: 'max_retries', type: 'integer', isShown: true },
   backoff: { column: 'backoff', type: 'jsonb', isShown: false },
@@ -38,28 +42,31 @@ function typesOf(isShown: boolean): Record<string, string> {
   return Object.fromEntries(attributes.map(({ column, type }) => [column, type]));
 }
 
-/** Stored as they were enqueued, kept in `job`, `job_history` and `dead_letter`, and shown. */
+/**
+ * The columns, with their types, that are stored as enqueued and returned to users. `job`, `job_history` and
+ * `dead_letter` all have these columns.
+ */
 const FIELDS = { name: 'text', version: 'integer', priority: 'smallint', ...typesOf(true) };
 
-/** Stored as they were enqueued, but only needed to run the job: history does not keep them. */
+/** The columns, with their types, that are only needed to run the job. The history does not keep these columns. */
 const RUN_FIELDS = { ...typesOf(false), trace: 'text' };
 
 const ALL_FIELDS = Object.entries({ ...FIELDS, ...RUN_FIELDS });
 
-/** What an insert copies from its input. */
+/** The columns that an insert copies directly from its input. */
 export const GIVEN = ALL_FIELDS.map(([name]) => name).join(', ');
 
-/** The same with their types, for `json_to_recordset`. */
+/** The columns that an insert copies from its input, with their SQL types, for `json_to_recordset`. */
 export const GIVEN_TYPED = ALL_FIELDS.map(([name, type]) => `${name} ${type}`).join(', ');
 
-/** What `get` and `find` read as it stands, wherever the job is. */
+/** The columns that `get` and `find` read unchanged, from whichever table holds the job. */
 export const SHOWN = `id, lane, created_at, business_key, ${Object.keys(FIELDS).join(', ')}`;
 
-/** What moves to history unchanged. */
+/** The columns that are copied unchanged when a job moves to the history. */
 export const KEPT = `${SHOWN}, payload`;
 
-/** Of a job with limits: see limits/stored-turns.ts. */
+/** The columns that only jobs with limits use. limits/stored-turns.ts describes their contents. */
 export const LIMIT_COLUMNS = 'line, line_order, turns, rate_turns, limit_key';
 
-/** What moves to the dead letter unchanged, and back. */
+/** The columns that are copied unchanged when a job moves to the dead letter, and back when the job is redriven. */
 export const KEPT_FOR_REDRIVE = `${KEPT}, idempotency_key, ${LIMIT_COLUMNS}, ${Object.keys(RUN_FIELDS).join(', ')}`;

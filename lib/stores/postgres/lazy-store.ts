@@ -1,4 +1,7 @@
-/** The `Store` for PostgreSQL. Its code, and with it `pg`, is loaded at the first connect, so an app on another store loads neither. */
+/**
+ * Declares the `Store` for PostgreSQL, which lib/nest and `postgresStore` create. The implementation and the `pg`
+ * driver are only loaded by the first `connect`, so an app that uses another store loads neither.
+ */
 import type { Store, StoreConnection, StoreContext } from '../../store/store.js';
 import type { DatabaseChoice } from './database-choice.js';
 import type * as Implementation from './postgres-store.js';
@@ -14,6 +17,6 @@ export class PostgresStore implements Store {
 let loading: Promise<typeof Implementation> | undefined;
 
 export function loadPostgresStore(): Promise<typeof Implementation> {
-  // The comment keeps the code in the main file of a webpack or rspack bundle.
+  // The `webpackMode` comment makes webpack and rspack keep the imported code in the bundle's main file.
   return (loading ??= import(/* webpackMode: "eager" */ './postgres-store.js'));
 }

@@ -1,4 +1,8 @@
-/** What people did by hand, as rows. Each new row takes expired ones with it, so the table needs no task of its own. */
+/**
+ * Stores the log of operator actions, such as canceling a job, in the table `operator_action`. postgres-store.ts
+ * creates this class. Each insert also deletes some rows that are older than 90 days, so the table needs no cleanup
+ * task.
+ */
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { ActionLog, LoggedAction } from '../../store/action-log.js';
 import type { PostgresSession } from './session.js';
@@ -25,7 +29,8 @@ export class PostgresActionLog implements ActionLog {
 
   async record(id: string, { via, kind, actor, sentence }: OperatorActedEvent): Promise<void> {
     const { session } = this;
-    // Cleaned as errors are: a name that the database's encoding lacks must not cost the record.
+    // Escape the characters that the database's encoding cannot store, as for error messages. Otherwise, an unusual
+    // character in a name would keep the action from being logged.
     const texts = await session.encoding.clean([{ error: actor }, { error: sentence }], session.byApp());
     await session.app(insertAction, [session.offsetMs, id, via, kind, ...texts.map(({ error }) => error)]);
   }

@@ -1,3 +1,7 @@
+/**
+ * Implements `BucketStore` for PostgreSQL, with which operators list, pause and drain buckets, lanes and nodes.
+ * postgres-store.ts creates this class. The SQL is in cluster/buckets.ts and cluster/lanes.ts.
+ */
 import { isUuid } from '../../support/input/values.js';
 import {
   BucketStore,
@@ -33,8 +37,9 @@ import { ownTransaction, type PostgresSession } from './session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, type Row } from './sql.js';
 
 /**
- * Buckets, lanes and nodes under the hands of people, on the application's connections, so that a process without an engine has it all.
- * Each act is a transaction of its own that goes by the indexes and waits two seconds for a lock. Opens and closes nothing itself.
+ * Runs operator actions on the app's connections, so that they also work in a process without a worker. Each statement
+ * runs in its own transaction, which forces index scans and waits at most two seconds for a lock. The connections
+ * belong to the job store, which opens and closes them.
  */
 export class PostgresBucketStore extends BucketStore {
   readonly #session: PostgresSession;
@@ -71,7 +76,10 @@ export class PostgresBucketStore extends BucketStore {
     return { moved: parseRows(rows) };
   }
 
-  /** Two transactions: the beats of the node must not wait for the claims of its buckets. */
+  /**
+   * Drains a node in two transactions. Otherwise, the node's row would stay locked while the drain waits for claims in
+   * progress, and that would block the node's heartbeats.
+   */
   override async drainNode(id: string): Promise<DrainedNode | undefined> {
     const node = await this.#node(cordonNode, [this.#session.offsetMs, id]);
     if (!node) return undefined;

@@ -1,4 +1,7 @@
-/** `JobStore` on PostgreSQL: the table of contents of this room. */
+/**
+ * Implements `JobStore` for PostgreSQL. postgres-store.ts creates this class. Most methods only forward to the file
+ * that holds the SQL, so start here to find the code behind a store method.
+ */
 import type { HeartbeatThread } from '../../store/heartbeat-thread.js';
 import type { RowHolder } from '../../errors/control-errors.js';
 import { TravelRefusedError } from '../../errors/store-errors.js';
@@ -91,9 +94,8 @@ export interface PostgresJobStoreOptions extends PostgresSessionOptions {
 }
 
 /**
- * The job store on PostgreSQL 15 and later. Each method names the function or class that does its work, beside
- * its SQL. Exchanges run on connections of their own, what may wait on the service connection, the application's calls on
- * its own connections.
+ * The job store for PostgreSQL 15 and later. Claims and outcomes use dedicated connections. Background work that may
+ * have to wait uses the service connection. Calls from the app use the app's DataSource or pool.
  */
 export class PostgresJobStore extends JobStore {
   override readonly features = {
@@ -104,7 +106,7 @@ export class PostgresJobStore extends JobStore {
     limits: true,
     steps: true,
   };
-  /** Shared with the lock, bucket and schedule stores. */
+  /** The session that all other parts of the PostgreSQL store share, such as the lock, bucket and schedule stores. */
   readonly session: PostgresSession;
   readonly #inserter: JobInserter;
   readonly #rescue: Rescue;
@@ -129,7 +131,12 @@ export class PostgresJobStore extends JobStore {
     );
   }
 
-  /** @throws DatabaseUnavailableError when the database stays away, and what {@link Migrator.migrate} throws. */
+  /**
+   * Waits for the database, and checks or migrates the schema.
+   *
+   * @throws DatabaseUnavailableError if the database stays unreachable. The errors of `Migrator.migrate` are passed on
+   * too.
+   */
   override open(): Promise<void> {
     return this.#startUp.run();
   }
@@ -160,7 +167,10 @@ export class PostgresJobStore extends JobStore {
     return sendBeat(this.session, request);
   }
 
-  /** What a worker thread needs to beat on a connection of its own; undefined where a connection setting cannot be given to one. */
+  /**
+   * Returns everything that a worker thread needs to send heartbeats on its own connection. Returns `undefined` if the
+   * connection settings cannot be passed to another thread.
+   */
   beatProgram(): Promise<HeartbeatThread | undefined> {
     return beatProgram(this.session);
   }

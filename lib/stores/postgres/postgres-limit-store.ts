@@ -1,4 +1,6 @@
-/** `LimitStore` on PostgreSQL: the table of contents of `limits/`. */
+/**
+ * Implements `LimitStore` for PostgreSQL by forwarding to the functions in limits/. postgres-store.ts calls this file.
+ */
 import type { LimitStore } from '../../store/limit-store.js';
 import { admit } from './limits/admit.js';
 import {

@@ -1,3 +1,4 @@
+/** Implements `LockStore` for PostgreSQL. postgres-store.ts creates this class. The SQL is in cluster/leases.ts. */
 import type { NodeRef } from '../../store/membership.js';
 import { type FencedLeases, LockStore } from '../../store/lock-store.js';
 import { PostgresFencedLeases } from './cluster/fenced-leases.js';
@@ -6,7 +7,10 @@ import type { PostgresJobStore } from './postgres-job-store.js';
 import type { PostgresSession } from './session.js';
 import type { MakeStatement } from './sql.js';
 
-/** Leases as rows, on the job store's service connection and by its clock. Opens and closes nothing itself. */
+/**
+ * Stores leases in the table `lease`, and uses the job store's service connection and clock. The job store opens and
+ * closes that connection.
+ */
 export class PostgresLockStore extends LockStore {
   readonly #session: PostgresSession;
 
@@ -31,7 +35,10 @@ export class PostgresLockStore extends LockStore {
     return new PostgresFencedLeases(this.#session);
   }
 
-  /** Whether it touched the lease. */
+  /**
+   * Runs a lease statement with retries. Returns true if the statement returned a row, which means that the lease was
+   * taken or renewed.
+   */
   async #applies(make: MakeStatement, parameters: unknown[]): Promise<boolean> {
     return (await retriedLease(() => this.#session.service(make, parameters))).length > 0;
   }

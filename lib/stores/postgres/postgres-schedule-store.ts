@@ -1,3 +1,7 @@
+/**
+ * Implements `ScheduleStore` for PostgreSQL by forwarding to the code in schedules/. postgres-store.ts creates this
+ * class.
+ */
 import type { StoreTransaction } from '../../store/sql-transaction.js';
 import {
   type DeletedSchedule,
@@ -31,8 +35,9 @@ import { writeMark, writeSchedules } from './schedules/write.js';
 import type { PostgresSession } from './session.js';
 
 /**
- * Recurring schedules as rows, on the job store's connections and by its clock. What a process without an engine asks for, too, goes by
- * the application's side; the rest by the service connection. Opens and closes nothing itself.
+ * Stores recurring schedules, and uses the job store's connections and clock. Methods that a process without a worker
+ * also calls use the app's connections. All other methods use the service connection. The job store opens and closes
+ * the connections.
  */
 export class PostgresScheduleStore extends ScheduleStore {
   readonly #session: PostgresSession;

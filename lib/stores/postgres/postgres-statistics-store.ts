@@ -1,4 +1,7 @@
-/** Statistics in PostgreSQL. Questions go by the application's connections, so a process without a worker can ask them. */
+/**
+ * Implements `StatisticsStore` and `TallyStore` for PostgreSQL. postgres-store.ts creates this class, and the SQL is in
+ * statistics/. Queries use the app's connections, so they also work in a process without a worker.
+ */
 import type { JobAction } from '../../jobs/job-status.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import type { JobQuery, PageRequest } from '../../store/job-control.js';
@@ -29,8 +32,8 @@ import { estimateCount, searchJobs } from './statistics/search.js';
 import { addTallies, forgetTallies, selectSeries } from './statistics/tallies.js';
 
 /**
- * The bounds rest on plans that go by the indexes and stop early. The timeout is for what no plan bounds: dead rows that a long
- * transaction pins.
+ * The settings for statistics queries. These queries are only cheap if they use index scans and stop early. The
+ * statement timeout covers a cost that no plan can limit: dead rows that a long transaction keeps from being vacuumed.
  */
 const SETTINGS = {
   enable_seqscan: 'off',
@@ -47,7 +50,7 @@ const setBounds: MakeStatement = () => ({
     .join(', ')}`,
 });
 
-/** A row comes back unless this is a standby, or a role that only reads. */
+/** Returns a row if this connection may write to the table `tally`. A standby or a read-only role gets no row. */
 const selectMayWrite: MakeStatement = (schema) => ({
   text: `select 1 from unnest('{insert,update}'::text[]) as needed
           having bool_and(has_table_privilege(${quoteLiteral(`${schema}.tally`)}, needed)) and current_setting('transaction_read_only') = 'off'`,
@@ -56,7 +59,7 @@ const selectMayWrite: MakeStatement = (schema) => ({
 const requireTalliesUnlocked = requireUnlocked('tally');
 
 export class PostgresStatisticsStore extends StatisticsStore implements TallyStore {
-  /** @param declared - the limits of this process's handlers, if it has any. */
+  /** @param declared - Returns the limits that the handlers of this process declare, if there are any. */
   constructor(
     private readonly session: PostgresSession,
     private readonly declared?: () => readonly DeclaredLimit[],
@@ -66,7 +69,7 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
 
   override async backlog(): Promise<readonly BacklogView[]> {
     const { streams: backlog } = await this.#bounded((ask) => readBacklog(ask, this.session, this.declared));
-    // The answer is good without it, and the chart shows the gap.
+    // Saving the sample is optional. If that fails, the result is still correct, and the backlog chart only has a gap.
     await this.#keepIfAllowed(backlog).catch(() => undefined);
     return backlog;
   }
@@ -115,7 +118,10 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
     await this.session.service(forgetTallies, [this.session.offsetMs]);
   }
 
-  /** Not in a transaction: a viewer that stalled before its commit would hold rows that every node writes. */
+  /**
+   * Saves a sample of the backlog if this connection may write. No transaction is used, because a process that stalled
+   * before its commit would keep rows locked that every node writes.
+   */
   async #keepIfAllowed(backlog: readonly BacklogView[]): Promise<void> {
     const allowed = await this.session.app(selectMayWrite);
     if (allowed.length > 0) await this.#keep(this.session.byApp(), backlog);

@@ -1,4 +1,6 @@
-/** `StepStore` on PostgreSQL: the table of contents of `steps/`. */
+/**
+ * Implements `StepStore` for PostgreSQL by forwarding to the functions in steps/. postgres-store.ts calls this file.
+ */
 import type { StoreTransaction } from '../../store/sql-transaction.js';
 import type { StepStore } from '../../store/step-store.js';
 import type { PostgresSession } from './session.js';

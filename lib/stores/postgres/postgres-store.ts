@@ -1,4 +1,4 @@
-/** Connects to PostgreSQL, and names the code behind each part of the store. `lazy-store.ts` loads this file. */
+/** Connects to PostgreSQL, and creates all parts of the store. lazy-store.ts loads this file on demand. */
 import type { JobStore } from '../../store/job-store.js';
 import type { StoreTransaction } from '../../store/sql-transaction.js';
 import type { StoreConnection, StoreContext } from '../../store/store.js';
@@ -27,7 +27,10 @@ import { healthToEvents } from '../../cluster/coordinators/hearing.js';
 
 export { CallersTransactions };
 
-/** A worker keeps one connection for claims, one for heartbeats, and one for everything that may wait. */
+/**
+ * The number of connections that a worker keeps open: one for claims, one for heartbeats, and the service connection
+ * for all work that may have to wait.
+ */
 const WORKER_CONNECTIONS = 3;
 
 export interface PostgresConnection extends StoreConnection<StoreTransaction> {
@@ -53,17 +56,23 @@ export async function connect(database: DatabaseChoice, context: StoreContext): 
   };
 }
 
-/** Returns the other parts of a job store that this store has made, as when an app passes on the `JobStore` of another app. */
+/**
+ * Returns the other parts of the store if `jobStore` is a `PostgresJobStore`, and otherwise `undefined`. This is needed
+ * when an app reuses the `JobStore` of another app.
+ */
 export function siblingsOf(jobStore: JobStore, context: StoreContext): StoreConnection | undefined {
   return jobStore instanceof PostgresJobStore ? partsOf(jobStore, context) : undefined;
 }
 
-/** Returns what a worker needs of a `JobStore` beside its three parts. An app's own class has `beatProgram` only if it forwards to ours. */
+/**
+ * Returns the partition maintenance and the heartbeat thread for a `JobStore`. A custom `JobStore` only gets a
+ * heartbeat thread if it forwards `beatProgram` to a `PostgresJobStore`.
+ */
 export function workerSupportOf(
   jobStore: JobStore & Partial<Pick<PostgresJobStore, 'beatProgram'>>,
 ): Pick<StoreConnection, 'upkeep' | 'repairFor' | 'heartbeatThread'> {
   const reason =
-    'the connection settings have functions in them (stream, ssl callbacks), which no worker thread can be given';
+    'the connection settings contain functions (stream or ssl callbacks), which cannot be passed to another thread';
   return {
     upkeep: (clock, logger) => new PartitionUpkeep(jobStore, clock, logger),
     repairFor: (error) => partitionRepair(jobStore, error),

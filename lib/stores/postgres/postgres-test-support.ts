@@ -1,4 +1,7 @@
-/** `TestSupport` on PostgreSQL. Its statements go by the real time: what was decided or made later than now comes of time travel. */
+/**
+ * Implements `TestSupport` for PostgreSQL, which cleans up after a test. postgres-store.ts calls this file. The cleanup
+ * compares timestamps with the database's real clock: a row that was created in the future must come from time travel.
+ */
 import { jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
 import type { TestSupport } from '../../store/test-support.js';
@@ -9,7 +12,7 @@ import { type MakeStatement, storeClock } from './sql.js';
 export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number): TestSupport {
   const { session } = jobStore;
   return {
-    // The partitions of today and tomorrow, because a test may run over midnight.
+    // Create the partitions for today and tomorrow, because a test may run past midnight.
     prepare: () => jobStore.ensurePartitions(1),
     async erase(traces) {
       const all = traces === 'all';
@@ -40,7 +43,10 @@ export function postgresTestSupport(jobStore: PostgresJobStore, graceMs: number)
   };
 }
 
-/** `$1` ids, or null for all jobs: leaves nothing of them, of their children, of their keys and of their steps. */
+/**
+ * Deletes jobs and their descendants, with all related rows such as keys, steps and logs. `$1` is the job ids, or null
+ * for all jobs.
+ */
 const eraseJobs: MakeStatement = (schema) => {
   const erase = (table: string, id: string): string =>
     `delete from ${schema}.${table} where $1::uuid[] is null or ${id} in (select id from family)`;
@@ -66,19 +72,25 @@ ${erase('idempotency_key', 'job_id')}`,
 const isSignalOf = (list: string): string =>
   `(name, key, id) in (select * from json_to_recordset(${list}::json) as g (name text, key text, id text))`;
 
-/** `$1` whether all go; else `$2` signals and `$3` ids of batches. */
+/**
+ * Deletes signals and batches. If `$1` is true, all are deleted. Otherwise, only the signals in `$2` and the batches
+ * with the ids in `$3` are deleted.
+ */
 const eraseSent: MakeStatement = (schema) => ({
   text: `
 with signals as (delete from ${schema}.signal where $1::boolean or ${isSignalOf('$2')})
 delete from ${schema}.batch where $1::boolean or id = any ($3::uuid[])`,
 });
 
-/** `$1` signals: those that lie in the future were sent now. */
+/** Resets the send time of the signals in `$1` to the present, if that time is in the future. */
 const rewindSignals: MakeStatement = (schema) => ({
   text: `update ${schema}.signal set at = now() where at > now() and ${isSignalOf('$1')}`,
 });
 
-/** `$1` turns, or null for all: forgets their starts and holds, and has the lines looked at again that rest until those are over. */
+/**
+ * Deletes the counted starts and the holds of the limit keys in `$1`, or of all keys if `$1` is null. The row in
+ * `line_change` makes the next admission check the key queues that were waiting for a rate limit or hold to pass.
+ */
 const eraseRates: MakeStatement = (schema) => ({
   text: `
 with starts as (delete from ${schema}.limit_start where $1::text[] is null or turn = any ($1::text[]) returning 1),
@@ -86,7 +98,10 @@ holds as (delete from ${schema}.limit_hold where $1::text[] is null or turn = an
 insert into ${schema}.line_change (line) select null where exists (select from starts) or exists (select from holds)`,
 });
 
-/** `$1` offset, `$2` job, `$3` claim, `$4` bucket, `$5` turns, `$6` rate turns, `$7` for how many ms. */
+/**
+ * Lets a claim that has ended keep its permits. Parameters: `$1` clock offset, `$2` job id, `$3` claim number, `$4`
+ * bucket id, `$5` concurrency permits, `$6` rate permits, `$7` duration in ms.
+ */
 const keepPermits: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.kept_permit (job_id, claim_seq, bucket, turns, rate_turns, until)
@@ -94,12 +109,18 @@ values ($2::uuid, $3::bigint, $4::uuid, $5::text[], $6::text[], ${storeClock('$1
 on conflict do nothing`,
 });
 
-/** `$1` grace in ms. A tester sends no regular heartbeats, and so has no grace of its own. */
+/**
+ * Selects the nodes that are alive. `$1` is the grace period in ms. A tester's node sends no regular heartbeats, and is
+ * recognized by its `grace_ms` of 0.
+ */
 const liveNodes = (schema: string): string => `
   select id, schedules, grace_ms = 0 as is_tester from ${schema}.node
    where heartbeat_at > now() - greatest(grace_ms, $1::float8) * interval '1 millisecond'`;
 
-/** `$1` grace, `$2` node, `$3` the schedules that it uses. Returns another live node that has one of them. */
+/**
+ * Records which schedules a tester's node uses, and returns another live node that has one of these schedules.
+ * Parameters: `$1` grace period in ms, `$2` node id, `$3` schedule ids.
+ */
 const holdSchedules: MakeStatement = (schema) => ({
   text: `
 with held as (update ${schema}.node set schedules = $3::text[], heartbeat_at = now() where id = $2 and grace_ms = 0)
@@ -108,8 +129,14 @@ select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest(
 });
 
 /**
- * `$1` grace, `$2` plans as JSON, `$3` the caller's jobs: undoes time travel, of schedules that no tester holds. Their real past stays.
- * Returns their live jobs that are the caller's or come of time travel, to be erased: never one that a live node runs.
+ * Reverts the effects of time travel on the given schedules, except for schedules that a live tester uses. Occurrences
+ * in the real past are kept.
+ *
+ * Returns the live jobs of these schedules that should be deleted: the caller's own jobs, and jobs that were created by
+ * time travel. A job that a live node is running is never returned.
+ *
+ * Parameters: `$1` grace period in ms, `$2` the schedules and their next due times as JSON, `$3` the ids of the
+ * caller's jobs.
  */
 const rewindSchedules: MakeStatement = (schema) => ({
   text: `

@@ -1,18 +1,28 @@
-/** Tells a user of the command line what a refusal of the server means. */
+/**
+ * Explains PostgreSQL's errors about missing privileges and read-only connections to users of the command line.
+ * cli/failure.ts prints the result.
+ */
 import { describeError } from '../../errors/describe-error.js';
 import { StoreError } from '../../store/store-fault.js';
 
-/** By SQLSTATE. */
+/** The explanation for each SQLSTATE code. */
 const REFUSALS = new Map([
   [
     '42501',
-    'This database role may not do that. To read, it needs USAGE on the schema and SELECT on its tables; to act, also INSERT, UPDATE and DELETE.',
+    'The database role lacks the privileges for this command. To read, the role needs USAGE on the schema and ' +
+      'SELECT on its tables. To make changes, it also needs INSERT, UPDATE and DELETE.',
   ],
-  ['25006', 'This connection is read-only. To act, connect to the primary with a role that may write.'],
+  [
+    '25006',
+    'This connection is read-only. To make changes, connect to the primary server with a role that may write.',
+  ],
 ]);
 
-/** Returns the lines to print, or `undefined` for any other error. */
+/**
+ * Returns the lines to print for a missing privilege or a read-only connection. Returns `undefined` for any other
+ * error.
+ */
 export function explainRefusal(error: unknown): string[] | undefined {
   const refusal = error instanceof StoreError && REFUSALS.get(error.sourceCode ?? '');
-  return refusal ? [refusal, `PostgreSQL said: ${describeError(error.cause).message}`] : undefined;
+  return refusal ? [refusal, `PostgreSQL reported: ${describeError(error.cause).message}`] : undefined;
 }

@@ -1,6 +1,8 @@
 /**
- * How a statement reaches the database: on which connection, in which transaction, when it is sent again, and whether the
- * database's encoding can store its texts.
+ * Sends the statements of all parts of the PostgreSQL store. This file chooses the connection and the transaction,
+ * retries where that is safe, and checks that the database's encoding can store the strings.
+ * There are two groups of connections: the app's DataSource or pool (`client`), and the worker's dedicated connections
+ * (`engine`). The service connection is the dedicated connection for background work that may have to wait.
  */
 import type { ClientConfig } from 'pg';
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
@@ -31,29 +33,31 @@ import {
 
 export interface PostgresSessionOptions {
   readonly schema: string;
-  /** Settings for the engine's own connections; asked for each connect. */
+  /**
+   * Returns the settings for the worker's dedicated connections. This function is called again for each new connection.
+   */
   readonly engine: () => Promise<ClientConfig>;
-  /** The application's side. */
+  /** The client for calls that the app makes. It uses the app's DataSource, or Ratchet's own pool. */
   readonly client: SqlClient;
   readonly exchangeConnections: number;
   readonly nodeLabel: string;
 }
 
-/** What every part of the PostgreSQL store works with: the schema, the two sides' connections, the clock's offset. */
+/** Holds the state that all parts of the PostgreSQL store share: the schema, the connections and the clock offset. */
 export class PostgresSession {
-  /** Quoted. */
+  /** The schema name, quoted for use in SQL. */
   readonly schema: string;
   readonly schemaName: string;
-  /** The application's side. */
+  /** The client for calls that the app makes. It uses the app's DataSource, or Ratchet's own pool. */
   readonly client: SqlClient;
   readonly engine: EngineConnections;
   readonly engineConfig: () => Promise<ClientConfig>;
   readonly roles: HandlerRoles;
   readonly encoding: DatabaseEncoding;
-  /** Added to the database's clock in every statement; 0 outside of tests. */
+  /** The clock offset, which statements add to the database's time. It is 0 unless a test uses time travel. */
   offsetMs = 0;
   readonly recentWrites = new RecentWrites();
-  /** Must not throw. */
+  /** A listener that is called for each acknowledged heartbeat. It must not throw. */
   onBeat: ((beat: AcknowledgedBeat) => void) | undefined;
   readonly #statements = new Map<MakeStatement, Statement>();
   #generation = '0';
@@ -68,7 +72,10 @@ export class PostgresSession {
     this.engine = new EngineConnections(options.engine, options.exchangeConnections, options.nodeLabel);
   }
 
-  /** The generation of the database that this process has checked: see failover/generation.ts. */
+  /**
+   * The last generation of the database that this process has checked. A new generation starts after each failover or
+   * crash (see failover/generation.ts).
+   */
   get generation(): string {
     return this.#generation;
   }
@@ -78,25 +85,26 @@ export class PostgresSession {
     this.#statements.clear();
   }
 
-  /** A statement's text for this schema and generation, made once. */
+  /** Builds a statement for this schema and the current generation, and caches the result. */
   statement(make: MakeStatement): Statement {
     const made = this.#statements.get(make) ?? forGeneration(make(this.schema), this.#generation);
     this.#statements.set(make, made);
     return made;
   }
 
-  /** A heartbeat: on a connection of its own, which nothing that waits can delay. */
+  /** Sends a statement on the dedicated heartbeat connection, where no other statement can delay it. */
   beat(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
     return this.engine.heartbeat.query(this.statement(make), parameters);
   }
 
+  /** Sends a statement on the service connection, which is for background work that may have to wait. */
   service(make: MakeStatement, parameters: readonly unknown[] = []): Promise<Row[]> {
     return this.engine.service.query(this.statement(make), parameters);
   }
 
   /**
-   * On the caller's transaction when there is one, else on the application's side. A text that is put together for one
-   * question comes as a statement, and is not kept.
+   * Sends a statement in the caller's transaction if there is one, and otherwise on the app's connections. If the SQL
+   * is built for a single query, pass a `Statement` instead of a function, so that it is not cached.
    */
   async app(
     make: MakeStatement | Statement,
@@ -119,7 +127,10 @@ export class PostgresSession {
     }
   }
 
-  /** For a statement that needs pinned plans, in any process: a worker has connections with those, and others must open none. */
+  /**
+   * Sends a statement that must use index scans. In a worker, the dedicated connections already force such plans. Other
+   * processes must not open these connections, so they use a transaction with the same settings instead.
+   */
   async pinned(
     on: 'service' | 'record',
     make: MakeStatement,
@@ -132,15 +143,24 @@ export class PostgresSession {
       : loops.record(() => [{ statement: this.statement(make), parameters }]);
   }
 
-  /** The way of {@link service}, for the questions of {@link encoding}. */
+  /**
+   * Sends a statement on the service connection. This function is for code that takes the way of sending as an
+   * argument, such as the encoding checks.
+   */
   readonly byService: Ask = (statement, parameters) => this.engine.service.query(statement, parameters);
 
-  /** The way of {@link app}, for the same. */
+  /**
+   * Returns a function that sends a statement like `app` does: in the given transaction, or else on the app's
+   * connections.
+   */
   byApp(transaction?: StoreTransaction): Ask {
     return (statement, parameters) => this.app(statement, parameters, transaction);
   }
 
-  /** As {@link app}, for questions that look into days of history, which retention may drop meanwhile. */
+  /**
+   * Sends a query that reads the history, on the app's connections. The query is retried once if retention drops a
+   * partition at the same moment.
+   */
   async read(make: MakeStatement | Statement, parameters: readonly unknown[]): Promise<Row[]> {
     try {
       return await this.app(make, parameters);
@@ -151,9 +171,10 @@ export class PostgresSession {
   }
 
   /**
-   * As {@link app}, for what writes: in a transaction with a mark it writes there or nowhere.
+   * Sends a write like `app` does. If the transaction has a mark, the write only takes effect while that transaction is
+   * still open.
    *
-   * @throws TransactionNotActiveError when that transaction is over.
+   * @throws TransactionNotActiveError if the transaction has already ended.
    */
   async write(
     { plain, marked }: MarkableStatement,
@@ -166,7 +187,7 @@ export class PostgresSession {
     return rows;
   }
 
-  /** A transaction of our own on the application's side. */
+  /** Runs `work` in a new transaction on one of the app's connections. */
   async transaction<T>(work: (transaction: StoreTransaction) => Promise<T>): Promise<T> {
     try {
       return await this.client.transaction(work);
@@ -176,8 +197,11 @@ export class PostgresSession {
   }
 
   /**
-   * Runs what may write history. When the day has no partition yet it is made, and the work is done again. That error would break a
-   * caller's transaction: there the partition is made beforehand, if the clock was moved.
+   * Runs `work`, which may write to the history. If the partition for today is missing, it is created and `work` runs
+   * again.
+   *
+   * Inside a caller's transaction, a retry is impossible, because the error aborts the transaction. So in that case the
+   * partition is created in advance, but only if a test has moved the clock.
    */
   async withPartitions<T>(work: () => Promise<T>, transaction?: StoreTransaction): Promise<T> {
     if (transaction && this.offsetMs !== 0) await this.app(ensurePartitions, [0, this.offsetMs]);
@@ -190,7 +214,7 @@ export class PostgresSession {
     }
   }
 
-  /** The store's time, in whole milliseconds. */
+  /** Returns the database's time plus the clock offset, rounded down to whole milliseconds. */
   async now(): Promise<Date> {
     const [row] = await this.app(selectNow, [this.offsetMs]);
     return new Date(Math.floor(Number(row?.['ms'])));
@@ -202,8 +226,9 @@ export class PostgresSession {
 }
 
 /**
- * Whether a statement met a day of history that was dropped between its planning and its execution: it saw nothing and did
- * nothing, and sent again it is planned without that day. Of servers that let this happen: newer ones look again themselves.
+ * Returns true if a statement failed because a history partition was dropped between planning and execution. The
+ * statement had no effect, and a retry is planned without that partition. Newer PostgreSQL versions handle this case
+ * themselves.
  */
 export function isStalePlan(error: unknown): boolean {
   const { sourceCode, message } = error as { sourceCode?: unknown; message?: unknown };
@@ -212,10 +237,13 @@ export function isStalePlan(error: unknown): boolean {
   );
 }
 
-/** Waits between the attempts, in milliseconds, before the jitter. */
+/** The delays between attempts, before jitter is added. */
 const RETRY_DELAYS_MS = [5, 20, 80, 200];
 
-/** Runs a statement again that was rolled back for certain: a deadlock, a conflict of serialization. Rejects with the last one. */
+/**
+ * Runs `work`, and retries it after errors that guarantee a rollback, such as a deadlock or a serialization failure.
+ * Rejects with the last error.
+ */
 export function retriedRollback<T>(work: () => Promise<T>): Promise<T> {
   return retry(work, {
     clock: realTime,
@@ -225,8 +253,9 @@ export function retriedRollback<T>(work: () => Promise<T>): Promise<T> {
 }
 
 /**
- * `$1` lock_timeout. On a table without statistics the planner would sort all of it for each window; the application's
- * connections do not pin plans.
+ * Sets `lock_timeout` to `$1`, and forces index scans for the current transaction. The app's connections do not force
+ * index scans by default. Without that, a table with no statistics could be sorted completely for each chunk of rows
+ * that is read.
  */
 export const setForStep: MakeStatement = () => ({
   text: `select set_config('lock_timeout', $1::text, true), set_config('enable_seqscan', 'off', true),
@@ -236,9 +265,9 @@ export const setForStep: MakeStatement = () => ({
 const readCommitted: MakeStatement = () => ({ text: 'set transaction isolation level read committed' });
 
 /**
- * A transaction of our own on the application's side, each of whose statements looks anew, whatever the application's default is,
- * waits two seconds for a lock at most, and goes by the indexes: the application's connections pin no plans. What is rolled back is
- * done again.
+ * Runs `work` in a new transaction on one of the app's connections, and retries it after a deadlock or serialization
+ * failure. The transaction uses READ COMMITTED regardless of the app's default, waits at most two seconds for a lock,
+ * and forces index scans.
  */
 export function ownTransaction<T>(
   session: PostgresSession,
@@ -253,10 +282,16 @@ export function ownTransaction<T>(
   );
 }
 
-/** Sends a question the way that the texts are about to go: a caller inside a transaction may get no second connection. */
+/**
+ * A function that sends one statement. Pass a function that uses the same connection as the rest of the call, because a
+ * caller inside a transaction may not be able to get a second connection.
+ */
 export type Ask = (statement: Statement, parameters: readonly unknown[]) => Promise<Row[]>;
 
-/** What a handler has to say: a settlement, a progress report (`value`), a late outcome. All but `error` are JSON text. */
+/**
+ * The strings that a handler produces for an outcome, a late outcome or a progress report (`value`). All fields except
+ * `error` contain JSON.
+ */
 interface Said {
   readonly error?: string;
   readonly result?: string;
@@ -264,21 +299,28 @@ interface Said {
   readonly value?: string;
 }
 
-/** The texts of one job or schedule, by the names that the caller gave them. */
+/** The strings of one job or schedule, by the field names that an error message should show. */
 type Fields = Readonly<Record<string, string | undefined>>;
 
 const SAID = ['error', 'result', 'progress', 'value'] as const;
 const BEYOND_ASCII = /\P{ASCII}/gu;
 const UNTRANSLATABLE = '22P05';
 
-/** To look through so many, again and again, costs more than to ask for the encoding once. */
+/**
+ * From this number of strings on, querying the database's encoding once is cheaper than scanning every batch for
+ * non-ASCII characters.
+ */
 const MANY_TEXTS = 2_000;
 
 /**
- * What a database that is not UTF-8 can hold. The server refuses a whole statement for one character, so texts are looked at before they
- * are sent: what a handler says is cleaned, since its outcome must be kept; what a caller gives is refused, and never changed.
+ * Checks strings against the encoding of a database that does not use UTF-8. The server rejects a whole statement
+ * because of one character that it cannot store, so strings are checked before they are sent.
  *
- * The server is asked for its encoding with the first text beyond ASCII and, unless that holds everything, once about each character.
+ * Output of a handler is escaped, because the outcome must be recorded. Input from a caller is rejected, and never
+ * changed.
+ *
+ * The encoding is queried when the first non-ASCII string appears. If the encoding cannot store everything, each new
+ * character is checked once on the server.
  */
 class DatabaseEncoding {
   static readonly #logger = loggerOf('RatchetStore');
@@ -286,10 +328,13 @@ class DatabaseEncoding {
   #name: string | undefined;
   readonly #once = new Throttle();
 
-  /** @param schema - quoted. */
+  /** @param schema - The schema name, quoted for use in SQL. */
   constructor(private readonly schema: string) {}
 
-  /** Known to. SQL_ASCII keeps the bytes as they come. */
+  /**
+   * True if the encoding is already known, and can store every character. SQL_ASCII counts, because it stores the bytes
+   * unchanged.
+   */
   get holdsAll(): boolean {
     return this.#name === 'UTF8' || this.#name === 'SQL_ASCII';
   }
@@ -298,7 +343,10 @@ class DatabaseEncoding {
     return (await this.#lacking(texts, ask)).size === 0;
   }
 
-  /** The same, with `\u{141}` for a character that cannot be stored: a reader loses nothing, and keys of objects stay apart. */
+  /**
+   * Returns the items with an escape such as `\u{141}` for each character that the database cannot store. Unlike a
+   * placeholder, an escape loses no information, and different object keys stay different.
+   */
   async clean<T extends Said>(all: readonly T[], ask: Ask): Promise<readonly T[]> {
     if (this.holdsAll || all.every(saysNothing)) return all;
     const lacking = await this.#lacking(
@@ -321,7 +369,12 @@ class DatabaseEncoding {
     });
   }
 
-  /** @throws StoreError (`bad_row`) that names field and character. A transaction of the caller stays usable. */
+  /**
+   * Checks that the database can store all strings of the given items.
+   *
+   * @throws StoreError of the kind `bad_row`, which names the field and the character. The caller's transaction stays
+   * usable.
+   */
   async require<T>(
     all: readonly T[],
     textsOf: (one: T) => [owner: string, fields: Fields],
@@ -339,8 +392,8 @@ class DatabaseEncoding {
       if (field === undefined) continue;
       throw new StoreError(
         'bad_row',
-        `STORE_FAULT: ${owner}: ${field} holds ${this.#describe(first)}; ` +
-          'encode the text (encodeURIComponent), or use a database in UTF8',
+        `STORE_FAULT: ${owner}: ${field} contains ${this.#describe(first)}. ` +
+          'Encode the string, for example with encodeURIComponent, or use a database with the encoding UTF8.',
         UNTRANSLATABLE,
       );
     }
@@ -375,8 +428,9 @@ class DatabaseEncoding {
   #tell(character: string): void {
     if (!this.#once.allows()) return;
     DatabaseEncoding.#logger.warn(
-      `A result, an error, a log line or a progress report holds ${this.#describe(character)}. Such characters are written like ` +
-        `\\u{${hexOf(character)}}; a database in UTF8 keeps them (said once)`,
+      `A result, error, log line or progress report contains ${this.#describe(character)}. ` +
+        `Such characters are stored as escapes, like \\u{${hexOf(character)}}. To store them unchanged, use a ` +
+        'database with the encoding UTF8. This warning is only logged once.',
     );
   }
 }

@@ -1,4 +1,7 @@
-/** What all statements share: their types, the client that sends them, quoting, and small pieces of SQL. */
+/**
+ * Contains the basics that all SQL of the PostgreSQL store shares: the types of statements and clients, quoting, and
+ * small SQL fragments. Many statements take a clock offset as a parameter, which is 0 unless a test uses time travel.
+ */
 import { SchemaNameError } from '../../errors/store-errors.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
 import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
@@ -6,16 +9,21 @@ import type { StoreTransaction } from '../../store/sql-transaction.js';
 import type { PoolLoad } from '../../store/node-vitals.js';
 import { isInHashedRange } from './version-marks.js';
 
-/** A statement by name (named ones are prepared once per connection, where the client can). */
+/**
+ * A SQL statement. If it has a name, it is prepared once for each connection, provided that the client supports this.
+ */
 export interface Statement {
   readonly name?: string;
   readonly text: string;
 }
 
-/** Makes a statement for a quoted schema. */
+/** Builds a statement for a schema. The schema name is already quoted. */
 export type MakeStatement = (schema: string) => Statement;
 
-/** A statement that writes for a caller. `marked` takes the transaction's mark as one parameter more, and minds it. */
+/**
+ * The two forms of a write that can run in a caller's transaction. `marked` takes the transaction's mark as an extra
+ * parameter, and writes nothing if that transaction has ended (see callers-transaction.ts).
+ */
 export interface MarkableStatement {
   readonly plain: MakeStatement;
   readonly marked: MakeStatement;
@@ -23,97 +31,118 @@ export interface MarkableStatement {
 
 export type Row = Record<string, unknown>;
 
-/** Reads the column `id` of the rows whose column `tag` is one of `tags`. */
+/** Returns the column `id` of each row whose column `tag` is one of `tags`. */
 export function idsTagged(rows: readonly Row[], ...tags: string[]): string[] {
   return rows.filter(({ tag }) => tags.includes(tag as string)).map(({ id }) => id as string);
 }
 
-/** Parses the JSON text in the column `row` of each row. */
+/** Parses the JSON string in the column `row` of each row. */
 export function parseRows<T>(rows: readonly Row[]): T[] {
   return rows.map(({ row }) => JSON.parse(row as string) as T);
 }
 
 export interface TransactionOptions {
-  /** Its statements may take as long as they need (a migration): silence is no sign that the server is gone. */
+  /**
+   * True if the statements may take any amount of time, as in a migration. A slow reply is then not treated as a lost
+   * connection.
+   */
   readonly patient?: boolean;
 }
 
 /**
- * Where statements of the application's side run: enqueues, questions, migrations. Never the engine's own connections, so
- * that an enqueue that waits for a key cannot stop an exchange. The caller's pg type parsers may have been changed, so
- * statements return text and JSON text only. Errors of statements come as the driver throws them, those of a connect as
- * `StoreError`.
+ * Runs the statements for the app's own calls, such as enqueues, queries and migrations. It never uses the worker's
+ * dedicated connections, so an enqueue that waits for a locked key cannot block claims or outcomes.
+ *
+ * The app may have changed the type parsers of `pg`, so statements should only return text columns, which may contain
+ * JSON. A failed statement rejects with the driver's error. A failure to connect rejects with a `StoreError`.
  */
 export interface SqlClient {
   query(statement: Statement, parameters?: readonly unknown[]): Promise<Row[]>;
-  /** Runs `work` in a transaction on one connection: commits when it resolves, rolls back when it rejects. */
+  /** Runs `work` in a transaction on one connection. Commits if `work` resolves, and rolls back if it rejects. */
   transaction<T>(
     work: (transaction: StoreTransaction) => Promise<T>,
     options?: TransactionOptions,
   ): Promise<T>;
-  /** How busy its pool is now, where that can be seen. */
+  /** Returns the current load of the connection pool, or `undefined` if the pool does not expose it. */
   load?(): PoolLoad | undefined;
-  /** Closes what the client opened itself. Idempotent. */
+  /** Closes the connections that the client opened itself. Safe to call twice. */
   close(): Promise<void>;
 }
 
-/** `on` if the server is a standby or is set to read-only. A transaction that is READ ONLY by its own choice does not count. */
+/**
+ * The SQL column `readonly`, which is `on` if the server is a standby or is configured as read-only. A transaction that
+ * made itself READ ONLY does not count.
+ */
 export const READ_ONLY_COLUMN = `case when pg_is_in_recovery() then 'on'
   when current_setting('default_transaction_read_only') = 'on' then current_setting('transaction_read_only') end as readonly`;
 
 const LONGEST_BYTES = 63;
 
-/** A schema's name as statements need it: checked once, always quoted. */
+/** Validates a schema name, and returns it quoted for use in SQL. Throws a `SchemaNameError` if the name is invalid. */
 export function quoteSchema(name: string): string {
   if (name === '') throw new SchemaNameError(name, 'is empty');
   if (Buffer.byteLength(name) > LONGEST_BYTES) throw new SchemaNameError(name, 'is longer than 63 bytes');
   if (name.includes('\0')) throw new SchemaNameError(name, 'contains a NUL character');
   if (name.startsWith('pg_'))
-    throw new SchemaNameError(name, 'begins with "pg_", which PostgreSQL keeps for itself');
+    throw new SchemaNameError(name, 'starts with "pg_", which PostgreSQL reserves for its own schemas');
   return `"${name.replaceAll('"', '""')}"`;
 }
 
-/** A string as a literal of SQL text that is printed for people. */
+/** Quotes a string as a SQL literal, for places where a parameter cannot be used, such as a DO block or printed SQL. */
 export function quoteLiteral(value: string): string {
   const quoted = `'${value.replaceAll("'", "''")}'`;
   return value.includes('\\') ? ` E${quoted.replaceAll('\\', '\\\\')}` : quoted;
 }
 
 /**
- * The store's time in SQL: the database's clock plus the offset of {@link JobStore.travel}, a parameter in milliseconds.
- * Not `now()`: in a long transaction of the caller that would be its beginning.
+ * Returns the SQL for the store's current time: the database's clock plus the offset from `JobStore.travel`.
+ * `parameter` is the placeholder for that offset in milliseconds. `now()` is avoided, because it returns the start time
+ * of the transaction, and a caller's transaction may be long.
  */
 export const storeClock = (parameter: string): string =>
   `(clock_timestamp() + ${parameter}::float8 * interval '1 millisecond')`;
 
-/** `$1` offset: the store's time in milliseconds since 1970. */
+/** Selects the store's time in milliseconds since 1970. `$1` is the clock offset. */
 export const selectNow: MakeStatement = () => ({
   text: `select (extract(epoch from ${storeClock('$1')}) * 1000)::text as ms`,
 });
 
-/** A list of job-columns.ts as columns of one row: `j.id, j.name`. */
+/**
+ * Prefixes each column in a list from job-columns.ts with a table alias. For example, `id, name` becomes
+ * `j.id, j.name`.
+ */
 export const columnsOf = (row: string, columns: string): string => columns.replaceAll(/\w+/g, `${row}.$&`);
 
-/** True for rows whose name and version a node can run; a null (no such handler) is no truth. */
+/**
+ * Returns a SQL condition that is true if the node has a handler for the job's name and version. `names` and `versions`
+ * are parallel SQL arrays. For a name without a handler the condition is null, not false.
+ */
 export function runnable(row: string, names: string, versions: string): string {
   const known = `(${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
   return `case when ${isInHashedRange(`${row}.version`)} and ${known} <= ${MOST_STEPS_VERSION}
                then ${row}.version - ${HASHED_KEYS_MARK} else ${row}.version % ${STEPS_MARK} end <= ${known}`;
 }
 
-/** What the server compressed is taken for so many times its stored size: to see its true one it would have to unpack it. */
+/**
+ * The assumed compression ratio of a value that the server has compressed. Finding the real size would require
+ * decompressing the value.
+ */
 const COMPRESSION = 10;
 
-/** How many bytes a value of a column adds to an answer, about: by its stored size, which is known without fetching it. */
+/**
+ * Returns the SQL that estimates how many bytes a column's value adds to a reply. The estimate uses the stored size,
+ * which is known without reading the value.
+ */
 export const storedWeight = (column: string): string =>
   `coalesce(pg_column_size(${column}) * case when pg_column_compression(${column}) is null then 1 else ${COMPRESSION} end, 0)`;
 
-/** How long a call of our own waits for somebody's open transaction. */
+/** The maximum time that Ratchet's own transactions wait for a lock that another transaction holds. */
 export const KEY_LOCK_TIMEOUT = '2s';
 
 /**
- * Fails soon while somebody has the table locked. Sent ahead of a write that is not worth holding up its connection: a statement
- * takes the locks of its tables before it can set a timeout of its own.
+ * Builds a statement that fails after 100 ms if another transaction has locked the table. Send it before an unimportant
+ * write that should not block its connection. The write cannot set this timeout itself, because a statement locks its
+ * tables before it can change any setting.
  */
 export const requireUnlocked =
   (table: string): MakeStatement =>
@@ -121,16 +150,22 @@ export const requireUnlocked =
     text: `do ${quoteLiteral(`begin set local lock_timeout = '100ms'; lock table ${schema}.${table} in row exclusive mode; end`)}`,
   });
 
-/** Sorts before every id. */
+/** The lowest possible UUID, which sorts before every real id. */
 export const FIRST_ID = '00000000-0000-0000-0000-000000000000';
 
-/** The values of the column `priority`. */
+/** All possible values of the column `priority`. */
 export const ALL_RANKS = JOB_PRIORITIES.map((_, rank) => rank as PriorityRank);
 
-/** Payloads of more bytes of JSON are written once, to a table of their own, and never move. */
+/**
+ * A payload whose JSON is larger than this is written once to the table `job_payload`. It is not copied when the job
+ * moves between tables.
+ */
 export const INLINE_PAYLOAD_BYTES = 1_000;
 
-/** How many connections the server allows in all: shown at boot beside what a node opens. */
+/**
+ * Returns the server's `max_connections`. The startup log shows this value next to the number of connections that the
+ * node opens.
+ */
 export async function maxConnections(client: SqlClient): Promise<number | undefined> {
   const [row] = await client.query({ text: `select current_setting('max_connections') as max` });
   return row ? Number(row['max']) : undefined;

@@ -1,9 +1,10 @@
 /**
- * Reads the marks that steps add to the column `version` (see jobs/steps.ts). Migration 13 is built from these pieces, so it needs
- * frozen copies before their text changes.
+ * Contains the SQL that reads version marks. A mark is a large number that is added to the column `version` when a job
+ * records steps, so that older nodes skip the job (see jobs/steps.ts). Migrations are built from these fragments, so
+ * give those migrations frozen copies before you change any SQL here.
  *
- * A plain job may have a version that looks like `HASHED_KEYS_MARK`. A claim tells the two apart by the version of its handler, and a
- * reader without a handler by the job's records.
+ * A job without steps may have a version that looks like `HASHED_KEYS_MARK`. A claim resolves this by the version of
+ * its handler. A query without a handler checks whether the job has step records.
  */
 import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
 
@@ -13,11 +14,14 @@ export const isInHashedRange = (version: string): string =>
 const hasHashedMark = (schema: string | undefined, row: string): string =>
   `(${isInHashedRange(`${row}.version`)} and (select true from ${schema ? `${schema}.step` : 'step'} mark where mark.job_id = ${row}.id limit 1) is true)`;
 
-/** The job has recorded steps. The body of a function gives no schema, because that name could end its dollar quotes. */
+/**
+ * Returns a SQL condition that is true if the job has recorded steps. Inside the body of a SQL function, pass
+ * `undefined` as the schema, because a schema name could end the body's dollar quotes.
+ */
 export const hasMark = (schema: string | undefined, row: string): string =>
   `(${row}.version > ${STEPS_MARK} or ${hasHashedMark(schema, row)})`;
 
-/** The version with which the job was enqueued. */
+/** Returns the SQL for the version with which the job was enqueued, without the mark that steps add. */
 export const withoutMark = (schema: string, row: string): string =>
   `case when ${row}.version > ${STEPS_MARK} then ${row}.version - ${STEPS_MARK}
         when ${hasHashedMark(schema, row)} then ${row}.version - ${HASHED_KEYS_MARK} else ${row}.version end`;

@@ -1,33 +1,49 @@
 /**
- * The heartbeat of a node, in a thread of its own and on a connection of its own: a handler that blocks the event loop of the main
- * thread does not make the node look dead. Plain JavaScript, so that it is the same file in the sources and in the package.
+ * Sends a node's heartbeats from a worker thread with its own connection, so that a handler that blocks the event loop
+ * does not make the node look dead. worker/heartbeat/worker-thread-beater.ts starts this script. It is plain
+ * JavaScript, so that the same file works in the sources and in the built package.
  *
- * It beats while the main thread shows signs of life in shared memory, and for `stallMs` after the last one. Then it falls
- * silent on purpose: a main thread that never comes back must not keep its jobs for ever.
+ * Heartbeats stop on purpose if the main thread has not updated the shared memory for `stallMs`, because a main thread
+ * that hangs must not keep its jobs forever.
  */
 import { parentPort, workerData } from 'node:worker_threads';
 import pg from 'pg';
 import { meetSession, refusesOptions } from '../connections/server-session.js';
 
-/** Indexes of the shared memory; worker-thread-beater.ts has the same. Times are milliseconds of the process's monotonic clock. */
+/**
+ * The indexes of the cells in the shared memory, which must match those in worker-thread-beater.ts. Times are in
+ * milliseconds on the monotonic clock of the process.
+ */
 const ALIVE_AT = 0;
 const RUNNING = 1;
 const LAG = 2;
 const INTERVAL = 3;
-/** The time in the lower bits, above them the number of the node's name under which it was sent: one write for both. */
+/**
+ * This cell describes the last acknowledged heartbeat. The lower bits hold the time at which it was sent, and the upper
+ * bits hold the number of the node's identity (`naming`). Sharing a cell makes the write of both values atomic.
+ */
 const ACKNOWLEDGED = 4;
 const STARTED = 5;
 const TIME_BITS = 44n;
 
 const RETRY_MS = 1_000;
-/** The longest that one beat may take before its socket counts as dead: part of the grace, so that there is time for another. */
+/**
+ * A connection counts as dead if a heartbeat takes longer than this. The limit is also capped at a third of the grace
+ * period, which leaves time for another attempt.
+ */
 const MOST_BEAT_MS = 5_000;
 
 const { statement, pinned, offsetMs, graceMs, stallMs, applicationName } = workerData;
 const shared = new BigInt64Array(workerData.shared);
-/** A name of the node (id and epoch) and its number in this process. */
+/**
+ * `node` is the node's current identity (id and epoch). `naming` counts how often that identity has changed in this
+ * process.
+ */
 let { node, naming } = workerData;
-/** The last that the main thread took: while it is blocked they grow old, and each beat says how old. */
+/**
+ * The latest node stats from the main thread. They get stale while the main thread is blocked, so each heartbeat
+ * includes their age.
+ */
 let { vitals } = workerData;
 let client;
 let session;
@@ -37,10 +53,16 @@ let beating = false;
 let again = false;
 let stopped = false;
 let silent = false;
-/** The main thread sends the beats that fail here: there is no hurry to try again. */
+/**
+ * True while the main thread successfully resends the heartbeats that fail in this thread. Fast retries are then
+ * unnecessary.
+ */
 let covered = false;
 let withOptions = true;
-/** Told by the main thread for each connect; the last ones serve when it does not answer. */
+/**
+ * The connection settings. The main thread supplies fresh settings for each connection attempt. If it does not reply in
+ * time, the previous settings are used.
+ */
 let settings = workerData.settings;
 let askedFor;
 
@@ -86,7 +108,8 @@ async function beat() {
   } else {
     silent = false;
     const sentAtMs = nowMs();
-    // It may have another epoch by the time of the answer, of which the answer says nothing.
+    // Remember which identity this heartbeat is for. The node may get a new epoch before the reply arrives, and the
+    // reply says nothing about that new epoch.
     const asked = node;
     const askedNaming = naming;
     try {
@@ -119,7 +142,8 @@ async function send(beatValues) {
   const limitMs = Math.min(MOST_BEAT_MS, graceMs / 3);
   client ??= await connect(limitMs);
   const used = client;
-  // After the connect, whose time would look like a clock that is behind.
+  // Compute the age of the node stats after connecting. Otherwise the time spent connecting would make the node's clock
+  // appear to be behind.
   const values = [...beatValues, vitals?.text, vitals && nowMs() - vitals.takenMs];
   try {
     const { rows } = await within(limitMs, used, session.query({ ...statement, values }));
@@ -140,7 +164,7 @@ async function connect(limitMs) {
     application_name: applicationName,
     connectionTimeoutMillis: Math.ceil(limitMs),
   });
-  // The loss of an idle connection must not end the thread.
+  // Without an error listener, the loss of an idle connection would crash the thread.
   made.on('error', () => drop(made));
   made.on('end', () => drop(made));
   connecting = made;
@@ -159,7 +183,10 @@ async function connect(limitMs) {
   return made;
 }
 
-/** A password may be good for one connect only; a main thread that is busy does not answer in time. */
+/**
+ * Requests new connection settings from the main thread, because a password may be valid for only one connection. The
+ * wait has a time limit, because a blocked main thread cannot reply.
+ */
 async function freshSettings(limitMs) {
   await new Promise((resolve) => {
     const limit = setTimeout(resolve, settings ? Math.min(500, limitMs) : limitMs);
@@ -170,7 +197,7 @@ async function freshSettings(limitMs) {
     parentPort.postMessage({ type: 'settings?' });
   });
   askedFor = undefined;
-  if (!settings) throw new Error('the connection settings did not come');
+  if (!settings) throw new Error('the heartbeat thread did not receive the connection settings in time');
 }
 
 function drop(used) {
@@ -185,7 +212,7 @@ async function within(ms, used, reply) {
     limit = setTimeout(() => {
       drop(used);
       reject(
-        Object.assign(new Error(`no reply to a heartbeat within ${Math.round(ms)} ms`), {
+        Object.assign(new Error(`the database did not reply to a heartbeat within ${Math.round(ms)} ms`), {
           code: 'ETIMEDOUT',
         }),
       );
@@ -206,7 +233,7 @@ async function stop() {
   const used = client;
   client = undefined;
   if (used) {
-    // A timer that is left behind would keep the thread alive, and whoever waits for its end.
+    // Clear this timer afterwards. A pending timer would keep the thread alive, and so delay the shutdown.
     let limit;
     const late = new Promise((resolve) => (limit = setTimeout(resolve, 500)));
     await Promise.race([used.end().catch(() => {}), late]);

@@ -1,4 +1,8 @@
-/** The rows of buckets: opened, moved and deleted by their owner, drained and listed by hand. */
+/**
+ * Contains the SQL for the table `bucket`. A node opens its buckets, changes their status and deletes them through
+ * `PostgresJobStore`. Operators drain and list buckets through `PostgresBucketStore`.
+ * A claim share-locks the row of its bucket, so every status change waits for a claim that is in progress.
+ */
 import { setImmediate } from 'node:timers';
 import { uuidv7 } from 'uuidv7';
 import { defined } from '../../../support/collections/defined.js';
@@ -13,10 +17,17 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
 /**
- * `$1` offset, then id, node id, node epoch, lane, priority (null: all). One that the node has opened under that id already is its bucket,
- * whatever has become of it since: the answer was lost. Without an epoch: another process has registered the id since, and the row
- * says which; without a row, that one has left too, or somebody deleted the row. The share lock makes such a registration,
- * and the rescue after it, wait for the bucket; and the drain of the node by hand, after which it opens none (`cordoned`).
+ * Opens a bucket. Parameters: `$1` clock offset, `$2` bucket id, `$3` node id, `$4` node epoch, `$5` lane, `$6`
+ * priority (null for all priorities).
+ *
+ * - If this node has already opened a bucket with this id, the earlier reply was lost. That bucket is returned, unless
+ *   it is `lost`.
+ * - If an operator has drained the node, no new bucket is opened, and `cordoned` is true.
+ * - Otherwise, a row without an epoch means that another process has taken the node id. The row names that process.
+ * - No row means that the node is no longer registered: the other process has left too, or the node's row was deleted.
+ *
+ * The share lock on the node's row makes a new registration, the rescue that follows it, and an operator's drain wait
+ * until the bucket exists.
  */
 const insertBucket: MakeStatement = (schema) => ({
   text: `
@@ -54,9 +65,12 @@ export async function openBucket(
 }
 
 /**
- * `$1` offset, then ids, their epochs, from, to. Waits for the exchange in flight, which holds the row. One that is there already counts
- * as moved: the answer to the move was lost, or somebody drained it by hand. A bucket that holds jobs is never `ready_to_delete`: it
- * stays where those who look for lost work look.
+ * Changes the status of buckets. Parameters: `$1` clock offset, `$2` bucket ids, `$3` bucket epochs, `$4` old status,
+ * `$5` new status. The update waits for any claim in progress, which locks the bucket's row.
+ *
+ * A bucket that already has the new status counts as changed, because an earlier reply may have been lost, or an
+ * operator may have drained the bucket. A bucket that still has running jobs never becomes `ready_to_delete`, so that a
+ * rescue can still find these jobs.
  */
 const setBucketStatuses: MakeStatement = (schema) => ({
   text: `
@@ -68,8 +82,9 @@ returning b.id`,
 });
 
 /**
- * Ids, epochs; returns those that are gone, also those that were gone before. Only a bucket that nothing claims into any more is deleted,
- * so the look for its jobs cannot be overtaken by a claim.
+ * Deletes the buckets with the ids `$1` and the epochs `$2`. Returns the ids of the buckets that no longer exist,
+ * including buckets that were deleted earlier. A bucket in the status `ready_to_delete` gets no new claims, so the
+ * check for running jobs cannot race with a claim.
  */
 const deleteBuckets: MakeStatement = (schema) => ({
   text: `
@@ -85,20 +100,29 @@ union all
 select m.id from unnest($1::uuid[]) as m (id) where not exists (select from ${schema}.bucket b where b.id = m.id)`,
 });
 
-/** The statuses from which `by` may move a bucket to `to`, for `in (…)`. */
+/**
+ * Returns the statuses from which the actor `by` may change a bucket to the status `to`, as a list for SQL's `in (…)`.
+ */
 export function statusListBefore(to: BucketStatus, by: BucketActor): string {
   const steps = BUCKET_TRANSITIONS.filter((step) => step.to === to && step.by === by);
   return steps.map(({ from }) => `'${from}'`).join(', ');
 }
 
-/** `$1` offset, node id, epoch: buckets of a node that has left. Waits for the claim in flight, after which nothing is claimed into them. */
+/**
+ * Marks the buckets of a node that has left as `lost`. The update waits for any claim in progress, and no job can be
+ * claimed into these buckets afterwards. Parameters: `$1` clock offset, `$2` node id, `$3` node epoch.
+ */
 export const loseBucketsOf: MakeStatement = (schema) => ({
   text: `
 update ${schema}.bucket set status = 'lost', epoch = epoch + 1, status_at = ${storeClock('$1')}
  where node_id = $2 and node_epoch = $3::bigint and status in (${statusListBefore('lost', 'owner')}) and drainer_id is null`,
 });
 
-/** Those of them that hold no job, in a snapshot after that. One that does stays for whoever rescues it. */
+/**
+ * Deletes the lost buckets of a node that have no running jobs. Buckets with jobs are left for the rescue. This is a
+ * separate statement after `loseBucketsOf`, so that its snapshot includes the last claim. Parameters: `$1` node id,
+ * `$2` node epoch.
+ */
 export const deleteEmptyBucketsOf: MakeStatement = (schema) => ({
   text: `
 with gone as (
@@ -118,19 +142,23 @@ interface Move {
 }
 
 /**
- * Moves buckets through their life. Those of one node leave together, so what is asked for in the same tick is one statement for each
- * step, however many buckets take it; each is a compare-and-set of its own. Where such a statement fails each bucket is tried alone: one
- * row that somebody holds must not keep the others.
+ * Changes the status of buckets in batches. A node closes all of its buckets together, so requests from the same tick
+ * share one statement for each pair of old and new status. Each bucket is still a separate compare-and-set.
+ *
+ * If the shared statement fails, each bucket is retried alone, so that one locked row does not block the other buckets.
  */
 export class BucketMoves {
-  /** By step. */
+  /** The requests that have not been sent yet, grouped by their old and new status. */
   #asked = new Map<string, Move[]>();
 
   constructor(private readonly session: Pick<PostgresSession, 'service' | 'offsetMs'>) {}
 
   /**
-   * False: it is elsewhere, or somebody else's. `ready_to_delete` deletes it; false as well when it holds jobs. Each may be repeated: a
-   * bucket that is at `to`, or that is gone already, has moved.
+   * Changes a bucket's status from `from` to `to`. A change to `ready_to_delete` also deletes the bucket.
+   *
+   * Returns false if the bucket has another status or another owner, or if it should be deleted but still has jobs. The
+   * call is safe to repeat: it returns true if the bucket already has the status `to`, or has already been deleted as
+   * requested.
    */
   move(bucket: BucketRef, from: BucketStatus, to: BucketStatus): Promise<boolean> {
     return new Promise((resolve, reject) => {
@@ -171,9 +199,11 @@ export class BucketMoves {
 const DRAINABLE = statusListBefore('completing', 'operator');
 
 /**
- * Moves the buckets that a condition on `b` means, in the order of ids, so that two such statements cannot wait for each other. The
- * update waits for the exchange in flight, which holds the row. Epochs stay: the owner goes on, and finishes. The permits that
- * its handlers have kept after a timeout or cancel are released.
+ * Returns the CTEs that drain all buckets matching `condition`, in which `b` is the bucket.
+ *
+ * Rows are locked in id order, so that two such statements cannot deadlock. The update waits for any claim in progress.
+ * Epochs do not change, so the owner can finish its running jobs. Permits that handlers in these buckets have kept
+ * after a timeout or cancel are released.
  */
 const draining = (schema: string, condition: string): string => `
 found as materialized (
@@ -188,7 +218,10 @@ released as (delete from ${schema}.kept_permit k using moved m where k.bucket = 
 
 const shown = `json_build_object('id', m.id, 'lane', m.lane, 'node', json_build_object('id', m.node_id, 'epoch', m.node_epoch::text))::text`;
 
-/** `$1` offset, `$2` id. One row if the bucket is there; with `row` if it was moved. */
+/**
+ * Drains one bucket. Returns one row if the bucket exists. The column `row` is null unless the status changed.
+ * Parameters: `$1` clock offset, `$2` bucket id.
+ */
 export const drainBucket: MakeStatement = (schema) => ({
   text: `
 with ${draining(schema, 'b.id = $2::uuid')}
@@ -196,12 +229,12 @@ select case when m.id is not null then ${shown} end as row
   from ${schema}.bucket b left join moved m on m.id = b.id where b.id = $2::uuid`,
 });
 
-/** `$1` offset, `$2` lane. */
+/** Drains all buckets of a lane. Parameters: `$1` clock offset, `$2` lane. */
 export const drainBucketsOfLane: MakeStatement = (schema) => ({
   text: `with ${draining(schema, 'b.lane = $2::text')} select ${shown} as row from moved m order by m.id`,
 });
 
-/** `$1` offset, `$2` node id, `$3` epoch. */
+/** Drains all buckets of a node. Parameters: `$1` clock offset, `$2` node id, `$3` node epoch. */
 export const drainBucketsOfNode: MakeStatement = (schema) => ({
   text: `
 with ${draining(schema, 'b.node_id = $2::text and b.node_epoch = $3::bigint')} select ${shown} as row from moved m order by m.id`,
@@ -211,8 +244,10 @@ const node = `json_build_object('node', json_build_object('id', o.id, 'epoch', o
          'changed', o.changed)::text as row`;
 
 /**
- * `$1` offset, `$2` id: the node opens no bucket once this is committed. Who opens one share-locks the node's row, so that this waits for
- * it, and a look for the node's buckets afterwards finds what it has opened.
+ * Stops a node from opening new buckets. Parameters: `$1` clock offset, `$2` node id.
+ *
+ * Opening a bucket share-locks the node's row, so this statement waits for any bucket that is being opened. A later
+ * query therefore sees all buckets of the node.
  */
 export const cordonNode: MakeStatement = (schema) => ({
   text: `
@@ -223,7 +258,7 @@ cordoned as (update ${schema}.node n set cordoned_at = ${storeClock('$1')} from 
 select ${node} from old o`,
 });
 
-/** `$1` id. */
+/** Allows the node with the id `$1` to open buckets again. */
 export const uncordonNode: MakeStatement = (schema) => ({
   text: `
 with old as materialized (
@@ -234,9 +269,12 @@ select ${node} from old o`,
 });
 
 /**
- * `$1` offset: all buckets, each as JSON text. What runs in a bucket is read by the index of its running rows, one bucket after the
- * other. A row without `begun_at` was claimed ahead: it counts as buffered, unless the start mark of an older node names its claim.
- * A mark may still name jobs that have ended, so it is the live row that counts.
+ * Lists all buckets, each as a JSON string. `$1` is the clock offset. The jobs of each bucket are read through the
+ * index of running jobs.
+ *
+ * A job without `begun_at` was claimed ahead and counts as buffered, unless a node of an older release has recorded its
+ * start in `start_mark`. A start mark may also list jobs that have ended, so only jobs that are still running are
+ * counted.
  */
 export const selectBuckets: MakeStatement = (schema) => ({
   text: `

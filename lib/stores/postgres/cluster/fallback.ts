@@ -1,4 +1,8 @@
-/** Fallback buckets: finding due jobs that nobody serves, opening a bucket for them, and asking whether it is still needed. */
+/**
+ * Contains the SQL for fallback buckets, which a node opens for due jobs that no regular bucket serves. The statements
+ * find such jobs, open the bucket, and check whether the bucket is still needed. `PostgresJobStore` calls this file.
+ * A stream is the pending jobs of one lane and one priority, in due order. A stream is starving if no bucket serves it.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { BucketRef } from '../../../store/membership.js';
@@ -13,26 +17,37 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
 import { PENDING, pendingLanes, SUSPECT, WAITING } from './lanes.js';
 
-/** Streams that are reported: nobody reads more. */
+/** The maximum number of starving streams that one check reports. */
 const MOST_STREAMS = 100;
-/** Rows of one stream that are read, in search of jobs that the node can run, and jobs that are counted. */
+/**
+ * The maximum number of rows that are read from each index of a stream, while searching for jobs that this node can
+ * run.
+ */
 const MOST_READ = 10_000;
 const MOST_COUNTED = 1_000;
 const MOST_NAMES = 10;
 
-/** What live nodes serve. A bucket without a priority serves all of them. */
+/**
+ * Selects the lanes and priorities that running nodes serve with regular buckets. A bucket without a priority serves
+ * all priorities.
+ */
 const serving = (schema: string, where = ''): string => `
   select b.lane, b.priority from ${schema}.bucket b join ${schema}.node n on n.id = b.node_id and n.epoch = b.node_epoch
    where b.status = 'active' and b.kind = 'standard' and n.state = 'running' ${where}`;
 
-/** For FROM: a stream in an index that has the priority, `lane` and `priority` being expressions. */
+/**
+ * Returns the SQL after FROM that reads the jobs of one lane and priority in index order. `lane` and `priority` are SQL
+ * expressions.
+ */
 const inOrder = (schema: string, jobs: string, lane: string, priority: string, due = ''): string => `
   ${schema}.job j where ${jobs} and j.lane = ${lane} and j.priority = ${priority} ${due}
     order by j.lane, j.priority, j.scheduled_at, j.id`;
 
 /**
- * The first rows of a stream that pass `due`: those of the index of jobs to claim, of that of jobs with limits, and of that of jobs that
- * may have killed nodes, which are few. Whether a limit has room is not asked: without a bucket no job gets its turn.
+ * Selects the first jobs of one lane and priority that match the condition `due`. The jobs come from three indexes:
+ * ordinary pending jobs, jobs with limits, and the few jobs that have crashed repeatedly.
+ *
+ * Free permits are not checked, because without a bucket no job would get a permit anyway.
  */
 const stream = (schema: string, lane: string, priority: string, due: string): string => {
   const first = (jobs: string): string =>
@@ -49,7 +64,10 @@ const stream = (schema: string, lane: string, priority: string, due: string): st
     where k.priority = ${priority})`;
 };
 
-/** Whether {@link stream} may have left rows out, so that what it has not found may be there. */
+/**
+ * Returns a SQL condition that is true if `stream` may have hit its row limit. The unread rows could then contain a
+ * matching job.
+ */
 const cutShort = (schema: string, lane: string, priority: string): string => {
   const isLong = (rows: string): string =>
     `exists (select from ${rows} offset ${String(MOST_READ - 1)} limit 1)`;
@@ -60,9 +78,12 @@ const cutShort = (schema: string, lane: string, priority: string): string => {
 };
 
 /**
- * `$1` offset, names and versions of the handlers, `$4` ms, node id, node epoch, `$7` fallback buckets that the node knows. It hops
- * from lane to lane in the indexes of pending and waiting jobs, as the look for unserved lanes does: only jobs of streams that nobody serves
- * are read. A paused lane starves by somebody's wish.
+ * Finds the streams that have overdue jobs which this node can run, but that no bucket serves. Paused lanes are left
+ * out, because an operator stopped them on purpose. Like `unservedLanes`, the query skips from lane to lane in the
+ * indexes, and only reads the jobs of unserved streams.
+ *
+ * Parameters: `$1` clock offset, `$2` handler names, `$3` handler versions, `$4` minimum time overdue in ms, `$5` node
+ * id, `$6` node epoch, `$7` ids of the fallback buckets that the node knows.
  */
 export const starvingStreams: MakeStatement = (schema) => {
   return {
@@ -116,8 +137,12 @@ export async function starving(session: PostgresSession, request: StarvingReques
 }
 
 /**
- * `$1` offset, then id, node id, node epoch, lane, known buckets. No row: another node has one, or this one may have no bucket. The share lock
- * is that of any other bucket. One of the node's own that it does not know was made by a statement whose reply was lost.
+ * Opens a fallback bucket. Returns no row if the lane already has such a bucket, or if this node may not open buckets.
+ * The node's row is share-locked, as for a regular bucket. If the node owns a fallback bucket that it does not know
+ * about, an earlier reply was lost, and that bucket is returned.
+ *
+ * Parameters: `$1` clock offset, `$2` bucket id, `$3` node id, `$4` node epoch, `$5` lane, `$6` ids of the buckets that
+ * the node knows.
  */
 const insertFallback: MakeStatement = (schema) => ({
   text: `
@@ -147,8 +172,11 @@ export async function openFallback(
 }
 
 /**
- * `$1` lane, names and versions of the handlers. Also jobs that are not due yet count: their bucket would be missed again. So does a stream
- * whose first rows are all for others, and that is longer: nobody knows.
+ * Checks whether a lane still needs its fallback bucket. Parameters: `$1` lane, `$2` handler names, `$3` handler
+ * versions.
+ *
+ * Jobs that are not due yet count too, because they would need the bucket again later. A stream that is too long to
+ * read completely also counts, because its unread rows may contain a job for this node.
  */
 export const selectNeed: MakeStatement = (schema) => ({
   text: `

@@ -1,4 +1,8 @@
-/** The app's locks, as rows among the engine's leases. Their tokens come from a sequence, so no row has to outlive its lock. */
+/**
+ * Stores the app's locks in the table `lease`, next to Ratchet's own leases. `PostgresLockStore` creates this class.
+ * Fencing tokens must always increase. They come from a sequence, so a row can be deleted as soon as its lock is
+ * released.
+ */
 import { createHash, randomBytes } from 'node:crypto';
 import { Throttle } from '../../../support/logging/throttle.js';
 import type { FencedLeases } from '../../../store/lock-store.js';
@@ -7,21 +11,27 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
 import { retriedLease, takeLease } from './leases.js';
 
-/** No lease of the engine's begins so. */
+/** The prefix for the names of the app's locks. None of Ratchet's own leases starts with this prefix. */
 const PREFIX = 'lock:';
 const NOW = storeClock('$1');
 const SWEEP_EVERY_MS = 60_000;
 
 /**
- * As `takeLease`. The token is drawn in `returning`, when the row is ours. Drawn in `values`, it could be older than that of
- * somebody who took and released the key while this statement waited. A failover can set the sequence back, so the statement first
- * enters the database's generation, which raises it.
+ * Takes a lease like `takeLease`, and also returns a fencing token.
+ *
+ * The token is generated in `returning`, after the row is locked. A token generated in `values` could be lower than the
+ * token of another owner that took and released the lock while this statement was waiting.
+ *
+ * A failover can set the sequence back. So the statement first calls `enter_generation`, which advances the sequence
+ * after a failover.
  */
 const take: MakeStatement = (schema) => ({
   text: `${takeLease(schema).text}, case when ${schema}.enter_generation(0) >= 0 then nextval(${quoteLiteral(`${schema}.node_epoch`)})::text end as token`,
 });
 
-/** `$1` offset, name, owner, ttl in ms. */
+/**
+ * Extends a lock that has not expired. Parameters: `$1` clock offset, `$2` name, `$3` owner, `$4` time to live in ms.
+ */
 const renew: MakeStatement = (schema) => ({
   text: `
 update ${schema}.lease set expires_at = ${NOW} + $4::float8 * interval '1 millisecond'
@@ -29,12 +39,15 @@ update ${schema}.lease set expires_at = ${NOW} + $4::float8 * interval '1 millis
 returning name`,
 });
 
-/** `$1` offset, name, owner. */
+/** Releases a lock that has not expired. Parameters: `$1` clock offset, `$2` name, `$3` owner. */
 const release: MakeStatement = (schema) => ({
   text: `delete from ${schema}.lease where name = $2 and node_id = $3 and expires_at > ${NOW} returning name`,
 });
 
-/** `$1` offset. Locks that were never released: an app may use each key only once. */
+/**
+ * Deletes expired locks that were never released. If an app never reuses a key, nothing else would remove these rows.
+ * `$1` is the clock offset.
+ */
 const sweep: MakeStatement = (schema) => ({
   text: `
 delete from ${schema}.lease
@@ -42,7 +55,10 @@ delete from ${schema}.lease
                           limit 10000 for update skip locked))`,
 });
 
-/** On the service connection: a renewal must not wait for a place in the app's pool. */
+/**
+ * Implements the app's locks on the service connection, because a renewal must not wait for a free connection in the
+ * app's pool.
+ */
 export class PostgresFencedLeases implements FencedLeases {
   readonly #sweeps = new Throttle({ clock: realTime, gapMs: SWEEP_EVERY_MS });
 
@@ -50,7 +66,8 @@ export class PostgresFencedLeases implements FencedLeases {
 
   async acquire(key: string, owner: string, ttlMs: number): Promise<number | undefined> {
     if (this.#sweeps.allows()) await this.#ask(sweep);
-    // In the place of an epoch. After a lost reply this call finds its own lease; another call of the same owner does not.
+    // A random number takes the place of the node epoch. If a reply is lost, the retry recognizes its own lease by this
+    // number. A different call by the same owner does not get the lease.
     const call = String(randomBytes(8).readBigInt64BE());
     const [row] = await this.#ask(take, PREFIX + stored(key), ttlMs, stored(owner), call);
     return row && Number(row['token']);
@@ -69,7 +86,10 @@ export class PostgresFencedLeases implements FencedLeases {
   }
 }
 
-/** Short ASCII stays readable. Anything else is `#` and a hash, which fits into the index and into every encoding. */
+/**
+ * Returns the form in which a key or owner is stored. Short ASCII strings stay readable. Any other string becomes `#`
+ * plus a hash, which fits into the index and into every database encoding.
+ */
 function stored(text: string): string {
   return /^(?!#)[ -~]{1,500}$/.test(text)
     ? text

@@ -1,4 +1,7 @@
-/** The heartbeat's statement, and what a worker thread needs to send it. */
+/**
+ * Contains the heartbeat's SQL, and prepares the data that the worker thread (beat-worker.mjs) needs to send
+ * heartbeats. `PostgresJobStore` calls this file, and rescue.ts shares its conditions for buckets without an owner.
+ */
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import pg, { type ClientConfig } from 'pg';
@@ -11,20 +14,24 @@ import { nextDueInMs, promotableSchedules } from '../schedules/next-due.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 
-/** Rows that could not be taken back are not tried again sooner, by no node. */
+/** If some jobs of a bucket could not be rescued, all nodes wait this long before they try that bucket again. */
 const STUCK_PAUSE = "interval '5 seconds'";
 
 /**
- * A lost bucket with rows that its last drainer, which it still names, could not take back a moment ago. The end of the moment is
- * left out when the clock was set back.
+ * Returns a SQL condition that is true if the rescue of the lost bucket `b` failed a moment ago, and should not be
+ * retried yet. Such a bucket still has the rescuing node in `drainer_id`. A `status_at` in the future means that the
+ * clock was set back, and causes no pause.
  */
 export const bucketPauses = (now: string): string =>
   `(b.drainer_id is not null and b.status_at <= ${now} and b.status_at > ${now} - ${STUCK_PAUSE})`;
 
 /**
- * A bucket that nobody looks after: lost, or of an owner (or drainer) that has no row. `b` is the bucket. An owner's row is
- * locked by whoever opens a bucket, so a bucket without one was not just opened. One that the node who asks (its id and epoch are
- * parameters) drains itself counts too: whoever asks has just ended a round, so what it still has was left by a fault.
+ * Returns a SQL condition that is true if the bucket `b` needs a rescue: it is `lost`, or its owner or rescuing node is
+ * no longer registered. Opening a bucket locks the owner's row, so a newly opened bucket never appears to have no
+ * owner.
+ *
+ * `id` and `epoch` identify the calling node. A bucket that this node itself is rescuing counts too, because the node's
+ * last rescue has ended, so an error must have left the bucket behind.
  */
 export const bucketIsUnowned = (schema: string, id: string, epoch: string, now: string): string => `
   case when b.status = 'lost' then not ${bucketPauses(now)}
@@ -34,10 +41,14 @@ export const bucketIsUnowned = (schema: string, id: string, epoch: string, now: 
        else not exists (select from ${schema}.node n where n.id = b.node_id and n.epoch = b.node_epoch) end`;
 
 /**
- * `$1` offset, node id, epoch, grace in ms, running, lag in ms, the vitals and their age in ms:
- * one statement that beats, takes the notices, and looks whether
- * somebody else has stopped beating, and when the next schedule is due. The rows that it reads are those of the nodes and their
- * buckets, which are few, and the first of the schedules. It enters the generation first, which keeps the heartbeats that survived a failover.
+ * Records a heartbeat. The same statement fetches the node's notices, checks whether another node has died, and finds
+ * out when the next schedule is due. It only reads the few rows of nodes and buckets, and the earliest schedules.
+ *
+ * `enter_generation` is called first. After a failover, that function saves the heartbeat times that survived, before
+ * this statement overwrites them.
+ *
+ * Parameters: `$1` clock offset, `$2` node id, `$3` node epoch, `$4` grace period in ms, `$5` number of running jobs,
+ * `$6` event loop lag in ms, `$7` node stats, `$8` age of the node stats in ms.
  */
 export const beat: MakeStatement = (schema) => ({
   name: 'ratchet-beat',
@@ -80,7 +91,10 @@ function beatParameters(request: BeatRequest, offsetMs: number): unknown[] {
   return [offsetMs, node.id, node.epoch, graceMs, running, Math.round(lagMs), vitals?.text, ageMs];
 }
 
-/** Every column is text, so that it is the same from a connection with any type parsers, and through a worker thread. */
+/**
+ * Converts the reply to a heartbeat. Every column is a string, so the row looks the same with any `pg` type parsers,
+ * and whether or not it came through the worker thread.
+ */
 function decodeBeat(session: PostgresSession, row: Row | undefined): BeatAnswer {
   if (row)
     session.onBeat?.({
@@ -101,21 +115,24 @@ function decodeBeat(session: PostgresSession, row: Row | undefined): BeatAnswer 
   };
 }
 
-/** Of a column of text. */
+/** Converts a text column to a number. Returns `undefined` for null. */
 const millisecondsOf = (text: unknown): number | undefined =>
   typeof text === 'string' ? Number(text) : undefined;
 
-/** Where to connect and as whom: what `pg` gathers from the settings, their URL, the environment and `pg.defaults`. */
+/** The connection parameters that `pg` resolves from the settings, the URL, the environment and `pg.defaults`. */
 const RESOLVED = ['host', 'port', 'user', 'database', 'sslnegotiation', 'client_encoding'] as const;
 
-/** What a client has, though its typings do not say so. */
+/** The properties of a `pg.Client` that its type declarations do not describe. */
 interface ResolvedClient {
   readonly connectionParameters: Readonly<Record<(typeof RESOLVED)[number], unknown>>;
   readonly ssl: boolean | string | { readonly key?: unknown };
   readonly password: string | null | ((parameters: object) => string | Promise<string>);
 }
 
-/** The program of a session's heartbeats; undefined when its connection settings have functions that only this thread can call. */
+/**
+ * Returns everything that a worker thread needs to send heartbeats. Returns `undefined` if the connection settings
+ * contain functions, because functions cannot be passed to another thread.
+ */
 export async function beatProgram(session: PostgresSession): Promise<HeartbeatThread | undefined> {
   const config = await session.engineConfig();
   if (config.stream || !isCloneable(resolve(config).settings)) return undefined;
@@ -136,16 +153,25 @@ export async function beatProgram(session: PostgresSession): Promise<HeartbeatTh
   };
 }
 
-/** Not `new URL(…, import.meta.url)`, which bundlers take for an import. A CommonJS bundle has no such URL at all. */
+/**
+ * Returns the path of the worker thread's script. `new URL(…, import.meta.url)` is avoided, because bundlers treat it
+ * as an import. In a CommonJS bundle, `import.meta.url` is not set at all.
+ */
 function scriptPath(): string {
   if (import.meta.url) return join(dirname(fileURLToPath(import.meta.url)), 'beat-worker.mjs');
-  throw Object.assign(new Error('beat-worker.mjs is not in the bundle'), { code: 'MODULE_NOT_FOUND' });
+  throw Object.assign(new Error('the file beat-worker.mjs is missing from the bundle'), {
+    code: 'MODULE_NOT_FOUND',
+  });
 }
 
-/** `givenOptions` are the start-up options without ours. */
+/**
+ * Returns the connection settings for the worker thread. `options` includes Ratchet's own startup options.
+ * `givenOptions` has only the user's options, for servers that reject Ratchet's options.
+ */
 async function settingsOf(config: ClientConfig): Promise<object> {
   const { client, settings } = resolve(config);
-  // A password function is called here, for each connect, and as `pg` calls it.
+  // A password function cannot be passed to the worker thread. So call it here for each connection, with the argument
+  // that `pg` would pass.
   const password =
     typeof client.password === 'function'
       ? await client.password(client.connectionParameters)
@@ -153,14 +179,17 @@ async function settingsOf(config: ClientConfig): Promise<object> {
   return { ...settings, password, options: pinnedOptions(config.options), givenOptions: config.options };
 }
 
-/** A thread has a `pg` of its own, which knows nothing of this one's defaults: a client that never connects works them in. */
+/**
+ * Resolves the connection settings by creating a client that never connects. The worker thread loads its own copy of
+ * `pg`, which does not see the `pg.defaults` of the main thread.
+ */
 function resolve(config: ClientConfig): { client: ResolvedClient; settings: object } {
   const client = new pg.Client(config) as unknown as ResolvedClient;
   const { ssl, connectionParameters } = client;
   const settings = {
     ...config,
     ...Object.fromEntries(RESOLVED.map((name) => [name, connectionParameters[name]])),
-    // `pg` hides the key from logs, and so from copies.
+    // Copy the TLS key explicitly. `pg` makes it non-enumerable to keep it out of logs, so the spread skips it.
     ssl: typeof ssl === 'object' ? { ...ssl, key: ssl.key } : ssl,
     connectionString: undefined,
     password: undefined,
@@ -168,7 +197,11 @@ function resolve(config: ClientConfig): { client: ResolvedClient; settings: obje
   return { client, settings };
 }
 
-/** On the service connection, which is open even if the server takes no more; on one of its own rather than wait there. */
+/**
+ * Sends a heartbeat from the main thread after the worker thread has failed. The service connection is preferred,
+ * because it is already open even if the server accepts no new connections. If the service connection is busy, a
+ * dedicated connection is tried first.
+ */
 async function standIn(session: PostgresSession, request: BeatRequest): Promise<BeatAnswer> {
   const parameters = beatParameters(request, session.offsetMs);
   const onService = (): Promise<Row[]> => session.service(beat, parameters);

@@ -1,22 +1,32 @@
-/** Lanes: pausing and listing them, priorities that are switched off, moving jobs, and finding lanes that nobody serves. */
+/**
+ * Contains the SQL for lanes: pausing and listing lanes, disabled priorities, moving jobs to another lane, and finding
+ * lanes that no node serves. The main callers are `PostgresBucketStore` and `PostgresJobStore`.
+ * A stream is the pending jobs of one lane and one priority, in due order.
+ */
 import type { LaneView } from '../../../store/bucket-store.js';
 import type { UnservedLane } from '../../../store/upkeep.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
-/** Lanes of live jobs that are looked at: nobody reads more. */
+/** The maximum number of lanes that a scan of the live jobs visits. */
 const MOST_LANES = 10_000;
 
-/** Conditions on `j`, one for each index that holds jobs which do not run. Each has the lane first. */
+/**
+ * This condition on the job `j` and the next three each match one partial index of jobs that are not running. All four
+ * indexes start with the lane. `SUSPECT` matches jobs that have crashed repeatedly.
+ */
 export const PENDING = `j.status = ${STATUS.pending} and j.crashes < 2`;
 export const SUSPECT = `j.status = ${STATUS.pending} and j.crashes >= 2`;
 export const PAUSED = `j.status = ${STATUS.paused}`;
-/** Those with limits, due or not. Their index has the shape of that of {@link PENDING}. */
+/**
+ * Matches the jobs with limits, whether or not they are due. Their index has the same columns as the index for
+ * `PENDING`.
+ */
 export const WAITING = `j.status = ${STATUS.waiting}`;
 const NOT_RUNNING = [PENDING, SUSPECT, PAUSED, WAITING];
 
-/** `$1` offset, `$2` lane. A row comes back when it was not paused. */
+/** Pauses a lane. Returns a row unless the lane was already paused. Parameters: `$1` clock offset, `$2` lane. */
 export const pauseLane: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.lane as l (name, paused_at) values ($2::text, ${storeClock('$1')})
@@ -24,32 +34,39 @@ on conflict (name) do update set paused_at = excluded.paused_at where l.paused_a
 returning l.name`,
 });
 
-/** `$1` lane. A row comes back when it was paused. */
+/** Resumes the lane `$1`. Returns a row if the lane was paused. */
 export const resumeLane: MakeStatement = (schema) => ({
   text: `update ${schema}.lane set paused_at = null where name = $1::text and paused_at is not null returning name`,
 });
 
-/** See the function, in the migration. */
+/**
+ * Updates the disabled priorities of each lane. A priority is disabled if all running nodes of the lane have disabled
+ * it. The SQL function is defined in the migrations.
+ */
 export const agreeOnDisabled: MakeStatement = (schema) => ({
   text: `select ${schema}.agree_on_disabled()::text`,
 });
 
-/** Ids of the nodes that have switched off a priority in a lane, both expressions, as JSON. */
+/**
+ * Returns a subquery for the ids of the running nodes that have disabled a priority in a lane, as a JSON array. `lane`
+ * and `priority` are SQL expressions.
+ */
 export const nodesThatDisable = (schema: string, lane: string, priority: string): string => `
   (select coalesce(json_agg(who.id order by who.id), '[]') from ${schema}.node who
     where who.state = 'running' and ${lane} = any (who.lanes) and coalesce(who.disabled -> ${lane}, '[]') @> to_jsonb(${priority}))`;
 
-/** `$1` lane, `$2` priority. */
+/** Selects the ids of the running nodes that have disabled the priority `$2` in the lane `$1`. */
 export const selectNodesThatDisable: MakeStatement = (schema) => ({
   text: `select (${nodesThatDisable(schema, '$1::text', '$2::int')})::text as nodes`,
 });
 
 /**
- * The recursive CTE `lanes (lane)`: those with such jobs, by default any that do not run, and a null at the end. It hops in their
- * indexes, so that the cost goes by the lanes, not by the jobs.
+ * Returns the recursive CTE `lanes (lane)`, which lists the lanes that have jobs of the given kinds, followed by a
+ * null. By default, all jobs that are not running count. The query skips from lane to lane in the indexes, so its cost
+ * depends on the number of lanes and not on the number of jobs.
  */
 export function lanesWithJobs(schema: string, kinds: readonly string[] = NOT_RUNNING): string {
-  // Not min(lane): on a table without statistics PostgreSQL 15 plans that as an aggregate over the whole index.
+  // Avoid min(lane), because on a table without statistics PostgreSQL 15 would scan the whole index for it.
   const next = (after: string): string => {
     const first = (jobs: string): string =>
       `(select j.lane from ${schema}.job j where ${jobs} ${after} order by j.lane limit 1)`;
@@ -62,7 +79,10 @@ export function lanesWithJobs(schema: string, kinds: readonly string[] = NOT_RUN
 )`;
 }
 
-/** All lanes, each as JSON text. What runs is in the lane of its bucket. */
+/**
+ * Lists all lanes, each as a JSON string. Running jobs need no scan, because their lanes are found through their
+ * buckets.
+ */
 export const selectLanes: MakeStatement = (schema) => ({
   text: `
 with recursive ${lanesWithJobs(schema)},
@@ -86,20 +106,21 @@ export function decodeLane(row: Row): LaneView {
 }
 
 /**
- * After a node has come or gone. What it did stands already, so that a failure here is no failure of it: the sweep of every minute puts
- * right what is missed.
+ * Updates the disabled priorities of all lanes after a node has joined or left. Errors are ignored, because the node's
+ * change is already committed, and a sweep repeats this update every minute.
  */
 export async function agreeOnPriorities(session: PostgresSession): Promise<void> {
   await session.service(agreeOnDisabled).catch(() => undefined);
 }
 
-/** Jobs that one step moves at most. */
+/** The maximum number of jobs that one `moveLane` statement moves. */
 export const MOVE_CHUNK = 1_000;
 
 /**
- * `$1` from, `$2` to, `$3` priorities. Jobs that somebody holds are being claimed or changed: they are passed over. Due times, claims and all
- * else of a job stay as they are, so that nothing of it has to be fenced: nobody has a claim on what waits. A trigger tells the admissions of
- * those with limits.
+ * Moves a chunk of jobs to another lane. Parameters: `$1` source lane, `$2` target lane, `$3` priorities.
+ *
+ * Locked jobs are skipped, because they are being claimed or changed. Only the lane changes, and the moved jobs have no
+ * claim, so no fence is needed. For jobs with limits, a trigger reports the change to the next admission.
  */
 export const moveLane: MakeStatement = (schema) => {
   const left = (...parts: string[]): string =>
@@ -134,7 +155,12 @@ select count(*)::text as moved from moved`,
   };
 };
 
-/** `$1` from, `$2` to, `$3` priority or null: those of `to` that are switched off, if they were asked for or have jobs to move. */
+/**
+ * Finds the disabled priorities of the target lane that prevent a move. If a priority is given, only that priority is
+ * checked. Otherwise, every priority that has jobs in the source lane is checked.
+ *
+ * Parameters: `$1` source lane, `$2` target lane, `$3` priority or null.
+ */
 export const selectMoveObstacles: MakeStatement = (schema) => {
   const any = NOT_RUNNING.map(
     (jobs) =>
@@ -149,17 +175,18 @@ select json_build_object('priority', p, 'nodes', ${nodesThatDisable(schema, '$2:
   };
 };
 
-/** {@link lanesWithJobs} that need a bucket, now or later. */
+/** Returns the CTE `lanes` for the lanes whose jobs need a bucket, now or later. Paused jobs do not count. */
 export const pendingLanes = (schema: string): string => lanesWithJobs(schema, [PENDING, SUSPECT, WAITING]);
 
 const MOST_UNSERVED = 20;
-/** Due jobs that are counted of each stream. */
+/** The maximum number of due jobs that are counted for each lane and priority in each index. */
 const MOST_COUNTED = 1_000;
 const MOST_NAMES = 10;
 
 /**
- * `$1` offset: lanes with due jobs that no running node has in its row. It hops from lane to lane in the indexes of
- * pending and waiting jobs, so that its cost goes by the number of lanes, not of jobs; only the jobs of unserved lanes are read.
+ * Finds the lanes that have due jobs, but that no running node serves. `$1` is the clock offset. The query skips from
+ * lane to lane in the indexes, and only reads the jobs of unserved lanes. So its cost depends on the number of lanes
+ * and not on the number of jobs.
  */
 export const unservedLanes: MakeStatement = (schema) => {
   const dueOfStreams = (jobs: string): string => `

@@ -1,15 +1,24 @@
-/** The statements about leases, and how they are retried. */
+/**
+ * Contains the SQL that takes, renews and releases leases, and retries it during a short outage. `PostgresLockStore`,
+ * fenced-leases.ts and schedules/due.ts use this file. Every statement must be safe to repeat after a lost reply.
+ */
 import { isOutage } from '../../../store/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { listedDelayMs, retry } from '../../../support/timing/retry.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
-/** What ends an insert into the table of leases, `l`: an expired lease is taken over, our own is prolonged. */
+/**
+ * Returns the `on conflict` clause for an insert into `lease as l`. The clause takes over an expired lease, or extends
+ * a lease of the same owner.
+ */
 export const prolongsIfFreeOrOwn = (now: string): string => `
 on conflict (name) do update set node_id = excluded.node_id, node_epoch = excluded.node_epoch, expires_at = excluded.expires_at
       where l.expires_at <= ${now} or (l.node_id = excluded.node_id and l.node_epoch = excluded.node_epoch)`;
 
-/** `$1` offset, name, ttl in ms, node id, epoch. Takes a free or expired lease, or prolongs our own. */
+/**
+ * Takes a free or expired lease, or extends a lease that the node already holds. Parameters: `$1` clock offset, `$2`
+ * name, `$3` time to live in ms, `$4` node id, `$5` node epoch.
+ */
 export const takeLease: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.lease as l (name, node_id, node_epoch, expires_at)
@@ -25,25 +34,28 @@ update ${schema}.lease set expires_at = ${storeClock('$1')} + $3::float8 * inter
 returning name`,
 });
 
-/** Name, node id, epoch. */
+/** Releases a lease if the node holds it. Parameters: `$1` name, `$2` node id, `$3` node epoch. */
 export const releaseLease: MakeStatement = (schema) => ({
   text: `delete from ${schema}.lease where name = $1 and node_id = $2 and node_epoch = $3::bigint`,
 });
 
-/** Waits between the attempts, in milliseconds, before the jitter. */
+/** The delays between attempts, before jitter is added. */
 const RETRY_DELAYS_MS = [20, 200];
 
-/** What waited this long already (a lock timeout, a connect timeout) is not tried again: the caller has other things to do. */
+/**
+ * Retries stop once a call has taken this long, for example after a lock or connect timeout, so that the caller is not
+ * held up further.
+ */
 const PATIENCE_MS = 1_500;
 
-/** Runs one statement about a lease, through faults that pass. Rejects with the last one. */
+/** Runs a lease statement, and retries it during a short outage. Rejects with the last error. */
 export function retriedLease<T>(work: () => Promise<T>): Promise<T> {
   const startedMs = realTime.monotonicMs();
   return retry(work, {
     clock: realTime,
     delayMs: (error, failures) => {
       const spent = realTime.monotonicMs() - startedMs > PATIENCE_MS;
-      // Also after a lost reply: whoever took, renewed or released a lease may do so again.
+      // A retry is safe even after a lost reply, because taking, renewing and releasing a lease are idempotent.
       if (spent || !isOutage(error)) return undefined;
       return listedDelayMs(RETRY_DELAYS_MS, failures);
     },

@@ -1,4 +1,7 @@
-/** The rows of nodes: registering, leaving, and the list. */
+/**
+ * Registers, updates, removes and lists the rows of the table `node`, for `PostgresJobStore`. A node is identified by
+ * its id and an epoch. Epochs come from a sequence, and must never repeat.
+ */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { NodeRef, NodeRegistration, NodeView } from '../../../store/membership.js';
 import type { PostgresSession } from '../session.js';
@@ -7,9 +10,8 @@ import { deleteEmptyBucketsOf, loseBucketsOf } from './buckets.js';
 import { agreeOnPriorities } from './lanes.js';
 
 /**
- * `$1` offset, then id, host, pid, version, lanes, handlers, the jobs with a failure handler (names and lanes), the process, the
- * schedules, the grace in ms, the priorities switched off, whether it is drained by hand,
- * whether it heeds `hungry`, and its profile. A known id gets the next epoch; epochs never repeat.
+ * Registers a node. If the id is already registered, the row is replaced and gets a new epoch. `registerParameters`
+ * lists the parameters in order.
  */
 const upsertNode: MakeStatement = (schema) => ({
   text: registerText(
@@ -29,8 +31,8 @@ export async function registerNode(session: PostgresSession, node: NodeRegistrat
 }
 
 /**
- * The same for a node whose row was removed: no row comes back when another process has the id by now. Safe to repeat after a lost
- * reply: a row that this process has just made is its own.
+ * Registers a node again after its row was removed. Returns no row if another process has taken the id in the meantime.
+ * The statement is safe to repeat after a lost reply, because it recognizes a row that this process has inserted.
  */
 const reinsertNode: MakeStatement = (schema) => ({
   text: registerText(
@@ -49,8 +51,11 @@ export async function returnNode(
 }
 
 /**
- * Schedules that were about to be removed stay: whoever removes one looks again under the lock that this takes, so that either it sees
- * the node, or the node, which reads its schedules afterwards, sees the removal.
+ * Builds the statement that registers a node. The statement also cancels the pending removal of the node's schedules
+ * (`orphaned_at`).
+ *
+ * That update locks the schedule's row, and a removal checks again under the same lock. So either the removal sees the
+ * new node, or the node sees the removal when it reads its schedules afterwards.
  */
 const registerText = (schema: string, onConflict: string): string => `
 with failure_handlers as (
@@ -106,7 +111,9 @@ export async function setNodeState(
   await session.service(updateState, [node.id, node.epoch, state]);
 }
 
-/** With its notices, which nobody will read. */
+/**
+ * Deletes a node together with its notices, which no other node would read. Parameters: `$1` node id, `$2` node epoch.
+ */
 const deleteNode: MakeStatement = (schema) => ({
   text: `
 with notices as (delete from ${schema}.notice where node_id = $1 and node_epoch = $2::bigint)
@@ -120,7 +127,7 @@ export async function removeNode(session: PostgresSession, node: NodeRef): Promi
   await agreeOnPriorities(session);
 }
 
-/** `$1` offset. */
+/** Lists all nodes, each as a JSON string. `$1` is the clock offset. */
 const selectNodes: MakeStatement = (schema) => ({
   text: `
 select json_build_object('id', n.id, 'epoch', n.epoch::text, 'host', n.host, 'pid', n.pid, 'version', n.version, 'lanes', n.lanes,

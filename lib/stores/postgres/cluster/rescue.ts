@@ -1,4 +1,8 @@
-/** The rescue of jobs whose node has stopped: its steps, then their statements. */
+/**
+ * Rescues the jobs of nodes that have died, so that these jobs can run again. `PostgresJobStore` calls the class
+ * `Rescue`, and the SQL follows below the class. Every statement must be safe to repeat, and safe to run on several
+ * nodes at once.
+ */
 import type {
   BucketStatus,
   BuriedJob,
@@ -22,10 +26,10 @@ import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
 import { agreeOnPriorities } from './lanes.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
-/** Claims that one statement gives back. */
+/** The maximum number of jobs that one statement rescues. */
 const RESCUE_CHUNK = 1_000;
 
-/** What became of the claims of a bucket; `stuck` ones could not be given back. */
+/** The result of rescuing the jobs of one bucket. `stuck` lists the jobs that could not be rescued. */
 interface GivenBack {
   recovered: number;
   failed: number;
@@ -34,32 +38,37 @@ interface GivenBack {
   readonly stuck: string[];
 }
 
-/** Claims of a bucket as they are taken back: whose, and on which terms. */
+/** Describes the bucket whose jobs are rescued, and how many crashes a job may have. */
 interface GiveBack {
   readonly bucket: string;
-  /** For the closed executions; null when nobody knows. */
+  /**
+   * The id of the dead node, which is stored with each interrupted execution. It is null if the bucket no longer
+   * exists.
+   */
   readonly nodeId: string | null;
   readonly maxCrashRedeliveries: number;
 }
 
 /**
- * Takes work back from nodes that stopped: the whole way of a bucket from its owner's status over `lost` and `draining` to its
- * end. There is no other path. Each step is a statement of its own, safe to repeat after any failure and beside any other
- * node that does the same:
+ * Rescues the jobs of dead nodes. This class is the only code that takes a bucket through `lost` and `draining` to its
+ * deletion. Each stage uses separate statements, which are safe to repeat after a failure and to run on several nodes
+ * at once:
  *
- * 1. Nodes past the grace lose their rows. From then on their buckets have no owner.
- * 2. A bucket without an owner becomes `lost`, in a statement that waits for the claim in flight. Nothing is claimed into it any more,
- *    so that a plain count of 0 is final.
- * 3. One node takes it (`draining`), gives its claims back in chunks, and deletes it. When that node dies too, the bucket has
- *    no owner again.
+ * 1. Nodes whose last heartbeat is older than the grace period are deleted. Their buckets then have no owner.
+ * 2. A bucket without an owner becomes `lost`. That statement waits for any claim in progress, and no job can be
+ *    claimed into the bucket afterwards. So a bucket that is found empty stays empty.
+ * 3. One node adopts the bucket (`draining`), releases its jobs in chunks, and deletes the bucket. If that node dies
+ *    too, the bucket has no owner again.
  *
- * A row that cannot be given back stops neither the others nor the other buckets. Its bucket is left alone for a few seconds, by
- * every node.
+ * A job that cannot be rescued does not block other jobs or buckets. All nodes skip its bucket for a few seconds.
  */
 export class Rescue {
   constructor(private readonly session: PostgresSession) {}
 
-  /** What has no living owner, whoever's it was. */
+  /**
+   * Rescues all buckets that have no live owner. If `graceMs` is given, nodes with an expired heartbeat are removed
+   * first.
+   */
   async lost(
     { node, maxCrashRedeliveries, graceMs }: RescueRequest,
     signal?: AbortSignal,
@@ -70,7 +79,10 @@ export class Rescue {
     return { dead, drained, faults };
   }
 
-  /** What older epochs of a node's own id hold. Rejects with the first fault: the caller tries again. */
+  /**
+   * Rescues the buckets that earlier processes with this node's id left behind. Rejects with the first error, so that
+   * the caller can retry.
+   */
   async own(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport> {
     const faults: { what: string; error: unknown }[] = [];
     const drained = await this.#buckets(node.id, node, maxCrashRedeliveries, faults);
@@ -78,7 +90,10 @@ export class Rescue {
     return sum(drained);
   }
 
-  /** What runs in buckets that do not exist, into which nothing can be claimed either. */
+  /**
+   * Rescues running jobs whose bucket no longer exists. A missing bucket cannot get new claims, so there is no race
+   * with a claim.
+   */
   async orphans(maxCrashRedeliveries: number, signal?: AbortSignal): Promise<RescueReport> {
     const rows = await this.session.service(selectMissingBuckets);
     const reports: GivenBack[] = [];
@@ -120,14 +135,17 @@ export class Rescue {
       } catch (error) {
         signal?.throwIfAborted();
         faults.push({ what: `bucket ${id as string}`, error });
-        // Without a database the others fail as well.
+        // The connection was lost, so the remaining buckets would fail too.
         if (faultKindOf(error) === 'unknown') break;
       }
     }
     return drained;
   }
 
-  /** Undefined: another node has it, it is gone, or this node is no member any more. */
+  /**
+   * Rescues one bucket. Returns `undefined` if another node is rescuing the bucket, the bucket no longer exists, or
+   * this node is no longer registered.
+   */
   async #bucket(
     id: string,
     node: NodeRef,
@@ -139,7 +157,8 @@ export class Rescue {
     const [row] = await session.service(adoptBucket, [session.offsetMs, id, node.id, node.epoch]);
     if (!row) return undefined;
     const owner = { id: row['node_id'] as string, epoch: row['node_epoch'] as string };
-    // For the next rescue, whoever makes it. What a fault leaves behind all the same, this node takes up again itself.
+    // Sets the bucket back to `lost`, so that any node can continue the rescue. If this fails too, this node picks the
+    // bucket up again in its next rescue.
     const giveUp = (stuck: boolean): Promise<unknown> =>
       session.service(returnBucket, [session.offsetMs, id, row['epoch'], stuck]);
     let report: GivenBack;
@@ -164,7 +183,10 @@ export class Rescue {
     };
   }
 
-  /** The closed executions need the partition of their day; a cluster may have been away for weeks. */
+  /**
+   * Runs `work`, and repeats it after creating a missing history partition. A rescue records executions in today's
+   * partition, which may not exist if all nodes were down for weeks.
+   */
   async #withPartitions<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work();
@@ -184,7 +206,8 @@ export class Rescue {
       const ids = rows.map(({ id }) => id as string);
       const before = sumOf(total);
       await this.#claims(how, ids, total, false);
-      // Somebody has these rows locked: skipping them is no proof of an empty bucket.
+      // No job was rescued, so another transaction has locked these rows. The bucket is not empty, so wait for the
+      // locks.
       if (before === sumOf(total)) await this.#await(how, ids, total);
     }
   }
@@ -198,7 +221,10 @@ export class Rescue {
     }
   }
 
-  /** Halves a page that fails until the row that is to blame stands alone. */
+  /**
+   * Rescues the given jobs. If the statement fails, the list is halved repeatedly until the job that causes the error
+   * is isolated.
+   */
   async #claims(how: GiveBack, ids: readonly string[], total: GivenBack, wait: boolean): Promise<void> {
     const { bucket, maxCrashRedeliveries, nodeId } = how;
     try {
@@ -227,7 +253,7 @@ const sumOf = ({ recovered, failed, unbegun, stuck }: GivenBack): number =>
 
 const counted = (unbegun: number): { unbegun?: number } => (unbegun === 0 ? {} : { unbegun });
 
-/** Absent when there are none. */
+/** Returns an object with the field `buried`, or an empty object if no job is in the list. */
 function named(buried: readonly BuriedJob[]): { buried?: readonly BuriedJob[] } {
   return buried.length === 0 ? {} : { buried };
 }
@@ -242,12 +268,18 @@ function sum(drained: readonly Omit<RescueReport, 'buckets'>[]): RescueReport {
   };
 }
 
-/** How long a rescue waits for rows that somebody holds: what else the service connection has to do waits as well. */
+/**
+ * The maximum time that a rescue waits for locked rows. It is short, because all other work on the service connection
+ * has to wait too.
+ */
 const ROW_LOCK_TIMEOUT = '1s';
 
 /**
- * `$1` offset, `$2` grace in ms, `$3` who asks: declares dead who has not beaten for longer, and forgets its notices. A beat in flight holds the
- * row; the condition is looked at again under the lock, and a row that is held is left for the next time.
+ * Deletes the nodes whose last heartbeat is older than the grace period, together with their notices. A heartbeat in
+ * progress locks the node's row, so locked rows are skipped until the next rescue. The age is checked again after the
+ * lock is taken.
+ *
+ * Parameters: `$1` clock offset, `$2` grace period in ms, `$3` id of the calling node.
  */
 const removeStaleNodes: MakeStatement = (schema) => ({
   text: `
@@ -265,7 +297,10 @@ notices as (delete from ${schema}.notice t using dead d where t.node_id = d.id a
 select id, epoch::text as epoch, host, pid, round(age)::float8 as age from dead order by id`,
 });
 
-/** `$1` offset, `$2` node id, or null for any node's, then id and epoch of who asks: buckets that nobody looks after. */
+/**
+ * Finds the buckets that need a rescue. Parameters: `$1` clock offset, `$2` id of the owning node (null for any owner),
+ * `$3` id of the calling node, `$4` epoch of the calling node.
+ */
 const selectUnownedBuckets: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now)
@@ -275,8 +310,10 @@ select b.id::text as id from ${schema}.bucket b
 });
 
 /**
- * `$1` offset, `$2` bucket, then id and epoch of who asks: from whatever its owner had made of it to `lost`; returns that. Waits for
- * the exchange in flight, which holds the row: from then on nothing is claimed into it.
+ * Marks a bucket that has no owner as `lost`, and returns its previous status. The statement waits for any claim in
+ * progress, and no job can be claimed into the bucket afterwards.
+ *
+ * Parameters: `$1` clock offset, `$2` bucket id, `$3` id of the calling node, `$4` epoch of the calling node.
  */
 const loseBucket: MakeStatement = (schema) => ({
   text: `
@@ -292,9 +329,13 @@ returning old.status as was`,
 });
 
 /**
- * `$1` offset, `$2` bucket, then who takes it: node id and epoch. From `lost` to `draining`, by exactly one node; one that another
- * node has just now is skipped, and so is one that another node has just tried in vain. A node that was declared dead or replaced takes
- * none: its bucket would count as unowned at once. Its row is held meanwhile, and locked before the bucket's, as everywhere.
+ * Lets exactly one node adopt a lost bucket, which changes the status to `draining`. The bucket is skipped if another
+ * node has locked it, or has just failed to rescue it.
+ *
+ * A node that is no longer registered adopts nothing, because the bucket would immediately have no owner again. As in
+ * all other statements, the node's row is locked before the bucket's row.
+ *
+ * Parameters: `$1` clock offset, `$2` bucket id, `$3` id of the adopting node, `$4` epoch of the adopting node.
  */
 const adoptBucket: MakeStatement = (schema) => ({
   text: `
@@ -311,8 +352,11 @@ returning b.id::text as id, b.lane, b.epoch, b.node_id, b.node_epoch::text as no
 });
 
 /**
- * `$1` offset, `$2` bucket, `$3` epoch of the adoption, `$4` whether rows are left that could not be taken back: back to `lost`. With
- * such rows it goes on naming its drainer, and is left alone for a while.
+ * Sets an adopted bucket back to `lost`. If some jobs could not be rescued, the bucket keeps its `drainer_id`, which
+ * makes all nodes skip the bucket for a few seconds.
+ *
+ * Parameters: `$1` clock offset, `$2` bucket id, `$3` bucket epoch after the adoption, `$4` true if some jobs could not
+ * be rescued.
  */
 const returnBucket: MakeStatement = (schema) => ({
   text: `
@@ -322,7 +366,10 @@ update ${schema}.bucket
  where id = $2::uuid and epoch = $3::int and status = 'draining'`,
 });
 
-/** `$1` bucket, `$2` epoch of the adoption: from `draining` to gone, when it holds no job any more. */
+/**
+ * Deletes an adopted bucket if it has no running jobs left. Parameters: `$1` bucket id, `$2` bucket epoch after the
+ * adoption.
+ */
 const deleteDrainedBucket: MakeStatement = (schema) => ({
   text: `
 with gone as (
@@ -335,10 +382,13 @@ select id from gone`,
 });
 
 /**
- * Buckets that running jobs name and that do not exist. In one snapshot that is certain: a claim shares the lock of its
- * bucket's row, so whoever deletes that row comes before the claim or after it. Hops from bucket to bucket in the index of
- * running jobs: its cost goes by the buckets, not by the jobs. Start marks that outlived their bucket (written by an exchange that
- * its end was waiting for) go by the way, once nothing is left that they could charge.
+ * Finds the ids of buckets that running jobs refer to, but that do not exist. One snapshot is enough to be sure,
+ * because a claim share-locks its bucket's row, so a bucket is never deleted during a claim. The query skips from
+ * bucket to bucket in the index of running jobs, so its cost depends on the number of buckets and not on the number of
+ * jobs.
+ *
+ * The statement also deletes the start marks of deleted buckets, once no running job needs them. A node of an older
+ * release can write such a mark while the deletion of its bucket is waiting for the lock.
  */
 export const selectMissingBuckets: MakeStatement = (schema) => {
   const nextBucket = (after: string): string =>
@@ -357,7 +407,10 @@ select n.bucket::text as id from named n
   };
 };
 
-/** `$1` bucket, `$2` ids to leave out, `$3` how many at most: claims of a bucket, by id. */
+/**
+ * Selects the ids of a bucket's running jobs, in id order. Parameters: `$1` bucket id, `$2` job ids to leave out, `$3`
+ * maximum number of rows.
+ */
 const selectClaims: MakeStatement = (schema) => ({
   text: `
 select j.id::text as id from ${schema}.job j
@@ -365,12 +418,20 @@ select j.id::text as id from ${schema}.job j
 });
 
 /**
- * `$1` offset, bucket, crash budget, node id (null: unknown, the bucket is gone), ids: gives back these claims. What was claimed
- * ahead may have begun: it goes back uncharged with one execution more, so that it is never claimed ahead again and its next crash is
- * charged. What had begun, by its claim or by the start mark of an older node, pays one
- * crash; the first redelivery is at once, later ones wait 1 s doubling up to a minute; a row over the budget goes to the
- * dead letter, or first to its undo. All leave a closed execution under the claim that was lost, where its late worker may still leave its word.
- * `claim_seq` rises, so that nothing else of that worker counts.
+ * Rescues the given jobs of a bucket. `rescueSkipping` skips locked rows, and `rescueWaiting` waits for them.
+ *
+ * - A job that was claimed ahead may or may not have started. It is released without counting a crash. Its execution
+ *   count rises, so that it is never claimed ahead again and its next crash is counted.
+ * - A job that had started counts one crash. After its first crash, it runs again at once. After later crashes, it
+ *   waits 1 s, doubling up to one minute. The start is known from `begun_at`, or from the start mark of an older node.
+ * - A job that exceeds `maxCrashRedeliveries` moves to the dead letter. If it has steps to compensate, it runs its undo
+ *   first.
+ *
+ * Each job gets a row in `execution` for the lost claim, where the old node can still record a late outcome.
+ * `claim_seq` rises, so all other writes of the old node are rejected.
+ *
+ * Parameters: `$1` clock offset, `$2` bucket id, `$3` `maxCrashRedeliveries`, `$4` id of the dead node (null if the
+ * bucket no longer exists), `$5` job ids.
  */
 const rescueSkipping: MakeStatement = (schema) => ({ text: rescueText(schema, 'skip locked') });
 const rescueWaiting: MakeStatement = (schema) => ({ text: rescueText(schema, '') });

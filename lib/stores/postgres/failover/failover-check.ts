@@ -1,12 +1,13 @@
 /**
- * Brings a process into a new generation of the database (generation.ts). The check starts when a statement or a heartbeat meets a generation
- * that the process has not checked. It looks for the recent writes of the process, and releases the claims that may have built on lost ones.
- * Only then do statements name the new generation, so no execution can write on top of a gap.
+ * Checks which writes of this process survived a failover or crash of the database, and releases the jobs that may
+ * depend on lost writes. `PostgresJobStore` creates this class.
  *
- * The process cannot look for what handlers write through pools of their own. So it also releases every claim after a promotion that may
- * have lost commits: the old primary had no synchronous standby, and did not hand over in an orderly way.
+ * The check starts in the background when a statement or heartbeat finds a new generation, which means that the server
+ * may have lost commits (see generation.ts). Until the check is complete, statements that make or use a claim fail, and
+ * are retried as in any outage. So no job can continue on top of lost data.
  *
- * Nobody waits for the check. The statements that fail meanwhile are retried as in any outage.
+ * The writes that handlers make through their own pools cannot be checked. So all jobs are released if a standby was
+ * promoted, unless the old primary had a synchronous standby or handed over in a planned switchover.
  */
 import { describeError } from '../../../errors/describe-error.js';
 import { counted } from '../../../errors/wording.js';
@@ -22,7 +23,10 @@ import { type MakeStatement, READ_ONLY_COLUMN } from '../sql.js';
 import { requireGeneration, UNCHECKED_GENERATION } from './generation.js';
 import { findLostWrites, type LostWrites, releaseUnproven } from './lost-writes.js';
 
-/** `$1` the generation that the process knows. */
+/**
+ * Returns the database's current generation, and starts a new generation if the server may have lost commits. `$1` is
+ * the last generation that this process has checked.
+ */
 const enterGeneration: MakeStatement = (schema) => ({
   text: `select ${schema}.enter_generation($1::bigint)::text as generation`,
 });
@@ -31,23 +35,40 @@ const selectServing: MakeStatement = (schema) => ({
   text: `select ${READ_ONLY_COLUMN} where ${requireGeneration(schema)}`,
 });
 
-/** A planned switchover shuts the old primary down in order, or makes it read-only, and then waits for the standby. */
+/**
+ * The SQLSTATE codes that indicate a planned switchover. A switchover shuts the old primary down cleanly (57P01) or
+ * makes it read-only (25006), and then waits for the standby to catch up.
+ */
 const SIGNS_OF_HANDOVER = new Set(['57P01', '25006']);
-/** A broken connection is forgotten when the same server acknowledges a heartbeat this much later. */
+/**
+ * A connection failure is forgotten if the same server acknowledges a heartbeat at least this long after the failure.
+ */
 const BREAK_HEALS_MS = 3_000;
-/** A failure is recorded at most this much later, when the service connection is busy. */
+/**
+ * The maximum time that `hasLostServer` waits for a busy service connection. That wait delays the recording of a job's
+ * failure.
+ */
 const MAX_PROBE_MS = 2_000;
 
 export class FailoverCheck {
   watcher: FailoverWatcher | undefined;
   readonly #logger = loggerOf('RatchetStore');
   readonly #faultLine = new Throttle();
-  /** Every identity that this process has had. An earlier one comes back when the later registration is lost. */
+  /**
+   * Every identity (id and epoch) that this process has registered. If a failover loses the latest registration, an
+   * earlier identity becomes valid again.
+   */
   readonly #nodes: NodeRef[] = [];
   #running: Promise<void> | undefined;
-  /** How the connections first broke. A later sign of a handover may come from a standby that is not promoted yet. */
+  /**
+   * Describes the first connection failure of the current outage. Later errors are ignored, because a standby that is
+   * not promoted yet returns errors that look like a planned switchover.
+   */
   #firstBreak: { readonly isHandover: boolean; readonly atMs: number } | undefined;
-  /** Kept until the check is complete, because a release that commits without a reply removes the evidence. */
+  /**
+   * The lost writes found so far. They are kept until the check is complete, because releasing the jobs removes the
+   * evidence. If the reply to that release is lost, a retry could not find the loss again.
+   */
   #lost: LostWrites | undefined;
 
   constructor(private readonly session: PostgresSession) {
@@ -64,7 +85,10 @@ export class FailoverCheck {
     };
   }
 
-  /** A process without a node opens no connection for this question. */
+  /**
+   * Returns true if the primary server is unreachable, is read-only, or has failed over. In a process that runs no
+   * node, this returns false without opening a connection.
+   */
   async hasLostServer(): Promise<boolean> {
     if (!this.watcher) return false;
     let isLost = false;
@@ -76,7 +100,10 @@ export class FailoverCheck {
     return isLost;
   }
 
-  /** A node must know the generation before it registers and claims. */
+  /**
+   * Runs `register` after checking the database's generation. A node must know the generation before it registers and
+   * claims jobs.
+   */
   async register<Node extends NodeRef | undefined>(register: () => Promise<Node>): Promise<Node> {
     await this.#check(false);
     const node = await register();
@@ -90,8 +117,9 @@ export class FailoverCheck {
       if (isOutage(error) || describeError(error).code === 'STORE_CLOSED' || !this.#faultLine.allows())
         return;
       this.#logger.error(
-        'The database has restarted or failed over, and this node could not check which of its writes survived. It runs no jobs until ' +
-          `the check succeeds, and keeps trying. Check its grants on the tables generation and live_generation. The cause: ${redactedMessage(error)}`,
+        'The database has restarted or failed over, and this node could not check which of its writes survived. ' +
+          'The node keeps trying, and runs no jobs until the check succeeds. Make sure that the database role has ' +
+          `privileges on the tables generation and live_generation. The error was: ${redactedMessage(error)}`,
       );
     });
   }
@@ -105,13 +133,15 @@ export class FailoverCheck {
     const [row] = await session.service(enterGeneration, [session.generation]);
     const generation = row?.['generation'] as string;
     if (generation === session.generation) {
-      // The service connection may be the one that is still open to the old primary.
+      // Another connection saw a new generation, but the service connection did not. It may still lead to the old
+      // primary, so reconnect.
       if (expectsChange && session.engine.service.load === 0) session.engine.service.disconnect();
       return;
     }
     if (this.#nodes.length === 0) return session.enterGeneration(generation);
 
-    // A reply of the old primary that came later would acknowledge a write which nobody looks for.
+    // Close the connections for claims and outcomes first. A late reply from the old primary would acknowledge a write
+    // that this check does not cover.
     session.engine.loops.disconnect();
     const inTransaction = this.watcher?.jobIdsInTransaction() ?? [];
     const { recentWrites } = session;
@@ -137,19 +167,24 @@ export class FailoverCheck {
   #log(wentBackInTime: boolean, mayHaveLost: boolean, releasedCount: number): void {
     if (wentBackInTime) {
       this.#logger.error(
-        'The database went back in time: commits that it had acknowledged are gone, as after a failover to a standby that lagged. This node ' +
-          'has stopped its running jobs. They run again from what survived, without using a retry. Jobs that ended in the lost time run ' +
-          'again too. Jobs and signals that were sent in the lost time are gone, so check whether your app has to send them again.',
+        'The database went back in time: it has lost commits that it had acknowledged. This can happen after ' +
+          'a failover to a standby that was behind. This node has stopped its running jobs. They will run again ' +
+          'from the data that survived, without using a retry. Jobs that ended during the lost period will run ' +
+          'again too. Jobs and signals that were sent during that period are lost, so check whether your app ' +
+          'has to send them again.',
       );
     } else if (mayHaveLost) {
       this.#logger.warn(
-        'The database may have gone back in time: it failed over without a synchronous standby. The writes that this node can check have ' +
-          `survived, but those of your app may be lost. So the node has released ${counted(releasedCount, 'job')}, without using a retry.`,
+        'The database may have gone back in time: it failed over without a synchronous standby, so recent ' +
+          "commits may be missing. The writes that this node can check have survived, but your app's own writes " +
+          `may be lost. As a precaution, the node has released ${counted(releasedCount, 'job')} to run again. ` +
+          'This does not use a retry.',
       );
     } else if (releasedCount > 0) {
       this.#logger.warn(
-        `The database has restarted or failed over, and this node cannot prove that the writes of ${counted(releasedCount, 'running job')} ` +
-          'survived. Such a job runs again from what survived, without using a retry. No action is needed.',
+        'The database has restarted or failed over, and this node cannot confirm that the writes of ' +
+          `${counted(releasedCount, 'running job')} survived. Each affected job will run again from the data that ` +
+          'survived, without using a retry. No action is needed.',
       );
     }
   }

@@ -1,34 +1,50 @@
 /**
- * The SQL that ties a statement to a generation of the database. A new generation starts whenever the server may have lost commits: after a
- * crash, a promotion or a restore. Every statement that makes or uses a claim must contain `requireGeneration`, so that it fails until this
- * process has checked what survived (failover-check.ts).
+ * Contains the SQL that ties a statement to a generation of the database. A new generation starts whenever the server
+ * may have lost commits: after a crash, a promotion or a restore. Every statement that makes or uses a claim must
+ * contain `requireGeneration`, so that it fails until this process has checked which writes survived
+ * (failover-check.ts).
  *
- * A generation's number is also the base of its claim numbers, so a claim that was lost is never given out again.
+ * Claim numbers start above the generation's number, so the number of a lost claim is never used again.
  */
 import type { Statement } from '../sql.js';
 
-/** The SQLSTATE of a statement that has met a generation which its process has not checked. */
+/**
+ * The SQLSTATE that a statement fails with if the database has failed over or restarted, and this process has not
+ * checked its writes yet.
+ */
 export const UNCHECKED_GENERATION = 'RTG01';
 
-/** The least distance between the numbers of two generations. A migration contains this number. */
+/**
+ * The minimum difference between the numbers of two generations. A migration contains this number, so it must not
+ * change.
+ */
 export const GENERATION_GAP = 1_000_000;
 
-/** The checked generation inside a statement. It is valid SQL for the first generation, and `forGeneration` fills in any other. */
+/**
+ * The placeholder for the generation that this process has checked. It is valid SQL for the first generation, which is 0.
+ * `forGeneration` replaces the placeholder for later generations.
+ */
 export const CHECKED_GENERATION = '0 /* generation */';
 
-/** A condition that is true or raises an error. The server evaluates it once, before it reads any row. */
+/**
+ * Returns a SQL condition that raises an error unless this process has checked the database's current generation. The
+ * server evaluates the condition once, before it reads any row.
+ */
 export const requireGeneration = (schema: string): string =>
   `(select ${schema}.require_generation(${CHECKED_GENERATION}))`;
 
 /**
- * The number of a job's next claim. A job that would reach the numbers of the next generation counts by the clock from then on. A
- * migration contains this text.
+ * Returns the SQL for a job's next claim number. If that number would reach the range of the next generation, the job
+ * uses the current time in milliseconds instead. A migration contains this SQL, so it must not change.
  */
 export const nextClaimSeq = (claimSeq: string, generation: string): string =>
   `greatest(${claimSeq} + 1, case when ${claimSeq} < ${generation}::bigint + ${GENERATION_GAP - 1} then ${generation}::bigint + 1
                                   else (date_part('epoch', now()) * 1000)::bigint end)`;
 
-/** A prepared statement gets another name, because its connection may have prepared the text of an earlier generation. */
+/**
+ * Fills the generation's number into a statement. A prepared statement also gets a new name, because a connection may
+ * have prepared the text of an earlier generation under the old name.
+ */
 export function forGeneration<Made extends Statement>(statement: Made, generation: string): Made {
   if (generation === '0' || !statement.text.includes(CHECKED_GENERATION)) return statement;
   return {

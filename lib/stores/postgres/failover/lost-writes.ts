@@ -1,4 +1,7 @@
-/** The two statements of a failover check: one looks for the recent writes of a process, and one releases the claims that built on lost ones. */
+/**
+ * Contains the two statements that failover-check.ts runs after a failover. The first checks whether the recent writes
+ * of this process still exist. The second releases the jobs that may depend on lost writes.
+ */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import type { NodeRef } from '../../../store/membership.js';
@@ -9,23 +12,29 @@ import type { RecentWrites } from './recent-writes.js';
 import { STATUS } from '../job-codes.js';
 
 export interface LostWrites {
-  /** A commit that the database had acknowledged is gone. */
+  /** True if a commit that the database had acknowledged is missing. */
   readonly isCertain: boolean;
-  /** This generation began with the promotion of a standby. */
+  /** True if the latest failover promoted a standby, as opposed to a restart of the same server. */
   readonly wasPromoted: boolean;
-  /** Running jobs that have written something which is missing, but may never have been committed. */
+  /**
+   * The ids of running jobs with a missing write. The write may have been lost, or it may never have been committed.
+   */
   readonly doubtfulIds: readonly string[];
 }
 
-/** `$1` node ids, `$2` their epochs. */
+/** Selects the running jobs of the given nodes. Parameters: `$1` node ids, `$2` node epochs. */
 const ownJobs = (schema: string): string => `
   select j.id, j.claim_seq, j.undo, b.node_id from ${schema}.bucket b
     join unnest($1::text[], $2::bigint[]) as n (id, epoch) on n.id = b.node_id and n.epoch = b.node_epoch
     join ${schema}.job j on j.bucket = b.id and j.status = ${STATUS.running}`;
 
 /**
- * `$3` the recent writes. A loss that another node has found counts too, because handlers here may have lost rows of their own in it. Only a job
- * that is still running here is asked for its records: any other has an outcome or a lost claim to show.
+ * Checks whether the recent writes of this process still exist. Parameters: `$1` node ids, `$2` node epochs, `$3` the
+ * recent writes as JSON.
+ *
+ * A loss that another node has found counts too, because the handlers of this process may have lost their own rows at
+ * the same time. Step records are only checked for jobs that this process still runs. For any other job, the check of
+ * its outcome or its claim reveals a loss.
  */
 const selectLost: MakeStatement = (schema) => {
   const given = (field: string, columns: string): string =>
@@ -92,8 +101,12 @@ export async function findLostWrites(
 }
 
 /**
- * `$3` job ids, or null for all; `$4` offset; `$5` the reason; `$6` whether commits were lost for certain. A job that was claimed ahead may have begun, so it counts an execution. The
- * closed execution has no beginning, which tells a reconcile that the node's own outcome did not close it.
+ * Releases running jobs after a failover. A job that was claimed ahead may have started, so its execution count rises.
+ * The row in `execution` gets no start time. That shows a later `reconcile` that the node's own outcome did not end the
+ * execution.
+ *
+ * Parameters: `$1` node ids, `$2` node epochs, `$3` job ids (null for all), `$4` clock offset, `$5` the reason, `$6`
+ * true if commits were certainly lost.
  */
 const releaseClaims: MakeStatement = (schema) => ({
   text: `
@@ -114,7 +127,7 @@ noted as (update ${schema}.generation g set lost_commits_at = clock_timestamp() 
 select id::text as id, claim_seq::text as claim_seq from released`,
 });
 
-/** Releases the claims of these nodes on the given jobs. No job is charged. */
+/** Releases the given jobs, if these nodes have claimed them. This counts neither as a failure nor as a crash. */
 export async function releaseUnproven(
   session: PostgresSession,
   nodes: readonly NodeRef[],

@@ -1,37 +1,53 @@
 /**
- * Remembers what the database has lately acknowledged to this process, so that failover-check.ts can look for it after a failover.
- * The stores call it after each write. It does no I/O.
+ * Remembers in memory the latest writes that the database has acknowledged to this process, so that failover-check.ts
+ * can check them after a failover. The PostgreSQL store calls this class for each write.
  *
- * A standby has a prefix of the commits. So the latest writes speak for all earlier ones, and a heartbeat speaks for what came well before it.
+ * A standby applies commits in order. So if the latest writes survived, all earlier writes survived too. In the same
+ * way, a heartbeat that survived proves the writes that were made well before it.
  */
 import type { ClaimedJob, ClaimRef, ExchangeAnswer, Settlement } from '../../../store/exchange.js';
 import type { Inserted, NewJob } from '../../../store/new-job.js';
 import type { StepRecord, StepWrite } from '../../../store/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 
-/** Replies on several connections can arrive in another order than the commits, so one write of a kind is not enough. */
+/**
+ * The number of writes that are remembered for each kind. One would not be enough, because replies on different
+ * connections can arrive in a different order than the commits.
+ */
 const KEPT_PER_KIND = 16;
-/** Enqueues can reach the new primary before the check, and must not push out the last ones of the old primary. So each time slice keeps its own. */
+/**
+ * Enqueues are remembered separately for each time slice of this length. Otherwise, enqueues that reach the new primary
+ * before the failover check would push out the last enqueues on the old primary.
+ */
 const SLICE_MS = 500;
-/** An acknowledged heartbeat replaces the writes that are this old. Retention could otherwise remove their rows first. */
+/**
+ * Writes older than this are forgotten when a heartbeat is acknowledged. Otherwise, retention could delete their rows,
+ * and the writes would appear to be lost.
+ */
 const MAX_AGE_MS = 60_000;
-/** A process that only enqueues sends no heartbeats, so its lists need a bound of their own. */
+/**
+ * The maximum length of each list. A process that only enqueues sends no heartbeats, so nothing else would shorten its
+ * lists.
+ */
 const MAX_ENTRIES = (MAX_AGE_MS / SLICE_MS) * KEPT_PER_KIND;
 
 export interface AcknowledgedBeat {
   readonly generation: string;
   readonly nodeId: string;
-  /** The time that the heartbeat stored, in seconds since 1970. It is null if the node has no row. */
+  /** The time that the heartbeat stored, in seconds since 1970. It is null if the node is no longer registered. */
   readonly storedAt: string | null;
   readonly hasSynchronousStandby: boolean;
 }
 
 export type RecordVersion = Pick<StepRecord, 'name' | 'state' | 'tries'>;
 
-/** What one running execution has written under its claim. */
+/** The writes that one running execution has made under its claim. */
 export interface ExecutionWrites extends ClaimRef {
   readonly records: Map<string, RecordVersion>;
-  /** These children may be missing for a good reason: their transaction was rolled back, or they keep no history. */
+  /**
+   * The ids of child jobs that may be missing even if no commit was lost: their transaction may have been rolled back,
+   * or they keep no history.
+   */
   readonly uncertainChildren: string[];
   owesUndo: boolean;
   atMs: number;
@@ -42,17 +58,20 @@ export class RecentWrites {
   readonly outcomes = new Latest<ClaimRef & { readonly leavesRow: boolean }>();
   readonly enqueuedIds = new Latest<string>(SLICE_MS);
   readonly closedBatchIds = new Latest<string>(SLICE_MS);
-  /** By job id. */
+  /** The writes of each running execution, by job id. */
   readonly executions = new Map<string, ExecutionWrites>();
   heartbeat: AcknowledgedBeat | undefined;
 
   claimed(jobs: readonly ClaimedJob[]): void {
-    // A claim that has not begun leaves no row when it is released.
+    // Only remember a job that has started. A job that is released before it starts leaves no row to check later.
     const job = jobs.find(({ begun }) => begun);
     if (job) this.claims.add({ id: job.id, claimSeq: job.claimSeq });
   }
 
-  /** Must be called before the outcomes are sent, because they may commit without a reply. */
+  /**
+   * Forgets the claims whose outcomes will leave no row to check. Call this before sending the outcomes, because they
+   * may be committed even if the reply is lost.
+   */
   settling(settlements: readonly Settlement[]): void {
     if (settlements.every(leavesRow)) return;
     const traceless = new Set(settlements.filter((one) => !leavesRow(one)).map(({ id }) => id));
@@ -84,7 +103,10 @@ export class RecentWrites {
     if (certainId) this.enqueuedIds.add(certainId);
   }
 
-  /** Must be called before the write is sent, because what it removes may be gone without a reply. */
+  /**
+   * Forgets the step records and the undo flag that a write will remove. Call this before sending the write, because it
+   * may be committed even if the reply is lost.
+   */
   writingSteps({ id, claimSeq, forget = [], undo }: StepWrite): void {
     const execution = this.executions.get(id);
     if (execution?.claimSeq !== claimSeq) return;
@@ -106,7 +128,10 @@ export class RecentWrites {
     for (const { id, atMs } of this.executions.values()) if (atMs < oldMs) this.executions.delete(id);
   }
 
-  /** Called after a check. The executions stay, because their writes count again at the next failover. */
+  /**
+   * Forgets the writes that a failover check has just covered. The writes of running executions are kept, because the
+   * next failover must check them again.
+   */
   forgetChecked(): void {
     this.heartbeat = undefined;
     for (const latest of this.#allLatest()) latest.removeBefore(Infinity);
@@ -116,7 +141,10 @@ export class RecentWrites {
     return [this.claims, this.outcomes, this.enqueuedIds, this.closedBatchIds];
   }
 
-  /** Returns undefined for a late reply to an execution that a later one of the same job has replaced. */
+  /**
+   * Returns the entry for a claim, and creates it if necessary. Returns `undefined` for a late reply, if the job
+   * already has an entry for a newer claim.
+   */
   #of({ id, claimSeq }: ClaimRef): ExecutionWrites | undefined {
     let execution = this.executions.get(id);
     if (execution?.claimSeq !== claimSeq) {
@@ -129,12 +157,15 @@ export class RecentWrites {
   }
 }
 
-/** The outcome leaves a row with its claim number in the history, the dead letter or the list of executions. */
+/**
+ * Returns true if the outcome leaves a row with its claim number in the history, the dead letter or the table
+ * `execution`.
+ */
 function leavesRow({ outcome, drop }: Settlement): boolean {
   return outcome !== 'released' && !drop;
 }
 
-/** The last values of the last time slices. By default there is only one slice. */
+/** Keeps the latest `KEPT_PER_KIND` values of each time slice. By default, all values belong to one slice. */
 class Latest<T> {
   #entries: { readonly value: T; readonly atMs: number }[] = [];
 
