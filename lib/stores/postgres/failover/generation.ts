@@ -21,7 +21,7 @@ export const UNCHECKED_GENERATION = 'RTG01';
 export const GENERATION_GAP = 1_000_000;
 
 /**
- * The placeholder for the generation that this process has checked. It is valid SQL for the first generation, which is 0.
+ * The placeholder for the generation that this process has checked. It is valid SQL for generation 0, the first.
  * `forGeneration` replaces the placeholder for later generations.
  */
 export const CHECKED_GENERATION = '0 /* generation */';
