@@ -74,6 +74,7 @@ export default ts.config(
       'dist',
       'lib/dashboard/built-page.js',
       'sample/dist',
+      'api-docs',
       'sample/output',
       'node_modules',
       'coverage',

@@ -1,0 +1,53 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  all-checks:
+    name: All checks
+    runs-on: ubuntu-latest
+    timeout-minutes: 75
+    # .ci/run installs PostgreSQL 15, PgBouncer, the brokers and Chromium from Debian 12, so it runs in that image.
+    container:
+      image: node:20-bookworm
+      # The tests kill processes, which an init process must reap. Chromium and PostgreSQL need shared memory.
+      options: --init --shm-size=1g
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The compatibility tests take earlier releases from the git history.
+          fetch-depth: 0
+          persist-credentials: false
+      # The checkout belongs to the runner's user, but the container runs as root.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
+
+  newer-node:
+    name: Tests on Node ${{ matrix.node }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        node: [22, 24]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: ${{ matrix.node }}
+          cache: npm
+      - run: npm ci
+      - run: npm test
