@@ -45,7 +45,7 @@ function runCase(
 const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage])[] = [
   [
     'writes steps without a fence',
-    'write rejects a stale claim, and still serves',
+    'write rejects a stale claim, and still writes',
     ({ steps, jobs }) =>
       replace(
         steps,
@@ -60,7 +60,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
   ],
   [
     'overwrites a step that has succeeded',
-    'a record that has ended changes only',
+    'a finished record is overwritten only',
     ({ steps }) => {
       let tries = 0;
       replace(
@@ -78,7 +78,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
   ],
   [
     'drops a signal that nobody waits for yet',
-    'a wait finds a signal that was sent and woken for before',
+    'a wait finds an earlier signal',
     ({ steps }) =>
       replace(steps, 'signal', (signal) => async (sent) => {
         if (await steps.isAwaited(sent)) await signal(sent);
@@ -86,7 +86,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
   ],
   [
     'forgets the wake of a job that is still running',
-    'a job that is woken between its check and its settlement',
+    'a job that is woken after checkWaits but before it is settled',
     ({ steps, jobs }) =>
       replace(
         steps,
@@ -97,7 +97,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
   ],
   [
     'forgets that a job is owed an undo',
-    'a failure makes the job due again for its undo',
+    'a failure makes a job with compensations due for its undo',
     ({ steps }) =>
       replace(
         steps,
@@ -117,7 +117,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
   ],
   [
     'lets a job pass the retry of an earlier job of its key',
-    'an ordered job keeps its place while it waits for its retry',
+    'an ordered job keeps its position in the key queue while it waits for its retry',
     ({ jobs }) =>
       replace(
         jobs,
@@ -128,7 +128,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
   ],
   [
     'frees the permit of a handler that is still running',
-    'a settlement with keepPermitsMs keeps the permit',
+    'an outcome with keepPermitsMs keeps the permit',
     ({ queue }) =>
       replace(
         queue,
@@ -139,7 +139,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
   ],
   [
     'counts delayed jobs as due',
-    'backlog counts live jobs by their state',
+    'backlog counts live jobs by state',
     ({ statistics }) =>
       replace(
         statistics,

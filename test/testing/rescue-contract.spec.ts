@@ -51,11 +51,12 @@ async function failing(
 }
 
 describe('the rescue part of describeJobStoreContract', () => {
-  const alone = 'leaves nodes within the grace alone, whatever they hold';
-  const charged = 'takes back what a node past the grace holds, for one crash each, and forgets the node';
+  const alone = 'rescueLost leaves a node and its jobs alone during the grace period';
+  const charged =
+    'rescueLost removes a node after the grace period, and counts one crash for each of its running jobs';
   const buried =
-    'moves what is over the crash budget to the dead letter, and starts the job of its failure handler';
-  const returned = 'never takes an id from the process that has it by now';
+    'rescueLost dead-letters a job that exceeds maxCrashRedeliveries, and inserts the job of its failure handler';
+  const returned = 'returnNode does not take a node id from another process that has registered it since';
   const all = [alone, charged, buried, returned];
 
   it('finds no fault in a store that has none', async () => {

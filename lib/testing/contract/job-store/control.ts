@@ -1,3 +1,7 @@
+/**
+ * Contract cases for finding jobs and for bulk actions on all jobs that match a query. `describeJobCases` registers
+ * them.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { ControlAction, ControlledJob, ControlPlace, JobQuery } from '../../../store/job-control.js';
 import type { NewJob } from '../../../store/new-job.js';
@@ -6,11 +10,10 @@ import { type ContractBench, type ContractNode, noticesOf } from './subject.js';
 
 const HOUR_MS = 3_600_000;
 
-/** Finding jobs, and acting on all that a query means. */
 export function describeControl(bench: ContractBench): void {
   const { it } = bench.runner;
 
-  it('finds live, finished and failed jobs in one order, page by page', async () => {
+  it('find pages through jobs of every status, newest first', async () => {
     const node = await bench.node();
     const jobs = await inEveryStatus(node);
     const newestFirst = Object.values(jobs).sort().reverse();
@@ -27,7 +30,7 @@ export function describeControl(bench: ContractBench): void {
     bench.expect(await bench.store.count(query)).toBe(6);
   });
 
-  it('finds the same of a job as a look at its id', async () => {
+  it('find returns the same view of a job as get, even for an id in upper case', async () => {
     const node = await bench.node();
     for (const id of Object.values(await inEveryStatus(node))) {
       const { jobs, more } = await bench.store.find({ ids: [id.toUpperCase()] }, { limit: 1 });
@@ -36,7 +39,7 @@ export function describeControl(bench: ContractBench): void {
     }
   });
 
-  it('filters by each condition, and by all of them together', async () => {
+  it('find and count filter by each condition alone, and by all conditions together', async () => {
     const node = await bench.node();
     const lane = node.bucket.lane;
     const parent = await node.claimOne();
@@ -51,7 +54,7 @@ export function describeControl(bench: ContractBench): void {
       parent: { id: parent.id, claimSeq: parent.claimSeq },
     });
     const [made] = (await bench.store.find({ ids: [special.id] }, { limit: 1 })).jobs;
-    if (!made) throw new Error('The job that was just inserted could not be found');
+    if (!made) throw new Error('The job that was just inserted could not be found.');
     const conditions: JobQuery = {
       ids: [special.id, parent.id, 'no id at all'],
       statuses: ['pending', 'failed'],
@@ -83,7 +86,7 @@ export function describeControl(bench: ContractBench): void {
     }
   });
 
-  it('finds what ended in a time, among which no live job is', async () => {
+  it('a query by end time matches the jobs that ended in that range, and no live jobs', async () => {
     const node = await bench.node();
     const query = { lanes: [node.bucket.lane] };
     const jobs = await inEveryStatus(node);
@@ -98,7 +101,7 @@ export function describeControl(bench: ContractBench): void {
     bench.expect(await bench.store.count({ ...query, created: around })).toBe(6);
   });
 
-  it('acts on the statuses that an action is for, and says beforehand on how many', async () => {
+  it('control changes only jobs whose status allows the action, and countControllable predicts their number', async () => {
     const kinds = {
       cancel: ['pending', 'running', 'paused'],
       pause: ['pending', 'running'],
@@ -122,7 +125,7 @@ export function describeControl(bench: ContractBench): void {
     }
   });
 
-  it('cancels running jobs of a query: the fence rises, and the owner finds a notice', async () => {
+  it('a bulk cancel ends the claim of a running job, and leaves a notice for its node', async () => {
     const node = await bench.node();
     const { id, claimSeq } = await node.claimOne({ tags: ['stop'] });
     const { changed } = await all(bench.store, { kind: 'cancel' }, { tags: ['stop'] });
@@ -135,7 +138,7 @@ export function describeControl(bench: ContractBench): void {
     bench.expect(await bench.store.get(id)).toMatchObject({ status: 'canceled' });
   });
 
-  it('keeps paused jobs from every claim until they are resumed', async () => {
+  it('a paused job is not claimed until it is resumed', async () => {
     const node = await bench.node();
     const { id } = await node.inserted();
     await all(bench.store, { kind: 'pause' }, { ids: [id] });
@@ -147,7 +150,7 @@ export function describeControl(bench: ContractBench): void {
     bench.expect((await node.claim()).map((job) => job.id)).toEqual([id]);
   });
 
-  it('pauses a running job when its execution gives it back', async () => {
+  it('a running job that was asked to pause becomes paused when it is retried, snoozed or released', async () => {
     const node = await bench.node();
     for (const outcome of ['retried', 'snoozed', 'released'] as const) {
       const job = await node.claimOne();
@@ -163,7 +166,7 @@ export function describeControl(bench: ContractBench): void {
     bench.expect(await bench.store.get(taken.id)).toMatchObject({ status: 'pending' });
   });
 
-  it('moves the due time of pending and paused jobs', async () => {
+  it('a bulk reschedule changes the due time of pending and paused jobs', async () => {
     const node = await bench.node();
     const query = { lanes: [node.bucket.lane] };
     const { id } = await node.inserted({ delayMs: HOUR_MS });
@@ -178,7 +181,7 @@ export function describeControl(bench: ContractBench): void {
     bench.expect(await bench.store.get(paused.id)).toMatchObject({ status: 'paused', scheduledAt: runAt });
   });
 
-  it('redrives what is free of its business key, one of each key', async () => {
+  it('a bulk redrive redrives one job for each business key, and skips a key that a live job holds', async () => {
     const node = await bench.node();
     const query = { lanes: [node.bucket.lane] };
     const [held, twice] = [uuidv7(), uuidv7()];
@@ -196,7 +199,7 @@ export function describeControl(bench: ContractBench): void {
     bench.expect(await bench.store.get(failed[3] ?? '')).toMatchObject({ status: 'pending', failures: 0 });
   });
 
-  it('goes step by step through thousands, and leaves alone what came later', async () => {
+  it('control handles 1,200 jobs in several calls, and skips a job inserted after the first call', async () => {
     const node = await bench.node();
     const query = { lanes: [node.bucket.lane] };
     await bench.store.insert(Array.from({ length: 1_200 }, () => node.job()));
@@ -213,7 +216,7 @@ export function describeControl(bench: ContractBench): void {
 const actionOf = (kind: ControlAction['kind']): ControlAction =>
   kind === 'reschedule' ? { kind, delayMs: HOUR_MS } : { kind };
 
-/** All steps of an action. */
+/** Repeats `control` until the action has covered every matching job, and adds up the results. */
 async function all(
   store: JobParts,
   action: ControlAction,
@@ -232,7 +235,7 @@ async function all(
   return { matched, changed };
 }
 
-/** One job in each status there is. */
+/** Creates one job in each of six statuses, and returns the job ids by status. */
 async function inEveryStatus(
   node: ContractNode,
 ): Promise<Record<'pending' | 'running' | 'paused' | 'succeeded' | 'failed' | 'canceled', string>> {

@@ -1,3 +1,7 @@
+/**
+ * Contract cases for due jobs that no bucket serves, and for the fallback buckets that are opened to run those jobs.
+ * `describeJobCases` registers them.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { NodeRef } from '../../../store/membership.js';
 import type { StarvingStream } from '../../../store/upkeep.js';
@@ -5,7 +9,6 @@ import type { ContractBench } from './subject.js';
 
 const AFTER_MS = 150_000;
 
-/** Due jobs that nobody serves, and the buckets that are made for them. */
 export function describeFallback(bench: ContractBench): void {
   const { it } = bench.runner;
   const handlers = [{ name: 'contract.job', version: 1 }];
@@ -21,7 +24,7 @@ export function describeFallback(bench: ContractBench): void {
   const open = (node: NodeRef, lane: string, known: readonly string[] = []) =>
     bench.store.openFallback({ node, lane, known });
 
-  it('finds jobs that have been due for long and that no live bucket serves, by lane and priority', async () => {
+  it('starving lists long-overdue jobs that no live bucket serves, by lane and priority', async () => {
     const node = await bench.node();
     const lane = `lane-${uuidv7()}`;
     await node.inserted({ lane, delayMs: 1_000_000 });
@@ -49,7 +52,7 @@ export function describeFallback(bench: ContractBench): void {
         known: [],
       });
       bench.expect([served.includes(node.bucket.lane), served.includes(lane)]).toEqual([true, false]);
-      // A bucket of that priority alone.
+      // A bucket for priority 4 serves only that priority, so priority 2 is still reported.
       await bench.store.openBucket(node.ref, lane, 4);
       bench.expect((await starvingIn(lane, node.ref)).map(({ priority }) => priority)).toEqual([2]);
       await bench.store.openBucket(node.ref, lane);
@@ -57,7 +60,7 @@ export function describeFallback(bench: ContractBench): void {
     });
   });
 
-  it('does not count buckets of nodes that are gone or drain, nor such as only finish', async () => {
+  it('starving reports a lane whose only bucket is completing, or belongs to a removed or draining node', async () => {
     const asking = await bench.node();
     const left = await bench.node();
     const drains = await bench.node();
@@ -73,7 +76,7 @@ export function describeFallback(bench: ContractBench): void {
     });
   });
 
-  it('opens one fallback bucket for a lane, whoever asks, which claims every priority', async () => {
+  it('simultaneous openFallback calls open one bucket for a lane, and that bucket claims every priority', async () => {
     const nodes = [await bench.node(), await bench.node(), await bench.node()] as const;
     const lane = `lane-${uuidv7()}`;
     const jobs = [
@@ -84,14 +87,14 @@ export function describeFallback(bench: ContractBench): void {
     const buckets = opened.filter((bucket) => bucket !== undefined);
     bench.expect(buckets.length).toBe(1);
     const [bucket] = buckets;
-    if (!bucket) throw new Error('one of them has it');
+    if (!bucket) throw new Error('Expected openFallback to return a bucket to one of the nodes.');
     bench.expect(bucket).toMatchObject({ lane, kind: 'fallback' });
     const { claimed } = await nodes[0].exchange({ bucket, want: 10 });
     bench.expect(claimed.map(({ id }) => id)).toEqual(jobs.map(({ id }) => id).reverse());
     await bench.later(AFTER_MS + 5_000, async () => {
       for (const { ref } of nodes) bench.expect(await starvingIn(lane, ref, [bucket.id])).toEqual([]);
     });
-    // Once it is gone, another may have one.
+    // After the fallback bucket is deleted, another node can open a fallback bucket for the lane.
     for (const { id, claimSeq } of claimed) {
       await nodes[0].exchange({ bucket, settle: [{ id, claimSeq, outcome: 'succeeded' }], wait: true });
     }
@@ -107,7 +110,7 @@ export function describeFallback(bench: ContractBench): void {
     bench.expect(next?.node).toEqual(nodes[1].ref);
   });
 
-  it('gives a node its own fallback bucket again when the reply was lost, and none to a node that may have none', async () => {
+  it('openFallback returns the same bucket again after a lost reply, and no bucket to a draining node', async () => {
     const node = await bench.node();
     const lane = `lane-${uuidv7()}`;
     await node.inserted({ lane });
@@ -125,11 +128,14 @@ export function describeFallback(bench: ContractBench): void {
     bench.expect(await open(draining.ref, `lane-${uuidv7()}`)).toBe(undefined);
   });
 
-  it('says whether it is still needed: until what it could run is served by others, or gone', async () => {
+  it('fallbackNeeded returns "starving" only while the lane has jobs that the node can run and no other bucket serves', async () => {
     const node = await bench.node();
     const lane = `lane-${uuidv7()}`;
     const bucket = await open(node.ref, lane);
-    if (!bucket) throw new Error('nobody else has one');
+    if (!bucket)
+      throw new Error(
+        'Expected openFallback to return a bucket, because the lane has no fallback bucket yet.',
+      );
     const need = (): Promise<string> => bench.store.fallbackNeeded({ bucket, handlers });
     bench.expect(await need()).toBe('idle');
     await node.inserted({ lane, name: 'contract.other' });

@@ -1,8 +1,15 @@
+/**
+ * Contract cases for the optional features that speed up claiming. `describeJobCases` registers them.
+ * An exchange is one request that settles finished jobs, claims new jobs, or does both.
+ */
 import type { ClaimedJob } from '../../../store/exchange.js';
 import type { NewJob } from '../../../store/new-job.js';
 import { type ContractBench, type ContractNode, keyOf } from './subject.js';
 
-/** Jobs that a bucket claims ahead of its free slots. Nothing is written when they begin: their outcome says when they did. */
+/**
+ * Registers the cases for jobs that a node claims before it has a free slot for them. Nothing is written when such a
+ * job starts, so the store learns the start time from the outcome (`ranMs`).
+ */
 export function describeAhead(bench: ContractBench): void {
   const it = bench.itWith('claimAhead');
 
@@ -16,7 +23,7 @@ export function describeAhead(bench: ContractBench): void {
     bench.expect(Number(ended?.endedAt) - Number(ended?.begunAt)).toBe(ranMs);
   };
 
-  it('begins as many as there are free slots, in claim order, and keeps the others waiting', async () => {
+  it('a claim with wantAhead starts only as many jobs as there are free slots, in claim order', async () => {
     const node = await bench.node();
     const jobs = [node.job({ priority: 1 }), node.job({ priority: 4 }), node.job({ priority: 3 })];
     await bench.store.insert(jobs);
@@ -33,7 +40,7 @@ export function describeAhead(bench: ContractBench): void {
     bench.expect(await bench.store.executions(jobs[1]?.id ?? '')).toMatchObject([{ outcome: 'running' }]);
   });
 
-  it('ends the claim before a job that ran before and has no free slot, and passes over nothing', async () => {
+  it('claiming ahead stops at a job that has run before, and does not skip it', async () => {
     const node = await bench.node();
     const ran = await node.claimOne();
     await node.settle(ran, { outcome: 'retried', error: 'no', delayMs: 0 });
@@ -53,10 +60,10 @@ export function describeAhead(bench: ContractBench): void {
     ]);
   });
 
-  it('begins nothing by a check, which goes by the claim and not by the job', async () => {
+  it('a check does not start a job that was claimed ahead, and reports an earlier claim of the job as gone', async () => {
     const node = await bench.node();
     const [job] = await buffered(node, 1);
-    if (!job) throw new Error('nothing was claimed');
+    if (!job) throw new Error('Expected a job to be claimed ahead.');
     bench.expect(await node.exchange({ check: [keyOf(job)] })).toMatchObject({ owned: true, gone: [] });
     bench.expect(await bench.store.executions(job.id)).toEqual([]);
     await node.settle(job, { outcome: 'released' });
@@ -64,10 +71,10 @@ export function describeAhead(bench: ContractBench): void {
     bench.expect((await node.exchange({ check: [keyOf(job)] })).gone).toEqual([job.id]);
   });
 
-  it('counts an execution when its outcome is recorded, from when it began', async () => {
+  it('a job that was claimed ahead counts an execution when it is settled, unless it never started', async () => {
     const node = await bench.node();
     const [done, retried, unbegun] = await buffered(node, 3);
-    if (!done || !retried || !unbegun) throw new Error('nothing was claimed');
+    if (!done || !retried || !unbegun) throw new Error('Expected three jobs to be claimed ahead.');
     const answer = await node.exchange({
       settle: [
         { ...keyOf(done), outcome: 'succeeded', result: '1', ranMs: 5_000 },
@@ -83,11 +90,11 @@ export function describeAhead(bench: ContractBench): void {
     bench.expect(await bench.store.executions(unbegun.id)).toEqual([]);
   });
 
-  it('charges a crash to what began by its claim; the rest may have begun, and pays for the next one', async () => {
+  it('a crash does not count against a job that was claimed ahead, but the next crash of that job does', async () => {
     const node = await bench.node();
     await bench.store.insert([node.job(), node.job()]);
     const [begun, ahead] = (await node.exchange({ want: 1, wantAhead: 1 })).claimed;
-    if (!begun || !ahead) throw new Error('too few were claimed');
+    if (!begun || !ahead) throw new Error('Expected two jobs to be claimed.');
     bench.expect(await node.crash()).toMatchObject({ buckets: 1, recovered: 1, failed: 0, unbegun: 1 });
     bench
       .expect(await bench.store.get(begun.id))
@@ -99,7 +106,7 @@ export function describeAhead(bench: ContractBench): void {
     const executions = await bench.store.executions(ahead.id);
     bench.expect(executions).toMatchObject([{ outcome: 'released', number: 1 }]);
     bench.expect(executions[0]?.beganAt).toBe(undefined);
-    // The owner that comes late has lost it.
+    // The crashed node has lost its claim, so its late check and its late outcome are both rejected.
     bench
       .expect(await node.exchange({ check: [keyOf(ahead)] }))
       .toMatchObject({ owned: false, gone: [ahead.id] });
@@ -113,10 +120,10 @@ export function describeAhead(bench: ContractBench): void {
     bench.expect(await bench.store.get(ahead.id)).toMatchObject({ crashes: 1, executions: 2 });
   });
 
-  it('names in a check what was canceled, or is to pause', async () => {
+  it('a check reports a job that was claimed ahead as gone after a cancel or a pause', async () => {
     const node = await bench.node();
     const [canceled, paused, fine] = await buffered(node, 3);
-    if (!canceled || !paused || !fine) throw new Error('nothing was claimed');
+    if (!canceled || !paused || !fine) throw new Error('Expected three jobs to be claimed ahead.');
     await bench.store.cancel(canceled.id);
     await bench.store.control({ kind: 'pause' }, { ids: [paused.id] });
     const { gone } = await node.exchange({ check: [canceled, paused, fine].map(keyOf) });
@@ -127,7 +134,7 @@ export function describeAhead(bench: ContractBench): void {
     bench.expect(await bench.store.get(paused.id)).toMatchObject({ status: 'paused', executions: 0 });
   });
 
-  it('knows when each one began in a batch of successes alone', async () => {
+  it('each job that was claimed ahead gets its own start time when several successes are settled together', async () => {
     const node = await bench.node();
     const settle = (await buffered(node, 3))
       .toReversed()
@@ -137,10 +144,10 @@ export function describeAhead(bench: ContractBench): void {
   });
 
   if (bench.isReleased)
-    it('counts the execution of one that records its outcome in a transaction of the application', async () => {
+    it('settleWithin counts the execution of a job that was claimed ahead', async () => {
       const node = await bench.node();
       const [job] = await buffered(node, 1);
-      if (!job) throw new Error('nothing was claimed');
+      if (!job) throw new Error('Expected a job to be claimed ahead.');
       await bench.transaction(async (transaction) => {
         const stood = await bench.sqlStore.settleWithin(transaction, {
           ...keyOf(job),
@@ -152,10 +159,10 @@ export function describeAhead(bench: ContractBench): void {
       await expectSucceededAfter(job.id, 2_000);
     });
 
-  it('finds what waits in a buffer that nobody knows as not begun', async () => {
+  it('reconcile reports an orphaned claim as not started if the job was claimed ahead', async () => {
     const node = await bench.node();
     const [known, stray] = await buffered(node, 2);
-    if (!known || !stray) throw new Error('nothing was claimed');
+    if (!known || !stray) throw new Error('Expected two jobs to be claimed ahead.');
     const { strays } = await bench.store.reconcile({
       buckets: [node.bucket],
       known: [keyOf(known)],
@@ -165,22 +172,25 @@ export function describeAhead(bench: ContractBench): void {
   });
 }
 
-/** `insertClaimed` may always decline. What it takes is a claim like any other. */
+/**
+ * Registers the cases for `insertClaimed`. A store may always decline the call, but a job that the store accepts must
+ * behave like any other claimed job.
+ */
 export function describeInsertClaimed(bench: ContractBench): void {
   const it = bench.itWithMethod('insertClaimed');
 
-  /** All or none. */
+  /** Calls `insertClaimed`, and checks that the store inserted either all of the jobs or none. */
   const offer = async (node: ContractNode, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> => {
-    // A worker has looked for a backlog before it offers anything.
+    // Claim first, because a real worker checks for a backlog before it calls `insertClaimed`.
     await node.claim();
-    // A store that only implements the port has not inherited the default.
+    // The method can be missing: a store that implements `JobStore` without extending it inherits no default.
     const claimed = (await bench.store.insertClaimed?.(node.bucket, jobs)) ?? [];
     if (claimed.length > 0) bench.expect(idsOf(claimed)).toEqual(idsOf(jobs));
     else for (const { id } of jobs) bench.expect(await bench.store.get(id)).toBe(undefined);
     return claimed;
   };
 
-  it('inserts nothing, or begun claims that nobody else gets and that settle', async () => {
+  it('insertClaimed either inserts nothing, or returns started jobs that no other node can claim', async () => {
     const node = await bench.node();
     const given = { priority: 3, tags: ['a'], maxRetries: 7, timeoutMs: 9_000 } as const;
     const claimed = await offer(node, [node.job(given), node.job(given)]);
@@ -193,7 +203,7 @@ export function describeInsertClaimed(bench: ContractBench): void {
     }
   });
 
-  it('charges a crash to what it took, and declines for the bucket that was lost', async () => {
+  it('a crash counts against the jobs of insertClaimed, and insertClaimed then declines for the lost bucket', async () => {
     const node = await bench.node();
     const claimed = await offer(node, [node.job()]);
     await node.crash();
@@ -203,13 +213,13 @@ export function describeInsertClaimed(bench: ContractBench): void {
     bench.expect(await offer(node, [node.job()])).toEqual([]);
   });
 
-  it('declines for a bucket that is completing', async () => {
+  it('insertClaimed declines for a bucket that is completing', async () => {
     const node = await bench.node();
     await bench.store.setBucketStatus(node.bucket, 'active', 'completing');
     bench.expect(await offer(node, [node.job()])).toEqual([]);
   });
 
-  it('keeps the parent of a child, and declines all when the claim of a parent is lost', async () => {
+  it('insertClaimed stores the parent of a child, and declines all jobs if the claim of a parent is lost', async () => {
     const node = await bench.node();
     const parent = keyOf(await node.claimOne());
     for (const child of await offer(node, [node.job({ parent })]))
@@ -219,11 +229,14 @@ export function describeInsertClaimed(bench: ContractBench): void {
   });
 }
 
-/** The two loops of a worker do not wait for each other. */
+/**
+ * Registers the case for concurrent exchanges. A worker claims in one loop and records outcomes in another, and the two
+ * loops do not wait for each other.
+ */
 export function describeConcurrentExchanges(bench: ContractBench): void {
   const it = bench.itWith('concurrentExchanges');
 
-  it('claims and records for several buckets at once, each job once', async () => {
+  it('each job is claimed and settled once when several buckets claim and settle at the same time', async () => {
     const first = await bench.node();
     const nodes = [first, await bench.nodeIn(first.bucket.lane)];
     const jobs = Array.from({ length: 100 }, () => first.job());

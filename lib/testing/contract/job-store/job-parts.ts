@@ -1,4 +1,7 @@
-/** The cases of the released suites use the jobs, the queue and the nodes of a store through one object, as `JobStore` has them. */
+/**
+ * Combines the `jobs`, `queue` and `nodes` parts of a `StoreConnection` into one object that is shaped like a
+ * `JobStore`. This lets `describeStoreContract` run the same cases as `describeJobStoreContract`.
+ */
 import type { JobQueue } from '../../../store/job-queue.js';
 import type { JobRecords } from '../../../store/job-records.js';
 import type { JobStoreFeatures } from '../../../store/job-store.js';
@@ -10,7 +13,10 @@ export interface JobParts extends Omit<JobRecords, 'features'>, Omit<JobQueue, '
   close(): Promise<void>;
 }
 
-/** The name decides which part is asked, because a part may have other members with the names of these. */
+/**
+ * Maps a method name to the part that implements it. All other names belong to `jobs`. Searching the parts for the name
+ * would be wrong, because a part may have an unrelated member with the same name.
+ */
 const OWNERS: Partial<Record<string | symbol, 'queue' | 'nodes'>> = {
   exchange: 'queue',
   reconcile: 'queue',

@@ -1,11 +1,14 @@
+/**
+ * Contract cases for `insert`: business keys, idempotency keys, the caller's transaction, and the check that the claim
+ * of a parent job is still held. `describeJobCases` registers them.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { ContractBench } from './subject.js';
 
-/** Business keys, idempotency keys, the caller's transaction, the parent's fence. */
 export function describeKeys(bench: ContractBench): void {
   const { it } = bench.runner;
 
-  it('refuses a second live job of a business key, and takes one after the first ended', async () => {
+  it('insert rejects a job while a live job holds its business key, and accepts it after that job has ended', async () => {
     const node = await bench.node();
     const businessKey = uuidv7();
     const first = await node.inserted({ businessKey });
@@ -21,7 +24,7 @@ export function describeKeys(bench: ContractBench): void {
     bench.expect(await bench.store.insert([second])).toEqual([{ outcome: 'created', id: second.id }]);
   });
 
-  it('returns the holder, or replaces one that does not run', async () => {
+  it('on a business key conflict, "return" returns the existing job, and "replace" replaces it unless it is running', async () => {
     const node = await bench.node();
     const businessKey = uuidv7();
     const first = await node.inserted({ businessKey });
@@ -41,7 +44,7 @@ export function describeKeys(bench: ContractBench): void {
       .toEqual([{ outcome: 'held', holder: next.id, running: true }]);
   });
 
-  it('answers an idempotent repeat with the first job, also after it ended, until the key expires', async () => {
+  it('insert returns the first job for a repeated idempotency key until the key expires, even after the job has ended', async () => {
     const node = await bench.node();
     const idempotencyKey = { key: uuidv7(), expiresInMs: 60_000 };
     const first = await node.claimOne({ idempotencyKey });
@@ -54,7 +57,7 @@ export function describeKeys(bench: ContractBench): void {
     });
   });
 
-  it('lets one of many simultaneous enqueues of a key win', async () => {
+  it('only one of several simultaneous inserts with the same business key or idempotency key creates a job', async () => {
     const node = await bench.node();
     const keys = [{ businessKey: uuidv7() }, { idempotencyKey: { key: uuidv7(), expiresInMs: 60_000 } }];
     for (const key of keys) {
@@ -63,7 +66,7 @@ export function describeKeys(bench: ContractBench): void {
     }
   });
 
-  it('forgets the idempotency key when the business key refuses', async () => {
+  it('insert does not store the idempotency key of a job that is rejected for its business key', async () => {
     const node = await bench.node();
     const businessKey = uuidv7();
     const idempotencyKey = { key: uuidv7(), expiresInMs: 60_000 };
@@ -79,7 +82,7 @@ export function describeKeys(bench: ContractBench): void {
       .toEqual([{ outcome: 'existing', id: both.id }]);
   });
 
-  it('inserts all of a call or nothing', async () => {
+  it('insert writes none of the jobs of a call if one job is rejected', async () => {
     const node = await bench.node();
     const businessKey = uuidv7();
     await node.inserted({ businessKey });
@@ -102,7 +105,7 @@ export function describeKeys(bench: ContractBench): void {
   });
 
   bench.itWithMethod('transactions')(
-    'joins the transaction of the caller, which a refusal leaves usable',
+    'insert joins the transaction of the caller, and a business key conflict leaves that transaction usable',
     async () => {
       const node = await bench.node();
       const businessKey = uuidv7();
@@ -126,7 +129,7 @@ export function describeKeys(bench: ContractBench): void {
   );
 
   bench.itWithSql(
-    'writes nothing for a transaction that the connection is not in, and leaves the one that it is in usable',
+    'insert writes nothing for a transaction that is no longer active, and leaves the current transaction usable',
     async () => {
       const node = await bench.node();
       const kept = node.job();
@@ -155,7 +158,7 @@ export function describeKeys(bench: ContractBench): void {
     },
   );
 
-  it('inserts a child only while the claim of its parent stands', async () => {
+  it('insert accepts a child only while the claim of its parent is still held', async () => {
     const node = await bench.node();
     const parent = await node.claimOne();
     const fence = { parent: { id: parent.id, claimSeq: parent.claimSeq } };

@@ -1,3 +1,4 @@
+/** Contract cases for the life cycle of a job, from its insert to its end. `describeJobCases` registers them. */
 import { uuidv7 } from 'uuidv7';
 import type { ClaimedJob } from '../../../store/exchange.js';
 import type { EndedJob } from '../../../store/job-control.js';
@@ -5,11 +6,11 @@ import type { ContractBench, ContractNode } from './subject.js';
 
 const DAY_MS = 86_400_000;
 
-/** From insert to the end: what each outcome does to a job, and that the fence keeps everybody else out. */
+/** Registers the cases for the order of claims, the effect of each outcome, and the rejection of stale claims. */
 export function describeLife(bench: ContractBench): void {
   const { it } = bench.runner;
 
-  it('carries a job from insert to success', async () => {
+  it('a job keeps its data from the insert through the claim to its success', async () => {
     const node = await bench.node();
     const large = JSON.stringify({ text: 'x'.repeat(5_000) });
     const claimed = await node.claimOne({
@@ -39,7 +40,7 @@ export function describeLife(bench: ContractBench): void {
       .toMatchObject([{ number: 1, outcome: 'succeeded' }]);
   });
 
-  it('keeps nothing of a success whose history is dropped', async () => {
+  it('a job that succeeds with "drop" is not kept in the history', async () => {
     const node = await bench.node();
     const claimed = await node.claimOne();
     bench
@@ -48,7 +49,7 @@ export function describeLife(bench: ContractBench): void {
     bench.expect(await bench.store.get(claimed.id)).toBe(undefined);
   });
 
-  it('retries after the delay, and tells the next execution what went wrong', async () => {
+  it('a retried job is claimed again only after its delay, with the last error', async () => {
     const node = await bench.node();
     const first = await node.claimOne();
     await node.settle(first, { outcome: 'retried', error: 'broken pipe', delayMs: 60_000 });
@@ -63,7 +64,7 @@ export function describeLife(bench: ContractBench): void {
     ]);
   });
 
-  it('snoozes and releases without a charge', async () => {
+  it('a snooze or a release counts as neither a failure nor a crash', async () => {
     const node = await bench.node();
     const first = await node.claimOne();
     await node.settle(first, { outcome: 'snoozed', delayMs: 0 });
@@ -77,7 +78,7 @@ export function describeLife(bench: ContractBench): void {
       .toEqual(['snoozed', 'released', 'running']);
   });
 
-  it('finds a job whose id was made by a clock that is far ahead', async () => {
+  it('a job is found after it has ended, even if its id comes from a clock that is far ahead', async () => {
     const node = await bench.node();
     const ahead = (): string => {
       const ms = (Date.now() + 1.5 * DAY_MS).toString(16).padStart(12, '0');
@@ -87,7 +88,7 @@ export function describeLife(bench: ContractBench): void {
     const first = await node.claimOne({ id });
     await node.settle(first, { outcome: 'retried', error: 'e', delayMs: 0 });
     const [second] = await node.claim();
-    if (!second) throw new Error('the retry is due');
+    if (!second) throw new Error('Expected the retried job to be claimed again.');
     await node.settle(second, { outcome: 'succeeded' });
     bench.expect(await bench.store.get(id)).toMatchObject({ status: 'succeeded' });
     bench
@@ -100,13 +101,13 @@ export function describeLife(bench: ContractBench): void {
     bench.expect(await bench.store.get(failed.id)).toMatchObject({ status: 'failed' });
     bench.expect((await bench.store.redrive(failed.id)).outcome).toBe('redriven');
     const [again] = await node.claim();
-    if (!again) throw new Error('the redriven job is due');
+    if (!again) throw new Error('Expected the redriven job to be claimed.');
     await bench.store.cancel(again.id);
     const late = { jobId: again.id, claimSeq: again.claimSeq, outcome: 'succeeded' as const };
     bench.expect(await bench.store.recordLate(late)).toBe(true);
   });
 
-  it('keeps a failed job in the dead letter and drives it again', async () => {
+  it('a failed job stays in the dead letter, and can be claimed again after a redrive', async () => {
     const node = await bench.node();
     const claimed = await node.claimOne();
     await node.settle(claimed, { outcome: 'failed', error: 'no such order' });
@@ -125,7 +126,7 @@ export function describeLife(bench: ContractBench): void {
     bench.expect(await bench.store.redrive(claimed.id)).toEqual({ outcome: 'not_failed', status: 'running' });
   });
 
-  it('discards what comes under a claim that no longer stands', async () => {
+  it('an outcome or a progress value is discarded if its claim is no longer held', async () => {
     const node = await bench.node();
     const claimed = await node.claimOne();
     await node.settle(claimed, { outcome: 'released' });
@@ -141,14 +142,14 @@ export function describeLife(bench: ContractBench): void {
       .toMatchObject({ status: 'running', claimSeq: next?.claimSeq, progress: undefined });
   });
 
-  it('keeps the last progress of a claim that stands', async () => {
+  it('a progress value is stored while its claim is still held', async () => {
     const node = await bench.node();
     const { id, claimSeq } = await node.claimOne();
     await node.exchange({ progress: [{ id, claimSeq, value: '{"done":7}' }], wait: true });
     bench.expect(await bench.store.get(id)).toMatchObject({ status: 'running', progress: { done: 7 } });
   });
 
-  it('claims by priority, then by due time; what is not due stays', async () => {
+  it('jobs are claimed by priority and then by due time, and only when they are due', async () => {
     const node = await bench.node();
     const future = await node.inserted({ delayMs: DAY_MS });
     const low = await node.inserted({ priority: 0 });
@@ -160,7 +161,7 @@ export function describeLife(bench: ContractBench): void {
     bench.expect((await bench.store.get(future.id))?.status).toBe('pending');
   });
 
-  it('lifts an overdue job by one priority for each boost interval', async () => {
+  it('an overdue job gains one priority level for each boost interval', async () => {
     const node = await bench.node();
     const old = await node.inserted({ priority: 1, runAt: new Date(Date.now() - 3 * 60_000 - 30_000) });
     const urgent = await node.inserted({ priority: 3 });
@@ -168,7 +169,7 @@ export function describeLife(bench: ContractBench): void {
     bench.expect(claimed.map(({ id }) => id)).toEqual([old.id, urgent.id]);
   });
 
-  it('leaves jobs of other handlers and of newer versions', async () => {
+  it('a claim skips jobs with another name or a newer version than the node handles', async () => {
     const node = await bench.node();
     await node.inserted({ name: 'contract.other' });
     await node.inserted({ version: 2 });
@@ -176,7 +177,7 @@ export function describeLife(bench: ContractBench): void {
     bench.expect((await node.claim()).map(({ id }) => id)).toEqual([own.id]);
   });
 
-  it('never gives one job to two buckets', async () => {
+  it('simultaneous claims never give one job to two buckets', async () => {
     const one = await bench.node();
     const two = await bench.nodeIn(one.bucket.lane);
     await bench.store.insert(Array.from({ length: 40 }, () => one.job()));
@@ -187,13 +188,19 @@ export function describeLife(bench: ContractBench): void {
   });
 }
 
-/** A claim tells for how long the outcomes of its job have said that a service is down: by that the engine ends their snoozes. */
+/**
+ * Registers the cases for `outageMs`, which is how long the outcomes of a job have been reporting that a service is
+ * down. The engine uses that value to decide when to stop snoozing the job.
+ */
 export function describeOutages(bench: ContractBench): void {
   const it = bench.itWith('outages');
   const HOUR_MS = 3_600_000;
   const down = { outcome: 'snoozed', delayMs: 0, error: 'down', outage: true } as const;
 
-  /** Settles one job in turn, an hour apart. Returns the hours of outage that each following claim tells. */
+  /**
+   * Settles one job with each of the outcomes, an hour apart. Returns the `outageMs` of the claim that follows each
+   * outcome, in hours.
+   */
   const hoursAfter = async (
     outcomes: readonly Parameters<ContractNode['settle']>[1][],
   ): Promise<unknown[]> => {
@@ -210,33 +217,33 @@ export function describeOutages(bench: ContractBench): void {
     return hours;
   };
 
-  it('keeps the error of such a snooze, and charges no failure', async () => {
+  it('a snooze for an outage stores its error, and does not count as a failure', async () => {
     const node = await bench.node();
     await node.settle(await node.claimOne(), down);
     bench.expect(await node.claim(1)).toMatchObject([{ failures: 0, lastError: 'down' }]);
   });
 
-  it('counts from the first of a row, through releases and through retries that say so too', async () => {
+  it('outageMs counts from the first snooze of an outage, across releases and retries marked as an outage', async () => {
     const hours = await hoursAfter([down, down, { outcome: 'released' }, { ...down, outcome: 'retried' }]);
     bench.expect(hours).toEqual([1, 2, 3, 4]);
   });
 
-  it('begins anew after any other snooze or retry', async () => {
+  it('outageMs is reset by a snooze or a retry that is not marked as an outage', async () => {
     const other = { outcome: 'retried', delayMs: 0, error: 'other' } as const;
     const hours = await hoursAfter([down, { outcome: 'snoozed', delayMs: 0 }, down, other, down]);
     bench.expect(hours).toEqual([1, undefined, 1, undefined, 1]);
   });
 }
 
-/** How jobs ended, for those who await them. */
+/** Registers the cases for `ended`, which reports outcomes to callers that wait for the result of a job. */
 export function describeEnded(bench: ContractBench): void {
   const { it } = bench.runner;
 
-  /** As the answer has it, in the order of the ids. */
+  /** Sorts the ended jobs into the order of `ids`, because a store may return them in any order. */
   const inOrder = (ended: readonly EndedJob[], ids: readonly string[]): (EndedJob | undefined)[] =>
     ids.map((id) => ended.find((job) => job.id === id));
 
-  it('tells how each job ended, which are nowhere, and nothing of live ones', async () => {
+  it('ended returns the outcome of ended jobs, lists missing jobs as absent, and leaves out live jobs', async () => {
     const node = await bench.node();
     const succeeded = await node.claimOne();
     await node.settle(succeeded, { outcome: 'succeeded', result: '{"a":[null,1]}' });
@@ -278,7 +285,7 @@ export function describeEnded(bench: ContractBench): void {
     }
   });
 
-  it('takes a job that was redriven for live again', async () => {
+  it('ended treats a redriven job as live', async () => {
     const node = await bench.node();
     const job = await node.claimOne();
     await node.settle(job, { outcome: 'failed', error: 'no' });
@@ -286,7 +293,7 @@ export function describeEnded(bench: ContractBench): void {
     bench.expect(await bench.store.ended([job.id])).toEqual({ ended: [], absent: [], postponed: [] });
   });
 
-  it('finds everywhere what an id that was made by a wrong clock hides', async () => {
+  it('ended with "everywhere" finds a job whose id comes from a wrong clock', async () => {
     const node = await bench.node();
     const id = 'e1000000-0000-7000-8000-' + uuidv7().slice(-12);
     await node.inserted({ id });

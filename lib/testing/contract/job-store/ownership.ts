@@ -1,12 +1,15 @@
+/**
+ * Contract cases for who owns a claim: buckets, restarts under the same node id, lost replies and cancellation.
+ * `describeJobCases` registers them.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { BucketRef, BucketStatus } from '../../../store/membership.js';
 import { type ContractBench, noticesOf } from './subject.js';
 
-/** Who owns a claim: buckets, restarts under the same id, lost replies, cancellation. */
 export function describeOwnership(bench: ContractBench): void {
   const { it } = bench.runner;
 
-  it('gives every registration an epoch of its own', async () => {
+  it('a node that registers again under the same id gets a higher epoch', async () => {
     const { ref } = await bench.node('returning-node');
     await bench.store.removeNode(ref);
     const again = await bench.node('returning-node');
@@ -14,7 +17,7 @@ export function describeOwnership(bench: ContractBench): void {
     await bench.store.setNodeState(again.ref, 'draining');
   });
 
-  it('tells a bucket that it is deposed: it claims nothing', async () => {
+  it('a completing bucket claims nothing, and a deleted bucket is reported as no longer owned', async () => {
     const node = await bench.node();
     await node.inserted();
     bench.expect(await bench.store.setBucketStatus(node.bucket, 'active', 'completing')).toBe(true);
@@ -23,7 +26,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(await node.exchange({ want: 5 })).toMatchObject({ owned: false, claimed: [] });
   });
 
-  it('takes back what an older epoch held, for one crash each, within the budget', async () => {
+  it('rescueOwn counts one crash for a job of an earlier epoch, and dead-letters the job after too many crashes', async () => {
     const id = 'crashing-node';
     const { bucket } = await bench.node(id);
     let node = await bench.nodeIn(bucket.lane, id);
@@ -53,7 +56,7 @@ export function describeOwnership(bench: ContractBench): void {
   });
 
   bench.itWithMethod('deleteBucket')(
-    'takes back what runs in a bucket that does not exist, and nothing else',
+    'rescueOrphans rescues only the running jobs whose bucket no longer exists',
     async () => {
       const node = await bench.node();
       const other = await bench.node();
@@ -82,7 +85,7 @@ export function describeOwnership(bench: ContractBench): void {
     },
   );
 
-  it('claims what crashed twice only when asked, and one at a time', async () => {
+  it('a job that has crashed twice is claimed only with "suspect", and only one at a time', async () => {
     const id = 'poisoned-node';
     const { bucket } = await bench.node(id);
     let node = await bench.nodeIn(bucket.lane, id);
@@ -103,7 +106,7 @@ export function describeOwnership(bench: ContractBench): void {
     });
   });
 
-  it('keeps the last word of a late worker, once', async () => {
+  it('recordLate stores only the first late outcome of a rescued claim', async () => {
     const node = await bench.node('late-node');
     const job = await node.claimOne();
     const next = await bench.nodeIn(node.bucket.lane, 'late-node');
@@ -118,7 +121,7 @@ export function describeOwnership(bench: ContractBench): void {
       ]);
   });
 
-  it('keeps what a body had to say that went on after its timeout, retried or failed for good', async () => {
+  it('recordLate stores the outcome of a handler that finished after its timeout, for a retried or a failed job', async () => {
     const node = await bench.node();
     const first = await node.claimOne();
     const late = { jobId: first.id, outcome: 'succeeded' as const };
@@ -126,7 +129,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(await bench.store.recordLate({ ...late, claimSeq: first.claimSeq })).toBe(true);
     bench.expect(await bench.store.recordLate({ ...late, claimSeq: first.claimSeq })).toBe(false);
     const [last] = await node.claim();
-    if (!last) throw new Error('the retry is due');
+    if (!last) throw new Error('Expected the retried job to be claimed again.');
     bench.expect(await bench.store.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(false);
     await node.settle(last, { outcome: 'failed', error: 'timeout' });
     bench.expect(await bench.store.recordLate({ ...late, claimSeq: last.claimSeq })).toBe(true);
@@ -141,12 +144,12 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(await bench.store.executions(first.id)).toMatchObject(both);
   });
 
-  it('finds after a lost reply what was claimed and what was recorded', async () => {
+  it('reconcile reports orphaned claims, recorded outcomes and lost claims after a lost reply', async () => {
     const node = await bench.node();
     const claims = [];
     for (let count = 0; count < 5; count += 1) claims.push(await node.claimOne());
     const [done, retried, dropped, gone, stray] = claims as [(typeof claims)[0], ...typeof claims];
-    if (!retried || !dropped || !gone || !stray) throw new Error('five jobs were claimed');
+    if (!retried || !dropped || !gone || !stray) throw new Error('Expected five jobs to be claimed.');
     await node.settle(done, { outcome: 'succeeded' });
     await node.settle(retried, { outcome: 'retried', error: 'e', delayMs: 60_000 });
     await node.settle(dropped, { outcome: 'succeeded', drop: true });
@@ -166,7 +169,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(known).toEqual({ strays: [], recorded: [], lost: [], deposed: [] });
   });
 
-  it('keeps a bucket that holds a job, under the status that it has', async () => {
+  it('a bucket cannot be deleted while it holds a job', async () => {
     const node = await bench.node();
     const job = await node.claimOne();
     bench.expect(await bench.store.setBucketStatus(node.bucket, 'active', 'completing')).toBe(true);
@@ -177,7 +180,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(await remove()).toBe(true);
   });
 
-  it('lets each step of a bucket be repeated, because an answer may be lost, but no other one', async () => {
+  it('setBucketStatus accepts a repeat of the last status change, and rejects a change from an outdated status', async () => {
     const { bucket } = await bench.node();
     const move = (...[from, to]: [BucketStatus, BucketStatus]): Promise<boolean> =>
       bench.store.setBucketStatus(bucket, from, to);
@@ -193,7 +196,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(await move('active', 'completing')).toBe(false);
   });
 
-  it('opens one bucket under one id, however often it is asked', async () => {
+  it('openBucket returns the same bucket when a node repeats an id, and rejects that id from another node', async () => {
     const node = await bench.node();
     const lane = `lane-${uuidv7()}`;
     const id = uuidv7();
@@ -208,7 +211,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(theirs).toBe(undefined);
   });
 
-  it('says which process has the id of a node now, and opens no bucket for the one that had it', async () => {
+  it('openBucket rejects a superseded node with NODE_DEPOSED, and names the host that took over its id', async () => {
     const { ref } = await bench.node('taken-node');
     await bench.node('taken-node');
     const refused = await bench.store.openBucket(ref, 'taken').catch((error: unknown) => error);
@@ -216,7 +219,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(typeof (refused as { by?: { host?: unknown } }).by?.host).toBe('string');
   });
 
-  it('names deposed buckets in a reconcile', async () => {
+  it('reconcile lists the buckets of a superseded node', async () => {
     const node = await bench.node('deposed-node');
     const job = await node.claimOne();
     await bench.store.rescueOwn((await bench.nodeIn(node.bucket.lane, 'deposed-node')).ref, 3);
@@ -224,7 +227,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(answer).toEqual({ strays: [], recorded: [], lost: [job.id], deposed: [node.bucket.id] });
   });
 
-  it('cancels a pending job at once', async () => {
+  it('cancel ends a pending job immediately', async () => {
     const node = await bench.node();
     const { id } = await node.inserted();
     const identity = { lane: node.bucket.lane, name: 'contract.job' };
@@ -237,7 +240,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(await bench.store.executions(id)).toEqual([]);
   });
 
-  it('cuts off a running job and leaves its owner a notice', async () => {
+  it('cancel ends the claim of a running job, and leaves a notice for its node', async () => {
     const node = await bench.node();
     const { id, claimSeq } = await node.claimOne();
     bench
@@ -252,7 +255,7 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(await bench.store.executions(id)).toMatchObject([{ outcome: 'canceled', claimSeq }]);
   });
 
-  it('does not redrive while a live job holds the business key', async () => {
+  it('redrive rejects a job while a live job holds its business key', async () => {
     const node = await bench.node();
     const businessKey = node.bucket.id;
     const failed = await node.claimOne({ businessKey });

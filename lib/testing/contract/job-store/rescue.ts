@@ -1,3 +1,7 @@
+/**
+ * Contract cases for dead nodes: how other nodes rescue their jobs, and how a node that was wrongly declared dead
+ * registers again. `describeJobCases` registers them.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { ClaimedJob } from '../../../store/exchange.js';
 import type { ControlPlace } from '../../../store/job-control.js';
@@ -6,19 +10,19 @@ import { realTime, sleep } from '../../../support/timing/clock.js';
 import type { JobParts } from './job-parts.js';
 import { type ContractBench, ContractNode } from './subject.js';
 
-/** Longer than the suite takes: by the clock alone, no node of it is ever past the grace. */
+/** The grace period is longer than the whole suite takes, so a node only exceeds it when a case moves the clock. */
 const GRACE_MS = 3_600_000;
 const MINUTE_MS = 60_000;
 const PAST_GRACE_MS = GRACE_MS + MINUTE_MS;
 
-/** Thrown to have a transaction rolled back. */
-const ROLLBACK = new Error('rolled back by the contract suite');
+/** A case throws this error to roll back its transaction. */
+const ROLLBACK = new Error('The contract suite rolls this transaction back.');
 
-/** Nodes that stop, those who take their work back, and nodes that come back themselves. */
 export function describeRescue(bench: ContractBench): void {
   const { it } = bench.runner;
 
-  // What is left of nodes that are gone would be in the way of those who look for lanes that nobody serves.
+  // Cancel the pending jobs that the dead nodes left behind. Under `describeJobStoreContract` all cases share one
+  // store, and these jobs would disturb the cases that search for lanes without a node.
   bench.runner.afterAll(async () => {
     if (!bench.isReleased) return;
     let place: ControlPlace | undefined;
@@ -27,7 +31,7 @@ export function describeRescue(bench: ContractBench): void {
     } while (place);
   });
 
-  /** Other tests leave nodes behind that are past the grace as well. */
+  /** Calls `rescueLost`. The report can include nodes of earlier cases, which are also past the grace period. */
   const rescue = (node: NodeRef, budget = 3, store: JobParts = bench.store): Promise<LostReport> =>
     store.rescueLost({ node, graceMs: GRACE_MS, maxCrashRedeliveries: budget });
   const drainedOf = ({ drained }: LostReport, { bucket }: ContractNode): LostReport['drained'] =>
@@ -46,7 +50,7 @@ export function describeRescue(bench: ContractBench): void {
       bench.expect(await bench.store.executions(id)).toMatchObject([{ outcome: 'crashed' }]);
     }
   };
-  /** Keeps the row of a job from everybody while `work` lasts, and gives it back as it was. */
+  /** Locks the row of a job in a transaction while `work` runs, and then rolls back, so the job is unchanged. */
   const holding = async (job: ClaimedJob, work: () => Promise<void>): Promise<void> => {
     const held = bench.transaction(async (transaction) => {
       const settlement = { id: job.id, claimSeq: job.claimSeq, outcome: 'succeeded' as const };
@@ -59,7 +63,7 @@ export function describeRescue(bench: ContractBench): void {
     });
   };
 
-  it('leaves nodes within the grace alone, whatever they hold', async () => {
+  it('rescueLost leaves a node and its jobs alone during the grace period', async () => {
     const node = await bench.node();
     const [job] = await claimed(node, 1);
     await bench.later(GRACE_MS - MINUTE_MS, async () => {
@@ -71,14 +75,14 @@ export function describeRescue(bench: ContractBench): void {
       bench.expect(await bench.store.get(job?.id ?? '')).toMatchObject({ status: 'running', crashes: 0 });
       bench.expect((await beat(node.ref)).alive).toBe(true);
     });
-    // That was a heartbeat: by now it would be past the grace without it.
+    // The heartbeat above restarted the grace period. Without that heartbeat, the node would be declared dead here.
     await bench.later(PAST_GRACE_MS, async () => {
       bench.expect(isDeadIn(await rescue((await bench.node()).ref), node)).toBe(false);
       bench.expect((await node.exchange({ want: 0 })).owned).toBe(true);
     });
   });
 
-  it('takes back what a node past the grace holds, for one crash each, and forgets the node', async () => {
+  it('rescueLost removes a node after the grace period, and counts one crash for each of its running jobs', async () => {
     const node = await bench.node();
     const jobs = await claimed(node, 3);
     const waiting = await node.inserted();
@@ -101,16 +105,16 @@ export function describeRescue(bench: ContractBench): void {
       bench
         .expect(await bench.store.executions(first?.id ?? ''))
         .toMatchObject([{ node: node.ref.id, claimSeq: first?.claimSeq, error }]);
-      // The first redelivery is at once.
+      // After a first crash, a job is due again without a delay.
       const ids = (await heir.claim()).map((job) => job.id).sort();
       bench.expect(ids).toEqual([...jobs, waiting].map((job) => job.id).sort());
     });
   });
 
-  it('tells a node that only seemed dead, and takes nothing from it but its last word', async () => {
+  it('a node that was wrongly declared dead cannot claim or settle, but can record a late outcome', async () => {
     const node = await bench.node();
     const [job] = await claimed(node, 1);
-    if (!job) throw new Error('the job is due');
+    if (!job) throw new Error('Expected the inserted job to be claimed.');
     await bench.later(PAST_GRACE_MS, async () => {
       await rescue((await bench.node()).ref);
       bench.expect((await beat(node.ref)).alive).toBe(false);
@@ -125,7 +129,7 @@ export function describeRescue(bench: ContractBench): void {
     });
   });
 
-  it('declares nobody dead without a grace, but takes back what no node owns', async () => {
+  it('rescueLost without graceMs declares no node dead, but rescues the jobs of a removed node', async () => {
     const [silent, left] = [await bench.node(), await bench.node()];
     const [kept] = await claimed(silent, 1);
     const jobs = await claimed(left, 2);
@@ -141,7 +145,7 @@ export function describeRescue(bench: ContractBench): void {
     });
   });
 
-  it('is done once, however many nodes do it at the same time', async () => {
+  it('a dead node is rescued only once when several nodes call rescueLost at the same time', async () => {
     const node = await bench.node();
     const jobs = await claimed(node, 60);
     await bench.withPeer(async (peer) => {
@@ -158,7 +162,7 @@ export function describeRescue(bench: ContractBench): void {
     await expectCharged(jobs);
   });
 
-  it('judges a node by its own grace, where that is longer', async () => {
+  it('rescueLost uses the grace period that a node has registered, if that period is longer', async () => {
     const node = await bench.node();
     const ref = await bench.store.registerNode({ ...registrationOf(uuidv7()), graceMs: 10 * PAST_GRACE_MS });
     await bench.later(PAST_GRACE_MS, async () => {
@@ -169,7 +173,7 @@ export function describeRescue(bench: ContractBench): void {
     await bench.store.removeNode(ref);
   });
 
-  it('moves what is over the crash budget to the dead letter, and starts the job of its failure handler', async () => {
+  it('rescueLost dead-letters a job that exceeds maxCrashRedeliveries, and inserts the job of its failure handler', async () => {
     const name = `contract.doomed.${uuidv7()}`;
     const handlerLane = `lane-${uuidv7()}`;
     const node = await bench.node();
@@ -205,7 +209,8 @@ export function describeRescue(bench: ContractBench): void {
         bench.expect(job).toMatchObject({ status: 'failed', ...counts });
         bench.expect(job?.error?.includes('the budget is 0 redeliveries')).toBe(true);
       }
-      // In the lane of the handler, whether or not the node that rescued has it; of the other job there is no handler.
+      // The failure handler's job goes to the handler's lane, even if the rescuing node does not serve that lane. The
+      // job `other` has no failure handler, so it gets no such job.
       const found = await bench.store.find({ parentId: doomed.id }, { limit: 10 });
       bench
         .expect(found.jobs)
@@ -217,19 +222,19 @@ export function describeRescue(bench: ContractBench): void {
   });
 
   bench.itWithSql(
-    'goes on past a row that a transaction holds; one node comes back for it, after a while',
+    'rescueLost skips a job that a transaction has locked, and rescues it in a later call',
     async () => {
       const node = await bench.node();
       const jobs = await claimed(node, 4);
       const [held, ...others] = jobs;
-      if (!held) throw new Error('four jobs were claimed');
+      if (!held) throw new Error('Expected four jobs to be claimed.');
       await holding(held, () =>
         bench.later(PAST_GRACE_MS, async () => {
           const [first, second] = [(await bench.node()).ref, (await bench.node()).ref];
           const drained = drainedOf(await rescue(first), node);
           bench.expect(drained).toMatchObject([{ recovered: 3, failed: 0, stuck: [held.id] }]);
           await expectCharged(others);
-          // It was tried a moment ago: nobody is sent there.
+          // A rescue of this bucket was tried a moment ago, so no node is asked to try again yet.
           for (const watcher of [first, second]) {
             bench.expect((await beat(watcher)).lost).toBe(false);
             bench.expect(drainedOf(await rescue(watcher), node)).toEqual([]);
@@ -248,18 +253,19 @@ export function describeRescue(bench: ContractBench): void {
   );
 
   bench.itWithSql(
-    'finishes what a drainer left that died in the middle, charging each claim once',
+    'rescueLost finishes a rescue that another node left incomplete, and counts each crash once',
     async () => {
       const node = await bench.node();
       const jobs = await claimed(node, 4);
       const [held, other] = jobs;
-      if (!held || !other) throw new Error('four jobs were claimed');
+      if (!held || !other) throw new Error('Expected four jobs to be claimed.');
       await bench.withPeer(async (peer) => {
         await holding(held, () =>
           bench.later(PAST_GRACE_MS, async () => {
             const draining = rescue((await bench.node()).ref, 3, peer).catch(() => undefined);
             while ((await bench.store.get(other.id))?.status === 'running') await aMoment();
-            // Before it comes to the row that it waits for.
+            // Close the rescuer's connection before it can rescue the locked job. This simulates a crash during a
+            // rescue.
             await peer.close();
             await draining;
           }, [peer]),
@@ -275,13 +281,13 @@ export function describeRescue(bench: ContractBench): void {
     },
   );
 
-  it('ends between two steps when it is called off; what is left is found by the next', async () => {
+  it('an aborted rescueLost rejects with the abort reason, and the next call rescues the jobs', async () => {
     const node = await bench.node();
     const jobs = await claimed(node, 2);
     await bench.later(PAST_GRACE_MS, async () => {
       const { ref } = await bench.node();
       const request = { node: ref, graceMs: GRACE_MS, maxCrashRedeliveries: 3 };
-      const reason = new Error('called off by the contract suite');
+      const reason = new Error('The contract suite aborts this rescue.');
       const told = await bench.store
         .rescueLost(request, AbortSignal.abort(reason))
         .catch((error: unknown) => error);
@@ -292,7 +298,7 @@ export function describeRescue(bench: ContractBench): void {
     await expectCharged(jobs);
   });
 
-  it('gives a node that was declared dead its id back under a later epoch, as often as it asks', async () => {
+  it('returnNode gives a node that was declared dead its id back with a higher epoch, and can be repeated', async () => {
     const registration = registrationOf(`node-${uuidv7()}`, 'p1');
     const lane = `lane-${uuidv7()}`;
     const ref = await bench.store.registerNode(registration);
@@ -303,10 +309,11 @@ export function describeRescue(bench: ContractBench): void {
       const again = await bench.store.returnNode(registration);
       bench.expect(again?.id).toBe(ref.id);
       bench.expect(Number(again?.epoch) > Number(ref.epoch)).toBe(true);
-      // The reply may have been lost.
+      // A repeated call must return the same result, because the first reply may have been lost.
       bench.expect(await bench.store.returnNode(registration)).toEqual(again);
       bench.expect((await beat(ref)).alive).toBe(false);
-      if (!again) throw new Error('nobody else has the id');
+      if (!again)
+        throw new Error('Expected returnNode to succeed, because no other process has the node id.');
       bench.expect((await beat(again)).alive).toBe(true);
       const next = new ContractNode(bench.store, again, await bench.store.openBucket(again, lane));
       bench.expect(await node.exchange({ want: 1 })).toMatchObject({ owned: false, claimed: [] });
@@ -314,13 +321,13 @@ export function describeRescue(bench: ContractBench): void {
     });
   });
 
-  it('never takes an id from the process that has it by now', async () => {
+  it('returnNode does not take a node id from another process that has registered it since', async () => {
     const id = `node-${uuidv7()}`;
     const first = await bench.store.registerNode(registrationOf(id, 'p1'));
     await bench.store.removeNode(first);
     const second = await bench.store.registerNode(registrationOf(id, 'p2'));
     bench.expect(await bench.store.returnNode(registrationOf(id, 'p1'))).toBe(undefined);
-    // The same host and pid prove nothing.
+    // A matching host and pid do not prove that the caller is the same process.
     bench.expect(await bench.store.returnNode(registrationOf(id))).toBe(undefined);
     const [view, ...others] = (await bench.store.nodes()).filter((found) => found.id === id);
     bench.expect(others).toEqual([]);

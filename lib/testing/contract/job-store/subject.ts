@@ -1,3 +1,7 @@
+/**
+ * Defines the store under test for `describeJobStoreContract`, and the helpers with which the job cases create nodes,
+ * jobs and claims. `describeStoreContract` uses the same helpers.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { BucketRef, NodeRef, Notice } from '../../../store/membership.js';
 import type { ClaimedJob, ClaimRef, ExchangeRequest, Settlement } from '../../../store/exchange.js';
@@ -7,22 +11,23 @@ import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { ContractRunner } from '../contract-runner.js';
 import type { JobParts } from './job-parts.js';
 
-/** An implementation of {@link JobStore} to examine, opened, on a database that nothing else uses. */
+/** The {@link JobStore} to test. The store must be open, and nothing else may use its database. */
 export interface JobStoreSubject {
   readonly store: JobStore;
-  /** Runs `work` in a transaction of the application: commits when it resolves, rolls back when it rejects. */
+  /** Runs `work` in an application transaction. Commits when `work` resolves, and rolls back when `work` rejects. */
   transaction<T>(work: (transaction: StoreTransaction) => Promise<T>): Promise<T>;
-  /** Deletes a bucket behind the store's back, as a careless hand would; what runs in it stays. */
+  /** Deletes a bucket directly in the database, without using the store. The jobs in the bucket must stay `running`. */
   deleteBucket(id: string): Promise<void>;
-  /** Opens the store a second time, on the same data, as another process does. The suite closes what it gets. */
+  /** Opens a second store on the same data, as another process would. The suite closes the returned store. */
   peer(): Promise<JobStore>;
-  /** Called once at the end; closes the store too. */
+  /** Cleans up after the last case. The suite calls this method once, and the method must also close `store`. */
   close(): Promise<void>;
 }
 
+/** Returns only the fields that identify a claim: the job id and `claimSeq`. */
 export const keyOf = ({ id, claimSeq }: ClaimRef): ClaimRef => ({ id, claimSeq });
 
-/** The methods that the cases need of a `JobStore` or of a `Store`. */
+/** The store and the helper methods that the job cases need, whether they test a `JobStore` or a `Store`. */
 interface JobCaseSubject {
   readonly store: JobParts;
   transaction<T>(work: (transaction: unknown) => Promise<T>): Promise<T>;
@@ -31,15 +36,18 @@ interface JobCaseSubject {
 }
 
 type JobFeature = 'claimAhead' | 'concurrentExchanges' | 'outages';
-/** Every subject of `describeJobStoreContract` has these methods, or a default for them. */
+/** Methods that a `Store` or its subject may lack. Under `describeJobStoreContract`, their cases always run. */
 type JobMethod = 'insertClaimed' | 'probe' | 'foreign' | 'deleteBucket' | 'transactions';
 
-/** The suite that runs the cases: `describeJobStoreContract` has a `JobStore`, and `describeStoreContract` knows what its store lacks. */
+/**
+ * Identifies the suite that runs the cases. `describeJobStoreContract` provides a full `JobStore` (`released`), and
+ * `describeStoreContract` provides a check for the capabilities of its store (`has`).
+ */
 type JobCaseSuite =
   | { readonly released: () => JobStoreSubject }
   | { readonly has: (capability: JobFeature | JobMethod) => boolean };
 
-/** Short words for the suite's tests. Every test works in a lane and on a node of its own. */
+/** Provides the helpers for the job cases. Each case uses its own lane and node, so cases can share one store. */
 export class ContractBench {
   constructor(
     readonly runner: ContractRunner,
@@ -56,7 +64,9 @@ export class ContractBench {
     return 'released' in this.suite;
   }
 
-  /** The store with its methods for SQL transactions and partitions. */
+  /**
+   * The full `JobStore`, with its methods for SQL transactions and partitions. Throws under `describeStoreContract`.
+   */
   get sqlStore(): JobStore {
     return this.#released.store;
   }
@@ -66,7 +76,7 @@ export class ContractBench {
     return this.suite.released();
   }
 
-  /** An `it` for cases that need `sqlStore` or `transaction`. */
+  /** An `it` for cases that need `sqlStore` or `transaction`. It registers nothing under `describeStoreContract`. */
   get itWithSql(): ContractRunner['it'] {
     return this.isReleased ? this.runner.it : () => undefined;
   }
@@ -75,7 +85,7 @@ export class ContractBench {
     return this.#released.transaction(work);
   }
 
-  /** As `transaction`, for any store: the case may only pass the transaction on. */
+  /** Runs `work` in a transaction of any kind of store. The case may only pass the transaction on to the store. */
   opaqueTransaction<T>(work: (transaction: unknown) => Promise<T>): Promise<T> {
     return this.current().transaction(work);
   }
@@ -84,7 +94,7 @@ export class ContractBench {
     return this.current().deleteBucket(id);
   }
 
-  /** For the time of `work`, which may close it itself. */
+  /** Opens a second store for the duration of `work`, and closes it afterwards. `work` may close that store earlier. */
   async withPeer(work: (peer: JobParts) => Promise<void>): Promise<void> {
     const peer = await this.current().peer();
     try {
@@ -99,8 +109,9 @@ export class ContractBench {
   }
 
   /**
-   * An `it` for what only stores that declare a feature must do. Under `describeJobStoreContract` the store does not exist yet, so other
-   * stores pass instead of skipping.
+   * Returns an `it` for cases that apply only to stores with the given feature. Under `describeJobStoreContract`, the
+   * store does not exist yet when the cases are registered. For a store without the feature, the cases therefore pass
+   * instead of being skipped.
    */
   itWith(feature: JobFeature): ContractRunner['it'] {
     if ('has' in this.suite) return this.suite.has(feature) ? this.runner.it : () => undefined;
@@ -110,12 +121,12 @@ export class ContractBench {
       });
   }
 
-  /** An `it` for a method that a `Store` or its subject may lack. */
+  /** Returns an `it` that registers nothing if the `Store` or its subject lacks the given method. */
   itWithMethod(method: JobMethod): ContractRunner['it'] {
     return 'has' in this.suite && !this.suite.has(method) ? () => undefined : this.runner.it;
   }
 
-  /** A node with one bucket, in a lane that nobody else uses. */
+  /** Registers a node with one bucket, in a new lane that no other case uses. */
   async node(id = `node-${uuidv7()}`): Promise<ContractNode> {
     return this.nodeIn(`lane-${uuidv7()}`, id);
   }
@@ -132,7 +143,7 @@ export class ContractBench {
     return new ContractNode(this.store, ref, await this.store.openBucket(ref, lane));
   }
 
-  /** Moves the store's clock, and those of peers, for the time of `work`. */
+  /** Moves the clocks of the store and of `peers` forward by `ms` while `work` runs. */
   async later<T>(ms: number, work: () => Promise<T>, peers: readonly JobParts[] = []): Promise<T> {
     const stores = [this.store, ...peers];
     for (const store of stores) store.travel(ms);
@@ -144,6 +155,7 @@ export class ContractBench {
   }
 }
 
+/** A simulated node with one bucket. It calls the store in the way that a worker does. */
 export class ContractNode {
   constructor(
     readonly store: JobParts,
@@ -151,7 +163,7 @@ export class ContractNode {
     readonly bucket: BucketRef,
   ) {}
 
-  /** A job in the node's lane. */
+  /** Builds a job for the node's lane, without inserting it. */
   job(overrides: Partial<NewJob> = {}): NewJob {
     return {
       id: uuidv7(),
@@ -191,7 +203,7 @@ export class ContractNode {
     return (await this.exchange({ want })).claimed;
   }
 
-  /** The process dies, and a new one under its id takes back what it held. */
+  /** Simulates a crash and a restart: a new process registers under the same node id and rescues the node's jobs. */
   async crash(): ReturnType<JobParts['rescueOwn']> {
     const row = { id: this.ref.id, host: 'contract', pid: 2, version: '1', lanes: [], handlers: [] };
     return this.store.rescueOwn(await this.store.registerNode(row), 3);
@@ -200,7 +212,7 @@ export class ContractNode {
   async claimOne(overrides: Partial<NewJob> = {}): Promise<ClaimedJob> {
     await this.inserted(overrides);
     const [job] = await this.claim(1);
-    if (!job) throw new Error('The job that was just inserted could not be claimed');
+    if (!job) throw new Error('The job that was just inserted could not be claimed.');
     return job;
   }
 
@@ -212,7 +224,7 @@ export class ContractNode {
   }
 }
 
-/** What a heartbeat of the node brings it. */
+/** Sends a heartbeat for the node, and returns the notices in the reply. */
 export async function noticesOf(store: JobParts, node: NodeRef): Promise<readonly Notice[]> {
   return (await store.beat({ node, graceMs: 3_600_000, running: 0, lagMs: 0 })).notices;
 }

@@ -1,47 +1,56 @@
+/**
+ * Contract cases for the store's maintenance methods: queries about due jobs that are not being claimed, the clock,
+ * partitions and retention. `describeJobCases` registers them.
+ */
 import type { RetentionReport, UnservedLane } from '../../../store/upkeep.js';
 import type { ContractBench } from './subject.js';
 
 const DAY_MS = 86_400_000;
 
-/** Questions about streams, partitions, retention. */
 export function describeUpkeep(bench: ContractBench): void {
   const { it } = bench.runner;
   const handlers = [{ name: 'contract.job', version: 1 }];
 
-  bench.itWithMethod('probe')('finds the oldest runnable job of a stream up to a place', async () => {
-    const node = await bench.node();
-    await node.inserted({ name: 'contract.other' });
-    const old = await node.inserted();
-    const claimed = await node.claimOne({ priority: 4 });
-    const streams = [{ priority: 2 as const, upTo: claimed.place }];
-    const answer = await bench.store.probe?.({ lane: node.bucket.lane, handlers, streams });
-    bench.expect(Object.keys(answer?.oldest ?? {})).toEqual(['2']);
-    bench.expect((answer?.tookMs ?? -1) >= 0).toBe(true);
-    const [job] = await node.claim();
-    bench.expect(job).toMatchObject({ id: old.id, place: answer?.oldest[2] });
-    bench
-      .expect((await bench.store.probe?.({ lane: node.bucket.lane, handlers, streams }))?.oldest)
-      .toEqual({});
-  });
+  bench.itWithMethod('probe')(
+    'probe finds the oldest runnable job of a lane and priority, up to a given position',
+    async () => {
+      const node = await bench.node();
+      await node.inserted({ name: 'contract.other' });
+      const old = await node.inserted();
+      const claimed = await node.claimOne({ priority: 4 });
+      const streams = [{ priority: 2 as const, upTo: claimed.place }];
+      const answer = await bench.store.probe?.({ lane: node.bucket.lane, handlers, streams });
+      bench.expect(Object.keys(answer?.oldest ?? {})).toEqual(['2']);
+      bench.expect((answer?.tookMs ?? -1) >= 0).toBe(true);
+      const [job] = await node.claim();
+      bench.expect(job).toMatchObject({ id: old.id, place: answer?.oldest[2] });
+      bench
+        .expect((await bench.store.probe?.({ lane: node.bucket.lane, handlers, streams }))?.oldest)
+        .toEqual({});
+    },
+  );
 
-  bench.itWithMethod('foreign')('names the jobs that stand in the way and where to go on', async () => {
-    const node = await bench.node();
-    await node.inserted({ name: 'contract.other' });
-    await node.inserted({ version: 7 });
-    const own = await node.inserted();
-    const [stream, ...others] =
-      (await bench.store.foreign?.({ lane: node.bucket.lane, handlers, floors: {} })) ?? [];
-    bench.expect(others).toEqual([]);
-    bench.expect(stream).toMatchObject({ priority: 2, foreign: 2, own: true, hidden: 0 });
-    bench.expect([...(stream?.names ?? [])].sort()).toEqual(['contract.job', 'contract.other']);
-    const { claimed } = await node.exchange({ want: 1, floors: { 2: stream?.resumeAt ?? '' } });
-    bench.expect(claimed.map(({ id, place }) => [id, place])).toEqual([[own.id, stream?.resumeAt]]);
-    bench
-      .expect(await bench.store.foreign?.({ lane: node.bucket.lane, handlers, floors: {} }))
-      .toMatchObject([{ foreign: 2, own: false }]);
-  });
+  bench.itWithMethod('foreign')(
+    'foreign reports the jobs that a node has no handler for, and the position at which to continue claiming',
+    async () => {
+      const node = await bench.node();
+      await node.inserted({ name: 'contract.other' });
+      await node.inserted({ version: 7 });
+      const own = await node.inserted();
+      const [stream, ...others] =
+        (await bench.store.foreign?.({ lane: node.bucket.lane, handlers, floors: {} })) ?? [];
+      bench.expect(others).toEqual([]);
+      bench.expect(stream).toMatchObject({ priority: 2, foreign: 2, own: true, hidden: 0 });
+      bench.expect([...(stream?.names ?? [])].sort()).toEqual(['contract.job', 'contract.other']);
+      const { claimed } = await node.exchange({ want: 1, floors: { 2: stream?.resumeAt ?? '' } });
+      bench.expect(claimed.map(({ id, place }) => [id, place])).toEqual([[own.id, stream?.resumeAt]]);
+      bench
+        .expect(await bench.store.foreign?.({ lane: node.bucket.lane, handlers, floors: {} }))
+        .toMatchObject([{ foreign: 2, own: false }]);
+    },
+  );
 
-  it('finds due jobs in lanes that no running node has', async () => {
+  it('unservedLanes lists the lanes that have due jobs but no running node', async () => {
     const served = await bench.node();
     await served.inserted();
     const lane = `${served.bucket.lane}-misspelt`;
@@ -65,7 +74,7 @@ export function describeUpkeep(bench: ContractBench): void {
     bench.expect((await mine()).length).toBe(2);
   });
 
-  it('tells its time, which travel moves', async () => {
+  it('now returns the time of the store, shifted by travel', async () => {
     const before = await bench.store.now();
     await bench.later(DAY_MS, async () => {
       const passedMs = (await bench.store.now()).getTime() - before.getTime();
@@ -74,39 +83,48 @@ export function describeUpkeep(bench: ContractBench): void {
     bench.expect((await bench.store.now()).getTime() - before.getTime() < 60_000).toBe(true);
   });
 
-  bench.itWithSql('knows its own database behind a transaction, and tells its time there', async () => {
-    await bench.transaction(async (transaction) => {
-      bench.expect(await bench.sqlStore.reachedBy(transaction)).toBe(true);
-    });
-    const now = Number(await bench.store.now());
-    const later = await bench.later(DAY_MS, () => bench.store.now());
-    bench.expect(Math.abs(Number(later) - now - DAY_MS) < 60_000).toBe(true);
-  });
+  bench.itWithSql(
+    'reachedBy is true for a transaction on the database of the store, and now still follows travel',
+    async () => {
+      await bench.transaction(async (transaction) => {
+        bench.expect(await bench.sqlStore.reachedBy(transaction)).toBe(true);
+      });
+      const now = Number(await bench.store.now());
+      const later = await bench.later(DAY_MS, () => bench.store.now());
+      bench.expect(Math.abs(Number(later) - now - DAY_MS) < 60_000).toBe(true);
+    },
+  );
 
-  bench.itWithSql('makes partitions ahead, from many callers at once', async () => {
-    const answers = await Promise.all([20, 20, 20].map((days) => bench.sqlStore.ensurePartitions(days)));
-    bench.expect(answers.every((ahead) => ahead >= 20)).toBe(true);
-  });
+  bench.itWithSql(
+    'ensurePartitions creates future partitions when several callers run it at the same time',
+    async () => {
+      const answers = await Promise.all([20, 20, 20].map((days) => bench.sqlStore.ensurePartitions(days)));
+      bench.expect(answers.every((ahead) => ahead >= 20)).toBe(true);
+    },
+  );
 
-  bench.itWithSql('records on a day that nobody prepared, after making it', async () => {
-    const node = await bench.node();
-    await node.inserted();
-    await bench.later(200 * DAY_MS, async () => {
-      const [job] = await node.claim();
-      if (!job) throw new Error('the job is due');
-      const kind = await node.settle(job, { outcome: 'succeeded' }).then(
-        () => 'recorded',
-        (error: unknown) => (error as { kind?: string }).kind,
-      );
-      if (kind !== 'recorded') {
-        bench.expect(kind).toBe('missing_partition');
-        await bench.sqlStore.ensurePartitions(0);
-        bench.expect((await node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
-      }
-    });
-  });
+  bench.itWithSql(
+    'an outcome is recorded on a day without a partition, at the latest after ensurePartitions',
+    async () => {
+      const node = await bench.node();
+      await node.inserted();
+      await bench.later(200 * DAY_MS, async () => {
+        const [job] = await node.claim();
+        if (!job) throw new Error('Expected the inserted job to be claimed.');
+        const kind = await node.settle(job, { outcome: 'succeeded' }).then(
+          () => 'recorded',
+          (error: unknown) => (error as { kind?: string }).kind,
+        );
+        if (kind !== 'recorded') {
+          bench.expect(kind).toBe('missing_partition');
+          await bench.sqlStore.ensurePartitions(0);
+          bench.expect((await node.settle(job, { outcome: 'succeeded' })).recorded).toEqual([job.id]);
+        }
+      });
+    },
+  );
 
-  it('forgets what is past its time and nothing else', async () => {
+  it('retain deletes only the history, dead letters and idempotency keys that have expired', async () => {
     const node = await bench.node();
     const large = JSON.stringify('y'.repeat(5_000));
     const done = await node.claimOne({
@@ -135,7 +153,7 @@ export function describeUpkeep(bench: ContractBench): void {
     if (bench.isReleased) await bench.sqlStore.ensurePartitions(14);
   });
 
-  it('forgets the oldest history when there is more than it may take, but none of today', async () => {
+  it('retain deletes the oldest history when historyBytes is exceeded, but keeps the history of today', async () => {
     const node = await bench.node();
     const ages = { historyMs: 7 * DAY_MS, executionMs: 7 * DAY_MS, deadLetterMs: 7 * DAY_MS };
     const old = await node.claimOne();

@@ -1,4 +1,4 @@
-/** What a store shows of a job while it runs: its state to those who watch, and its lines. */
+/** Contract cases for watching the state of a job and for storing its log lines. `describeJobCases` registers them. */
 import { uuidv7 } from 'uuidv7';
 import { InvalidOptionError } from '../../../errors/boot-errors.js';
 import type { StoredLogLine } from '../../../store/job-logs.js';
@@ -8,7 +8,7 @@ import { type ContractBench, keyOf } from './subject.js';
 export function describeWatched(bench: ContractBench): void {
   const { it } = bench.runner;
 
-  it('tells each change of a job since its mark, and its end with the last progress', async () => {
+  it('watched reports each change of a job since the given mark, and the end of the job with its last progress', async () => {
     const node = await bench.node();
     const job = await node.claimOne();
     const { id } = job;
@@ -31,7 +31,7 @@ export function describeWatched(bench: ContractBench): void {
     bench.expect(await look()).toMatchObject({ live: [], ended, absent: [] });
   });
 
-  it('answers for ids that are not watched as `ended` does', async () => {
+  it('watched reports only ended and absent jobs for ids that are not being watched', async () => {
     const node = await bench.node();
     const [pending, canceled, missing] = [await node.inserted(), await node.inserted(), uuidv7()];
     await bench.store.cancel(canceled.id);
@@ -63,7 +63,10 @@ function lineOf(jobId: string, number: number, rest: Partial<StoredLogLine> = {}
 }
 
 export function describeLogs(bench: ContractBench): void {
-  /** With the id of a live job. A `JobStore` that refuses lines, as the port does by default, passes. */
+  /**
+   * Registers a case that receives the id of a live job. Under `describeJobStoreContract`, the case also passes if the
+   * store rejects log lines with `InvalidOptionError`, which is the default behaviour of `JobStore`.
+   */
   const it = (name: string, body: (id: string) => Promise<void>): void =>
     bench.runner.it(name, async () => {
       const { id } = await (await bench.node()).inserted();
@@ -72,7 +75,7 @@ export function describeLogs(bench: ContractBench): void {
       });
     });
 
-  it('keeps each line once, in the order of claims and numbers, beyond the end of the job', async (id) => {
+  it('appendLogs stores each line once, ordered by claim and line number, and the lines outlast the end of the job', async (id) => {
     const early = [lineOf(id, 2), lineOf(id, 10, { level: 'warn', traceId: 'abc', message: `'"\\\n` })];
     const late = lineOf(id, 1, { claimSeq: '10', execution: 2 });
     await bench.store.appendLogs([late], ROOMY);
@@ -81,7 +84,7 @@ export function describeLogs(bench: ContractBench): void {
     bench.expect(await bench.store.logs(id)).toEqual([...early, late]);
   });
 
-  it('drops the oldest lines beyond either limit, and counts them in the gap of the next', async (id) => {
+  it('appendLogs drops the oldest lines above logLines or logBytes, and counts them in the gap of the next line', async (id) => {
     await bench.store.appendLogs([lineOf(id, 3, { gap: 2 }), lineOf(id, 4), lineOf(id, 5)], {
       ...ROOMY,
       logLines: 2,
@@ -91,7 +94,7 @@ export function describeLogs(bench: ContractBench): void {
     bench.expect(await bench.store.logs(id)).toEqual([lineOf(id, 6, { gap: 5 })]);
   });
 
-  it('deletes the lines of the given jobs only, and shows none without a job', async (id) => {
+  it('deleteLogs deletes only the lines of the given jobs, and logs returns no lines for an unknown job', async (id) => {
     const [other, missing] = [await (await bench.node()).inserted(), uuidv7()];
     await bench.store.appendLogs([lineOf(id, 1), lineOf(other.id, 1), lineOf(missing, 1)], ROOMY);
     await bench.store.deleteLogs([id]);

@@ -1,7 +1,10 @@
-/** Names the parts and methods that a store may leave out. The caller of `describeStoreContract` lists what its store lacks, and one case checks that list. */
+/**
+ * Lists the optional parts and methods of a store. The caller of `describeStoreContract` declares which of them its
+ * store lacks, and one case compares that declaration with the actual store.
+ */
 import type { StoreConnection } from '../../../store/store.js';
 
-/** The optional method of a subject that cases depend on. */
+/** The only optional method of `StoreSubject` that counts as a capability. */
 interface Subject {
   readonly deleteBucket?: unknown;
 }
@@ -56,7 +59,7 @@ const CHECKS = {
  */
 export type StoreCapability = keyof typeof CHECKS;
 
-/** Lists what a store does not have, sorted by name. */
+/** Returns the capabilities that the store or its subject lacks, sorted by name. */
 export function lackedBy(connection: StoreConnection, subject: Subject): StoreCapability[] {
   const checks: Record<StoreCapability, Check> = CHECKS;
   return (Object.keys(checks) as StoreCapability[])

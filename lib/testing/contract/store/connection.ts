@@ -1,4 +1,7 @@
-/** Cases for the connection itself: its life cycle, its migrations, and the optional methods that serve a worker. */
+/**
+ * Cases of `describeStoreContract` for the connection itself: its life cycle, its migrations, and the optional methods
+ * that a worker uses.
+ */
 import type { HeartbeatThread } from '../../../store/heartbeat-thread.js';
 import type { BeatAnswer } from '../../../store/membership.js';
 import type { RequestUse } from '../../../store/store.js';
@@ -9,7 +12,7 @@ import { type Cases, DAY_MS, errorOf, HOUR_MS, idsOf, isAbout, type Scene } from
 import { required } from './subject.js';
 
 export function describeLifeCycle({ it, itWith, expect }: Cases): void {
-  it('a new connection has a name, no jobs, and no nodes but those that have registered', async ({
+  it('a connection to an empty store has a name, no jobs, and only the nodes that have registered', async ({
     connection,
     node,
   }) => {
@@ -25,13 +28,16 @@ export function describeLifeCycle({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'succeeded', result: 1, node: peer.node.ref.id });
   });
 
-  it('several connections can open at once, and find the jobs that are there', async ({ node, opened }) => {
+  it('several connections can open at the same time, and each sees the existing jobs', async ({
+    node,
+    opened,
+  }) => {
     await node.inserted();
     const connections = await Promise.all([true, true, false].map((worker) => opened.connect({ worker })));
     expect(await Promise.all(connections.map(({ jobs }) => jobs.count({})))).toEqual([1, 1, 1]);
   });
 
-  it('close can be called twice, and leaves the jobs and the other connections as they are', async (scene) => {
+  it('close can be called repeatedly, and does not affect the jobs or other connections', async (scene) => {
     const { connection, node } = await scene.peer();
     const job = await node.inserted();
     await Promise.all([connection.close(), connection.close()]);
@@ -51,7 +57,7 @@ export function describeLifeCycle({ it, itWith, expect }: Cases): void {
   });
 
   itWith('migrations')(
-    'migrations count from 1, an opened store has them all, and migrating again keeps the jobs',
+    'migrations are numbered from 1 and all applied in an opened store, and migrating again keeps the jobs',
     async (scene) => {
       await scene.node.inserted();
       const migrations = required((await scene.opened.connectOnly()).migrations, 'migrations');
@@ -64,14 +70,17 @@ export function describeLifeCycle({ it, itWith, expect }: Cases): void {
     },
   );
 
-  itWith('migrations')('login names the role and the database before open', async ({ opened }) => {
-    const login = await (await opened.connectOnly()).migrations?.login();
-    expect([typeof login?.role, typeof login?.database, Array.isArray(login?.schemas)]).toEqual([
-      'string',
-      'string',
-      true,
-    ]);
-  });
+  itWith('migrations')(
+    'login returns the role and the database before the connection is opened',
+    async ({ opened }) => {
+      const login = await (await opened.connectOnly()).migrations?.login();
+      expect([typeof login?.role, typeof login?.database, Array.isArray(login?.schemas)]).toEqual([
+        'string',
+        'string',
+        true,
+      ]);
+    },
+  );
 }
 
 export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
@@ -96,7 +105,7 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
   });
 
   itWith('upkeep')(
-    'the tasks of upkeep can run on two nodes at once, and log no warning on a healthy store',
+    'the upkeep tasks can run on two nodes at the same time, and log no warning on a healthy store',
     async (scene) => {
       const warnings: string[] = [];
       const warn = (line: string): void => void warnings.push(line);
@@ -115,7 +124,7 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
   );
 
   itWith('heartbeatThread')(
-    'the heartbeat thread records a beat, and brings the notices of its node',
+    'the heartbeat thread records a heartbeat, and returns the notices for its node',
     async (scene) => {
       const { id, claimSeq } = await scene.node.claimOne();
       await scene.jobs.cancel(id);
@@ -129,10 +138,13 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
     },
   );
 
-  itWith('heartbeatThread')('fault keeps the message of an error of the heartbeat thread', async (scene) => {
-    const { message } = (await threadOf(scene)).fault({ message: 'the line is down' });
-    expect(message.includes('the line is down')).toBe(true);
-  });
+  itWith('heartbeatThread')(
+    'fault keeps the message of an error from the heartbeat thread',
+    async (scene) => {
+      const { message } = (await threadOf(scene)).fault({ message: 'the line is down' });
+      expect(message.includes('the line is down')).toBe(true);
+    },
+  );
 
   itWith('heartbeatThread')('the main thread can send a heartbeat in place of the thread', async (scene) => {
     const { nodes } = scene.connection;
@@ -158,7 +170,7 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
   );
 
   itWith('watchRequests')(
-    'watchRequests shows the request of a claim with its reply',
+    'watchRequests reports a claim request together with its reply',
     async ({ connection, node }) => {
       const answered: RequestUse[] = [];
       const replies: Promise<unknown>[] = [];
@@ -170,7 +182,7 @@ export function describeWorkerSupport({ it, itWith, expect }: Cases): void {
   );
 
   itWith('countConnections', 'coordinator')(
-    'countConnections counts those of a worker, within the limit of the server',
+    'countConnections counts the connections of a worker, and the count is within the limit of the server',
     async ({ connection, opened }) => {
       const coordinator = required(connection.coordinator?.(), 'a coordinator');
       opened.defer(() => coordinator.close());
@@ -192,7 +204,10 @@ async function threadOf({ connection }: Scene): Promise<HeartbeatThread> {
   return thread;
 }
 
-/** Resolves with the first answer. It rejects when the main thread would have to send the beat. */
+/**
+ * Sends a heartbeat from a worker thread, and resolves with the first reply. Rejects if the heartbeat would fall back
+ * to the main thread.
+ */
 function beatInThread(
   { node, opened }: Scene,
   program: HeartbeatThread,

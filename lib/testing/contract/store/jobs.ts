@@ -1,4 +1,7 @@
-/** Cases for jobs, the queue, nodes and locks that the released suites do not have. */
+/**
+ * Cases of `describeStoreContract` for jobs, the queue, nodes and locks. They add to the cases that released-cases.ts
+ * reuses from the suites for single parts, such as `describeJobStoreContract`.
+ */
 import { uuidv7 } from 'uuidv7';
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
 import { keyOf } from '../job-store/subject.js';
@@ -22,7 +25,7 @@ const HANDLES_FAILURES = {
 };
 
 export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
-  it('a claim has every attribute of the enqueue, also after a redrive', async ({
+  it('a claimed job has every attribute that it was inserted with, even after a redrive', async ({
     node,
     jobs,
     claimNext,
@@ -49,7 +52,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(await claimNext()).toMatchObject(expected);
   });
 
-  it('an exchange matches each id with its own claim, and not with that of another job', async (scene) => {
+  it('exchange rejects an outcome with a stale claimSeq, even if another job in the call has that claimSeq', async (scene) => {
     const { node } = scene;
     const stale = await node.claimOne();
     await node.settle(stale, { outcome: 'retried', error: 'no', delayMs: 0 });
@@ -61,7 +64,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect([answer.recorded, answer.lost.toSorted()]).toEqual([[], [stale.id, other.id]]);
   });
 
-  it('an exchange with "only" claims those jobs and their children, and no others', async ({ node }) => {
+  it('exchange with "only" claims just the listed jobs and their children', async ({ node }) => {
     const parent = await node.claimOne();
     await node.inserted();
     const [named, child] = [await node.inserted(), await node.inserted({ parent: keyOf(parent) })];
@@ -69,7 +72,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(idsOf(claimed)).toEqual([named.id, child.id]);
   });
 
-  it('a bucket of one priority claims no other', async ({ node, connection }) => {
+  it('a bucket for one priority does not claim jobs of another priority', async ({ node, connection }) => {
     await node.inserted({ priority: 4 });
     const low = await node.inserted({ priority: 1 });
     const bucket = await connection.nodes.openBucket(node.ref, LANE, 1);
@@ -77,7 +80,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
   });
 
   itWithout('foreign')(
-    'without foreign, a claim finds its job behind any number of jobs of other handlers',
+    'in a store without the method foreign, a claim finds its job behind 5,000 jobs that the node has no handler for',
     async ({ node, jobs }) => {
       await jobs.insert(Array.from({ length: 5_000 }, () => node.job({ name: 'other' })));
       const own = await node.inserted();
@@ -86,7 +89,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
   );
 
   itWith('buckets')(
-    'an exchange in a paused lane records outcomes, and claims nothing',
+    'exchange records outcomes but claims nothing in a paused lane',
     async ({ node, connection }) => {
       const job = await node.claimOne();
       await node.inserted();
@@ -96,7 +99,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     },
   );
 
-  it('insert rejects a whole call for a priority that every node of the lane has switched off', async ({
+  it('insert rejects the whole call if one job has a priority that every node of its lane has disabled', async ({
     node,
     jobs,
     connection,
@@ -109,7 +112,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(await jobs.count({})).toBe(0);
   });
 
-  it('a failure inserts the job of its failure handler once, in the lane of that handler', async ({
+  it('a failed job gets one job for its failure handler, in the lane of that handler', async ({
     node,
     jobs,
     connection,
@@ -127,7 +130,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     ]);
   });
 
-  it('forgetFailureHandlers forgets a handler only after no node has had it for so long', async (scene) => {
+  it('forgetFailureHandlers deletes a handler only after no node has had it for the given time', async (scene) => {
     const { nodes } = scene.connection;
     const ref = await nodes.registerNode(registrationOf(HANDLES_FAILURES));
     scene.travel(2 * DAY_MS);
@@ -180,7 +183,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
     expect(isAbout(views[1]?.heartbeatAgeMs, HOUR_MS)).toBe(true);
   });
 
-  it('setNodeState and removeNode ignore an earlier epoch of the id', async ({
+  it('setNodeState and removeNode ignore a call with an earlier epoch of the node', async ({
     connection: { nodes },
     node,
   }) => {
@@ -201,7 +204,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
   });
 
   itWith('buckets')(
-    'agreeOnPriorities leaves off only what every node of a lane has switched off',
+    'agreeOnPriorities disables only the priorities that every node of a lane has disabled',
     async ({ connection }) => {
       for (const [id, off] of [
         ['a', [0, 1]],
@@ -219,7 +222,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
   );
 
   itWith('schedules')(
-    'beat says when the next schedule is due',
+    'beat returns the time until the next schedule is due',
     async ({ connection, node, addSchedule }) => {
       const beat = () => connection.nodes.beat({ node: node.ref, graceMs: DAY_MS, running: 0, lagMs: 0 });
       expect((await beat()).scheduleInMs).toBe(undefined);
@@ -232,7 +235,7 @@ export function describeJobs({ it, itWith, itWithout, expect }: Cases): void {
 export function describeFencedLeases({ it, expect }: Cases): void {
   const leasesOf = (scene: Scene) => required(scene.connection.locks.fencedLeases?.(), 'fencedLeases');
 
-  it('acquire takes a free key only, also for the owner that holds it', async (scene) => {
+  it('acquire fails for a key that is held, even for the owner that holds it', async (scene) => {
     const leases = leasesOf(scene);
     expect(Number.isSafeInteger(await leases.acquire('key', 'a', HOUR_MS))).toBe(true);
     expect([await leases.acquire('key', 'a', HOUR_MS), await leases.acquire('key', 'b', HOUR_MS)]).toEqual([
@@ -241,7 +244,7 @@ export function describeFencedLeases({ it, expect }: Cases): void {
     ]);
   });
 
-  it('the token rises after a release and after an expiry, on any connection', async (scene) => {
+  it('the fencing token increases after a release and after an expiry, on any connection', async (scene) => {
     const [leases, others] = [leasesOf(scene), leasesOf(await scene.peer())];
     const first = (await leases.acquire('key', 'a', HOUR_MS)) ?? NaN;
     await leases.release('key', 'a');
@@ -251,7 +254,7 @@ export function describeFencedLeases({ it, expect }: Cases): void {
     expect([first < second, second < third]).toEqual([true, true]);
   });
 
-  it('one of many simultaneous callers acquires a key', async (scene) => {
+  it('only one of several simultaneous callers acquires a key', async (scene) => {
     const all = [leasesOf(scene), leasesOf(await scene.peer())];
     const tokens = await Promise.all(
       all.flatMap((leases) => [1, 2, 3, 4].map(() => leases.acquire('key', uuidv7(), HOUR_MS))),
@@ -259,7 +262,7 @@ export function describeFencedLeases({ it, expect }: Cases): void {
     expect(tokens.filter((token) => token !== undefined).length).toBe(1);
   });
 
-  it('renew and release work only for the owner, and only before the expiry', async (scene) => {
+  it('renew and release work only for the owner, and only before the lease expires', async (scene) => {
     const leases = leasesOf(scene);
     await leases.acquire('key', 'a', HOUR_MS);
     expect([await leases.renew('key', 'b', DAY_MS), await leases.release('key', 'b')]).toEqual([
@@ -278,7 +281,7 @@ export function describeFencedLeases({ it, expect }: Cases): void {
     expect([await leases.release('key', 'b'), await leases.release('key', 'b')]).toEqual([true, false]);
   });
 
-  it('keys are any strings, compared exactly, and apart from the leases of the engine', async (scene) => {
+  it('a lease key can be any string, is compared exactly, and does not collide with a key of tryLock', async (scene) => {
     await scene.connection.locks.tryLock('key', HOUR_MS, scene.node.ref);
     const long = 'x'.repeat(10_000);
     for (const key of ['key', 'KEY', 'key ', '$key.\0', '\uD800', '\uD801', `${long}a`, `${long}b`])

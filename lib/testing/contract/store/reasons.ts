@@ -1,4 +1,4 @@
-/** Cases for the facts behind `explain` and `diagnose`. */
+/** Cases of `describeStoreContract` for the `reasons` part, which supplies the data for `explain` and `diagnose`. */
 import { performance } from 'node:perf_hooks';
 import { uuidv7 } from 'uuidv7';
 import type { Examination, JobFacts } from '../../../store/reason-store.js';
@@ -13,11 +13,11 @@ async function factsOf({ reasons }: Scene, { id }: { readonly id: string }): Pro
 }
 
 export function describeJobFacts({ it, itWith, expect }: Cases): void {
-  it('job returns nothing for an unknown id', async ({ reasons }) => {
+  it('reasons.job returns undefined for an unknown id', async ({ reasons }) => {
     expect(await reasons.job(uuidv7())).toBe(undefined);
   });
 
-  it('job describes a due job, and counts the jobs of its lane that go before it', async (scene) => {
+  it('reasons.job describes a due job, and counts the jobs ahead of it in its lane', async (scene) => {
     const { node } = scene;
     for (const overrides of [{}, { priority: 0 }, { lane: 'other' }] as const) await node.inserted(overrides);
     const job = await node.inserted();
@@ -36,7 +36,7 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     expect(await scene.isIn(facts.now, 0)).toBe(true);
   });
 
-  it('job gives the last execution of a pending job, and the error of a failed one', async (scene) => {
+  it('reasons.job returns the last execution of a pending job, and the error of a failed job', async (scene) => {
     const failed = await scene.failOne('broken');
     const retried = await scene.node.claimOne();
     await scene.node.settle(retried, { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
@@ -45,14 +45,14 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     expect(await factsOf(scene, retried)).toMatchObject({ job: { failures: 1, error: 'no' }, lastExecution });
   });
 
-  it('job calls a running job orphaned when its node is no longer registered', async (scene) => {
+  it('reasons.job reports a running job as orphaned when its node is no longer registered', async (scene) => {
     const job = await scene.node.claimOne();
     expect((await factsOf(scene, job)).orphaned ?? false).toBe(false);
     await scene.connection.nodes.removeNode(scene.node.ref);
     expect((await factsOf(scene, job)).orphaned).toBe(true);
   });
 
-  it('job lists the nodes with their buckets, profile and vitals, and says which are silent', async (scene) => {
+  it('reasons.job lists the nodes with their buckets, profile and stats, and marks nodes without a recent heartbeat', async (scene) => {
     const profile = { versions: [1], slots: 5, lanes: [{ lane: LANE, concurrency: 5, reserved: 0 }] };
     scene.travel(HOUR_MS);
     const { node } = await scene.peer({ id: 'second', process: 'one', profile });
@@ -66,28 +66,31 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     ]);
   });
 
-  it('job names the last node that had the handler, when that node is gone', async (scene) => {
+  it('reasons.job names the last node that had the handler, after that node is removed', async (scene) => {
     const job = await scene.node.inserted();
     await scene.connection.nodes.removeNode(scene.node.ref);
     const lastHandlers = [{ name: JOB_NAME, node: scene.node.ref.id }];
     expect((await factsOf(scene, job)).cluster).toMatchObject({ nodes: [], lastHandlers });
   });
 
-  itWith('buckets')('job lists the paused lanes', async (scene) => {
+  itWith('buckets')('reasons.job lists the paused lanes', async (scene) => {
     await scene.connection.buckets?.pauseLane(LANE);
     expect((await factsOf(scene, await scene.node.inserted())).cluster.pausedLanes).toMatchObject([
       { lane: LANE },
     ]);
   });
 
-  itWith('steps')('job describes the wait of a job, and since when its signals count', async (scene) => {
-    const facts = await factsOf(scene, await jobAtWait(scene, { ...PAID, sinceMs: HOUR_MS }));
-    const job = { status: 'waiting', hasSteps: true, waitingFor: { reason: 'step' } };
-    expect(facts).toMatchObject({ job, steps: { records: [{ name: 'wait', failures: 0 }] } });
-    expect(await scene.isIn(facts.steps?.records[0]?.countsFromAt, -HOUR_MS)).toBe(true);
-  });
+  itWith('steps')(
+    'reasons.job describes the wait of a job, with the time from which signals count',
+    async (scene) => {
+      const facts = await factsOf(scene, await jobAtWait(scene, { ...PAID, sinceMs: HOUR_MS }));
+      const job = { status: 'waiting', hasSteps: true, waitingFor: { reason: 'step' } };
+      expect(facts).toMatchObject({ job, steps: { records: [{ name: 'wait', failures: 0 }] } });
+      expect(await scene.isIn(facts.steps?.records[0]?.countsFromAt, -HOUR_MS)).toBe(true);
+    },
+  );
 
-  itWith('steps')('job counts the batch that a parent waits for', async (scene) => {
+  itWith('steps')('reasons.job counts the jobs of the batch that a parent waits for', async (scene) => {
     const parent = await scene.node.claimOne();
     const { batchId: id, children } = await awaitChildren(scene, parent, 2);
     await scene.node.settle(await scene.claimNext(), { outcome: 'failed', error: 'no' });
@@ -95,7 +98,7 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
     expect((await factsOf(scene, parent)).steps).toMatchObject({ batch });
   });
 
-  itWith('steps')('job gives the error that began an undo', async (scene) => {
+  itWith('steps')('reasons.job returns the error that caused an undo', async (scene) => {
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('a', 1, { compensates: true })], undo: 'owed' });
     await scene.node.settle(job, { outcome: 'failed', error: 'no' });
@@ -106,7 +109,7 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
   });
 
   itWith('steps', 'limits')(
-    'job gives the limit that a job waits for, and the cycle that it is in',
+    'reasons.job returns the limit that a job waits for, and the cycle of waiting jobs that it is part of',
     async (scene) => {
       const { parentId, childId } = await makeCycle(scene);
       const { job, cycle } = await factsOf(scene, { id: childId });
@@ -119,12 +122,12 @@ export function describeJobFacts({ it, itWith, expect }: Cases): void {
 export function describeExamination({ it, itWith, expect }: Cases): void {
   const examine = ({ reasons }: Scene): Examination => required(reasons.examination, 'an examination');
 
-  it('schema finds nothing, and server nothing critical, on a store that has just been opened', async (scene) => {
+  it('a newly opened store has no schema findings and no critical server findings', async (scene) => {
     expect(await examine(scene).schema()).toEqual([]);
     expect((await examine(scene).server()).filter(({ severity }) => severity === 'critical')).toEqual([]);
   });
 
-  it('nodes lists a node that was declared dead as crashed for an hour, and never one that has finished its drain', async (scene) => {
+  it('examination.nodes lists a dead node as crashed for an hour, but never a node that finished its drain', async (scene) => {
     const { nodes } = scene.connection;
     const drained = await nodes.registerNode(registrationOf({ id: 'drained' }));
     await nodes.setNodeState(drained, 'draining');
@@ -142,7 +145,7 @@ export function describeExamination({ it, itWith, expect }: Cases): void {
     expect((await examine(scene).nodes()).crashed).toEqual([]);
   });
 
-  it('jobs groups the jobs that wait by name, version, lane and priority, with the oldest as the example', async (scene) => {
+  it('examination.jobs groups waiting jobs by name, version, lane and priority, with the oldest job as the example', async (scene) => {
     const { node } = scene;
     await node.claimOne();
     const [first] = [await node.inserted(), await node.inserted()];
@@ -154,7 +157,7 @@ export function describeExamination({ it, itWith, expect }: Cases): void {
     ]);
   });
 
-  it('jobs counts the failures of the last hour by name', async (scene) => {
+  it('examination.jobs counts the failures of the last hour by job name', async (scene) => {
     await scene.failOne();
     scene.travel(2 * HOUR_MS);
     await scene.failOne();
@@ -162,26 +165,29 @@ export function describeExamination({ it, itWith, expect }: Cases): void {
     expect((await examine(scene).jobs()).failed).toEqual([{ name: JOB_NAME, count: 2 }]);
   });
 
-  itWith('schedules')('jobs lists the broken schedules', async (scene) => {
+  itWith('schedules')('examination.jobs lists the broken schedules', async (scene) => {
     await scene.addSchedule('sound', HOUR_MS);
     const { id, revision } = await scene.addSchedule('broken', HOUR_MS);
     await scene.connection.schedules?.mark(id, revision, { kind: 'broken', fault: 'unreadable' });
     expect((await examine(scene).jobs()).brokenSchedules).toEqual([{ id, fault: 'unreadable' }]);
   });
 
-  itWith('limits')('jobs lists the paused limits and the blocked keys for which jobs wait', async (scene) => {
-    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'held' });
-    const [jobId] = await limited.insert(2, 'a');
-    await scene.node.settle(await limited.admitOne(), { outcome: 'failed', error: 'no' });
-    await scene.limits.change(LIMIT, { kind: 'pause' });
-    expect(await examine(scene).jobs()).toMatchObject({
-      waiting: [{ limited: true, cause: 'paused' }],
-      pausedLimits: [{ limit: LIMIT, count: 1 }],
-      blockedLines: [{ limit: LIMIT, key: 'a', jobId }],
-    });
-  });
+  itWith('limits')(
+    'examination.jobs lists the paused limits and the blocked keys that jobs wait for',
+    async (scene) => {
+      const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'held' });
+      const [jobId] = await limited.insert(2, 'a');
+      await scene.node.settle(await limited.admitOne(), { outcome: 'failed', error: 'no' });
+      await scene.limits.change(LIMIT, { kind: 'pause' });
+      expect(await examine(scene).jobs()).toMatchObject({
+        waiting: [{ limited: true, cause: 'paused' }],
+        pausedLimits: [{ limit: LIMIT, count: 1 }],
+        blockedLines: [{ limit: LIMIT, key: 'a', jobId }],
+      });
+    },
+  );
 
-  itWith('steps', 'limits')('jobs lists the jobs that wait for each other', async (scene) => {
+  itWith('steps', 'limits')('examination.jobs lists the jobs that wait for each other', async (scene) => {
     const { parentId, childId } = await makeCycle(scene);
     const { cycles } = await examine(scene).jobs();
     expect(cycles?.map((cycle) => cycle.map(({ jobId }) => jobId).sort())).toEqual([[parentId, childId]]);

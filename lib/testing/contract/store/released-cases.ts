@@ -1,4 +1,7 @@
-/** Runs the cases of the released suites on the parts of a `Store`. Cases that need the SQL methods of `JobStore` are left out. */
+/**
+ * Lets `describeStoreContract` reuse the cases of the suites for single parts, such as `describeJobStoreContract` and
+ * `describeLockStoreContract`. Cases that need the SQL methods of `JobStore` are left out.
+ */
 import { uuidv7 } from 'uuidv7';
 import { describeBucketCases } from '../bucket-store-contract.js';
 import { describeManners, describeMessages } from '../coordinator-contract.js';
@@ -61,7 +64,7 @@ function describeCoordinator(suite: StoreSuite): void {
     const { opened } = suite.current;
     const nodeId = uuidv7();
     const connection = await opened.connect({ nodeId });
-    // A store may send no messages while no other node is registered.
+    // Register the node, because a store is allowed to skip sending messages while no other node is registered.
     await connection.nodes.registerNode({
       id: nodeId,
       host: 'contract',

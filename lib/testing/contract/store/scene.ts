@@ -1,4 +1,7 @@
-/** Each case of `describeStoreContract` starts with a scene: one connection to an empty store, and one node with a bucket in `LANE`. */
+/**
+ * Sets up the cases of `describeStoreContract`. A case starts with a scene: one connection to an empty store, and one
+ * node with a bucket in `LANE`.
+ */
 import type { ClaimedJob } from '../../../store/exchange.js';
 import type { JobView } from '../../../store/job-control.js';
 import type { NodeRegistration } from '../../../store/membership.js';
@@ -18,14 +21,17 @@ export const MINUTE_MS = 60_000;
 export const HOUR_MS = 60 * MINUTE_MS;
 export const DAY_MS = 24 * HOUR_MS;
 
-/** The longest that a case may take in real time. A store's clock goes on during a case, so times are compared within this margin. */
+/**
+ * The tolerance for comparing times. The store's clock keeps running during a case, so a case must not take longer than
+ * this in real time.
+ */
 const MARGIN_MS = 30_000;
 
 export interface Cases {
   readonly it: (title: string, body: (scene: Scene) => Promise<void>) => void;
-  /** An `it` for cases that need more than their group does. */
+  /** Returns an `it` for cases that need capabilities in addition to those that their group needs. */
   readonly itWith: (...needs: StoreCapability[]) => Cases['it'];
-  /** An `it` for what a store must do in place of a capability. */
+  /** Returns an `it` for cases that apply only to a store that lacks the given capability. */
   readonly itWithout: (lacked: StoreCapability) => Cases['it'];
   readonly expect: ContractRunner['expect'];
 }
@@ -59,7 +65,7 @@ interface Cluster {
   offsetMs: number;
 }
 
-/** The functions are properties, so that a case can take them out of its parameter. */
+/** One connection and one node of a case. The helpers are arrow functions, so that a case can destructure them. */
 export class Scene {
   private constructor(
     private readonly cluster: Cluster,
@@ -112,7 +118,7 @@ export class Scene {
     return required(this.connection.reasons, 'reasons');
   }
 
-  /** Starts another process: a connection, and a node with a bucket in the same lane. */
+  /** Simulates another process: opens a new connection, and registers a node with a bucket in the same lane. */
   readonly peer = async (registration: Partial<NodeRegistration> = {}): Promise<Scene> => {
     const id = registration.id ?? `peer-${this.cluster.connections.length}`;
     return Scene.begin(this.cluster, await this.opened.connect({ nodeId: id }), { ...registration, id });
@@ -127,10 +133,10 @@ export class Scene {
   readonly view = async (job: { readonly id: string }): Promise<JobView> =>
     required(await this.jobs.get(job.id), `the job ${job.id}`);
 
-  /** Claims the one job that the case expects to be due. */
+  /** Claims the next due job, and throws if no job is due. */
   readonly claimNext = async (): Promise<ClaimedJob> => required((await this.node.claim(1))[0], 'a due job');
 
-  /** Inserts a job and moves it to the dead letter. No other job may be due. */
+  /** Inserts a job and moves it to the dead letter. Call this only while no other job is due. */
   readonly failOne = async (error = 'broken', overrides: Partial<NewJob> = {}): Promise<ClaimedJob> => {
     const job = await this.node.claimOne(overrides);
     await this.node.settle(job, { outcome: 'failed', error });
@@ -146,7 +152,7 @@ export class Scene {
     return required((await schedules.byIds([id])).schedules[0], `the schedule ${id}`);
   };
 
-  /** Says whether a time is `ms` after the store's present. */
+  /** Returns true if `time` is about `ms` later than the store's current time. */
   readonly isIn = async (time: Date | undefined, ms: number): Promise<boolean> =>
     isAbout(time && time.getTime() - (await this.jobs.now()).getTime(), ms);
 }
@@ -171,7 +177,7 @@ export function idsOf(jobs: readonly { readonly id: string }[]): string[] {
   return jobs.map(({ id }) => id);
 }
 
-/** Returns what a call rejects with or throws, or `undefined` if it succeeds. */
+/** Returns the error that `call` throws or rejects with, or `undefined` if the call succeeds. */
 export async function errorOf(call: () => unknown): Promise<unknown> {
   try {
     await call();

@@ -1,4 +1,7 @@
-/** Cases for the figures and lists that people watch, and for the log of what people did. With so few jobs, nothing is estimated. */
+/**
+ * Cases of `describeStoreContract` for statistics, job searches, counters (`tallies`) and the log of operator actions.
+ * The cases use so few jobs that every count must be exact, not estimated.
+ */
 import { uuidv7 } from 'uuidv7';
 import {
   BACKLOG_SAMPLE_MS,
@@ -29,7 +32,7 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(await statistics.count({})).toEqual({ count: 0, estimated: false });
   });
 
-  it('backlog counts live jobs by their state, and gives the age of the oldest due one', async (scene) => {
+  it('backlog counts live jobs by state, and returns the age of the oldest due job', async (scene) => {
     const { node } = scene;
     await scene.failOne();
     await node.claimOne();
@@ -46,7 +49,11 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(isAbout(oldestDueMs, HOUR_MS)).toBe(true);
   });
 
-  it('backlog is sorted by lane, and then has the most urgent first', async ({ node, jobs, statistics }) => {
+  it('backlog is sorted by lane, and then by priority with the highest first', async ({
+    node,
+    jobs,
+    statistics,
+  }) => {
     const streams = [
       { lane: 'a', priority: 4 },
       { lane: 'a', priority: 0 },
@@ -90,13 +97,16 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect([await scene.isIn(firstAt, -HOUR_MS), await scene.isIn(lastAt, 0)]).toEqual([true, true]);
   });
 
-  itWith('errorGroups')('the errorGroup of a group selects its jobs in a query', async (scene) => {
-    const ids = idsOf([await scene.failOne('no order 1'), await scene.failOne('no order 2')]);
-    await scene.failOne('timeout');
-    const errorGroups = [required((await scene.statistics.deadLetter()).groups[0], 'a group').errorGroup];
-    expect(idsOf((await scene.jobs.find({ errorGroups }, { limit: 10 })).jobs)).toEqual(ids.toReversed());
-    expect((await scene.statistics.count({ errorGroups })).count).toBe(2);
-  });
+  itWith('errorGroups')(
+    'the errorGroup of a dead-letter group selects the jobs of that group in a query',
+    async (scene) => {
+      const ids = idsOf([await scene.failOne('no order 1'), await scene.failOne('no order 2')]);
+      await scene.failOne('timeout');
+      const errorGroups = [required((await scene.statistics.deadLetter()).groups[0], 'a group').errorGroup];
+      expect(idsOf((await scene.jobs.find({ errorGroups }, { limit: 10 })).jobs)).toEqual(ids.toReversed());
+      expect((await scene.statistics.count({ errorGroups })).count).toBe(2);
+    },
+  );
 
   it('search pages through the matching jobs, newest first', async (scene) => {
     const tags = ['wanted'];
@@ -133,7 +143,7 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(jobs).toMatchObject([{ status: 'failed', error: 'first' }, { status: 'succeeded' }]);
   });
 
-  it('count counts the matching jobs, or those of them that an action would change', async (scene) => {
+  it('count returns the number of matching jobs, or only of those that a given action would change', async (scene) => {
     const { node, statistics } = scene;
     await scene.failOne();
     await scene.jobs.insert([node.job(), node.job(), node.job({ lane: 'other' })]);
@@ -142,7 +152,7 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(counts).toEqual([3, 2, 1, 0].map((count) => ({ count, estimated: false })));
   });
 
-  it('series has every step up to the present one, oldest first, also when nothing has happened', async (scene) => {
+  it('series returns a point for every interval up to now, oldest first, even without any activity', async (scene) => {
     const nowMs = await travelIntoStep(scene);
     const beginMs = nowMs - (nowMs % STEP_MS);
     const idle = (stepsAgo: number) => ({
@@ -157,7 +167,10 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
 
 const STEP_MS = TALLY_STEPS_MS[2];
 
-/** Moves to the second minute of a step, so that the step does not end during the case. Returns that time. */
+/**
+ * Moves the clock to one minute after the start of the next series interval, so that the interval cannot end during the
+ * case. Returns the new time in milliseconds.
+ */
 async function travelIntoStep({ jobs, travel }: Scene): Promise<number> {
   travel(STEP_MS - (Number(await jobs.now()) % STEP_MS) + MINUTE_MS);
   return Number(await jobs.now());
@@ -183,7 +196,7 @@ function tally(counts: Partial<LaneTally>): LaneTally {
 }
 
 export function describeTallies({ it, expect }: Cases): void {
-  it('series sums what all nodes have added in a step, with means and the longest wait', async (scene) => {
+  it('series sums the counters of all nodes in an interval, with averages and the longest wait', async (scene) => {
     const peer = await scene.peer();
     await travelIntoStep(scene);
     await Promise.all([
@@ -199,7 +212,7 @@ export function describeTallies({ it, expect }: Cases): void {
     ]);
   });
 
-  it('series shows one lane or all, each count in the step in which it was added', async (scene) => {
+  it('series returns the counters of one lane or of all lanes, in the interval in which they were added', async (scene) => {
     await travelIntoStep(scene);
     await scene.tallies.add([tally({ succeeded: 1 }), tally({ lane: 'other', succeeded: 2 })]);
     scene.travel(STEP_MS);
@@ -213,7 +226,7 @@ export function describeTallies({ it, expect }: Cases): void {
     ]);
   });
 
-  it('series joins short steps into longer points', async (scene) => {
+  it('series merges short intervals into longer points', async (scene) => {
     await travelIntoStep(scene);
     for (const succeeded of [1, 2]) {
       await scene.tallies.add([tally({ succeeded })]);
@@ -225,7 +238,7 @@ export function describeTallies({ it, expect }: Cases): void {
       ]);
   });
 
-  it('sample says whether jobs are due, and series shows the most that were counted in a step', async (scene) => {
+  it('sample returns whether jobs are due, and series shows the largest backlog sampled in an interval', async (scene) => {
     await travelIntoStep(scene);
     await scene.jobs.insert([scene.node.job(), scene.node.job()]);
     expect(await scene.tallies.sample()).toBe(true);
@@ -238,7 +251,7 @@ export function describeTallies({ it, expect }: Cases): void {
     ]);
   });
 
-  it('add says whether the backlog was counted of late, by sample or by backlog', async ({
+  it('tallies.add reports whether sample or backlog has counted the backlog recently', async ({
     tallies,
     statistics,
     travel,
@@ -251,7 +264,7 @@ export function describeTallies({ it, expect }: Cases): void {
     }
   });
 
-  it('forget keeps the steps that a series still shows, and deletes older ones', async (scene) => {
+  it('tallies.forget keeps the counters that a series can still show, and deletes older counters', async (scene) => {
     await travelIntoStep(scene);
     await scene.tallies.add([tally({ succeeded: 1 })]);
     const succeededAfter = async (ms: number): Promise<unknown> => {
@@ -267,7 +280,7 @@ export function describeTallies({ it, expect }: Cases): void {
 export function describeActions({ it, expect }: Cases): void {
   const act = (sentence: string) => ({ actor: 'Zoë', via: 'cli', kind: 'cancel', sentence }) as const;
 
-  it('latest lists as many actions as it is asked for, newest first, with the time of the store', async (scene) => {
+  it('latest returns the requested number of actions, newest first, with timestamps from the clock of the store', async (scene) => {
     const actions = required(scene.connection.actions, 'actions');
     expect(await actions.latest(10)).toEqual([]);
     for (const sentence of ['first', 'second', 'third']) {
@@ -279,10 +292,13 @@ export function describeActions({ it, expect }: Cases): void {
     expect(await scene.isIn(latest[1]?.at, -HOUR_MS)).toBe(true);
   });
 
-  it('a second record under an id replaces the first', async ({ connection, travel }) => {
+  it('recording an action again under the same id replaces the first entry', async ({
+    connection,
+    travel,
+  }) => {
     const actions = required(connection.actions, 'actions');
     const id = uuidv7();
-    await actions.record(id, act('has begun'));
+    await actions.record(id, act('has started'));
     travel(HOUR_MS);
     await actions.record(id, act('has ended'));
     expect(await actions.latest(10)).toMatchObject([act('has ended')]);

@@ -1,4 +1,7 @@
-/** The subject that `describeStoreContract` examines, and the fixture that gives each case an empty store and closes it afterwards. */
+/**
+ * Defines the store under test for `describeStoreContract`, and the fixture that opens an empty store for each case and
+ * closes it afterwards.
+ */
 import type { Store, StoreConnection, StoreContext } from '../../../store/store.js';
 import type { JoinedCall } from '../../../store/transactions.js';
 import type { ContractRunner } from '../contract-runner.js';
@@ -11,22 +14,26 @@ import type { StoreCapability } from './capabilities.js';
  * @experimental
  */
 export interface StoreSubject {
-  /** The suite connects to it, often more than once, and closes its own connections. */
+  /** The store to test. The suite may connect to it several times, and closes every connection that it opens. */
   readonly store: Store;
   /**
-   * Runs `work` in one of the app's own transactions, with the handle that an app would give as the option `transaction`. It commits
-   * when `work` resolves, and rolls back when `work` rejects. A store with `transactions` needs it.
+   * Runs `work` in an application transaction. `work` receives the handle that an application would pass as the
+   * `transaction` option. The method must commit when `work` resolves, and roll back when `work` rejects. Required if
+   * the store supports `transactions`.
    */
   transaction?<T>(work: (handle: unknown) => Promise<T>): Promise<T>;
-  /** The value of the module option of this name, if the store needs it to begin the transactions of handlers. */
+  /** The value of the module option `handlerTransactions`, if the store needs it to begin transactions for handlers. */
   readonly handlerTransactions?: unknown;
-  /** Deletes a bucket directly in the database and leaves its jobs running. No method of a store can cause that state. */
+  /**
+   * Deletes a bucket directly in the database, and leaves its jobs `running`. The suite needs this method because no
+   * store method can cause that state.
+   */
   deleteBucket?(id: string): Promise<void>;
-  /** Is called after the case, when all of its connections are closed. */
+  /** Cleans up after the case. The suite calls this method after it has closed all of its connections. */
   close?(): Promise<void> | void;
 }
 
-/** The store of one case, with everything that the case has opened. */
+/** Holds the store of one case, and tracks everything that must be closed after the case. */
 export class OpenedSubject {
   readonly #cleanups: (() => Promise<void> | void)[] = [];
 
@@ -34,14 +41,14 @@ export class OpenedSubject {
     this.defer(() => subject.close?.());
   }
 
-  /** Opens one more connection, as another process does. */
+  /** Opens another connection to the store, as a second process would. */
   async connect(context: Partial<StoreContext> = {}): Promise<StoreConnection> {
     const connection = await this.connectOnly(context);
     await connection.open();
     return connection;
   }
 
-  /** Returns a connection that is not opened. */
+  /** Creates a connection without calling its `open` method. */
   async connectOnly(context: Partial<StoreContext> = {}): Promise<StoreConnection> {
     const { store, handlerTransactions } = this.subject;
     const connection = await store.connect(standaloneContext({ handlerTransactions, ...context }));
@@ -55,7 +62,7 @@ export class OpenedSubject {
     return required(this.subject.transaction?.(work), 'the method "transaction" of its subject');
   }
 
-  /** Joins a transaction of the app in the way that an enqueue does. */
+  /** Runs `work` in an application transaction, which the store joins in the same way as for an enqueue. */
   inJoinedTransaction<T>(
     { transactions }: StoreConnection,
     work: (transaction: unknown, call: JoinedCall) => Promise<T>,
@@ -85,7 +92,10 @@ export class OpenedSubject {
   }
 }
 
-/** Registers cases that each get an empty store. The cases run one after another, so there is one current store. */
+/**
+ * Registers cases that each get an empty store. The cases must run one after another, because the suite tracks only one
+ * current store.
+ */
 export class StoreSuite {
   /** A runner whose `it` opens the store before the case, and closes it afterwards. */
   readonly runner: ContractRunner;
@@ -125,8 +135,8 @@ export class StoreSuite {
   }
 }
 
-/** Returns a value that a case relies on, such as a part that the store was not declared to lack. */
+/** Returns `value`, or throws if it is `undefined`. `what` names the missing value in the error message. */
 export function required<T>(value: T | undefined, what: string): T {
-  if (value === undefined) throw new Error(`The case needs ${what}, but there is none.`);
+  if (value === undefined) throw new Error(`The case needs ${what}, but got undefined.`);
   return value;
 }

@@ -1,4 +1,7 @@
-/** Cases for the part with which `manualRatchet` cleans up after a test. */
+/**
+ * Cases of `describeStoreContract` for the `testing` part of a store, which `manualRatchet` uses to prepare for a test
+ * and to clean up afterwards.
+ */
 import { uuidv7 } from 'uuidv7';
 import { keyOf } from '../job-store/subject.js';
 import { LIMIT, Limited } from './limits/helpers.js';
@@ -43,18 +46,21 @@ export function describeTestSupport({ itWith, expect }: Cases): void {
     expect([(await signalsOf(scene, job)).length, await scene.steps.batch(batch.id)]).toEqual([1, undefined]);
   });
 
-  itWith('testing.erase', 'limits')('erase forgets the starts and holds of the given keys', async (scene) => {
-    const limited = await Limited.declare(scene, {
-      rateLimit: { max: 1, durationMs: DAY_MS },
-      isKeyed: true,
-    });
-    const a = await limited.insert(2, 'a');
-    await limited.insert(2, 'b');
-    await limited.admitAll();
-    await scene.limits.hold(LIMIT, 'a', DAY_MS);
-    await scene.connection.testing?.erase?.({ limitKeys: [{ limit: LIMIT, key: 'a' }] });
-    expect(await limited.admitIds()).toEqual(a.slice(1));
-  });
+  itWith('testing.erase', 'limits')(
+    'erase deletes the counted starts and the holds of the given limit keys',
+    async (scene) => {
+      const limited = await Limited.declare(scene, {
+        rateLimit: { max: 1, durationMs: DAY_MS },
+        isKeyed: true,
+      });
+      const a = await limited.insert(2, 'a');
+      await limited.insert(2, 'b');
+      await limited.admitAll();
+      await scene.limits.hold(LIMIT, 'a', DAY_MS);
+      await scene.connection.testing?.erase?.({ limitKeys: [{ limit: LIMIT, key: 'a' }] });
+      expect(await limited.admitIds()).toEqual(a.slice(1));
+    },
+  );
 
   itWith('testing.keepPermits', 'limits')(
     'keepPermits holds the permit of an ended claim until it is released',
@@ -71,7 +77,7 @@ export function describeTestSupport({ itWith, expect }: Cases): void {
   );
 
   itWith('testing.rewindSignals', 'steps')(
-    'rewindSignals moves a signal of the future to the present',
+    'rewindSignals moves a signal that was sent in the future to the present',
     async (scene) => {
       const { name, key, id } = paid();
       scene.travel(DAY_MS);
@@ -88,7 +94,7 @@ export function describeTestSupport({ itWith, expect }: Cases): void {
   );
 
   itWith('testing.holdSchedules', 'schedules')(
-    'holdSchedules names another live node that has one of the schedules',
+    'holdSchedules returns the other live node that already holds one of the schedules',
     async (scene) => {
       const hold = ({ connection, node }: Scene, ids: string[]) =>
         connection.testing?.holdSchedules?.(node.ref, ids);
@@ -101,7 +107,7 @@ export function describeTestSupport({ itWith, expect }: Cases): void {
   );
 
   itWith('testing.rewindSchedules', 'schedules')(
-    'rewindSchedules takes back a firing of the future, with its job',
+    'rewindSchedules reverts an occurrence that was fired in the future, and deletes its job',
     async (scene) => {
       const schedules = required(scene.connection.schedules, 'schedules');
       const { id, revision, nextAt: planned } = await scene.addSchedule('hourly', HOUR_MS);

@@ -1,4 +1,7 @@
-/** Cases for writes inside the app's own transactions, and for the transactions that a store begins for handlers and steps. */
+/**
+ * Cases of `describeStoreContract` for writes inside application transactions, and for the transactions that a store
+ * begins for handlers and steps.
+ */
 import type { ClaimRef } from '../../../store/exchange.js';
 import { STOPPED } from '../../../store/step-store.js';
 import type {
@@ -29,7 +32,7 @@ function transactionsOf({ connection }: Scene): Transactions {
   return required(connection.transactions, 'transactions');
 }
 
-/** Runs `work` in a transaction of the app, which then ends as `end` says. */
+/** Runs `work` in an application transaction, and then commits or rolls back, depending on `end`. */
 async function joined(
   { opened, connection }: Scene,
   end: 'commit' | 'rollback',
@@ -54,12 +57,12 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect([undefined, null, 'text', {}].filter((value) => transactions.isOpen(value))).toEqual([]);
   });
 
-  it('join throws for a value that is not a handle', async (scene) => {
+  it('join throws for a value that is not a transaction handle', async (scene) => {
     const error = await errorOf(() => transactionsOf(scene).join({}));
     expect(typeof (error as { code?: unknown } | undefined)?.code).toBe('string');
   });
 
-  it('nobody sees or claims a job before its transaction commits, and the claims of others go on', async (scene) => {
+  it('a job is neither visible nor claimed before its transaction commits, and other jobs can still be claimed', async (scene) => {
     const job = scene.node.job();
     await joined(scene, 'commit', async (transaction) => {
       await scene.jobs.insert([job], transaction);
@@ -72,7 +75,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(idsOf(await scene.node.claim())).toEqual([job.id]);
   });
 
-  it('a rollback frees the keys of its jobs, and restores a job that it had replaced', async (scene) => {
+  it('a rollback frees the keys of the inserted jobs, and restores a job that was replaced', async (scene) => {
     const { node, jobs } = scene;
     const holder = await node.inserted({ businessKey: 'replaced' });
     const keys = { businessKey: 'new', idempotencyKey: { key: 'new', expiresInMs: HOUR_MS } };
@@ -86,7 +89,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(await jobs.insert([node.job(keys)])).toMatchObject([{ outcome: 'created' }]);
   });
 
-  it('a call writes nothing after its transaction has ended', async (scene) => {
+  it('insert rejects and writes nothing after its transaction has ended', async (scene) => {
     for (const end of ['commit', 'rollback'] as const) {
       let ended: unknown;
       await joined(scene, end, (transaction) => Promise.resolve((ended = transaction)).then(() => undefined));
@@ -131,7 +134,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect([await counted, wasCalledAfterRollback]).toEqual([1, false]);
   });
 
-  it('a pinned handle joins its own transaction, and cannot write after that has ended', async (scene) => {
+  it('a pinned handle joins its own transaction, and cannot write after that transaction has ended', async (scene) => {
     const transactions = transactionsOf(scene);
     const insertWith = async (handle: unknown): Promise<void> => {
       const call = transactions.join(handle);
@@ -153,7 +156,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
     expect(transactions?.setUpError?.(['Billing.charge']).message.includes('Billing.charge')).toBe(true);
   });
 
-  itWith('faultIn')('faultIn recognises nothing in what did not come from the database', (scene) => {
+  itWith('faultIn')('faultIn returns undefined for a value that is not a database error', (scene) => {
     const thrown = [undefined, null, 'text', new Error('of the app')];
     expect(thrown.map((value) => transactionsOf(scene).faultIn?.(value))).toEqual(
       thrown.map(() => undefined),
@@ -202,7 +205,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
   });
 
   itWith('steps')(
-    'a record that needs a commit is rolled back unless its noteWithin was committed',
+    'a record with needsCommit counts as rolled back unless the transaction of its noteWithin has committed',
     async (scene) => {
       const job = keyOf(await scene.node.claimOne());
       for (const [index, end] of (['commit', 'rollback'] as const).entries())
@@ -224,7 +227,7 @@ export function describeJoining({ it, itWith, expect }: Cases): void {
   );
 
   itWith('steps')(
-    'a transaction cannot commit with the note STOPPED, or with a note of a job that was claimed again',
+    'a transaction cannot commit after noteWithin with STOPPED, or after its job was claimed again',
     async (scene) => {
       const job = keyOf(await scene.node.claimOne());
       const commitWith = (name: string, meanwhile?: () => Promise<unknown>) =>
@@ -247,7 +250,7 @@ function sourceOf(scene: Scene): AppTransactions {
   return required(transactionsOf(scene).forHandlers, 'transactions for handlers');
 }
 
-/** Begins the transaction of a handler, in which the handler enqueues one job in the lane `written`. */
+/** Begins a handler's transaction, and inserts one job into the lane `written` within that transaction. */
 async function beginAndWrite(scene: Scene, claim: ClaimRef): Promise<AppTransaction> {
   const request = { claim: keyOf(claim), owner: 'Contract.handle', isolation: undefined };
   const transaction = required(await sourceOf(scene).begin(request), 'a transaction');
@@ -276,7 +279,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     expect([await written(scene), await source.fateOf(keyOf(job))]).toEqual([1, 'recorded']);
   });
 
-  it('a commit whose last step rejects keeps neither the outcome nor what the handler wrote', async (scene) => {
+  it('a commit whose callback rejects keeps neither the outcome nor the writes of the handler', async (scene) => {
     const source = sourceOf(scene);
     const job = await scene.node.claimOne();
     const transaction = await beginAndWrite(scene, job);
@@ -292,7 +295,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     const job = await scene.node.claimOne();
     const transaction = await beginAndWrite(scene, job);
     expect(await scene.jobs.cancel(job.id)).toMatchObject({ outcome: 'canceled_running' });
-    // A transaction on a snapshot meets the cancel as a conflict.
+    // Under snapshot isolation (`isStrict`), the cancel causes a conflict error instead of the result `refused`.
     const end = await transaction
       .commit(() => source.settle(transaction, success(job)))
       .catch((error: unknown) => {
@@ -304,7 +307,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
   });
 
   itWith('claimAhead')(
-    'a commit counts the execution of a job that was claimed ahead, from when it began',
+    'a commit counts the execution of a job that was claimed ahead, with its actual start time',
     async (scene) => {
       await scene.node.inserted();
       const job = required((await scene.node.exchange({ wantAhead: 1 })).claimed[0], 'a due job');
@@ -316,7 +319,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     },
   );
 
-  it('begin returns nothing for a stale claim', async (scene) => {
+  it('begin returns no transaction for a stale claim', async (scene) => {
     const claim = keyOf(await scene.node.claimOne());
     await reclaim(scene, claim);
     const transaction = await sourceOf(scene).begin({
@@ -339,7 +342,7 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     expect((await sourceOf(scene).hasLostServer?.()) ?? false).toBe(false);
   });
 
-  it('mayBeStrict is true for an isolation whose transactions are strict', async (scene) => {
+  it('mayBeStrict and isStrict are both true for the isolation level SERIALIZABLE', async (scene) => {
     const source = sourceOf(scene);
     const claim = keyOf(await scene.node.claimOne());
     const transaction = await source.begin({ claim, owner: 'Contract.handle', isolation: 'SERIALIZABLE' });
@@ -347,18 +350,21 @@ export function describeHandlerTransactions({ it, itWith, expect }: Cases): void
     expect([transaction?.isStrict, source.mayBeStrict('SERIALIZABLE')]).toEqual([true, true]);
   });
 
-  itWith('holderOf')('holderOf names a session only while a transaction holds the job', async (scene) => {
-    const job = await scene.node.claimOne();
-    const transaction = await beginAndWrite(scene, job);
-    expect(await scene.jobs.holderOf?.(job.id)).toBe(undefined);
-    await transaction.commit(async () => {
-      await sourceOf(scene).settle(transaction, success(job));
-      expect(typeof (await scene.jobs.holderOf?.(job.id))?.pid).toBe('number');
-      return true;
-    });
-    await transaction.end();
-    expect(await scene.jobs.holderOf?.(job.id)).toBe(undefined);
-  });
+  itWith('holderOf')(
+    'holderOf returns a database session only while a transaction has locked the job',
+    async (scene) => {
+      const job = await scene.node.claimOne();
+      const transaction = await beginAndWrite(scene, job);
+      expect(await scene.jobs.holderOf?.(job.id)).toBe(undefined);
+      await transaction.commit(async () => {
+        await sourceOf(scene).settle(transaction, success(job));
+        expect(typeof (await scene.jobs.holderOf?.(job.id))?.pid).toBe('number');
+        return true;
+      });
+      await transaction.end();
+      expect(await scene.jobs.holderOf?.(job.id)).toBe(undefined);
+    },
+  );
 
   itWith('steps')('writeWithin commits a record together with what the step wrote', async (scene) => {
     const job = await scene.node.claimOne();

@@ -1,4 +1,4 @@
-/** Cases for the graph of jobs that wait for each other, through batches and ordered queues. */
+/** Cases of `describeStoreContract` for the graph of jobs that wait for each other through batches and ordered keys. */
 import { uuidv7 } from 'uuidv7';
 import { LIMIT, Limited } from './limits/helpers.js';
 import { type Cases, HOUR_MS, type Scene } from './scene.js';
@@ -7,7 +7,10 @@ import { required } from './subject.js';
 
 const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
 
-/** Makes a parent that waits for a child, which stands behind that parent in the ordered queue `a`. */
+/**
+ * Creates a deadlock: a parent waits for its child, and the child is queued behind the parent under the ordered key
+ * `a`.
+ */
 export async function makeCycle(
   scene: Scene,
 ): Promise<{ readonly parentId: string; readonly childId: string }> {
@@ -19,7 +22,7 @@ export async function makeCycle(
 }
 
 export function describeWaitGraph({ it, itWith, expect }: Cases): void {
-  it('a job that waits for nothing has no links and no queues, and neither has an unknown job', async ({
+  it('the wait graph has no links and no queues for a job that waits for nothing, or for an unknown job', async ({
     node,
     waitGraph,
   }) => {
@@ -50,11 +53,14 @@ export function describeWaitGraph({ it, itWith, expect }: Cases): void {
     },
   );
 
-  itWith('limits')('a queue whose limit is no longer 1 has no links', async (scene) => {
-    const { childId } = await makeCycle(scene);
-    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 2 } });
-    expect(await scene.waitGraph.linksFrom([childId])).toEqual([]);
-  });
+  itWith('limits')(
+    'linksFrom returns no link through an ordered queue whose concurrency is no longer 1',
+    async (scene) => {
+      const { childId } = await makeCycle(scene);
+      await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 2 } });
+      expect(await scene.waitGraph.linksFrom([childId])).toEqual([]);
+    },
+  );
 
   itWith('limits')('a parent that also waits for a timer has no links to its children', async (scene) => {
     const { parentId } = await makeCycle(scene);

@@ -1,4 +1,7 @@
-/** Cases for admissions: which jobs start under a concurrency, a key, an order or a rate, and which wait. */
+/**
+ * Cases of `describeStoreContract` for `admit`, which claims jobs that have limits. They check which jobs start and
+ * which wait under a concurrency limit, a limit by key, an ordered key or a rate limit.
+ */
 import type { ClaimedJob } from '../../../../store/exchange.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
@@ -9,7 +12,7 @@ const SUCCEEDED = { outcome: 'succeeded' } as const;
 const FAILED = { outcome: 'failed', error: 'no' } as const;
 
 export function describeConcurrency({ it, itWith, expect }: Cases): void {
-  it('a job with limits is claimed by admit and not by exchange, with its turns and its payload', async (scene) => {
+  it('a job with limits is claimed by admit and not by exchange, and comes with its permits and its payload', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     const payload = { text: 'x'.repeat(5_000) };
     const [id] = await limited.insert(1, 'a', { limitKey: 'a', payload: JSON.stringify(payload) });
@@ -54,7 +57,7 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(started.sort()).toEqual(ids);
   });
 
-  it('every end of a claim frees its permit', async (scene) => {
+  it('a permit is freed when its job succeeds, fails, is retried, is snoozed or is canceled', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const { node, jobs } = scene;
     const ends: ((job: ClaimedJob) => Promise<unknown>)[] = [
@@ -83,7 +86,7 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.on(peer).admitIds()).toEqual(ids);
   });
 
-  it('each key has the concurrency to itself', async (scene) => {
+  it('a concurrency limit by key applies to each key separately', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 2, isKeyed: true });
     const [a, b] = [await limited.insert(3, 'a'), await limited.insert(3, `A.$"\t\u{1F427}`)];
     expect(await limited.admitIds()).toEqual([...a.slice(0, 2), ...b.slice(0, 2)]);
@@ -103,7 +106,7 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(started[1]).toBe(quiet);
   });
 
-  it('a job under two limits takes both permits or none', async (scene) => {
+  it('a job under two limits takes either both permits or neither', async (scene) => {
     const perUser = { name: 'user', concurrency: 1, isKeyed: true };
     const limited = await Limited.declare(scene, perUser, { concurrency: 2 });
     const [a, b] = [await limited.insert(2, 'a'), await limited.insert(1, 'b')];
@@ -114,13 +117,13 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     ]);
   });
 
-  it('a limit that is not in the request holds no job back', async (scene) => {
+  it('admit does not enforce a limit that is missing from the request', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const ids = await limited.insert(3);
     expect(await limited.admitIds({ limits: [] })).toEqual(ids);
   });
 
-  it('admit goes by priority, and leaves jobs that are not due, of other lanes, or without a handler', async (scene) => {
+  it('admit starts jobs by priority, and skips jobs that are not due, are in another lane or have no handler', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 10 });
     for (const overrides of [{ lane: 'other' }, { name: 'other' }, { version: 2 }])
       await limited.insert(1, '', overrides);
@@ -136,14 +139,14 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(delayed);
   });
 
-  it('admit takes only the jobs in "only"', async (scene) => {
+  it('admit with "only" claims just the listed jobs', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     await limited.insert(1, 'a');
     const only = await limited.insert(1, 'b');
     expect(await limited.admitIds({ only })).toEqual(only);
   });
 
-  it('admit leaves a slot to a more urgent job without limits, unless it is asked alone', async (scene) => {
+  it('admit leaves a slot free for a more urgent job without limits, unless "alone" is set', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 5 });
     const ids = await limited.insert(1);
     await scene.node.inserted({ priority: 4 });
@@ -152,7 +155,7 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds({ want: 1, alone: true })).toEqual(ids);
   });
 
-  it('admit claims nothing for a bucket that is completing or gone', async (scene) => {
+  it('admit claims nothing for a bucket that is completing or deleted', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     await limited.insert(1);
     const { nodes } = scene.connection;
@@ -183,7 +186,7 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     },
   );
 
-  it('a claim that is released with limits counts no execution, and waits for an admission', async (scene) => {
+  it('a job that is released with limits counts no execution, and can then be claimed only by admit', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const job = await scene.node.claimOne();
     const limits = { ...limited.turns(), name: JOB_NAME, version: 1, lane: LANE, priority: job.priority };
@@ -197,7 +200,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
   const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
   const HELD = { ...ORDERED, order: 'held' } as const;
 
-  it('the jobs of an ordered key start in the order of their enqueue, whatever their priority', async (scene) => {
+  it('the jobs of an ordered key start in enqueue order, regardless of priority', async (scene) => {
     const limited = await Limited.declare(scene, ORDERED);
     const ids: string[] = [];
     for (const priority of [0, 4, 2] as const) ids.push(...(await limited.insert(1, 'a', { priority })));
@@ -208,7 +211,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
     }
   });
 
-  it('an ordered job keeps its place while it waits for its retry', async (scene) => {
+  it('an ordered job keeps its position in the key queue while it waits for its retry', async (scene) => {
     const limited = await Limited.declare(scene, ORDERED);
     const [first, second = ''] = await limited.insert(2, 'a');
     await scene.node.settle(await limited.admitOne(), { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
@@ -222,7 +225,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual([first]);
   });
 
-  it('with the order "kept", the next job starts after a failed or paused one', async (scene) => {
+  it('with the order "kept", a failed or paused job does not block the next job of its key', async (scene) => {
     const limited = await Limited.declare(scene, ORDERED);
     const ids = await limited.insert(3, 'a');
     await scene.node.settle(await limited.admitOne(), FAILED);
@@ -251,7 +254,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids);
   });
 
-  it('unblock lets the jobs behind a failed one start, and says whether anything blocked them', async (scene) => {
+  it('unblock lets the jobs behind a failed job start, and returns whether the key was blocked', async (scene) => {
     const limited = await Limited.declare(scene, HELD);
     const ids = await limited.insert(2, 'a');
     await scene.node.settle(await limited.admitOne(), FAILED);
@@ -262,7 +265,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
   });
 
   itWith('steps')(
-    'an ordered job keeps its place at a wait, and goes on first when it is woken',
+    'an ordered job keeps its position in the key queue during a wait, and runs first when it is woken',
     async (scene) => {
       const limited = await Limited.declare(scene, ORDERED);
       await limited.insert(2, 'a');
@@ -277,7 +280,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
   );
 
   itWith('steps')(
-    'a job without an order frees its permit at a wait, and passes the backlog when it is woken',
+    'an unordered job frees its permit during a wait, and runs before the backlog when it is woken',
     async (scene) => {
       const limited = await Limited.declare(scene, { concurrency: 1 });
       await limited.insert(5);
@@ -297,7 +300,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
 export function describeRates({ it, expect }: Cases): void {
   const rateLimit = { max: 2, durationMs: HOUR_MS };
 
-  it('admit starts at most "max" jobs in a window, also when they have ended, and says when it has room again', async (scene) => {
+  it('admit starts at most "max" jobs in a rate window, even if they have ended, and reports when the next job can start', async (scene) => {
     const limited = await Limited.declare(scene, { rateLimit });
     const ids = await limited.insert(5);
     const { claimed, counted } = await limited.admit();
@@ -311,7 +314,7 @@ export function describeRates({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids.slice(2, 4));
   });
 
-  it('the window of a rate slides: each start counts for its own duration', async (scene) => {
+  it('the window of a rate limit slides, so each start counts for durationMs from its own time', async (scene) => {
     const limited = await Limited.declare(scene, { rateLimit });
     await limited.insert(1);
     await limited.admitOne();
@@ -330,7 +333,7 @@ export function describeRates({ it, expect }: Cases): void {
     expect(admitted).toEqual([[ids[0]], [ids[1]], [], [ids[2]]]);
   });
 
-  it('a retry counts as a start', async (scene) => {
+  it('a retry counts as a start against a rate limit', async (scene) => {
     const limited = await Limited.declare(scene, { rateLimit });
     await limited.insert(1);
     for (let start = 0; start < rateLimit.max; start += 1)
@@ -338,13 +341,13 @@ export function describeRates({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual([]);
   });
 
-  it('each key has the rate to itself', async (scene) => {
+  it('a rate limit by key applies to each key separately', async (scene) => {
     const limited = await Limited.declare(scene, { rateLimit, isKeyed: true });
     const [a, b] = [await limited.insert(3, 'a'), await limited.insert(3, 'b')];
     expect(await limited.admitIds()).toEqual([...a.slice(0, 2), ...b.slice(0, 2)]);
   });
 
-  it('a start counts under its rateKey, where that differs from the key of its concurrency', async (scene) => {
+  it('a start counts against its rateKey when that differs from the concurrency key', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, rateLimit, isKeyed: true });
     for (const key of ['a', 'b', 'c'])
       await limited.insert(1, key, {

@@ -1,10 +1,13 @@
-/** Cases for what nodes and people do to limits, and for what they see of them. */
+/**
+ * Cases of `describeStoreContract` for changing limits at run time, for permits that are kept after a claim has ended,
+ * and for listing limits.
+ */
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
 import { LIMIT, Limited, limitOf } from './helpers.js';
 
 export function describeChanges({ it, expect }: Cases): void {
-  it('a hold of a key stops only that key, until its time is over', async (scene) => {
+  it('a hold on a key stops only that key, until the hold expires', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     const [a, b] = [await limited.insert(1, 'a'), await limited.insert(1, 'b')];
     await scene.limits.hold(LIMIT, 'a', HOUR_MS);
@@ -17,7 +20,7 @@ export function describeChanges({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(a);
   });
 
-  it('a hold of the empty key stops all keys, and a shorter hold does not shorten it', async (scene) => {
+  it('a hold on the empty key stops all keys, and a later, shorter hold does not end it early', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     const ids = await limited.insert(1, 'a');
     for (const forMs of [MINUTE_MS, HOUR_MS, MINUTE_MS]) await scene.limits.hold(LIMIT, '', forMs);
@@ -28,7 +31,7 @@ export function describeChanges({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids);
   });
 
-  it('resume with a key ends the hold of that key, and resume without one ends all holds', async (scene) => {
+  it('resume with a key ends the hold on that key, and resume without a key ends all holds', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     const [a, b] = [await limited.insert(1, 'a'), await limited.insert(1, 'b')];
     for (const key of ['a', 'b']) await scene.limits.hold(LIMIT, key, HOUR_MS);
@@ -57,7 +60,7 @@ export function describeChanges({ it, expect }: Cases): void {
     ]);
   });
 
-  it('a concurrency that is set overrides the code, also after a new declare, until it is cleared', async (scene) => {
+  it('a concurrency set at run time overrides the declared value until it is cleared, even after a new declare', async (scene) => {
     const { limits } = scene;
     const limited = await Limited.declare(scene, { concurrency: 3 });
     const ids = await limited.insert(4);
@@ -77,7 +80,7 @@ export function describeChanges({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids.slice(1, 3));
   });
 
-  it('a lowered concurrency admits nothing until fewer jobs run than it allows', async (scene) => {
+  it('after the concurrency is lowered, no job is admitted until fewer jobs run than the new value', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 3 });
     await limited.insert(5);
     const running = await limited.admitAll();
@@ -90,7 +93,7 @@ export function describeChanges({ it, expect }: Cases): void {
     expect(admitted).toEqual([0, 1]);
   });
 
-  it('set adds a rate to a limit that has none, and keeps the part that it leaves out', async (scene) => {
+  it('set can add a rate to a limit, and a later set of the concurrency keeps that rate', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 5 });
     await limited.insert(5);
     const rateLimit = { max: 2, durationMs: HOUR_MS };
@@ -104,7 +107,7 @@ export function describeChanges({ it, expect }: Cases): void {
 export function describeKeptPermits({ it, expect }: Cases): void {
   const TIMED_OUT = { outcome: 'failed', error: 'timeout', keepPermitsMs: HOUR_MS } as const;
 
-  it('a settlement with keepPermitsMs keeps the permit until that claim releases it', async (scene) => {
+  it('an outcome with keepPermitsMs keeps the permit until releasePermits is called for the same claim', async (scene) => {
     const { limits } = scene;
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const ids = await limited.insert(2);
@@ -118,7 +121,7 @@ export function describeKeptPermits({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids.slice(1));
   });
 
-  it('a kept permit that nobody releases ends at its time', async (scene) => {
+  it('a kept permit that is never released expires after keepPermitsMs', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const ids = await limited.insert(2);
     await scene.node.settle(await limited.admitOne(), TIMED_OUT);
@@ -128,7 +131,7 @@ export function describeKeptPermits({ it, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(ids.slice(1));
   });
 
-  it('a kept permit ends when its node is rescued', async (scene) => {
+  it('a kept permit is freed when its node is rescued', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     const ids = await limited.insert(2);
     await scene.node.settle(await limited.admitOne(), TIMED_OUT);
@@ -150,7 +153,9 @@ export function describeKeptPermits({ it, expect }: Cases): void {
 }
 
 export function describeListing({ it, expect }: Cases): void {
-  it('names and list show the declared limits by name, with their latest numbers', async ({ limits }) => {
+  it('names and list return the declared limits sorted by name, with their latest settings', async ({
+    limits,
+  }) => {
     expect([await limits.names(), await limits.list()]).toEqual([[], []]);
     const rateLimit = { max: 2, durationMs: MINUTE_MS };
     await limits.declare([
@@ -181,7 +186,7 @@ export function describeListing({ it, expect }: Cases): void {
     ]);
   });
 
-  it('declare adds up the jobs of a limit, as long as a registered node has their handlers', async ({
+  it('declare keeps the earlier job names of a limit as long as a registered node has their handlers', async ({
     limits,
   }) => {
     const limit = limitOf({ concurrency: 1 });
@@ -191,7 +196,7 @@ export function describeListing({ it, expect }: Cases): void {
     expect(await limits.list()).toMatchObject([{ jobs: [JOB_NAME, 'new'] }]);
   });
 
-  it('declare forgets a limit that no node has declared for long, unless somebody has changed it', async ({
+  it('declare deletes a limit that no node has declared for 30 days, unless it was changed at run time', async ({
     limits,
     travel,
   }) => {
@@ -202,7 +207,7 @@ export function describeListing({ it, expect }: Cases): void {
     expect(await limits.names()).toEqual(['paused', 'used']);
   });
 
-  it('list and keys count running and due jobs, and keys shows the busiest first', async (scene) => {
+  it('list and keys count running and due jobs, and keys returns the busiest key first', async (scene) => {
     const { limits } = scene;
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     for (const [key, count] of Object.entries({ a: 1, b: 3, c: 2 })) await limited.insert(count, key);
@@ -218,7 +223,7 @@ export function describeListing({ it, expect }: Cases): void {
     ]);
   });
 
-  it('waitingNames returns those of the given names whose jobs wait for limits', async (scene) => {
+  it('waitingNames returns only the given job names that have jobs waiting for a limit', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     await limited.insert(1);
     await limited.insert(1, '', { name: 'unasked' });
@@ -226,7 +231,7 @@ export function describeListing({ it, expect }: Cases): void {
     expect(await scene.limits.waitingNames([JOB_NAME, 'plain', 'unknown'])).toEqual([JOB_NAME]);
   });
 
-  it('startableNames names the jobs of a lane that lack only a slot', async (scene) => {
+  it('startableNames returns the names of the jobs in a lane that wait only for a free slot', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     await limited.insert(2);
     expect([await scene.limits.startableNames(LANE), await scene.limits.startableNames('other')]).toEqual([
@@ -237,7 +242,7 @@ export function describeListing({ it, expect }: Cases): void {
     expect(await scene.limits.startableNames(LANE)).toEqual([]);
   });
 
-  it('the queries limit and limitKey select the jobs under a limit', async (scene) => {
+  it('the filters limit and limitKey select the jobs under a limit', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     const a = await limited.insert(1, 'a');
     await limited.insert(1, 'b');

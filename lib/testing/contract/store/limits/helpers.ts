@@ -1,4 +1,4 @@
-/** Builds the limits of the cases, and admits jobs under them as a worker does. */
+/** Helpers for the contract cases about limits. They declare limits, and admit jobs in the way that a worker does. */
 import type { LimitOrder } from '../../../../jobs/limits.js';
 import type { JobTurns } from '../../../../jobs/turns.js';
 import type { ClaimedJob } from '../../../../store/exchange.js';
@@ -14,7 +14,7 @@ import { required } from '../subject.js';
 
 export const LIMIT = 'mail';
 
-/** A store may say "ask again now" this often in a row without admitting a job. */
+/** The number of empty replies with `nextDueInMs: 0` ("try again now") after which `admitAll` stops trying. */
 const MAX_EMPTY_ADMISSIONS = 5;
 
 export interface LimitShape extends LimitNumbers {
@@ -39,7 +39,7 @@ export function limitOf({
   };
 }
 
-/** One node whose jobs are all under the same limits. */
+/** Inserts and admits jobs on one node. All of the jobs are under the same limits. */
 export class Limited {
   readonly #limits: readonly DeclaredLimit[];
 
@@ -55,7 +55,7 @@ export class Limited {
     return new Limited(scene, shapes);
   }
 
-  /** Adds another node that has the same limits. */
+  /** Returns a helper with the same limits for the node of another scene. */
   on(scene: Scene): Limited {
     return new Limited(scene, this.shapes);
   }
@@ -90,7 +90,7 @@ export class Limited {
     });
   }
 
-  /** Admits all that the limits allow now. One admission need not find every such job. */
+  /** Admits every job that the limits allow right now. This loops, because one `admit` call may miss some jobs. */
   async admitAll(overrides: Partial<AdmissionRequest> = {}): Promise<ClaimedJob[]> {
     const admitted: ClaimedJob[] = [];
     for (let empty = 0; empty < MAX_EMPTY_ADMISSIONS;) {
@@ -107,7 +107,7 @@ export class Limited {
     return (await this.admitAll(overrides)).map(({ id }) => id).sort();
   }
 
-  /** Admits the one job that the case expects to be allowed. */
+  /** Admits a job, and throws unless the limits allow exactly one job to start. */
   async admitOne(): Promise<ClaimedJob> {
     const [job, ...others] = await this.admitAll();
     if (others.length > 0)

@@ -1,4 +1,6 @@
-/** Cases for batches: their places, their counts, and their end. */
+/**
+ * Cases of `describeStoreContract` for batches: inserting their jobs in order, counting the jobs, and ending a batch.
+ */
 import { newBatchId } from '../../../../jobs/batches.js';
 import type { NewBatch } from '../../../../store/step-store.js';
 import { type Cases, HOUR_MS, idsOf, type Scene } from '../scene.js';
@@ -21,7 +23,7 @@ async function endNext({ node, claimNext }: Scene, outcome: 'succeeded' | 'faile
 const NO_CHANGE = { ended: [], stopping: [] };
 
 export function describeBatches({ it, expect }: Cases): void {
-  it('openBatch creates a batch once, and says how many jobs it has when it is repeated', async (scene) => {
+  it('a repeated openBatch returns the existing batch with its number of jobs', async (scene) => {
     const batch = newBatch();
     const state = { id: batch.id, name: batch.name, status: 'sending' };
     expect(await scene.steps.openBatch(batch)).toEqual({ ...state, sent: 0 });
@@ -38,7 +40,7 @@ export function describeBatches({ it, expect }: Cases): void {
       expect([await steps.batch(id), await steps.batchProgress(id)]).toEqual([undefined, undefined]);
   });
 
-  it('insert fences jobs that are not the next ones of their batch, or whose batch is closed', async (scene) => {
+  it('insert returns "fenced" for a job that does not have the next index of its batch, or whose batch is closed', async (scene) => {
     const { id } = await scene.steps.openBatch(newBatch());
     const insertAt = async (from: number): Promise<unknown> =>
       (await scene.jobs.insert(batchJobs(scene, id, from, 1)))[0]?.outcome;
@@ -53,7 +55,7 @@ export function describeBatches({ it, expect }: Cases): void {
     expect(await scene.jobs.count({})).toBe(2);
   });
 
-  it('one of two simultaneous senders gets the places of a batch', async (scene) => {
+  it('only one of two simultaneous inserts at the same indexes of a batch succeeds', async (scene) => {
     const peer = await scene.peer();
     const { id } = await scene.steps.openBatch(newBatch());
     const answers = await Promise.all(
@@ -80,7 +82,7 @@ export function describeBatches({ it, expect }: Cases): void {
     expect(await steps.isInUse()).toBe(false);
   });
 
-  it('batchProgress counts live, failed and canceled jobs, and successes also without their history', async (scene) => {
+  it('batchProgress counts live, failed, canceled and succeeded jobs, including successes without history', async (scene) => {
     const { node, jobs, claimNext } = scene;
     const parent = await node.claimOne();
     const { batchId: id } = await awaitChildren(scene, parent, 5);
@@ -97,7 +99,7 @@ export function describeBatches({ it, expect }: Cases): void {
     });
   });
 
-  it('a batch fails at its end only with more than maxFailures failed jobs', async (scene) => {
+  it('a batch ends as failed only if more than maxFailures jobs have failed', async (scene) => {
     const statusWith = async (maxFailures: number | undefined): Promise<unknown> => {
       const id = await sendBatch(scene, 1, { maxFailures });
       await endNext(scene, 'failed');
@@ -111,7 +113,7 @@ export function describeBatches({ it, expect }: Cases): void {
     ]);
   });
 
-  it('a batch that fails fast is stopping from its first failure too many until its jobs have ended', async (scene) => {
+  it('a fail-fast batch is "stopping" from when it exceeds maxFailures until its jobs have ended', async (scene) => {
     const id = await sendBatch(scene, 3, { maxFailures: 1, failsFast: true });
     const check = () => scene.steps.checkBatches({ ids: [id] });
     await endNext(scene, 'failed');
@@ -124,7 +126,7 @@ export function describeBatches({ it, expect }: Cases): void {
     expect(await scene.steps.batch(id)).toMatchObject({ status: 'failed' });
   });
 
-  it('a stopped batch fails, also when none of its jobs has failed', async (scene) => {
+  it('a stopped batch fails, even if none of its jobs has failed', async (scene) => {
     const id = await sendBatch(scene, 1);
     await scene.steps.closeBatch(id, 'stopped');
     expect((await scene.steps.checkBatches({ ids: [id] })).stopping).toEqual([id]);
@@ -133,7 +135,7 @@ export function describeBatches({ it, expect }: Cases): void {
     expect(await scene.steps.batch(id)).toMatchObject({ status: 'failed' });
   });
 
-  it('the sweep ends finished batches, and stops one whose sender has been gone for an hour', async (scene) => {
+  it('checkBatches without ids ends finished batches, and stops a batch whose sender has been gone for over an hour', async (scene) => {
     const finished = await sendBatch(scene, 1);
     await endNext(scene, 'succeeded');
     const { id: abandoned } = await scene.steps.openBatch(newBatch());
@@ -144,7 +146,7 @@ export function describeBatches({ it, expect }: Cases): void {
     expect(await sweep()).toEqual({ ended: [], stopping: [abandoned] });
   });
 
-  it('the end of a batch wakes its parent, whose wait has then come', async (scene) => {
+  it('the end of a batch wakes the parent, and marks the wait of the parent as satisfied', async (scene) => {
     const parent = await scene.node.claimOne();
     const { batchId } = await awaitChildren(scene, parent, 1);
     expect((await scene.view(parent)).waitingFor).toEqual({
@@ -159,7 +161,7 @@ export function describeBatches({ it, expect }: Cases): void {
     expect((await waitsOf(scene, woken)).branches.map(({ came }) => came !== undefined)).toEqual([true]);
   });
 
-  it('the redrive of a failed job opens its batch again', async (scene) => {
+  it('redriving a failed job reopens its batch', async (scene) => {
     const { batchId: id } = await awaitChildren(scene, await scene.node.claimOne(), 1);
     const failedId = await endNext(scene, 'failed');
     await scene.steps.checkBatches({ ids: [id] });
@@ -170,7 +172,7 @@ export function describeBatches({ it, expect }: Cases): void {
     expect(await scene.steps.batch(id)).toMatchObject({ status: 'succeeded' });
   });
 
-  it('the query batchId selects the jobs of one batch', async (scene) => {
+  it('the filter batchId selects the jobs of one batch', async (scene) => {
     const batchId = await sendBatch(scene, 2);
     await sendBatch(scene, 1);
     await scene.node.inserted();

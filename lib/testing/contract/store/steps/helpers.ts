@@ -1,4 +1,4 @@
-/** Builds the records, waits, signals and batches of the cases about steps, as a worker would write them. */
+/** Helpers for the contract cases about steps. They write records, waits, signals and batches as a worker would. */
 import { uuidv7 } from 'uuidv7';
 import { childId, newBatchId } from '../../../../jobs/batches.js';
 import type { ClaimedJob, ClaimRef } from '../../../../store/exchange.js';
@@ -20,7 +20,7 @@ import { required } from '../subject.js';
 
 export const ALL_SERVED: Unserved = { lost: [], skipped: [] };
 
-/** A step that has succeeded. */
+/** Builds the record of a step. By default, the step has succeeded. */
 export function step(name: string, no: number, overrides: Partial<StepRecord> = {}): StepRecord {
   return {
     name,
@@ -66,7 +66,7 @@ type Branch = Omit<WaitBranch, 'step'>;
 
 export const PAID: Branch = { branch: 'paid', signal: 'paid', key: 'order-1', sinceMs: 0 };
 
-/** A signal that the branch `PAID` waits for. */
+/** Builds a signal that matches the wait branch `PAID`. */
 export function paid(overrides: Partial<NewSignal> = {}): NewSignal {
   return { name: 'paid', key: 'order-1', id: uuidv7(), payload: '{"cents":5}', ...overrides };
 }
@@ -84,12 +84,12 @@ export function openWait(
   });
 }
 
-/** Settles as a handler does that leaves at a wait. */
+/** Settles the job as a worker does when the handler is suspended at a wait. */
 export async function leave({ node }: Scene, job: ClaimRef): Promise<void> {
   await node.settle(job, { outcome: 'snoozed', steps: 'waits' });
 }
 
-/** Inserts a job that then leaves at a wait. No other job may be due. */
+/** Inserts a job, claims it and suspends it at a wait. Call this only while no other job is due. */
 export async function jobAtWait(scene: Scene, ...branches: Branch[]): Promise<ClaimedJob> {
   const job = await scene.node.claimOne();
   await openWait(scene, job, branches);
@@ -104,14 +104,14 @@ export async function waitsOf({ steps }: Scene, job: ClaimRef, signalsAhead = 10
   );
 }
 
-/** The signals that have arrived for a job with one open wait. */
+/** Returns the signals that have arrived for a job. The job must have exactly one open wait. */
 export async function signalsOf(scene: Scene, job: ClaimRef): Promise<readonly SentSignal[]> {
   const { branches, sources } = await waitsOf(scene, job);
   const source = branches.find((branch) => branch.source !== undefined)?.source;
   return sources.get(required(source, 'a branch with a source'))?.signals ?? [];
 }
 
-/** Ends a wait with a signal, and returns the parsed value of its record. */
+/** Ends a wait with a signal, and returns the parsed value that was recorded for the wait. */
 export async function take(
   { steps }: Scene,
   job: ClaimRef,
@@ -123,7 +123,7 @@ export async function take(
   return parsed(values.get(job.id)?.get(name));
 }
 
-/** A store may change the spaces in JSON, so the cases compare parsed values. */
+/** Parses stored JSON. The cases compare parsed values, because a store may change the white space in JSON. */
 export function parsed(text: string | undefined): unknown {
   return text === undefined ? undefined : JSON.parse(text);
 }
@@ -151,7 +151,7 @@ export function batchJobs(
   );
 }
 
-/** Sends the children of a running job as `ctx.all` does, and lets the job leave to wait for them. */
+/** Inserts the children of a running job as `ctx.all` does, and suspends the parent until the children have ended. */
 export async function awaitChildren(
   scene: Scene,
   parent: ClaimRef,

@@ -1,4 +1,7 @@
-/** Cases for the records of a job: writing them under the fence, loading them for a replay, and listing them for people. */
+/**
+ * Cases of `describeStoreContract` for the step records of a job: writing them while the claim is held, loading them
+ * for a replay, and listing them for users.
+ */
 import { uuidv7 } from 'uuidv7';
 import { HASHED_KEYS_MARK, STEPS_MARK } from '../../../../jobs/steps.js';
 import { keyOf } from '../../job-store/subject.js';
@@ -21,12 +24,12 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(loaded.map((record) => parsed(record.value))).toEqual([value, undefined, undefined]);
   });
 
-  it('load answers a job without records with an empty list', async ({ node, steps }) => {
+  it('load returns an empty list for a job without records', async ({ node, steps }) => {
     const job = await node.claimOne();
     expect([...(await steps.load([keyOf(job)]))]).toEqual([[job.id, []]]);
   });
 
-  it('write rejects a stale claim, and still serves the other jobs of the call', async (scene) => {
+  it('write rejects a stale claim, and still writes the records of the other jobs in the call', async (scene) => {
     const stale = await scene.node.claimOne();
     const current = await reclaim(scene, stale);
     const other = await scene.node.claimOne();
@@ -62,7 +65,7 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(await steps.loadResults(stale, ['a'])).toBe(undefined);
   });
 
-  it('a record that has ended changes only by a write with more tries', async (scene) => {
+  it('a finished record is overwritten only by a write with more tries', async (scene) => {
     const job = await scene.node.claimOne();
     const valueAfter = async (overrides: Parameters<typeof step>[2]): Promise<unknown> => {
       expect(await write(scene, job, { records: [step('a', 1, overrides)] })).toEqual(ALL_SERVED);
@@ -75,7 +78,7 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(await valueAfter({ tries: 2, value: '3' })).toEqual([['succeeded', 3]]);
   });
 
-  it('the first record adds STEPS_MARK to the version of later claims, but not to the version that people see', async (scene) => {
+  it('the first record adds STEPS_MARK to the version in later claims, but not to the version that get returns', async (scene) => {
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('a', 1)] });
     await write(scene, job, { records: [step('b', 2)] });
@@ -83,7 +86,7 @@ export function describeRecords({ it, expect }: Cases): void {
     expect((await scene.view(job)).version).toBe(1);
   });
 
-  it('hashesKeys replaces that mark with HASHED_KEYS_MARK for ever', async (scene) => {
+  it('a write with hashesKeys permanently replaces STEPS_MARK with HASHED_KEYS_MARK', async (scene) => {
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('a', 1)] });
     await write(scene, job, { hashesKeys: true });
@@ -92,7 +95,7 @@ export function describeRecords({ it, expect }: Cases): void {
     expect((await scene.view(job)).version).toBe(1);
   });
 
-  it('only a write that advances resets the failures and crashes of the job', async (scene) => {
+  it('only a write with "advances" resets the failures and crashes of the job', async (scene) => {
     await scene.node.settle(await scene.node.claimOne(), { outcome: 'retried', error: 'no', delayMs: 0 });
     await scene.claimNext();
     await scene.node.crash();
@@ -104,7 +107,7 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(await peer.view(job)).toMatchObject({ failures: 0, crashes: 0 });
   });
 
-  it('forget deletes the named records, and compensable marks the named ones', async (scene) => {
+  it('a write deletes the records named in "forget", and marks the records named in "compensable"', async (scene) => {
     const job = await scene.node.claimOne();
     await write(scene, job, { records: [step('a', 1), step('b', 2), step('c', 3)] });
     await write(scene, job, { forget: ['a', 'unknown'], compensable: ['b'] });
@@ -114,7 +117,7 @@ export function describeRecords({ it, expect }: Cases): void {
     ]);
   });
 
-  it('the pages of loadPage hold each of many records once, in the order of their names', async (scene) => {
+  it('loadPage returns each of 1,100 records once, sorted by name', async (scene) => {
     const job = await scene.node.claimOne();
     const names = Array.from({ length: 1_100 }, (_, index) => `step${10_000 + index}`);
     await write(scene, job, { records: names.toReversed().map((name, index) => step(name, index + 1)) });
@@ -122,7 +125,7 @@ export function describeRecords({ it, expect }: Cases): void {
     expect((await recordsOf(scene, job)).length).toBe(names.length);
   });
 
-  it('a page has a large result or its size, and loadResults returns that result', async (scene) => {
+  it('loadPage returns either a large result or its size, and loadResults returns the result', async (scene) => {
     const job = await scene.node.claimOne();
     const large = 'x'.repeat(100_000);
     await write(scene, job, { records: [step('large', 1, { value: JSON.stringify(large) })] });
@@ -131,7 +134,7 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(parsed((await scene.steps.loadResults(keyOf(job), ['large']))?.get('large'))).toBe(large);
   });
 
-  it('loadResults returns only the named records that have succeeded, also without a value', async (scene) => {
+  it('loadResults returns only the named records that have succeeded, including those without a value', async (scene) => {
     const job = await scene.node.claimOne();
     const records = [
       step('void', 1),
@@ -144,11 +147,11 @@ export function describeRecords({ it, expect }: Cases): void {
     expect((await scene.steps.loadResults(keyOf(job), ['unknown']))?.size).toBe(0);
   });
 
-  it('requireStorable accepts an ordinary name', async ({ steps }) => {
+  it('requireStorable accepts an ordinary step name', async ({ steps }) => {
     expect(await errorOf(() => steps.requireStorable('contract.job', 'charge card #1'))).toBe(undefined);
   });
 
-  it('steps lists the records of an ended job in the order in which they began', async (scene) => {
+  it('steps lists the records of an ended job in the order in which they started', async (scene) => {
     const job = await scene.node.claimOne();
     await write(scene, job, {
       records: [step('z', 1, { value: '{"n":1}', compensates: true, tookMs: MINUTE_MS })],

@@ -1,4 +1,7 @@
-/** Cases for jobs that are owed an undo. A failure, a cancel or too many crashes keep such a job live until a worker has undone it. */
+/**
+ * Cases of `describeStoreContract` for jobs that have compensations to run (`undo: 'owed'`). After a failure, a cancel
+ * or too many crashes, such a job stays live until a worker has run its undo.
+ */
 import type { ClaimedJob } from '../../../../store/exchange.js';
 import { NOTES } from '../../../../store/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
@@ -14,7 +17,7 @@ async function owingJob(scene: Scene): Promise<ClaimedJob> {
   return job;
 }
 
-/** Lets a running job fail, completes its undo, and leaves it in the dead letter. */
+/** Fails a running job and completes its undo, so that the job ends in the dead letter. */
 async function failAndUndo(scene: Scene, job: ClaimedJob): Promise<void> {
   await scene.node.settle(job, FAILED);
   const undoing = await scene.claimNext();
@@ -27,7 +30,7 @@ async function causeOfUndo(scene: Scene, job: ClaimedJob): Promise<unknown> {
 }
 
 export function describeUndo({ it, itWith, expect }: Cases): void {
-  it('a failure makes the job due again for its undo, and records the error as the cause', async (scene) => {
+  it('a failure makes a job with compensations due for its undo, and records the error as the cause', async (scene) => {
     const job = await owingJob(scene);
     expect(await scene.node.settle(job, FAILED)).toMatchObject({ recorded: [job.id], undoing: [job.id] });
     expect(await scene.view(job)).toMatchObject({ status: 'pending', undoing: true, failures: 0 });
@@ -37,7 +40,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'failed', error: 'no' });
   });
 
-  it('reconcile reports a failure that began an undo as recorded', async (scene) => {
+  it('reconcile reports a failure that started an undo as recorded', async (scene) => {
     const claim = keyOf(await owingJob(scene));
     await scene.node.settle(claim, FAILED);
     const request = { buckets: [scene.node.bucket], known: [claim], unsettled: [claim] };
@@ -48,7 +51,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     });
   });
 
-  it('a write without undo keeps the undo owed, and one with "none" takes it back', async (scene) => {
+  it('a job still needs its undo after a write without "undo", but not after a write with undo "none"', async (scene) => {
     const [kept, freed] = [await owingJob(scene), await owingJob(scene)];
     await write(scene, kept, { records: [step('b', 2)] });
     await write(scene, freed, { undo: 'none' });
@@ -59,7 +62,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     ]);
   });
 
-  it('a cancel ends the claim, and the job ends as canceled only after its undo', async (scene) => {
+  it('canceling a running job with compensations ends its claim, and the job becomes canceled only after its undo', async (scene) => {
     const job = await owingJob(scene);
     expect(await scene.jobs.cancel(job.id)).toMatchObject({ outcome: 'canceled_running', undoing: true });
     expect((await scene.node.settle(job, { outcome: 'succeeded' })).lost).toEqual([job.id]);
@@ -73,7 +76,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     ]);
   });
 
-  it('a cancel makes a job at a wait due for its undo', async (scene) => {
+  it('canceling a waiting job with compensations makes it due for its undo', async (scene) => {
     const job = await owingJob(scene);
     await openWait(scene, job, [PAID], 'wait', 2);
     await leave(scene, job);
@@ -81,7 +84,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(idsOf(await scene.node.claim())).toEqual([job.id]);
   });
 
-  it('neither a second cancel nor a write ends an undo that has begun', async (scene) => {
+  it('neither a second cancel nor a write stops an undo that has started', async (scene) => {
     const { id } = await owingJob(scene);
     await scene.jobs.cancel(id);
     const undoing = await scene.claimNext();
@@ -90,7 +93,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.view(undoing)).toMatchObject({ status: 'running', undoing: true });
   });
 
-  it('a cancel with abandon ends the job at once', async (scene) => {
+  it('a cancel with "abandon" ends the job immediately, without an undo', async (scene) => {
     const job = await owingJob(scene);
     await scene.jobs.control({ kind: 'cancel', abandon: true }, { ids: [job.id] });
     expect(await scene.view(job)).toMatchObject({ status: 'canceled' });
@@ -106,7 +109,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(names).toEqual([NOTES.redriven, NOTES.undo, 'charge']);
   });
 
-  it('a job over the crash budget is undone before it goes to the dead letter', async (scene) => {
+  it('a job that exceeds maxCrashRedeliveries is undone before it moves to the dead letter', async (scene) => {
     const job = await owingJob(scene);
     const { nodes } = scene.connection;
     const report = await nodes.rescueOwn(
@@ -125,7 +128,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   itWith('countWorkflows')(
-    'countWorkflows counts the jobs that a redrive would start over or go on undoing',
+    'countWorkflows counts the jobs that a redrive would restart or continue to undo',
     async (scene) => {
       await failAndUndo(scene, await owingJob(scene));
       await scene.node.settle(await owingJob(scene), FAILED);

@@ -1,4 +1,7 @@
-/** Cases for waits and signals. The rule behind most of them: no job may wait for something that has already happened. */
+/**
+ * Cases of `describeStoreContract` for waits and signals. Most of them check one rule: a job must never keep waiting
+ * for something that has already happened.
+ */
 import { SIGNAL_RETENTION_MS } from '../../../../jobs/steps.js';
 import type { SentSignal, Unserved } from '../../../../store/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
@@ -26,7 +29,7 @@ async function wakeAll(scene: Scene): Promise<void> {
 }
 
 export function describeWaits({ it, expect }: Cases): void {
-  it('checkWaits gives the time that a timer has left, and then the moment of its end', async (scene) => {
+  it('checkWaits returns the remaining time of a timer, and reports when the timer has expired', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [TIMER]);
     const [running] = (await waitsOf(scene, job)).branches;
@@ -37,7 +40,7 @@ export function describeWaits({ it, expect }: Cases): void {
     expect([expired?.came !== undefined, expired?.dueInMs]).toEqual([true, undefined]);
   });
 
-  it('a timer counts from the first write of its branch, when the write is repeated', async (scene) => {
+  it('writing a timer again does not restart it', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [TIMER]);
     scene.travel(HOUR_MS / 2);
@@ -46,7 +49,7 @@ export function describeWaits({ it, expect }: Cases): void {
     expect(branches.map(({ dueInMs }) => isAbout(dueInMs, HOUR_MS / 2))).toEqual([true]);
   });
 
-  it('a job that leaves at a wait is due at its first timer, and is charged no failure', async (scene) => {
+  it('a job that is suspended at a wait is due at its earliest timer, and counts no failure', async (scene) => {
     const until = new Date((await scene.jobs.now()).getTime() + 2 * HOUR_MS);
     const job = await jobAtWait(scene, { branch: 'date', until }, TIMER);
     expect(await scene.jobs.executions(job.id)).toMatchObject([{ outcome: 'waited' }]);
@@ -55,7 +58,7 @@ export function describeWaits({ it, expect }: Cases): void {
     expect(await scene.node.claim()).toMatchObject([{ id: job.id, failures: 0, executions: 2 }]);
   });
 
-  it('a job that waits for a signal alone is never due, and shows what it waits for', async (scene) => {
+  it('a job that waits only for a signal does not become due over time, and shows what it waits for', async (scene) => {
     const job = await jobAtWait(scene, PAID);
     scene.travel(10 * DAY_MS);
     expect(await scene.node.claim()).toEqual([]);
@@ -80,7 +83,7 @@ export function describeWaits({ it, expect }: Cases): void {
     expect(await scene.steps.isAwaited(paid())).toBe(false);
   });
 
-  it('endWaits resets the failures of the job, unless the wait is one of Ratchet', async (scene) => {
+  it('endWaits resets the failures of the job, unless the wait is internal to Ratchet', async (scene) => {
     await scene.node.settle(await scene.node.claimOne(), { outcome: 'retried', error: 'no', delayMs: 0 });
     const job = await scene.claimNext();
     const failuresAfter = async (name: string, no: number): Promise<number> => {
@@ -101,7 +104,7 @@ export function describeWaits({ it, expect }: Cases): void {
     expect(await recordsOf(scene, current)).toMatchObject([{ state: 'open' }]);
   });
 
-  it('unawait removes the branches of a wait and keeps its record, and forget removes both', async (scene) => {
+  it('"unawait" removes the branches of a wait but keeps its record, and "forget" removes both', async (scene) => {
     const job = await scene.node.claimOne();
     for (const [index, name] of ['a', 'b', 'c'].entries())
       await openWait(scene, job, [TIMER], name, index + 1);
@@ -122,7 +125,7 @@ export function describeWaits({ it, expect }: Cases): void {
 }
 
 export function describeSignals({ it, expect }: Cases): void {
-  it('a wait finds a signal that was sent and woken for before the wait was written', async (scene) => {
+  it('a wait finds an earlier signal, even if wake ran before the wait was written', async (scene) => {
     const job = await scene.node.claimOne();
     await scene.steps.signal(paid());
     await scene.steps.wake();
@@ -131,7 +134,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(await take(scene, job, signal)).toEqual({ key: 'paid', value: { cents: 5 } });
   });
 
-  it('wake makes every job due that has left to wait for a signal, also on another connection', async (scene) => {
+  it('wake makes every job that waits for a sent signal due, even from another connection', async (scene) => {
     const waiting = [await jobAtWait(scene, PAID), await jobAtWait(scene, PAID, TIMER)];
     await scene.steps.signal(paid());
     const { steps } = await scene.peer();
@@ -147,7 +150,7 @@ export function describeSignals({ it, expect }: Cases): void {
       });
   });
 
-  it('a job that is woken between its check and its settlement is due at once', async (scene) => {
+  it('a job that is woken after checkWaits but before it is settled is due immediately', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [PAID]);
     expect(await signalsOf(scene, job)).toEqual([]);
@@ -157,13 +160,16 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(idsOf(await scene.node.claim())).toEqual([job.id]);
   });
 
-  it('no signal is lost when senders race with jobs that leave at their waits', async (scene) => {
+  it('no signal is lost when it is sent while its job is being suspended at a wait', async (scene) => {
     const sender = await scene.peer();
     await scene.jobs.insert(Array.from({ length: 20 }, () => scene.node.job()));
     const served: string[] = [];
     for (const [index, job] of (await scene.node.claim(20)).entries()) {
       let sending: Promise<void> | undefined;
-      /** Each job races the signal against one of its three requests. */
+      /**
+       * Sends the signal concurrently with one of the job's three requests: writing the wait, checking for signals, or
+       * settling. The job's index selects the request.
+       */
       const sendAt = (request: number): void => {
         if (index % 3 !== request) return;
         sending = sender.steps.signal(paid({ key: job.id })).then(() => wakeAll(sender));
@@ -183,7 +189,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(served.length + (await scene.node.claim(20)).length).toBe(20);
   });
 
-  it('a signal of another name or key wakes nobody, and no wait finds it', async (scene) => {
+  it('a signal with another name or key wakes no job, and is not found by a wait', async (scene) => {
     await jobAtWait(scene, PAID);
     const running = await scene.node.claimOne();
     await openWait(scene, running, [PAID]);
@@ -194,7 +200,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(await signalsOf(scene, running)).toEqual([]);
   });
 
-  it('a woken job goes before the backlog of its priority', async (scene) => {
+  it('a woken job is claimed before the backlog of its priority', async (scene) => {
     const job = await jobAtWait(scene, PAID);
     await scene.node.inserted();
     scene.travel(MINUTE_MS);
@@ -213,7 +219,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(idsOf(await scene.node.claim())).toEqual([job.id]);
   });
 
-  it('wake reaches hundreds of jobs of one signal, if it is called again while it says so', async (scene) => {
+  it('wake reaches hundreds of jobs that wait for one signal, if it is repeated while it returns "again"', async (scene) => {
     const { node, steps } = scene;
     const count = 520;
     await scene.jobs.insert(Array.from({ length: count }, () => node.job()));
@@ -239,7 +245,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(await scene.jobs.count({ statuses: ['pending'] })).toBe(count);
   });
 
-  it('a signal from before the enqueue of a job counts only within sinceMs', async (scene) => {
+  it('a signal that was sent before a job was enqueued counts only within sinceMs', async (scene) => {
     await scene.steps.signal(paid());
     scene.travel(10 * MINUTE_MS);
     const foundWith = async (sinceMs: number): Promise<number> => {
@@ -250,7 +256,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect([await foundWith(0), await foundWith(5 * MINUTE_MS), await foundWith(HOUR_MS)]).toEqual([0, 0, 1]);
   });
 
-  it('a job gets signals in the order in which they were sent, and each of them once', async (scene) => {
+  it('a job receives each signal once, in the order in which the signals were sent', async (scene) => {
     const job = await scene.node.claimOne();
     for (const payload of ['1', '2']) await scene.steps.signal(paid({ payload }));
     for (const no of [1, 2]) {
@@ -262,7 +268,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(await signalsOf(scene, job)).toEqual([]);
   });
 
-  it('a job that has taken a signal gets neither its repeats nor the signal itself after forgetting the wait', async (scene) => {
+  it('a job does not receive a consumed signal or its duplicates again, even after the wait is deleted with "forget"', async (scene) => {
     const job = await scene.node.claimOne();
     const signal = paid();
     await scene.steps.signal(signal);
@@ -277,7 +283,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(await signalsOf(scene, job)).toEqual([]);
   });
 
-  it('endWaits gives the same value when it is repeated', async (scene) => {
+  it('endWaits returns the same value when it is repeated', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [PAID]);
     await scene.steps.signal(paid({ payload: '"$value"' }));
@@ -286,7 +292,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect([await take(scene, job, signal), await take(scene, job, signal)]).toEqual([value, value]);
   });
 
-  it('checkWaits reads one signal for each branch and signalsAhead more, and says when it has cut the list', async (scene) => {
+  it('checkWaits returns one signal for each branch plus signalsAhead more, and reports when the list is truncated', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [PAID], 'a', 1);
     await openWait(scene, job, [PAID], 'b', 2);
@@ -298,7 +304,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect([await read(undefined), await read(1), await read(5)]).toEqual([[], [[3, true]], [[4, false]]]);
   });
 
-  it('the moments of signals and timers say which came first', async (scene) => {
+  it('the timestamps of signals and timers show which came first', async (scene) => {
     const job = await scene.node.claimOne();
     await openWait(scene, job, [PAID, TIMER]);
     await scene.steps.signal(paid());
