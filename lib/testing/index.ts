@@ -1,6 +1,6 @@
 /**
- * For tests of applications ({@link RatchetTestingModule}, {@link manualRatchet}, {@link RatchetTester}) and of ports of
- * one's own (the contract suites). Needs no test runner of its own.
+ * Tools for tests. Use {@link RatchetTestingModule}, {@link manualRatchet} and {@link RatchetTester} to test an
+ * application. Use the contract suites to test a custom store or coordinator. This entry point imports no test runner.
  *
  * @packageDocumentation
  */

@@ -1,6 +1,8 @@
 /**
- * Claims and settles jobs for the tester, one at a time, with the requests that a worker sends. It registers as a node with the first
- * claim, takes back what earlier starts of that node id left, and has a bucket for each lane that it has looked into.
+ * Claims and settles jobs for `RatchetTester`, one at a time, with the same store requests that a worker sends: an
+ * exchange (a request that settles and claims jobs) and an admission (a claim of jobs with limits). On the first claim,
+ * the source registers as a node and rescues the jobs that an earlier process with the same node id left running. It
+ * opens a bucket for each lane that it searches.
  */
 import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
@@ -29,39 +31,48 @@ import { Bucket } from '../worker/buckets/owned-bucket.js';
 import type { SharedStore } from './shared-store.js';
 import type { Services } from '../nest/services.js';
 
-/** Running jobs among which those of an earlier start are looked for. */
+/** The maximum number of running jobs to read when searching for jobs that an earlier process left running. */
 const MAX_RUNNING = 1_000;
-/** Jobs of one read. */
+/** The number of jobs to read in one query. */
 const PAGE = 500;
-/** A line for each application of each test would hide the lines of the tests. */
+/**
+ * A logger that discards everything. Otherwise every test's application would log its schedules and clutter the output.
+ */
 const SILENT = { log: () => {}, warn: () => {}, error: () => {} };
 
 export interface JobSourceParts extends Services<['schedules', 'events', 'handlers', 'nodeId']> {
   readonly store: Pick<StoreConnection, 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
-  /** Undefined: the app has the store to itself, and the store reads the tester's clock, which stands still. */
+  /**
+   * Undefined if the app has a private store. A private store uses the tester's clock, which does not move by itself.
+   */
   readonly shared: SharedStore | undefined;
   readonly settings: WorkerSettings;
 }
 
 export interface ClaimAnswer {
   readonly job: ClaimedJob | undefined;
-  /** If nothing was claimed: the milliseconds until a job is due, or until a rate or a hold lets a job start. */
+  /**
+   * Set if no job was claimed: the milliseconds until a job is due, or until a rate limit or a hold lets a job start.
+   */
   readonly nextDueInMs: number | undefined;
 }
 
-/** `undoing`: a failure that leaves the job live, for its undo. `lost`: the claim no longer stands, and the outcome was discarded. */
+/**
+ * The result of settling a job. `undoing` means that the job failed, but stays live so that its undo can run. `lost`
+ * means that the claim was no longer held, so the outcome was discarded.
+ */
 export type Settled = 'recorded' | 'undoing' | 'lost';
 
 export class JobSource {
   readonly store: JobSourceParts['store'];
   readonly shared: SharedStore | undefined;
   readonly #buckets = new Map<string, Bucket>();
-  /** The bucket of each job that was claimed. */
+  /** The bucket of each claimed job, by job id. */
   readonly #claims = new Map<string, Bucket>();
   #registering: Promise<void> | undefined;
   #node: NodeRef | undefined;
   #declared: readonly DeclaredLimit[] | undefined;
-  /** Claims begin with an admission. */
+  /** True if the application has jobs with limits. Each claim then starts with an admission. */
   #usesLimits = false;
 
   constructor(private readonly parts: JobSourceParts) {
@@ -69,15 +80,18 @@ export class JobSource {
     this.shared = parts.shared;
   }
 
-  /** The lanes in the order in which they are searched for a job. */
+  /** The lanes, in the order in which they are searched for a job. */
   get lanes(): string[] {
     const { handlers, settings } = this.parts;
-    // Schedules of scope `node` have no lane to be served in, and here their runs are jobs as well.
+    // A real node runs schedules of scope `node` without a lane. The tester runs them as jobs, so it needs their lanes
+    // too.
     const ofNode = handlers.schedules().map(({ spec }) => spec.template.lane);
     return lanesOfNode(settings, [...handlers.lanes(), ...ofNode]).map(({ lane }) => lane);
   }
 
-  /** Writes the limits and the annotated schedules once, as a node does when it starts. */
+  /**
+   * Writes the limits and the `@Recurring` schedules to the store, as a starting node does. Later calls do nothing new.
+   */
   register(): Promise<void> {
     return (this.#registering ??= this.#register());
   }
@@ -87,16 +101,16 @@ export class JobSource {
   }
 
   /**
-   * Claims the next job. A job with limits has all of its permits, unless it was enqueued without its limits.
+   * Claims the next job. A job with limits comes with all of its permits, unless it was enqueued without its limits.
    *
-   * @param name - claims only a job of this name.
+   * @param name - If set, only a job with this name is claimed.
    */
   async claim(name?: string): Promise<ClaimAnswer> {
     const handlers = this.#handlers().filter((handler) => name === undefined || handler.name === name);
     const first = await this.#claim(handlers);
     if (first.job) return first;
     const { nextInMs, mayStart } = await this.#outlook(handlers);
-    // Real time may have freed a job since the admission.
+    // Real time has passed since the first attempt, so a limit may allow a job by now. In that case, claim again.
     const { job, nextDueInMs = Infinity } = mayStart ? await this.#claim(handlers) : first;
     return { job, nextDueInMs: job ? undefined : Math.min(nextDueInMs, nextInMs) };
   }
@@ -114,29 +128,38 @@ export class JobSource {
     if (bucket) await this.#exchange(bucket, { progress: [progress] });
   }
 
-  /** A node keeps permits in the request that ends the claim. The tester claims nothing in between, so it can do so afterwards. */
+  /**
+   * Keeps the permits of a job whose handler still runs. A real node does this in the request that ends the claim. The
+   * tester can use a separate request, because it claims nothing in between.
+   */
   async keepPermits(job: ClaimedJob, forMs: number): Promise<void> {
     const bucket = this.#claims.get(job.id);
     if (bucket) await this.store.testing?.keepPermits?.(job, bucket.ref.id, forMs);
   }
 
-  /** The jobs that this application enqueued, in the order of the calls. */
+  /** Returns the jobs that this application enqueued, in the order in which they were enqueued. */
   async jobs(): Promise<readonly JobView[]> {
     return this.shared ? this.shared.jobs() : (await this.#find({})).reverse();
   }
 
-  /** Leaves nothing of this application's jobs, keys, signals, batches, rates and holds. With `all`, it leaves nothing of anybody's. */
+  /**
+   * Deletes this application's jobs, keys, signals, batches, rate counts and holds. With `all`, it also deletes the
+   * data of other applications.
+   */
   async clear(all: boolean): Promise<void> {
     await (this.shared ? this.shared.clear(all) : this.store.testing?.erase?.('all'));
   }
 
-  /** Milliseconds until a date, rounded so that what is due on it is due then; negative when it has passed. */
+  /**
+   * Returns the milliseconds until `date`, or a negative number if the date has passed. The result is rounded up, so
+   * that a job scheduled for that date is due after this time.
+   */
   async until(date: Date): Promise<number> {
     const ms = date.getTime() - (await this.store.jobs.now()).getTime();
     return ms < 0 ? ms : ms + this.#roundingMs;
   }
 
-  /** A store that the app has to itself stays as it is, so that a test can still read it. */
+  /** Cleans up a shared store. A private store is left unchanged, so that a test can still read it. */
   async close(): Promise<void> {
     if (!this.shared) return;
     await this.shared.close();
@@ -145,7 +168,7 @@ export class JobSource {
     if (clean && this.#node) await this.store.nodes.removeNode(this.#node);
   }
 
-  /** Times in a database may have microseconds, and a Date has lost them. */
+  /** The margin to add to a due time. A database may store microseconds, which are lost in a `Date`. */
   get #roundingMs(): number {
     return this.shared ? 1 : 0;
   }
@@ -167,32 +190,41 @@ export class JobSource {
     return [...byName.values()].map(({ name, version }) => ({ name, version }));
   }
 
-  /** As on a node, an admission goes first. It takes nothing when a job without limits comes before, in claim order. */
+  /**
+   * Tries an admission first and then an ordinary claim, as a real node does. The admission claims nothing if a job
+   * without limits comes earlier in claim order.
+   */
   async #claim(handlers: readonly HandlerFilter[]): Promise<ClaimAnswer> {
     let nextDueInMs: number | undefined;
     for (const lane of this.lanes) {
       const bucket = await this.#bucketOf(lane);
-      // `only` is read after the first bucket is open, because the jobs that an earlier start has left come with it.
+      // Read `only` after opening the bucket. Opening the first bucket adds the jobs that an earlier process left
+      // running.
       const asked = { want: 1, handlers, only: this.shared?.only };
       for (let alone = false; ; alone = true) {
         const admission = await this.#admit(this.#request(bucket, asked), alone);
         const answer = admission?.claimed.length ? admission : await this.#exchange(bucket, asked);
         const [job] = answer.claimed;
         if (job) {
-          // The job of a failure handler was made by the store, so the intake has not seen it.
+          // The store creates the jobs of failure handlers itself, so such a job was not recorded at enqueue.
           this.shared?.traces.noteJob(job.id);
           this.#claims.set(job.id, bucket);
           return { job, nextDueInMs: undefined };
         }
         nextDueInMs = Math.min(nextDueInMs ?? Infinity, answer.nextDueInMs ?? Infinity);
-        // 0: it has given way in vain, or only put lines to rest that had nothing for it.
+        // A `nextDueInMs` of 0 means "try again now". Either the admission left the slot to a job without limits that
+        // was not claimed, or it only checked key queues that had no job for it.
         if (admission?.nextDueInMs !== 0) break;
       }
     }
     return { job: undefined, nextDueInMs };
   }
 
-  /** @throws LimitsUnsupportedError, DuplicateLimitError */
+  /**
+   * Writes the handlers' limits to the store on the first call, and returns them.
+   *
+   * @throws LimitsUnsupportedError, DuplicateLimitError
+   */
   async #declareLimits(): Promise<readonly DeclaredLimit[]> {
     if (this.#declared) return this.#declared;
     const handlers = this.parts.handlers.all();
@@ -206,29 +238,31 @@ export class JobSource {
     return (this.#declared = declared);
   }
 
-  /** Returns `undefined` when the application has nothing to do with limits. */
+  /** Tries to claim a job with limits. Returns `undefined` if the application uses no limits. */
   async #admit(exchange: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer | undefined> {
     const { limits } = this.store;
     const request = { ...exchange, wantAhead: 0, alone, limits: await this.#declareLimits() };
     if (!limits || !this.#usesLimits) return undefined;
     let answer = await limits.admit(request);
-    // The admission of a test beside this one is slow. Each try waits for it.
+    // `busy` means that an admission of a parallel test is still running. Each attempt waits for it, so this loop does
+    // not spin.
     while (answer.busy) answer = await limits.admit(request);
     if (!answer.counted) return answer;
     for (const { turns = [] } of answer.claimed)
       for (const { limit, rateKey } of turns) this.shared?.traces.noteLimitKey(limit, rateKey);
-    // Otherwise the start would count for some seconds longer.
+    // A second, empty admission confirms the start. Without it, the start would count against the rate for a few extra
+    // seconds.
     await limits.admit({ ...request, want: 0 });
     return answer;
   }
 
   /**
-   * How long until time lets one of the jobs with limits go, and whether one is free now. An admission cannot say: it tells when a
-   * node should ask again, which is every second while anybody's job waits.
+   * Returns the time until a job with limits can start, and whether such a job can start now. The reply to an admission
+   * does not have this information. It only says when to poll again, which is every second while any job waits.
    */
   async #outlook(handlers: readonly HandlerFilter[]): Promise<{ nextInMs: number; mayStart: boolean }> {
     const names = handlers.map(({ name }) => name);
-    // Jobs may have been enqueued with limits that their handlers do not have.
+    // A job may have been enqueued with limits that its handler's definition does not have.
     this.#usesLimits ||= ((await this.store.limits?.waitingNames(names)) ?? []).length > 0;
     let [nextInMs, mayStart] = [Infinity, false];
     if (!this.#usesLimits) return { nextInMs, mayStart };
@@ -242,7 +276,7 @@ export class JobSource {
     return { nextInMs, mayStart };
   }
 
-  /** Reads all pages, newest jobs first. */
+  /** Returns the matching jobs from all pages, newest first. */
   async #find(query: JobQuery): Promise<JobView[]> {
     const found: JobView[] = [];
     for (;;) {
@@ -275,7 +309,7 @@ export class JobSource {
       handlers: this.#handlers().map(({ name }) => name),
       failureHandlers: failureHandlersOf(handlers.all()),
     });
-    // Jobs that an earlier start of this node id left running belong to this application.
+    // Jobs that an earlier process with this node id left running belong to this application.
     const { jobs } = await store.jobs.find({ statuses: ['running'] }, { limit: MAX_RUNNING });
     for (const job of jobs) if (job.node === nodeId) this.shared?.traces.noteJob(job.id);
     await store.nodes.rescueOwn(node, settings.maxCrashRedeliveries);
@@ -302,7 +336,7 @@ export class JobSource {
   }
 }
 
-/** Writes the annotated schedules, as a node does when it starts. */
+/** Writes the `@Recurring` schedules to the store, as a starting node does. */
 export function registerSchedules(
   store: ScheduleStore,
   handlers: HandlerRegistry,

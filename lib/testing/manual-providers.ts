@@ -1,4 +1,4 @@
-/** The providers that `manualRatchet` and `RatchetTestingModule` both put in the place of the module's own, and the tester of both. */
+/** The provider overrides that `manualRatchet` and `RatchetTestingModule` share, and the factory for their tester. */
 import type { FactoryProvider } from '@nestjs/common';
 import { loneNode } from '../client/reasons/port-reason-store.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
@@ -16,12 +16,17 @@ import type { SharedStore } from './shared-store.js';
 import { TestSteps } from './test-steps.js';
 import { VirtualClock } from './virtual-clock.js';
 
-/** @param baseMs - returns the time before the tester has moved the clock. */
+/**
+ * Returns the providers that replace Ratchet's own in an application under test.
+ *
+ * @param baseMs - Returns the current time without the amount by which the tester has moved the clock.
+ */
 export function manualProviders(baseMs: () => number): FactoryProvider[] {
   return [
     made(Clock, [], () => new VirtualClock(baseMs)),
     made(ClusterCoordinator, [], () => new NoCoordinator()),
-    // The timeout of `result()` follows the tester's clock. Polling follows real time, so that an end is noticed while the clock stands still.
+    // The timeout of `result()` follows the tester's clock. Polling uses real time, so that `result()` notices a
+    // finished job even if the test does not move the clock.
     madeOf(
       ResultWaiter,
       RESULT_SERVICES,
@@ -52,7 +57,7 @@ export const TESTER_SERVICES = [
   'nodeId',
 ] as const;
 
-/** Without `shared` and `transactions`, the app has a memory store to itself. */
+/** Creates the tester. `shared` and `transactions` are left out if the app has a private memory store. */
 export function testerOf(
   app: Services<typeof TESTER_SERVICES>,
   shared?: SharedStore,

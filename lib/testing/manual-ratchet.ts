@@ -1,4 +1,7 @@
-/** Puts an app that imports the real `RatchetModule` under the control of the tester, by overriding some of its providers. */
+/**
+ * Puts an app that imports the real `RatchetModule` under the control of `RatchetTester`, by overriding some of the
+ * module's providers. Users call `manualRatchet` in tests that have a database.
+ */
 import type { FactoryProvider } from '@nestjs/common';
 import { Intake } from '../client/intake/intake.js';
 import { StepParts } from '../client/step-parts.js';
@@ -14,28 +17,34 @@ import { ManualRuntime } from './manual-runtime.js';
 import { SharedStore } from './shared-store.js';
 import { RecordingIntake, type Traces } from './traces.js';
 
-/** What is asked of a `TestingModuleBuilder` of @nestjs/testing. */
+/** The part of `TestingModuleBuilder` from `@nestjs/testing` that {@link manualRatchet} uses. */
 export interface OverridableBuilder {
   overrideProvider(token: unknown): {
     useFactory(options: { factory: (...parts: never[]) => unknown; inject?: unknown[] }): unknown;
   };
 }
 
+/** The options of {@link manualRatchet}. */
 export interface ManualRatchetOptions {
   /**
-   * What the tester runs: the jobs that were enqueued through this application, their children and the jobs of its schedules; or all that
-   * the database holds, for a test in which another application enqueues. @defaultValue `'own'`
+   * Which jobs the tester runs.
+   *
+   * - `'own'`: the jobs that this application enqueued, their children, and the jobs of its schedules.
+   * - `'all'`: all jobs in the database. Use this if another application enqueues the jobs.
+   *
+   * @defaultValue `'own'`
    */
   readonly jobs?: 'own' | 'all';
 }
 
 /**
- * Switches the engine of an application under test off: everything else stays as it is, the database included, and
- * {@link RatchetTester} runs its jobs, one exchange at a time. Time travel moves the clock of the application's own store.
+ * Stops an application under test from running jobs automatically. You run the jobs with {@link RatchetTester} instead,
+ * one at a time. Everything else stays real, including the database. Moving the tester's clock changes the time only
+ * for this application's store.
  *
- * @param builder - of an application that imports `RatchetModule`.
- * @returns the same builder.
- * @throws InvalidOptionError
+ * @param builder - The testing module builder of an application that imports `RatchetModule`.
+ * @returns The same builder.
+ * @throws InvalidOptionError if `jobs` is neither `'own'` nor `'all'`.
  *
  * @example
  * ```ts
@@ -49,14 +58,14 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   builder: Builder,
   { jobs = 'own' }: ManualRatchetOptions = {},
 ): Builder {
-  readInput(jobs, 'manualRatchet.jobs', optionRefusal, accept.oneOf(['own', 'all'], '"own", "all"'));
+  readInput(jobs, 'manualRatchet.jobs', optionRefusal, accept.oneOf(['own', 'all'], '"own" or "all"'));
   for (const { provide, inject, useFactory: factory } of overrides(jobs === 'own'))
     builder.overrideProvider(provide).useFactory({ factory, inject });
   return builder;
 }
 
 function overrides(ownOnly: boolean): FactoryProvider[] {
-  // An override cannot add a provider, so the intake carries the traces.
+  // An override cannot add a new provider, so the `Traces` object is kept as a field of the `Intake` provider.
   const tracesOf = (intake: Intake): Traces => (intake as RecordingIntake).traces;
   return [
     ...manualProviders(Date.now),

@@ -1,11 +1,11 @@
-/** The runtime of an application under test, with or without a database. */
+/** Replaces `RatchetRuntime` in an application under test. Both `manualRatchet` and `RatchetTestingModule` use it. */
 
 import { DebugPoints } from '../events/engine-events.js';
 import { SystemClock } from '../support/timing/clock.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import type { RatchetTester } from './ratchet-tester.js';
 
-/** The runtime of an application under test: it starts nothing, and its jobs run when the tester says so. */
+/** A runtime that starts no worker. Jobs run only when the test calls the tester. */
 export class ManualRuntime extends RatchetRuntime {
   constructor(
     parts: WorkerParts,
@@ -14,7 +14,7 @@ export class ManualRuntime extends RatchetRuntime {
     super({
       ...parts,
       settings: { ...parts.settings, worker: false, shutdownSignals: false },
-      // The clock only bounds the shutdown, in real time.
+      // The runtime uses this clock only for the shutdown timeout, which must pass in real time.
       clock: new SystemClock(),
       debug: new DebugPoints(),
     });
@@ -24,7 +24,7 @@ export class ManualRuntime extends RatchetRuntime {
     return this.start();
   }
 
-  /** The annotated schedules are there from then on, as those of a node that has started. */
+  /** Also registers the limits and the `@Recurring` schedules, as a starting node does. */
   override async start(): Promise<void> {
     await super.start();
     await this.tester.register();

@@ -1,4 +1,4 @@
-/** Explains why the tester found no job to run. */
+/** Explains why `RatchetTester` found no job to run. The explanation becomes the message of `NothingDueError`. */
 
 import { showValue } from '../errors/wording.js';
 import { TIME_UNITS } from '../support/input/values.js';
@@ -8,28 +8,35 @@ import type { JobView, StepWait, WaitingForLimit } from '../store/job-control.js
 import type { Others } from './shared-store.js';
 import { NothingDueError } from './testing-errors.js';
 
-/** What decides whether a job can be run now. */
+/** The facts that decide whether the tester can run a job now. */
 export interface RunnerFacts {
   readonly now: Date;
   readonly lanes: readonly string[];
   readonly handlers: HandlerRegistry;
 }
 
-/** Whether a job is still to be run, without anybody's doing. */
+/** True if the job is still waiting to run, and needs no resume or redrive first. */
 export function isToRun({ status }: Pick<JobView, 'status'>): boolean {
   return status === 'pending' || status === 'waiting';
 }
 
-/** Why a live job cannot be run now; `undefined` when it can. */
+/** Returns why a job cannot run now, as a sentence without its subject. Returns `undefined` if the job can run. */
 export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts): string | undefined {
   if (!isToRun(job)) return `is ${job.status}`;
   const handler = handlers.find(job.name);
   if (!handler) return 'has no @Job handler in this application';
   if (job.version > handler.definition.version) {
-    return `is of version ${job.version}, newer than that of ${handler.owner} (${handler.definition.version})`;
+    return (
+      `has version ${job.version}, but its handler ${handler.owner} ` +
+      `only supports versions up to ${handler.definition.version}`
+    );
   }
   if (!lanes.includes(job.lane)) {
-    return `is in lane "${job.lane}", which no handler's definition and no lanes option names, or which serveLanes leaves out`;
+    return (
+      `is in lane "${job.lane}", which this application does not serve. ` +
+      "Name the lane in a handler's definition or in the lanes option, " +
+      'and check that serveLanes does not leave it out'
+    );
   }
   if (job.waitingFor?.reason === 'step')
     return `waits ${job.waitingFor.waits.map((wait) => spellWait(wait, now)).join(', or ')}`;
@@ -52,20 +59,26 @@ function limitObstacle(
   const time = until ? ` for ${spellUntil(until, now)}` : '';
   const jobs = behind.join(', ') || 'other jobs';
   const why = {
-    paused: 'it is paused until RatchetLimits.resume()',
-    hold: `it is on hold${time}`,
-    rate: `its rate is used up${time}`,
-    blocked: `its line is held by ${jobs}, failed or paused: redrive or resume that, or call RatchetLimits.unblock()`,
-    order: `it stands behind ${jobs}`,
-    concurrency: `all turns are taken, by ${jobs}`,
+    paused: 'The limit is paused until you call RatchetLimits.resume()',
+    hold: `The limit is on hold${time}`,
+    rate: `The rate limit is used up${time}`,
+    blocked:
+      `The key queue is blocked by a failed or paused job (${jobs}). ` +
+      'Redrive or resume that job, or call RatchetLimits.unblock()',
+    order: `The job is queued behind ${jobs}`,
+    concurrency: `All permits are held by ${jobs}`,
   }[cause];
   const kept = keptBy
-    ? `; the handler of ${keptBy.join(', ')} has ignored its timeout or cancel, and keeps its permit until it ends or permitGrace is over`
+    ? `. The handler of ${keptBy.join(', ')} is still running after a timeout or cancel, ` +
+      'and keeps its permit until it ends or permitGrace has passed'
     : '';
-  return `waits for limit ${showValue(limit)}${key === undefined ? '' : `, key ${showValue(key)}`}: ${why}${kept}`;
+  return `waits for limit ${showValue(limit)}${key === undefined ? '' : `, key ${showValue(key)}`}. ${why}${kept}`;
 }
 
-/** The error of a `runNext` that found nothing. Says of each live job what it waits for, and which other nodes took jobs. */
+/**
+ * Builds the error for a `runNext` call that found no job. The message says what each live job is waiting for, and
+ * which jobs were taken by other nodes.
+ */
 export function nothingDue(
   jobs: readonly JobView[],
   facts: RunnerFacts,
@@ -75,52 +88,60 @@ export function nothingDue(
   const live = jobs.filter(({ status }) => LIVE_STATUSES.some((one) => one === status));
   const lines = live.map(
     (job) =>
-      `${job.name} (${job.id}) ${obstacleOf(job, facts) ?? 'is due, but was not asked for, or is locked'}`,
+      `Job "${job.name}" (${job.id}) ` +
+      `${obstacleOf(job, facts) ?? 'is due, but it is locked, or runNext was called for a different job'}.`,
   );
   const taken = jobs.flatMap((job) => {
     const node = takers.get(job.id);
     return node === undefined || (name !== undefined && name !== job.name)
       ? []
-      : [`${job.name} (${job.id}) was taken by node "${node}"`];
+      : [`Job "${job.name}" (${job.id}) was taken by node "${node}".`];
   });
   const repeated = found
     .filter((job) => !live.includes(job) && (name === undefined || name === job.name))
     .map(
       (job) =>
-        `${job.name} (${job.id}) was enqueued at ${job.createdAt.toISOString()} and has ended: ${job.status}`,
+        `Job "${job.name}" (${job.id}) was enqueued at ${job.createdAt.toISOString()} ` +
+        `and has already ended as ${job.status}.`,
     );
   const why =
     taken.length > 0
-      ? 'another node works on this database: stop it, or give the tests a database or a schema of their own:'
+      ? 'Another node is running jobs from this database. Stop that node, or give the tests their own database or schema.'
       : repeated.length > 0
-        ? 'an enqueue made no job, because its key belongs to one of another test or an earlier run: use a new key each time, or call tester.clear() before the app closes:'
+        ? 'An enqueue created no job, because a job from another test or an earlier test run has the same key. ' +
+          'Use a new key each time, or call tester.clear() before the app closes.'
         : hint(jobs, live, facts);
-  const what = name === undefined ? 'no job' : `no job "${name}"`;
-  return new NothingDueError(`runNext: ${what} is due; ${why}`, [...taken, ...repeated, ...lines]);
+  const what = name === undefined ? 'No job' : `No job "${name}"`;
+  return new NothingDueError(`runNext: ${what} is due. ${why}`, [...taken, ...repeated, ...lines]);
 }
 
 function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: RunnerFacts): string {
   const known = new Set(jobs.map(({ id }) => id));
   if (live.some(({ waitingFor }) => waitingFor?.behind?.some((id) => !known.has(id)))) {
-    return 'a job of another test or an earlier run is in the way at a limit: use a new key each time, or call tester.clear() before the app closes:';
+    return (
+      'A job from another test or an earlier test run is blocking a limit. ' +
+      'Use a new key each time, or call tester.clear() before the app closes.'
+    );
   }
   if (
     live.some(
       ({ waitingFor }) => waitingFor?.reason === 'step' && waitingFor.waits.some(({ signal }) => signal),
     )
   )
-    return 'JobScheduler.signal() sends a signal, advance() and travelTo() move the clock:';
-  if (live.length > 0) return 'advance() and travelTo() move the clock:';
-  if (jobs.length > 0) return `all ${jobs.length} that this application enqueued have ended`;
+    return 'Send a signal with JobScheduler.signal(), or move the clock with advance() or travelTo().';
+  if (live.length > 0) return 'To run a job that is due later, move the clock with advance() or travelTo().';
+  if (jobs.length > 0) return `Every job that this application enqueued has ended (${jobs.length} in total).`;
   const none = handlers.all().length === 0;
-  return `this application has enqueued none${none ? ', and has no provider with a @Job method' : ''}`;
+  return `This application has not enqueued any job${none ? ', and has no provider with a @Job method' : ''}.`;
 }
 
 function spellUntil(time: Date, now: Date): string {
   return `${spell(Math.max(0, time.getTime() - now.getTime()))} (${time.toISOString()})`;
 }
 
-/** `1h 30m`: the two largest units; milliseconds below a second. */
+/**
+ * Formats a duration with its two largest units, such as `1h 30m`. A duration below a second is shown in milliseconds.
+ */
 function spell(ms: number): string {
   const first = TIME_UNITS.findIndex(([, unit]) => ms >= unit);
   if (first < 0) return `${Math.ceil(ms)}ms`;

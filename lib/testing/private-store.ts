@@ -1,6 +1,7 @@
 /**
- * How the memory store of `RatchetTestingModule` differs from that of a running app. A unit test may stop at `compile()`, and may pass
- * a mock as `transaction`. It must see neither a timer nor the real time.
+ * Adapts the memory store and the intake (the service that inserts enqueued jobs) for `RatchetTestingModule`. A unit
+ * test may call `compile()` without `init()`, and may pass a mock as `transaction`. Nothing here may start a timer or
+ * depend on real time.
  */
 import { accepted } from '../client/intake/gathering.js';
 import { announce, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
@@ -18,8 +19,9 @@ import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { viewOf, withMethods } from './traces.js';
 
 /**
- * The limits and annotated schedules are there from the first call that asks for them, because no node starts that would write them.
- * The connection is never closed, so a test can still read it after `app.close()`.
+ * Wraps the connection to the memory store. No node starts in a unit test, so the limits and the `@Recurring` schedules
+ * are written on the first call that needs them. The connection is never closed, so that a test can still read jobs
+ * after `app.close()`.
  */
 export function privateConnection(
   store: StoreConnection,
@@ -32,10 +34,11 @@ export function privateConnection(
   const refuse = (what: string) => () => Promise.reject(new TestingNeedsDatabaseError(what));
   return {
     name,
-    // A provider may enqueue while Nest still creates the others, when not all handlers can be found yet.
+    // `insert` does not declare the limits first. A provider may enqueue while Nest is still creating other providers,
+    // and not all handlers can be found at that time.
     jobs: withMethods(after(declare, jobs), { insert: (given) => jobs.insert(given) }),
     queue,
-    // The tester sends no heartbeats and counts no executions, so these two answers would mislead.
+    // The tester sends no heartbeats and counts no executions, so `nodes` and `series` would return misleading data.
     nodes: withMethods(nodes, { nodes: refuse('JobStore.nodes') }),
     statistics:
       statistics && withMethods(after(declare, statistics), { series: refuse('RatchetStatistics.series') }),
@@ -55,7 +58,7 @@ function once(work: () => Promise<void>): () => Promise<void> {
   return () => (done ??= work());
 }
 
-/** Lets every method of a part wait for `setUp`. */
+/** Wraps a store part so that each of its methods waits for `setUp` before it runs. */
 function after<Part extends object>(setUp: () => Promise<void>, part: Part): Part {
   return viewOf(part, (key) => {
     const member: unknown = Reflect.get(part, key);
@@ -67,12 +70,15 @@ function after<Part extends object>(setUp: () => Promise<void>, part: Part): Par
   });
 }
 
-/** A step's duration is real time, and the store would subtract it from the tester's time to find when the step began. */
+/**
+ * Sets the duration of each step to zero. The duration is measured in real time, but the store would subtract it from
+ * the tester's time to calculate when the step started.
+ */
 function withoutDurations(write: StepWrite): StepWrite {
   return { ...write, records: write.records.map((record) => ({ ...record, tookMs: 0 })) };
 }
 
-/** The tester serves every schedule whose job has a handler, also before it has registered as a node. */
+/** Marks a schedule as served if its job has a handler in this app, even before the tester has registered as a node. */
 function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleStore {
   const marked = (rows: readonly ScheduleRow[]): ScheduleRow[] =>
     rows.map((row) => ({ ...row, served: handlers.find(row.template.name) !== undefined }));
@@ -85,7 +91,7 @@ function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleSt
   });
 }
 
-/** Inserts each job at once, without gathering or buffering, and ignores the transaction that a call names. */
+/** Inserts each job immediately, without batching or buffering. A transaction that the caller passes is ignored. */
 export class ImmediateIntake extends Intake {
   constructor(private readonly parts: IntakeOptions & { readonly clock: Clock }) {
     super(parts);
@@ -93,7 +99,7 @@ export class ImmediateIntake extends Intake {
 
   override async submit(making: Promise<NewJob>): Promise<Submitted> {
     const [inserted] = await this.submitMany(making.then((job) => [job]));
-    if (!inserted) throw new TypeError('The job store gave no answer for a job.');
+    if (!inserted) throw new TypeError('The job store returned no result for an inserted job.');
     return inserted;
   }
 

@@ -1,3 +1,7 @@
+/**
+ * `RatchetTester`, which users call to run jobs and move the clock in their tests. Claims, settlements and clock moves
+ * go through one mutex, so they never overlap. Handlers run outside that mutex.
+ */
 import { defined } from '../support/collections/defined.js';
 import { accept, type InputRefusal, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
@@ -15,44 +19,58 @@ import {
 import { TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 
-/** Occurrences that one move of the clock stops at; those beyond them fire at its end. */
+/**
+ * The maximum number of times that one clock move stops to fire occurrences. The remaining occurrences fire at its end.
+ */
 const MOST_STEPS = 250;
 const NOTHING: Awaited<ReturnType<TestSchedules['look']>> = { fired: false };
 
-/** What a `TestingModule` or an `INestApplication` has. */
+/** The part of a `TestingModule` or an `INestApplication` that {@link RatchetTester.of} uses. */
 export interface AppUnderTest {
   get<T>(token: abstract new (...parameters: never[]) => T, options: { strict: false }): T;
 }
 
-/** What the context of an occurrence says. */
+/** The options of {@link RatchetTester.fire}. They set the values that the handler sees in its context. */
 export interface FireOptions {
-  /** `ctx.scheduledFor`. @defaultValue now */
+  /** The value of `ctx.scheduledFor`. @defaultValue the tester's current time */
   readonly at?: Date;
-  /** `ctx.previous`. @defaultValue the last occurrence that became a job */
+  /** The value of `ctx.previous`. @defaultValue the time of the last occurrence that became a job */
   readonly previous?: Date;
-  /** `ctx.missed`. @defaultValue `0` */
+  /** The value of `ctx.missed`. @defaultValue `0` */
   readonly missed?: number;
 }
 
+/** The options of {@link RatchetTester.clear}. */
 export interface ClearOptions {
-  /** Every job in the schema, also those of tests that run beside this one. @defaultValue `false` */
+  /** Deletes every job in the schema, including the jobs of tests that run in parallel. @defaultValue `false` */
   readonly all?: boolean;
 }
 
+/** The options of {@link RatchetTester.drain}. */
 export interface DrainJobsOptions {
-  /** More executions than this are taken for an endless loop. @defaultValue `1000` */
+  /**
+   * The maximum number of executions. If a job is still due after that many, `drain` assumes an endless loop and throws
+   * `EndlessDrainError`.
+   *
+   * @defaultValue `1000`
+   */
   readonly limit?: number;
-  /** Moves the clock from due time to due time for so long: retries, sleeps, delayed jobs and those behind a rate or a hold run too. @defaultValue none: the clock stands */
+  /**
+   * How far `drain` may move the clock. The clock jumps from one due time to the next, so retries, sleeps, delayed jobs
+   * and jobs that wait for a rate limit or a hold also run.
+   *
+   * @defaultValue `0`, so the clock is not moved
+   */
   readonly within?: Duration;
 }
 
 /**
- * Runs the jobs of an application under test: one at a time, and only when it is told to. The same for
+ * Runs the jobs of an application under test, one at a time and only when you call it. It works with both
  * `RatchetTestingModule` (jobs in memory, no database) and `manualRatchet` (the app's real database).
  *
- * The executor, the payload codec and the retry policy are the engine's own. Timeouts and delays pass when
- * {@link RatchetTester.advance} moves the clock. Lanes do not run side by side: the default lane goes first, then the
- * others; within a lane the order is the engine's.
+ * Handlers, payloads and retries go through the same code as in production. Timeouts and delays expire when
+ * {@link RatchetTester.advance} moves the clock. Lanes do not run in parallel: the default lane goes first, and then
+ * the other lanes. Within a lane, jobs run in the same order as in production.
  *
  * @example
  * ```ts
@@ -67,7 +85,7 @@ export class RatchetTester {
   readonly #executions: TestExecutions;
   readonly #schedules: TestSchedules;
   readonly #unsubscribes: readonly (() => void)[];
-  /** The last thing asked of the source: one at a time. */
+  /** The last operation that was queued by `#runExclusive`. The next operation waits for it. */
   #tail: Promise<unknown> = Promise.resolve();
   #closing: Promise<void> | undefined;
 
@@ -79,7 +97,8 @@ export class RatchetTester {
       parts.messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.#executions.cancel(signal.jobId, signal.claimSeq);
       }),
-      // By `RecurringScheduler`. Where the database fails, the test hears it from its next call.
+      // `RecurringScheduler` emits this event. A database error can be ignored here, because the test's next call to
+      // the tester reports it.
       parts.events.on(
         'schedule_used',
         () => void this.#turn(() => parts.source.holdSchedules()).catch(() => {}),
@@ -88,32 +107,34 @@ export class RatchetTester {
   }
 
   /**
-   * The tester of an application.
+   * Returns the tester of an application.
    *
-   * @param app - what `Test.createTestingModule(…).compile()` or `createNestApplication()` returned.
-   * @throws NoTesterError when its engine runs by itself.
+   * @param app - The result of `Test.createTestingModule(…).compile()` or of `createNestApplication()`.
+   * @throws NoTesterError if the application uses neither `RatchetTestingModule` nor `manualRatchet`.
    */
   static of(app: AppUnderTest): RatchetTester {
     try {
-      // A ManualRuntime has one.
+      // Only a `ManualRuntime` has a `tester` property.
       const runtime = app.get(RatchetRuntime, { strict: false });
       if ('tester' in runtime && runtime.tester instanceof RatchetTester) return runtime.tester;
     } catch {
-      // Nest knows no such provider.
+      // `app.get` throws if the app has no Ratchet module. That case also ends in `NoTesterError`.
     }
     throw new NoTesterError();
   }
 
-  /** Executions whose handlers have not returned. */
+  /** The number of executions whose handlers have not returned yet. */
   get running(): number {
     return this.#executions.running;
   }
 
   /**
-   * The jobs of a definition that wait to be run, due or not, in the order in which this application enqueued them. One with limits that
-   * is due is `waiting`, and its `waitingFor` says whether they hold it back; so is one that has left at a wait.
+   * Returns the jobs that are waiting to run, due or not, in the order in which this application enqueued them.
    *
-   * @param definition - all jobs when left out.
+   * A due job with limits has the status `waiting`, and its `waitingFor` shows whether a limit is blocking it. A job
+   * that has stopped at a wait in its handler also has the status `waiting`.
+   *
+   * @param definition - Returns only the jobs of this definition. Leave it out to get all jobs.
    */
   async enqueued<In = unknown, Out = unknown, Result = unknown>(
     definition?: JobDefinition<In, Out, Result>,
@@ -126,11 +147,11 @@ export class RatchetTester {
   }
 
   /**
-   * Runs the job that is due, allowed by its limits and first in order, and waits for its end. A handler that throws does not make it reject:
-   * that is an outcome.
+   * Runs the next job that is due and allowed by its limits, and waits until the execution ends. If the handler throws,
+   * this method does not reject. The result has the `outcome` and the `error` instead.
    *
-   * @param definition - the next one of this definition.
-   * @throws NothingDueError when there is none: its message says which jobs wait, and for what.
+   * @param definition - Runs the next job of this definition. Leave it out to run the next job of any definition.
+   * @throws NothingDueError if no job can run now. The message lists the waiting jobs and what they are waiting for.
    */
   async runNext<In = unknown, Out = unknown, Result = unknown>(
     definition?: JobDefinition<In, Out, Result>,
@@ -143,13 +164,13 @@ export class RatchetTester {
   }
 
   /**
-   * Runs jobs, one after another, until none is due; what they enqueue runs too.
+   * Runs jobs one after another until no job is due. This includes jobs that the handlers enqueue.
    *
-   * @returns what ran, in order; none is fine.
-   * @throws EndlessDrainError after `limit` executions.
+   * @returns The executions in the order in which they ran. The array is empty if no job was due.
+   * @throws EndlessDrainError if a job is still due after `limit` executions.
    *
    * @example
-   * // All retries, down to the dead letter.
+   * // Runs all retries, until the job succeeds or is moved to the dead letter.
    * await tester.drain({ within: '1d' });
    */
   async drain({ limit = 1_000, within = 0 }: DrainJobsOptions = {}): Promise<RanJob[]> {
@@ -172,11 +193,14 @@ export class RatchetTester {
   }
 
   /**
-   * An occurrence of a recurring schedule now, whatever its plan says, and also while a job of it is live: a job that `runNext` or
-   * `drain` runs. With what the context shall say it is one beside the plan, which `RecurringScheduler.occurrences` does not know.
+   * Enqueues a job for a recurring schedule now, even if the schedule is not due or still has a live job. Run the job
+   * with `runNext` or `drain`.
    *
-   * @param scheduleId - of a `@Recurring` or of `RecurringScheduler.create`, of scope `node` too.
-   * @throws RecurringScheduleNotFoundError
+   * If you pass `at`, `previous` or `missed`, the job is not recorded as an occurrence, so
+   * `RecurringScheduler.occurrences` does not list it.
+   *
+   * @param scheduleId - The id of a schedule from `@Recurring` or `RecurringScheduler.create`. Its scope may be `node`.
+   * @throws RecurringScheduleNotFoundError if no schedule has this id.
    *
    * @example
    * await tester.fire('daily-digest', { at: new Date('2027-03-28T06:00:00Z'), missed: 3 });
@@ -190,18 +214,19 @@ export class RatchetTester {
       ),
     );
     const job = (await this.#parts.source.jobs()).find((one) => one.id === id);
-    if (!job) throw new TypeError(`the job of schedule ${scheduleId} is not there`);
+    if (!job)
+      throw new TypeError(`Schedule "${scheduleId}" was fired, but its job was not found in the store.`);
     return jobInfo(job);
   }
 
   /**
-   * Moves the clock on. Timeouts and progress reports of running handlers happen on the way; jobs that become due wait for
-   * `runNext` or `drain`. Recurring schedules fire on the way, each occurrence at its time.
+   * Moves the clock forward. During the move, running handlers time out and report progress, and recurring schedules
+   * fire each occurrence at its time. Jobs that become due do not run until you call `runNext` or `drain`.
    *
-   * @throws InvalidTravelError
+   * @throws InvalidTravelError if `duration` is negative or is not a duration.
    *
    * @example
-   * // A handler that hangs meets its timeout.
+   * // A handler that hangs reaches its timeout.
    * const run = tester.runNext(SlowReport);
    * await tester.advance('2m');
    * expect((await run).outcome).toBe('retried');
@@ -211,9 +236,9 @@ export class RatchetTester {
   }
 
   /**
-   * Moves the clock on to a date.
+   * Moves the clock forward to a date, with the same effects as {@link RatchetTester.advance}.
    *
-   * @throws InvalidTravelError when that date has passed.
+   * @throws InvalidTravelError if the date has already passed.
    */
   async travelTo(date: Date): Promise<void> {
     const ms = await this.#parts.source.until(date);
@@ -222,38 +247,44 @@ export class RatchetTester {
       throw new InvalidTravelError(
         'travelTo',
         date,
-        `a Date from now (${now.toISOString()}) on: time only moves on`,
+        `a Date no earlier than the current time (${now.toISOString()}). The clock can only move forward.`,
       );
     }
     await this.#advance(ms);
   }
 
-  /** The time by which jobs are due: it moves with {@link RatchetTester.advance}; on a database it also passes. */
+  /**
+   * Returns the time that decides which jobs are due. {@link RatchetTester.advance} moves this time forward. With
+   * `manualRatchet`, real time also passes.
+   */
   async now(): Promise<Date> {
     return this.#parts.source.store.jobs.now();
   }
 
   /**
-   * Deletes the jobs of this application, live or ended, with their children and steps, and the signals and batches that it has sent, and frees their keys and the rates and holds that
-   * it has used. Handlers that run are aborted. Schedules, the clock, and limits that were paused or set stay as they are.
-   * With a `JobStore` of your own, the application's live jobs are canceled instead.
+   * Deletes this application's live and ended jobs with their children and steps, and the signals and batches that it
+   * created. This frees the jobs' keys, and resets the rate limits and holds that the application used. Running
+   * handlers are aborted.
+   *
+   * Schedules, the clock, and limits that you paused or changed are not reset. With a custom `JobStore`, the
+   * application's live jobs are canceled instead of deleted.
    *
    * @example
    * afterEach(() => tester.clear());
    */
   async clear({ all = false }: ClearOptions = {}): Promise<void> {
-    // A claim that is under way has started its handler after this.
+    // Wait for any claim in progress to start its handler, so that the release below includes that job.
     await this.#turn(() => Promise.resolve());
     await this.#executions.release();
     await this.#turn(() => this.#parts.source.clear(all));
   }
 
-  /** Brings the annotated schedules of the application to where its schedules are. `app.init()` calls it. */
+  /** Writes the application's limits and `@Recurring` schedules to the store. `app.init()` calls this for you. */
   async register(): Promise<void> {
     await this.#turn(() => this.#parts.source.register());
   }
 
-  /** Gives back what still runs and aborts it. `app.close()` calls it. */
+  /** Releases the running jobs and aborts their handlers. `app.close()` calls this for you. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -265,7 +296,10 @@ export class RatchetTester {
     await this.#turn(() => this.#parts.source.close());
   }
 
-  /** Claims in one turn with the start: who moves the clock behind it meets a running handler. */
+  /**
+   * Claims a job and starts its handler without releasing the mutex in between. If the test moves the clock right after
+   * `runNext`, the handler is therefore already running.
+   */
   #start(name?: string): Promise<{ ran?: Promise<RanJob>; nextDueInMs: number | undefined }> {
     return this.#turn(async () => {
       await this.#schedules.promote();
@@ -294,7 +328,7 @@ export class RatchetTester {
     return { now: await this.now(), lanes: this.#parts.source.lanes, handlers: this.#parts.handlers };
   }
 
-  /** From occurrence to occurrence of recurring schedules. */
+  /** Moves the clock in steps, and stops at each occurrence of a recurring schedule to fire it. */
   async #advance(ms: number): Promise<void> {
     let leftMs = ms;
     for (let steps = 0; steps < MOST_STEPS; steps += 1) {
@@ -330,7 +364,8 @@ export class RatchetTester {
   }
 
   #turn<T>(work: () => Promise<T>): Promise<T> {
-    // Watchers see each step, however quickly the test takes them.
+    // Catch up before and after each operation, so that callers who watch a job see every change, however fast the test
+    // is.
     const { results, steps } = this.#parts;
     const watched = async (): Promise<T> => {
       await steps?.whenIdle();

@@ -1,4 +1,7 @@
-/** The module for tests without a database. It has the providers of `RatchetModule` on a memory store, and replaces a few of them. */
+/**
+ * The module that users import in tests without a database. It runs the providers of `RatchetModule` on a memory store,
+ * and replaces a few of those providers.
+ */
 
 import { type DynamicModule, type FactoryProvider, Module, type Provider } from '@nestjs/common';
 import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
@@ -58,29 +61,35 @@ import { RatchetTester } from './ratchet-tester.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 
 /**
- * What `RatchetTestingModule.forRoot` takes: the settings of `RatchetModule`, so that a test can use the app's own. Those
- * about connections, polling and shutdown are checked and have no effect.
+ * The options of `RatchetTestingModule.forRoot`. They include the settings of `RatchetModule`, so a test can reuse the
+ * app's settings. Settings for connections, polling and shutdown are validated, but have no effect.
  */
 export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
   Pick<RatchetExtras, 'isGlobal' | 'imports' | 'extraProviders' | 'retryPolicy'> & {
-    /** The time at the beginning. It stands still until the tester moves it. @defaultValue the real one */
+    /**
+     * The time at which the clock starts. The clock then only moves when the tester moves it.
+     *
+     * @defaultValue the current real time
+     */
     startAt?: Date | undefined;
   };
 
-/** The same options, in which numbers, booleans and durations may be strings. */
+/** `RatchetTestingOptions`, but numbers, booleans and durations may also be strings. */
 type TestingOptionsInput = WithStrings<
   RatchetTestingOptions,
   'handlerTransactions' | 'imports' | 'extraProviders' | 'retryPolicy' | 'startAt'
 >;
 
 /**
- * `RatchetModule` for unit tests: no database, nothing runs by itself, time stands still. Jobs are kept in memory, run by the
- * engine's own executor when {@link RatchetTester} says so, and known to `JobScheduler` as usual: due times, priorities
- * and their ageing, retries, snoozes, timeouts, the dead letter and `redrive`, `cancel`, business and idempotency keys,
- * children, progress, limits and `RatchetLimits`, steps, signals and batches, recurring schedules (those of `@Recurring` and of `RecurringScheduler`).
+ * Replaces `RatchetModule` in unit tests. It needs no database and keeps jobs in memory. Jobs run and time passes only
+ * when you call {@link RatchetTester}.
  *
- * A job that is enqueued with `{ transaction }` is recorded at once, and a rollback is not seen.
- * What needs a database (a transactional handler or step) fails with `TESTING_NEEDS_DATABASE`: see {@link manualRatchet}.
+ * These features work as in production: due times, priorities and their ageing, retries, snoozes, timeouts, the dead
+ * letter and `redrive`, `cancel`, business and idempotency keys, children, progress, limits and `RatchetLimits`, steps,
+ * signals, batches, and recurring schedules from `@Recurring` or `RecurringScheduler`.
+ *
+ * A job that is enqueued with `{ transaction }` is stored immediately, and a rollback does not remove it. Transactional
+ * handlers and steps need a database, so they fail with `TESTING_NEEDS_DATABASE`. Test them with {@link manualRatchet}.
  *
  * @example
  * ```ts
@@ -95,10 +104,16 @@ type TestingOptionsInput = WithStrings<
 @Module({})
 export class RatchetTestingModule {
   /**
-   * @throws InvalidOptionError (when the module is compiled), TestingNeedsDatabaseError for options about a database.
+   * Creates the module. Most options are validated when the module is compiled.
+   *
+   * @throws InvalidOptionError if an option is invalid.
+   * @throws TestingNeedsDatabaseError if an option needs a database, such as `dataSource`.
    */
   static forRoot(options?: TestingOptionsInput): DynamicModule;
-  /** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+  /**
+   * Creates the module. This overload does not accept strings for numbers or booleans. It comes last, so that
+   * `Parameters<>` gives the exact option types.
+   */
   static forRoot(options?: RatchetTestingOptions): DynamicModule;
   static forRoot(options: TestingOptionsInput = {}): DynamicModule {
     return {
@@ -111,7 +126,7 @@ export class RatchetTestingModule {
   }
 }
 
-/** Known to `RatchetModule`, and impossible here. */
+/** The options of `RatchetModule` that need a database. The testing module rejects them. */
 const NEED_DATABASE: readonly string[] = [
   'dataSource',
   'connection',
@@ -129,7 +144,7 @@ const OF_THE_MODULE: readonly string[] = [
 ] satisfies (keyof RatchetTestingOptions)[];
 
 /**
- * Checked as `RatchetModule` checks them.
+ * Validates the options in the same way as `RatchetModule`, and adds a memory store.
  *
  * @throws InvalidOptionError, TestingNeedsDatabaseError
  */
@@ -142,16 +157,17 @@ function resolveTestingOptions(options: TestingOptionsInput, clock: Clock): Reso
     if (!OF_THE_MODULE.includes(key)) settings[key] = value;
   }
   const resolved = resolveOptions({ ...settings, store: new MemoryStore(clock, { isRealTime: false }) });
-  // A process without a worker may have transactional handlers and no database. The tester rejects them when they are to run.
+  // With `worker: false`, an app may boot with transactional handlers and no database. The tester throws only when such
+  // a handler is about to run.
   return { ...resolved, handlerTransactions: undefined, engine: { ...resolved.engine, worker: false } };
 }
 
-/** The node that events and executions name. */
+/** The node id that appears in events and executions. */
 const TESTING_NODE = 'testing';
 
 function providers(options: TestingOptionsInput): Provider[] {
   const own = ownProviders(options);
-  // The boot report and the lane watch only write log lines about a cluster.
+  // `BootReport` and `LaneWatch` are left out, because they only write log lines about a cluster.
   const leftOut = new Set<unknown>([BootReport, LaneWatch, ...own.map(({ provide }) => provide)]);
   const ordinary = engineProviders({ retryPolicy: options.retryPolicy }, RatchetTestingModule).filter(
     (provider) => !('provide' in provider && leftOut.has(provider.provide)),
@@ -179,15 +195,16 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
       [...INTAKE_SERVICES, 'clock'],
       (given) => new ImmediateIntake({ ...intakeOptions(given), clock: given.clock }),
     ),
-    // Without the intake's transactions, a change of a schedule ignores the transaction that it names.
+    // This scheduler gets no access to transactions, so it ignores a transaction that is passed with a schedule change.
     madeOf(RecurringScheduler, RECURRING_SERVICES, recurringScheduler),
-    // Without the events of the app, a pause or hold that a test sets up is not among the events that it asserts.
+    // This `RatchetLimits` emits no events, so a pause or hold in a test's setup does not appear in the events that the
+    // test asserts.
     made(
       RatchetLimits,
       [LimitStore, ClusterMessages],
       (store, messages) => new RatchetLimits({ store, messages }),
     ),
-    // Answers are reused for some seconds, which must pass on the tester's clock.
+    // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
     made(RatchetStatistics, [StatisticsStore, Clock], (store, clock) => new RatchetStatistics(store, clock)),
     madeOf(RatchetTester, TESTER_SERVICES, testerOf),
     made(
@@ -198,7 +215,7 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
   ];
 }
 
-/** Provides a port whose every method says that there is no database. */
+/** Provides a store class whose methods all fail with `TestingNeedsDatabaseError`. */
 function needsDatabase(port: abstract new () => object): FactoryProvider {
   return made(port, [], () =>
     missingPart<object>(port, (method) => new TestingNeedsDatabaseError(`${port.name}.${method}`)),
@@ -206,8 +223,9 @@ function needsDatabase(port: abstract new () => object): FactoryProvider {
 }
 
 /**
- * Handlers of an application that may never be initialised: many unit tests stop at `compile()`. By then every provider is made, so
- * that the first look is kept; a look for each job would take longer than the job.
+ * Finds the handlers of an application that may never be initialised, because many unit tests only call `compile()`.
+ * All providers exist after `compile()`, so the result of the first scan is cached. A new scan for each job would take
+ * longer than the job itself.
  */
 class HandlersUnderTest extends DiscoveredHandlers {
   #early: Discovered | undefined;

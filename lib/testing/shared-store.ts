@@ -1,6 +1,7 @@
 /**
- * What the tester must do because other tests may use the same store. It knows which jobs and schedules belong to its own app, and it
- * neither finds nor leaves anything in the future. `manualRatchet` uses it. `RatchetTestingModule` has its store to itself.
+ * Keeps a test apart from other tests that use the same store. It tracks which jobs and schedules belong to this app,
+ * and undoes the effects of moving the clock, so that no test inherits times from the future. Only `manualRatchet` uses
+ * it, because `RatchetTestingModule` has a private store.
  */
 import { showValue } from '../errors/wording.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
@@ -10,29 +11,32 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import type { Traces } from './traces.js';
 import type { Services } from '../nest/services.js';
 
-/** The earliest date there is. */
+/** The earliest date that JavaScript can represent. */
 const EVER = new Date(-8.64e15);
 
-/** Says which jobs of an application other applications have run or created. */
+/** The jobs of this application that another application has run or created. */
 export interface Others {
-  /** Nodes that have run one, by its id. */
+  /** The id of the other node that ran a job, by job id. */
   readonly takers: ReadonlyMap<string, string>;
-  /** The jobs that another application made, and whose key an enqueue of this one repeated. */
+  /**
+   * Jobs that another application created, and that an enqueue of this application returned because the key was the
+   * same.
+   */
   readonly found: readonly JobView[];
 }
 
 export interface SharedStoreParts extends Services<['store', 'schedules', 'handlers', 'events', 'nodeId']> {
   readonly traces: Traces;
-  /** False: the tester also runs the jobs and schedules that others have left in the store. */
+  /** If false, the tester also runs the jobs and schedules that other applications have left in the store. */
   readonly ownOnly: boolean;
 }
 
 export class SharedStore {
   readonly traces: Traces;
-  /** The schedules that the application has created, changed or triggered. */
+  /** The ids of the schedules that this application has created, changed or triggered. */
   readonly #usedSchedules = new Set<string>();
   readonly #unsubscribes: readonly (() => void)[];
-  /** The annotated schedules that this test sets back. */
+  /** The ids of the `@Recurring` schedules that this test rewinds to real time. */
   #rewoundIds: readonly string[] = [];
   #holder: NodeRef | undefined;
   #hasWarned = false;
@@ -49,12 +53,15 @@ export class SharedStore {
     ];
   }
 
-  /** The jobs that the tester may claim, with their children. Undefined means all. */
+  /** The ids of the jobs that the tester may claim, together with their children. Undefined means all jobs. */
   get only(): readonly string[] | undefined {
     return this.parts.ownOnly ? this.traces.jobIds : undefined;
   }
 
-  /** Returns from when on this application fires the occurrences of a schedule, or `undefined` for the schedule of another. */
+  /**
+   * Returns the time from which this application fires a schedule's occurrences. Returns `undefined` if the schedule
+   * belongs to another application.
+   */
   firesFrom(scheduleId: string): Date | undefined {
     const { ownOnly, handlers } = this.parts;
     if (!ownOnly) return EVER;
@@ -63,7 +70,7 @@ export class SharedStore {
     return isOwn ? this.#startedAt : undefined;
   }
 
-  /** Sets the annotated schedules back, because a test that was killed has not done so. */
+  /** Rewinds the `@Recurring` schedules to real time, in case an earlier test was killed before it could do so. */
   async begin(startedAt: Date): Promise<void> {
     const { store, handlers } = this.parts;
     this.#startedAt = startedAt;
@@ -72,7 +79,7 @@ export class SharedStore {
     await this.#rewindSchedules([]);
   }
 
-  /** Keeps other tests from setting the annotated schedules back while this one uses them. */
+  /** Prevents other tests from rewinding the `@Recurring` schedules while this test uses them. */
   async holdSchedules(node: () => Promise<NodeRef>): Promise<void> {
     if (this.#rewoundIds.length === 0) return;
     this.#holder = await node();
@@ -80,12 +87,12 @@ export class SharedStore {
     if (!other || this.#hasWarned) return;
     this.#hasWarned = true;
     loggerOf('RatchetTester').warn(
-      `node ${showValue(other.nodeId)} uses schedule ${showValue(other.scheduleId)} too, so this test may miss occurrences: ` +
-        'close that application, or give the test a schema of its own',
+      `Node ${showValue(other.nodeId)} also uses schedule ${showValue(other.scheduleId)}, ` +
+        'so this test may miss occurrences. Close that application, or give this test its own schema.',
     );
   }
 
-  /** The jobs that this application enqueued, in the order of the calls. */
+  /** Returns the jobs that this application enqueued, in the order in which they were enqueued. */
   async jobs(): Promise<readonly JobView[]> {
     const jobs: JobView[] = [];
     for (const id of this.traces.jobIds) {
@@ -101,7 +108,7 @@ export class SharedStore {
     const found = jobs.filter(({ id, status }) => this.traces.wasFound(id) && status !== 'running');
     for (const job of jobs) {
       if (found.includes(job)) continue;
-      // A job that waits for its retry has no node any more.
+      // A job that waits for a retry has no node, so take the node from its last execution.
       const node =
         job.node ?? (job.executions > 0 ? (await store.jobs.executions(job.id)).at(-1)?.node : undefined);
       if (node !== undefined && node !== nodeId) takers.set(job.id, node);
@@ -129,12 +136,13 @@ export class SharedStore {
     const { jobIds, limitKeys, signals } = this.traces;
     for (const off of this.#unsubscribes) off();
     if (this.#holder) {
-      // The hold is released first. When two tests end at once, the last to finish then resets the schedules.
+      // Release the hold before rewinding. If two tests end at the same time, the later test can then rewind the
+      // schedules.
       await testing?.holdSchedules?.(this.#holder, []);
       await this.#rewindSchedules(jobIds);
     }
     await testing?.erase?.({ limitKeys });
-    // A signal that was sent after time travel would count for the jobs of the next test.
+    // A signal that was sent after the clock moved has a time in the future, so it would reach the next test's jobs.
     if (signals.length > 0 && this.#offsetMs > 0) await testing?.rewindSignals?.(signals);
   }
 

@@ -1,4 +1,7 @@
-/** How the tester runs one claimed job, and what it reports of it. */
+/**
+ * Runs claimed jobs for `RatchetTester` with the production executor, records their outcomes, and reports each
+ * execution as a `RanJob`. It must emit the same job events as a real node.
+ */
 
 import { setImmediate } from 'node:timers';
 import { errorText } from '../errors/describe-error.js';
@@ -23,66 +26,81 @@ import { ThrownErrors } from './thrown-errors.js';
 import type { VirtualClock } from './virtual-clock.js';
 import type { Services } from '../nest/services.js';
 
-/** What came of one execution. */
+/** The result of one execution that the tester ran. */
 export interface RanJob<Payload = unknown, Result = unknown> {
   readonly id: string;
   readonly name: string;
   readonly lane: string;
-  /** As it was enqueued, in its JSON form. */
+  /** The payload as it was enqueued, after conversion to JSON and back. */
   readonly payload: Payload;
-  /** 1 for the first. */
+  /** The number of this execution. The first execution is 1. */
   readonly execution: number;
   /**
-   * `failed` is the dead letter; `retried` a failure that is followed by another execution. `canceled`: somebody canceled
-   * it while it ran. `released`: the application was closed meanwhile. `lost`: its claim had gone when it ended.
+   * How the execution ended.
    *
-   * With steps: `waited`: it has left at a wait, or to retry a step later. `undoing`: it has failed for good, and its next execution
-   * undoes it, which then ends as `failed`. `undone`: it was canceled, and its undo is complete.
+   * - `succeeded`: The handler returned.
+   * - `retried`: The handler failed, and the job will run again.
+   * - `failed`: The job failed permanently, and is in the dead letter.
+   * - `snoozed`: The handler asked to run again later.
+   * - `canceled`: The job was canceled while it was running.
+   * - `released`: The application was closed or the tester was cleared while the job was running.
+   * - `lost`: The job was no longer claimed when the handler ended, so the outcome was discarded.
+   * - `waited`: The handler stopped at a wait, or to retry a step later.
+   * - `undoing`: The job failed permanently. Its next execution runs the undo, and then ends as `failed`.
+   * - `undone`: The job was canceled, and its undo is complete.
    */
   readonly outcome: Exclude<ExecutionOutcome, 'crashed'> | 'undoing' | 'lost';
-  /** As it is stored (JSON); `undefined` unless the job succeeded and keeps its history. */
+  /** The handler's result as it is stored in JSON. It is `undefined` unless the job succeeded and keeps its history. */
   readonly result: Result | undefined;
-  /** Why a success has no `result`: it was larger than `limits.resultBytes`, or unreadable. */
+  /**
+   * The reason why a successful job has no `result`: the result was larger than `limits.resultBytes`, or was
+   * unreadable.
+   */
   readonly resultNotKept?: string;
-  /** Of `failed`, `retried` and `undoing`: the very thing that was thrown; a `JobTimeoutError` after a timeout. */
+  /**
+   * The original value that the handler threw, or a `JobTimeoutError` after a timeout. It is set for the outcomes
+   * `failed`, `retried` and `undoing`.
+   */
   readonly error: unknown;
-  /** Milliseconds from the end until it is due again: `retried` and `snoozed`. */
+  /**
+   * The milliseconds from the end of the execution until the job is due again. It is set for `retried` and `snoozed`.
+   */
   readonly againInMs: number | undefined;
 }
 
-/** A job that waits to be run, with the payload's type. */
+/** A job that is waiting to run, with a typed payload. */
 export type EnqueuedJob<Payload = unknown> = Omit<JobInfo, 'payload'> & { readonly payload: Payload };
 
-/** An execution that somebody may cut off. */
+/** A running execution. `cut` makes the tester stop waiting for it, and sets the outcome to report. */
 interface Cuttable {
   readonly execution: RunningExecution;
   readonly cut: (kind: 'canceled' | 'released') => void;
 }
 
-/** What the tester uses of an application under test. */
+/** The services of the application under test that the tester uses. */
 export interface RatchetTesterParts extends Services<
   ['handlers', 'retryPolicy', 'children', 'intake', 'logs', 'results', 'messages', 'events', 'nodeId']
 > {
   readonly source: JobSource;
   readonly clock: VirtualClock;
   readonly settings: WorkerSettings;
-  /** Undefined: the store knows no schedules. */
+  /** Undefined if the store does not support schedules. */
   readonly schedules: ScheduleStore | undefined;
-  /** Undefined: there is no database. */
+  /** Undefined if there is no database. */
   readonly transactions: HandlerTransactions | undefined;
-  /** Undefined: the store knows no steps. */
+  /** Undefined if the store does not support steps. */
   readonly steps: TestSteps | undefined;
 }
 
-/** Runs claimed jobs by the engine's executor and records what became of them. */
+/** Runs claimed jobs with the production executor, and records their outcomes. */
 export class TestExecutions {
   readonly #running = new Map<string, Cuttable>();
-  /** The jobs whose handlers keep their permits after a timeout or cancel. */
+  /** The jobs whose handlers still run after a timeout or cancel, and therefore keep their permits. */
   readonly #keeping = new Set<ClaimedJob>();
-  /** What the jobs have thrown that are being undone, by id. */
+  /** The error that caused each ongoing undo, by job id. */
   readonly #undoCauses = new Map<string, unknown>();
 
-  /** @param turn - does work on the source when its turn has come. */
+  /** @param runExclusive - Runs `work` under the tester's mutex, after all earlier operations have finished. */
   constructor(
     private readonly parts: RatchetTesterParts,
     private readonly turn: <T>(work: () => Promise<T>) => Promise<T>,
@@ -93,7 +111,7 @@ export class TestExecutions {
   }
 
   /**
-   * A transactional handler needs a database: without one the job is given back.
+   * Releases the job and throws if its handler is transactional and there is no database.
    *
    * @throws TestingNeedsDatabaseError
    */
@@ -106,10 +124,11 @@ export class TestExecutions {
   }
 
   /**
-   * A job of a schedule, or one that was enqueued by a name alone, has entered without its turns. As on a node, it goes back to wait
-   * for them, uncharged.
+   * Sends a claimed job back to wait for its permits if it has none. This happens to jobs that a schedule created, or
+   * that were enqueued by name only. As on a real node, this does not count as an attempt.
    *
-   * @returns `'run'` when it lacks none; its failure when no key can be found for it.
+   * @returns `'run'` if the job has all of its permits, or `'waits'` if it was sent back. If a limit key cannot be
+   * computed, the job fails, and that execution is returned.
    */
   async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
     const { handlers, source, settings } = this.parts;
@@ -136,16 +155,16 @@ export class TestExecutions {
   }
 
   /**
-   * Starts at once; resolves when the outcome is recorded.
+   * Starts the handler immediately, and resolves when the outcome is recorded.
    *
-   * @throws TestingNeedsDatabaseError when it comes to a transactional step without one: the job is given back.
+   * @throws TestingNeedsDatabaseError if the handler reaches a transactional step and there is no database.
    */
   async start(job: ClaimedJob): Promise<RanJob> {
     const { source, clock, settings, handlers, children, retryPolicy, transactions, nodeId, logs } =
       this.parts;
     const thrown = new ThrownErrors(retryPolicy, handlers, settings.limits.errorBytes);
     let refusal: TestingNeedsDatabaseError | undefined;
-    // A step that gets no transaction takes its claim for lost, and records nothing.
+    // A step that gets no transaction assumes that its claim is lost, so the step records nothing.
     const noTransactions: Pick<HandlerTransactions, 'begin'> = {
       begin: (_, { owner }) => {
         refusal ??= new TestingNeedsDatabaseError(`${owner} is transactional`);
@@ -154,7 +173,8 @@ export class TestExecutions {
     };
     const reports: Promise<void>[] = [];
     const progressed = (report: Parameters<typeof source.report>[0]): void => {
-      // One that is lost costs a display, as with the engine; a source that is gone fails the settlement too.
+      // A lost progress report only affects what is displayed, so ignore the error as a real node does. If the store is
+      // unavailable, settling the job fails too and reports it.
       reports.push(this.turn(() => source.report(report)).catch(() => undefined));
     };
     const executor = new Executor({
@@ -182,24 +202,24 @@ export class TestExecutions {
     return ran;
   }
 
-  /** Aborts an execution whose claim somebody took away. */
+  /** Aborts the execution of a job that was canceled. */
   cancel(jobId: string, claimSeq: string | undefined): void {
     for (const [key, { execution, cut }] of this.#running) {
       const { job } = execution;
       if (job.id !== jobId || (claimSeq !== undefined && key !== keyOf(jobId, claimSeq))) continue;
       this.#tellLost(job, 'canceled');
-      // The source may be closed by now, and then nothing waits for the permits.
+      // Ignore errors, because the source may already be closed. In that case, no job is waiting for the permits.
       this.turn(() => this.#keepPermits(job)).catch(() => undefined);
       execution.abort('canceled');
       cut('canceled');
     }
   }
 
-  /** Gives back, uncharged, and aborts whatever runs. */
+  /** Releases all running jobs and aborts their handlers. This does not count as an attempt. */
   async release(): Promise<void> {
     for (const { execution, cut } of [...this.#running.values()]) {
       const { id, claimSeq } = execution.job;
-      // What may be committing is the database's to decide.
+      // The handler's transaction may be committing, so the database decides this job's outcome.
       if (execution.commit === 'pending') continue;
       const settlement: Settlement = { id, claimSeq, outcome: 'released' };
       if ((await this.turn(() => this.parts.source.settle(settlement))) !== 'lost') {
@@ -217,13 +237,14 @@ export class TestExecutions {
     { thrown, reports }: { thrown: ThrownErrors; reports: readonly Promise<void>[] },
   ): Promise<RanJob> {
     const beganMs = this.parts.clock.monotonicMs();
-    // A transaction that finds its claim gone settles nothing.
+    // If the handler's transaction finds that the claim is lost, the execution ends without a settlement.
     const lost = ended.then(() => 'lost' as const);
     const settlement = await Promise.race([execution.settlement, cut, lost]);
     await Promise.all(reports);
     if (typeof settlement === 'string') {
       if (settlement === 'lost') this.#tellLost(execution.job, 'claim');
-      // What heeds its signal ends now, and its late outcome is recorded before the tester looks.
+      // A handler that respects its abort signal ends now. Wait briefly, so that its late outcome is recorded before
+      // the test continues.
       await endedSoon(ended);
       return ranJob(execution.job, settlement);
     }
@@ -248,7 +269,7 @@ export class TestExecutions {
     return settled;
   }
 
-  /** Does nothing when the handler has ended. */
+  /** Keeps the job's permits while its handler is still running. Does nothing if the handler has ended. */
   async #keepPermits(job: ClaimedJob): Promise<void> {
     const { source, settings } = this.parts;
     if (!job.turns || !this.#running.has(keyOf(job.id, job.claimSeq))) return;
@@ -256,7 +277,7 @@ export class TestExecutions {
     await source.keepPermits(job, settings.permitGraceMs);
   }
 
-  /** Tells those whom a node tells. */
+  /** Emits the events and notifications that a real node sends after it has recorded an outcome. */
   async #recorded(
     job: ClaimedJob,
     settlement: Settlement,
@@ -271,7 +292,7 @@ export class TestExecutions {
     }
     if (settlement.outcome === 'failed') this.#undoCauses.delete(job.id);
     this.#tellEnd(job, settlement, tookMs);
-    // Whoever awaits its result.
+    // Notify callers that are waiting for the job's result.
     this.parts.messages.signal({ kind: 'ended', jobId: job.id });
     if (job.parentId) await this.parts.steps?.childEnded(job.id);
     return ranJob(job, outcomeOf(settlement), settlement, error);
@@ -282,7 +303,7 @@ export class TestExecutions {
     const { job } = execution;
     const { store } = this.parts.source;
     this.#running.delete(keyOf(job.id, job.claimSeq));
-    // The source may be closed by now, and then nobody asks.
+    // Ignore errors below, because the source may already be closed. In that case, no test needs these writes.
     if (this.#keeping.delete(job))
       await this.turn(async () => store.limits?.releasePermits([job])).catch(() => undefined);
     if (late) await this.turn(() => store.queue.recordLate(late)).catch(() => undefined);
@@ -296,7 +317,7 @@ export class TestExecutions {
     tellLost(this.parts.events, job, reason, this.#holder);
   }
 
-  /** The source knows which bucket; for events only the node counts. */
+  /** A placeholder bucket for events. Events only use the node id, so the other fields are empty. */
   get #holder(): { id: string; node: { id: string; epoch: string } } {
     return { id: '', node: { id: this.parts.nodeId, epoch: '' } };
   }
@@ -326,17 +347,17 @@ function keyOf(id: string, claimSeq: string): string {
   return `${id}/${claimSeq}`;
 }
 
-/** Enough for handlers that only wait for promises. */
+/** The number of event loop ticks to wait. This is enough for handlers that only await promises. */
 const TURNS = 3;
-/** Enough for handlers that wait for a database or a file. */
+/** How long to wait for a handler to end. This is enough for handlers that wait for a database or a file. */
 const SOON_MS = 250;
 
-/** Lets running handlers get on. */
+/** Waits for a few event loop ticks, so that running handlers can make progress. */
 export async function eventLoopTurns(): Promise<void> {
   for (let turn = 0; turn < TURNS; turn += 1) await new Promise(setImmediate);
 }
 
-/** Waits for what ought to end now, but not for ever: a handler may ignore its signal. */
+/** Waits briefly for an execution to end. The wait has a timeout, because a handler may ignore its abort signal. */
 async function endedSoon(ending: Promise<void>): Promise<void> {
   await within(realTime, SOON_MS, ending);
 }

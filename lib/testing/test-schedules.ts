@@ -1,3 +1,7 @@
+/**
+ * Fires recurring schedules for `RatchetTester`. In a shared database, it must not fire the schedules of other
+ * applications.
+ */
 import { uuidv7 } from 'uuidv7';
 import { defined } from '../support/collections/defined.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
@@ -10,18 +14,18 @@ import type { NewJob } from '../store/new-job.js';
 import type { Firing, PlannedRun, ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
 import type { RatchetTesterParts } from './test-executions.js';
 
-/** A schedule that is due at some time. */
+/** A schedule that has a next due time. */
 type Timed = ScheduleRow & { readonly nextAt: Date };
 
-/** Runs of one firing; what is due beyond them is of the next. */
+/** The maximum number of runs in one firing. Further due occurrences go into the next firing. */
 const MOST_RUNS = 1_000;
-/** Schedules of one look. */
+/** The maximum number of schedules to list or promote in one query. */
 const LIMIT = 500;
 const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
 
 /**
- * The recurring schedules of an application under test: they fire when the tester moves the clock over them, each occurrence at its
- * time, so that none is ever missed. What other applications have left in a database that is shared stays as it is.
+ * Fires the schedules of an application under test when the tester moves the clock past their due times. Each
+ * occurrence fires at its own time, so no occurrence is missed.
  */
 export class TestSchedules {
   readonly #rules = new RuleCache();
@@ -33,7 +37,7 @@ export class TestSchedules {
     parts.events.on('schedule_fired', () => (this.#hasFired = true));
   }
 
-  /** Fires what is due, and says how long it is until something else is; undefined: nothing will be. */
+  /** Fires the due schedules. `nextInMs` is the time until the next occurrence, or undefined if there is none. */
   async look(): Promise<{ readonly fired: boolean; readonly nextInMs?: number }> {
     const { schedules: store } = this.parts;
     if (!store) return { fired: false };
@@ -51,15 +55,15 @@ export class TestSchedules {
     }
   }
 
-  /** Occurrences that waited for a job that has ended by now become jobs. */
+  /** Creates jobs for queued occurrences whose schedule's previous job has ended. */
   async promote(): Promise<void> {
     const { schedules, handlers } = this.parts;
-    // No occurrence can wait yet, so the store is spared the question.
+    // Skip the query if no occurrence can be waiting yet.
     if (!schedules || (!this.#hasFired && handlers.schedules().length === 0)) return;
     this.#report.fired(await schedules.promote(LIMIT, (held) => this.#report.held(held)));
   }
 
-  /** An occurrence now, whatever the plan says. Returns the id of its job. */
+  /** Enqueues a job for a schedule now, even if the schedule is not due. Returns the id of the job. */
   async fire(id: string, said: Partial<Omit<Recurrence, 'scheduleId'>>): Promise<string> {
     const { source, schedules: store, intake } = this.parts;
     const row = (await store?.byIds([id]))?.schedules[0];
@@ -74,15 +78,16 @@ export class TestSchedules {
       }
     }
     const job = occurrenceJob(row, { previous: row.lastAt, ...said }, await source.store.jobs.now());
-    // A node runs those of scope `node` whatever lanes it serves.
+    // A real node runs schedules of scope `node` in any case, so put the job in a lane that the tester serves.
     const lane = (row.scope === 'node' ? this.parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
     await intake.submit(Promise.resolve({ ...job, lane }));
     return job.id;
   }
 
   /**
-   * Those that may become due, of the annotations and the code of this application. Not by `ScheduleStore.due`: its lease would be held
-   * by this journey's clock, beyond the time of whoever comes after it.
+   * Returns this application's schedules that have a next due time, from both `@Recurring` and `RecurringScheduler`.
+   * `ScheduleStore.due` is not used, because it takes a lease. After the clock has moved, that lease would expire far
+   * in the future and block later tests.
    */
   async #own(store: ScheduleStore): Promise<{ readonly now: Date; readonly schedules: readonly Timed[] }> {
     const { shared } = this.parts.source;
@@ -102,7 +107,7 @@ export class TestSchedules {
     const { id, revision, nextAt, anchor, overlap, jitterMs } = schedule;
     const rule = this.#rules.of(schedule);
     const runs: PlannedRun[] = [];
-    // What has come due since an earlier run of the tests is passed over.
+    // Skip the occurrences that became due between an earlier test run and the start of this application.
     const from = this.parts.source.shared?.firesFrom(id) ?? nextAt;
     let at = nextAt < from ? rule.next(from, anchor) : this.#rules.dueAt(schedule, nextAt);
     while (at && at <= now && runs.length < MOST_RUNS) {
@@ -130,7 +135,7 @@ export class TestSchedules {
   }
 }
 
-/** A job that stands for an occurrence beside the plan, and is not recorded as one. */
+/** Builds a job that looks like an occurrence to its handler, but is not recorded as an occurrence of the schedule. */
 function occurrenceJob(
   { id: scheduleId, template }: ScheduleRow,
   { scheduledFor, previous, missed = 0 }: Partial<Omit<Recurrence, 'scheduleId'>>,

@@ -1,18 +1,22 @@
-/** The tester's part in steps: their pace on a clock that stands still, and the waking that a node does beside its jobs. */
+/**
+ * Supports steps for `RatchetTester`. It sets step timings that suit a clock that does not move by itself, and wakes
+ * waiting jobs, which a real node does in the background.
+ */
 
 import type { StepParts } from '../client/step-parts.js';
 import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
 
 /**
- * No retry waits in place, since that is in real time. The grace is real time too: a test of a changed handler waits for it, and a
- * parallel branch must come to its step within it on a busy machine.
+ * `inPlaceMs` is negative so that no step waits for its retry inside the handler, because that wait would use real
+ * time. `graceMs` is real time too. It is short, because a test of a changed handler waits that long. It must still be
+ * long enough for a parallel branch to reach its step on a busy machine.
  */
 const PACE = { inPlaceMs: -1, graceMs: 1_000 };
 
 export class TestSteps {
   readonly node: NodeSteps;
 
-  /** @param batches - the ids of those whose closing the waker may not have been told of. */
+  /** @param batches - Returns the ids of batches that may have been closed without a notification to the waker. */
   constructor(
     private readonly parts: StepParts,
     private readonly batches: () => Iterable<string>,
@@ -20,18 +24,21 @@ export class TestSteps {
     this.node = nodeSteps(parts, PACE);
   }
 
-  /** Resolves when the jobs are woken that wait for what this application is known to have done. */
+  /** Resolves when the waker has woken the jobs for all signals and batches that it has been notified of. */
   whenIdle(): Promise<void> {
     return this.parts.waker.whenIdle();
   }
 
-  /** Its batch may have ended with it. */
+  /** Notifies the waker that a child job has ended, because this may complete the child's batch. */
   childEnded(jobId: string): Promise<void> {
     this.parts.waker.childEnded(jobId);
     return this.whenIdle();
   }
 
-  /** As a node does each second, for commits that nobody has told of. False: nothing waits for any. */
+  /**
+   * Checks for signals and batches that were committed without a notification, as a real node does every second.
+   * Returns false if the store says that steps are not in use.
+   */
   async sweep(): Promise<boolean> {
     const { store, waker } = this.parts;
     if (!(await store.isInUse())) return false;

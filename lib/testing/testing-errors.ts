@@ -1,21 +1,21 @@
-/** The errors of the testing module and the tester. */
+/** The errors that `RatchetTestingModule` and `RatchetTester` throw. */
 
 import { RatchetError } from '../errors/ratchet-error.js';
-import { wrongValue } from '../errors/wording.js';
+import { counted, wrongValue } from '../errors/wording.js';
 
-/** Something was asked of `RatchetTestingModule` that only a database can do. */
+/** A test used a feature that needs a database, but `RatchetTestingModule` has none. Use `manualRatchet` instead. */
 export class TestingNeedsDatabaseError extends RatchetError {
   override readonly code = 'TESTING_NEEDS_DATABASE';
 
   constructor(readonly what: string) {
     super(
-      `TESTING_NEEDS_DATABASE: ${what}: RatchetTestingModule has no database; ` +
-        'test this with the real RatchetModule on a real one: manualRatchet(Test.createTestingModule(…))',
+      `TESTING_NEEDS_DATABASE: ${what}. This needs a database, but RatchetTestingModule has none. ` +
+        'Use RatchetModule with a real database, and wrap the builder: manualRatchet(Test.createTestingModule(…)).',
     );
   }
 }
 
-/** `runNext` was called and no job could be run now. The message says which jobs wait, and for what. */
+/** `runNext` found no job that can run now. The message lists the waiting jobs and what they are waiting for. */
 export class NothingDueError extends RatchetError {
   override readonly code = 'TESTING_NOTHING_DUE';
 
@@ -28,7 +28,7 @@ export class NothingDueError extends RatchetError {
 
 const SHOWN = 10;
 
-/** `drain` ran more jobs than its limit: most likely one that enqueues itself, or snoozes without a delay. */
+/** `drain` reached its `limit`, and a job was still due. Usually a job enqueues itself, or snoozes without a delay. */
 export class EndlessDrainError extends RatchetError {
   override readonly code = 'TESTING_ENDLESS_DRAIN';
 
@@ -37,13 +37,15 @@ export class EndlessDrainError extends RatchetError {
     busiest: string,
   ) {
     super(
-      `TESTING_ENDLESS_DRAIN: drain: ${limit} executions, and there is still a job due; most of them were of ${busiest}; ` +
-        'is there a job that enqueues itself, or snoozes without a delay? (drain({ limit }) allows more)',
+      `TESTING_ENDLESS_DRAIN: drain: A job is still due after ${counted(limit, 'execution')}. ` +
+        `The job that ran most often is ${busiest}. ` +
+        'Check for a job that enqueues itself, or snoozes without a delay. ' +
+        'To allow more executions, use drain({ limit }).',
     );
   }
 }
 
-/** Time can only move on, by a duration or to a date. */
+/** The tester was given an invalid duration, or a date that has passed. Its clock can only move forward. */
 export class InvalidTravelError extends RatchetError {
   override readonly code = 'TESTING_INVALID_TRAVEL';
 
@@ -52,14 +54,15 @@ export class InvalidTravelError extends RatchetError {
   }
 }
 
-/** The application has no tester: its engine runs by itself. */
+/** `RatchetTester.of` was called for an application that uses neither `RatchetTestingModule` nor `manualRatchet`. */
 export class NoTesterError extends RatchetError {
   override readonly code = 'TESTING_NO_TESTER';
 
   constructor() {
     super(
-      'TESTING_NO_TESTER: RatchetTester.of: this application is not under test; ' +
-        'import RatchetTestingModule.forRoot() instead of RatchetModule, or make it of manualRatchet(Test.createTestingModule(…))',
+      'TESTING_NO_TESTER: RatchetTester.of: This application has no tester. ' +
+        'Import RatchetTestingModule.forRoot() instead of RatchetModule, ' +
+        'or build the application with manualRatchet(Test.createTestingModule(…)).',
     );
   }
 }

@@ -1,4 +1,7 @@
-/** Keeps what one execution has thrown, for the test to look at: what is stored of an error is text. */
+/**
+ * Captures the original errors of one execution, because the store only keeps an error as a string. `TestExecutions`
+ * uses this to fill `RanJob.error`.
+ */
 
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
@@ -7,9 +10,12 @@ import type { RetryPolicy } from '../jobs/retry-policy.js';
 import type { Settlement } from '../store/exchange.js';
 
 export class ThrownErrors {
-  /** The app's own, watched. */
+  /** The app's retry policy, wrapped to capture the error that is passed to it. */
   readonly retryPolicy: RetryPolicy;
-  /** Likewise: no policy is asked about the failure of a step or a batch that escapes its handler. */
+  /**
+   * The app's handlers, wrapped to capture the error that they throw. This is needed because the retry policy is not
+   * called when a handler throws the failure of a step or a batch.
+   */
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   #judged: unknown;
   #escaped: unknown;
@@ -34,9 +40,10 @@ export class ThrownErrors {
   }
 
   /**
-   * The one that a failure has recorded. Where the engine has failed the job by itself, an error with its text.
+   * Returns the original error whose text is in the settlement. If Ratchet itself failed the job, returns a new `Error`
+   * with that text.
    *
-   * @param undoCause - what an earlier execution threw, if this one has undone the job for that.
+   * @param undoCause - The error from an earlier execution, if this execution ran the undo for that error.
    */
   behind({ error: text, steps }: Settlement, undoCause: unknown): unknown {
     const isRecorded = (error: unknown): boolean =>

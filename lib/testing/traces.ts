@@ -1,6 +1,7 @@
 /**
- * Records what one app under `manualRatchet` writes to a store that other tests may share. The tester runs only the recorded jobs, and
- * erases only what is recorded. The recorders wrap the parts of any store.
+ * Records which jobs, signals, batches and limit keys an app under `manualRatchet` writes, because other tests may
+ * share the store. By default, the tester runs only the recorded jobs, and erases only the recorded data. The recording
+ * is done by wrappers, so it works with any store.
  */
 import { Intake, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
@@ -16,7 +17,7 @@ export class Traces {
   readonly #found = new Set<string>();
   readonly #limitKeys = new Map<string, TestTraces['limitKeys'][number]>();
 
-  /** The ids are in the order of the calls. Some may never have been committed. */
+  /** The recorded job ids, in the order of the enqueue calls. Some of these jobs may never have been committed. */
   get jobIds(): readonly string[] {
     return [...this.#jobIds].sort();
   }
@@ -25,7 +26,7 @@ export class Traces {
     return [...this.#limitKeys.values()];
   }
 
-  /** Whether a job was there before, and only a key has led to it. */
+  /** True if this application did not create the job, and an enqueue only returned it because the key was the same. */
   wasFound(id: string): boolean {
     return this.#found.has(id);
   }
@@ -47,7 +48,7 @@ export class Traces {
     this.#limitKeys.set(`${limit}\t${key}`, { limit, key });
   }
 
-  /** Hands everything that is recorded to `work`, and forgets it when that has succeeded. */
+  /** Passes all recorded data to `work`, and forgets that data if `work` succeeds. */
   async erase(work: (traces: TestTraces) => Promise<void>): Promise<void> {
     const { jobIds, limitKeys } = this;
     const [signals, batchIds] = [[...this.signals], [...this.batchIds]];
@@ -58,7 +59,10 @@ export class Traces {
     this.#limitKeys.clear();
   }
 
-  /** Holds outlive the app, and after time travel they end far in the future. */
+  /**
+   * Records holds so that they can be erased. A hold outlives the app, and ends far in the future if the clock was
+   * moved.
+   */
   watchLimits(limits: LimitStore): LimitStore {
     return withMethods(limits, {
       hold: (name, key, forMs) => {
@@ -68,7 +72,7 @@ export class Traces {
     });
   }
 
-  /** Signals and batches belong to no job, so erasing the jobs does not erase them. */
+  /** Records signals and batches. They belong to no job, so erasing the jobs would not erase them. */
   watchSteps(steps: StepStore): StepStore {
     return withMethods(steps, {
       signal: async (signal, transaction) => {
@@ -101,7 +105,10 @@ export class RecordingIntake extends Intake {
     return inserted;
   }
 
-  /** Waits until the jobs are saved, so that a test can run them at once. A failure still arrives through `saved`. */
+  /**
+   * Waits until the jobs are saved, so that a test can run them immediately. A failure is still reported through
+   * `saved`.
+   */
   override async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {
     const buffered = await super.submitBuffered(making);
     await buffered.saved.then(
@@ -112,7 +119,10 @@ export class RecordingIntake extends Intake {
   }
 }
 
-/** Replaces some methods of a part. The others are bound to the part, because they may use its private fields. */
+/**
+ * Returns a view of a store part with some methods replaced. All methods are bound to the original part, because they
+ * may use its private fields.
+ */
 export function withMethods<Part extends object>(part: Part, methods: Partial<Part>): Part {
   return viewOf(part, (key) => {
     const member: unknown = Reflect.get(Object.hasOwn(methods, key) ? methods : part, key);
@@ -120,7 +130,10 @@ export function withMethods<Part extends object>(part: Part, methods: Partial<Pa
   });
 }
 
-/** Returns an object of the part's class that gets its members from `read`. A spy that a test sets on it does not change the part. */
+/**
+ * Returns an object that has the class of `part`, but gets its members from `read`. A spy that a test sets on this
+ * object does not change `part`.
+ */
 export function viewOf<Part extends object>(part: Part, read: (key: string | symbol) => unknown): Part {
   return new Proxy(Object.create(Reflect.getPrototypeOf(part)) as Part, {
     get: (own, key): unknown => (Object.hasOwn(own, key) ? Reflect.get(own, key) : read(key)),

@@ -1,3 +1,4 @@
+/** The `Clock` of an application under test. `manualProviders` installs it, and `RatchetTester` moves it. */
 import { Clock } from '../support/timing/clock.js';
 
 interface Timer {
@@ -5,12 +6,12 @@ interface Timer {
   readonly callback: () => void;
 }
 
-/** A clock whose timers only run when the tester moves it, each at its own time, earliest first. */
+/** A clock whose timers fire only when the tester moves it. Timers fire in order, each at its own due time. */
 export class VirtualClock extends Clock {
   #movedMs = 0;
   readonly #timers = new Set<Timer>();
 
-  /** @param base - the time before anybody moved the clock: a fixed one, or one that passes. */
+  /** @param base - Returns the time without the tester's moves. This is either a fixed time or the real time. */
   constructor(private readonly base: () => number) {
     super();
   }

@@ -2,7 +2,8 @@
 import { beforeEach, expect } from '@jest/globals';
 
 /** These cases only require that nothing throws or hangs. */
-const WITHOUT_ASSERTIONS = /coordinator manners (takes and forgets listeners|closes twice)/;
+const WITHOUT_ASSERTIONS =
+  /coordinator .*(listeners can be unregistered twice|resolves when it is called twice)/;
 
 export function requireAssertions(): void {
   beforeEach(() => {

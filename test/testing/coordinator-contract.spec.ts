@@ -72,7 +72,9 @@ describe('describeCoordinatorContract', () => {
         };
       }),
     );
-    expect(failed).toContain('carries wakeups with all that they say, to all others, not to the sender');
+    expect(failed).toContain(
+      'delivers a wakeup with all of its fields to every coordinator except the sender',
+    );
   });
 
   it('refuses one that forgets what a wakeup says', async () => {
@@ -83,8 +85,12 @@ describe('describeCoordinatorContract', () => {
         coordinator.notifyNewWork = (priority, source, lane) => notify(priority, source, lane);
       }),
     );
-    expect(failed).toContain('carries wakeups with all that they say, to all others, not to the sender');
-    expect(failed).toContain('gathers a burst: each lane is told of, and not ten thousand times');
+    expect(failed).toContain(
+      'delivers a wakeup with all of its fields to every coordinator except the sender',
+    );
+    expect(failed).toContain(
+      'merges a burst of 10,000 wakeups into fewer than 1000, and still wakes every lane',
+    );
   });
 
   it('refuses one that throws when it speaks after its close', async () => {
@@ -98,7 +104,7 @@ describe('describeCoordinatorContract', () => {
         };
       }),
     );
-    expect(failed).toEqual(['speaks after its close without a throw']);
+    expect(failed).toEqual(['notifyNewWork and publish do not throw after close()']);
   });
 
   it('refuses one that does not end its close', async () => {
@@ -108,6 +114,8 @@ describe('describeCoordinatorContract', () => {
         coordinator.close = () => new Promise(() => undefined);
       }),
     );
-    expect(failed).toContain('closes twice, and while it connects');
+    expect(failed).toContain(
+      'close() resolves when it is called twice, or while the coordinator is connecting',
+    );
   });
 });

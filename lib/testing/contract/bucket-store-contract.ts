@@ -1,4 +1,7 @@
-/** The contract suite of a bucket store: its entry, and the tests by topic. */
+/**
+ * The contract suite for a `BucketStore`. Authors of custom stores call it, and `describeStoreContract` reuses its
+ * cases. The suite is released, so its cases must not become stricter.
+ */
 
 import { uuidv7 } from 'uuidv7';
 import type { BucketStore } from '../../store/bucket-store.js';
@@ -7,8 +10,8 @@ import { BucketBench, type BucketParts } from './bucket-store/bench.js';
 import { contractRunner, type ContractRunner } from './contract-runner.js';
 
 /**
- * What every {@link BucketStore} must do, as tests of the runner whose globals are present (jest, or vitest with
- * `globals: true`). `create` is called once.
+ * Registers the tests that every {@link BucketStore} must pass. Call it in a test file of Jest, or of Vitest with
+ * `globals: true`. `create` is called once, before the first test.
  *
  * @example
  * ```ts
@@ -26,7 +29,8 @@ export function describeBucketStoreContract(name: string, create: () => Promise<
       await subject?.close();
     });
     describeBucketCases(runner, () => {
-      if (!subject) throw new Error('The factory of the contract suite has failed');
+      if (!subject)
+        throw new Error('This test cannot run, because the create function of the contract suite failed.');
       return subject;
     });
   });
@@ -34,24 +38,24 @@ export function describeBucketStoreContract(name: string, create: () => Promise<
 
 export function describeBucketCases(runner: ContractRunner, parts: () => BucketParts): void {
   const bench = new BucketBench(runner, parts);
-  runner.describe('lists', () => describeListing(bench));
-  runner.describe('acts', () => describeActs(bench));
-  runner.describe('moves', () => describeMoves(bench));
-  runner.describe('priorities', () => describeAgreement(bench));
+  runner.describe('listing', () => describeListing(bench));
+  runner.describe('pausing and draining', () => describeActs(bench));
+  runner.describe('moving jobs', () => describeMoves(bench));
+  runner.describe('disabled priorities', () => describeAgreement(bench));
 }
 
-/** An implementation of {@link BucketStore} to examine, on a database that nothing else uses. */
+/** The {@link BucketStore} to test. Nothing else may use its database during the tests. */
 export interface BucketStoreSubject {
   readonly buckets: BucketStore;
-  /** Whose buckets they are, opened. Its `travel` moves the clock of both. */
+  /** The job store that the buckets belong to, already opened. Its `travel` must move the clock of both stores. */
   readonly jobs: JobStore;
-  /** Called once at the end; closes the stores too. */
+  /** Called once after the last test. It must also close the stores. */
   close(): Promise<void>;
 }
 
-/** What the lists show. */
+/** Tests the lists of buckets and lanes. */
 function describeListing(bench: BucketBench): void {
-  bench.it('shows a bucket: whose it is, what it serves, and since when', async () => {
+  bench.it('lists an open bucket with its node, lane, priority and age', async () => {
     const [lane, other] = [bench.lane(), bench.lane()];
     const node = await bench.node([lane, other]);
     const all = await bench.jobs.openBucket(node, lane);
@@ -82,67 +86,69 @@ function describeListing(bench: BucketBench): void {
     }
   });
 
-  bench.it('counts what has begun by its claim apart from what was claimed ahead', async () => {
-    const lane = bench.lane();
-    const bucket = await bench.jobs.openBucket(await bench.node([lane]), lane);
-    await bench.insert(lane, 6);
-    const buffered = bench.jobs.features?.claimAhead ? 2 : 0;
-    const { claimed } = await bench.claim(bucket, 4, buffered > 0 ? { wantAhead: buffered } : {});
-    const [first, canceled] = claimed;
-    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 4, buffered }]);
-
-    await bench.jobs.cancel(canceled?.id ?? '');
-    bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 3, buffered }]);
-    const settle = [{ id: first?.id ?? '', claimSeq: first?.claimSeq ?? '', outcome: 'succeeded' as const }];
-    await bench.claim(bucket, 0, { settle });
-    bench.jobs.travel(90_000);
-    try {
-      const [shown] = await bench.bucketsOf(lane);
-      bench.expect(shown).toMatchObject({ begun: 2, buffered });
-      bench.expect((shown?.oldestBegunMs ?? 0) >= 90_000).toBe(true);
-    } finally {
-      bench.jobs.travel(0);
-    }
-  });
-
   bench.it(
-    'shows lanes that are served, that have jobs, running or paused ones too, or that were spoken of',
+    'counts the started jobs of a bucket separately from the jobs that were claimed ahead',
     async () => {
-      const [served, waits, paused, runs, spoken] = Array.from({ length: 5 }, () => bench.lane()) as [
-        string,
-        string,
-        string,
-        string,
-        string,
-      ];
-      const node = await bench.node([served]);
-      await bench.insert(waits);
-      const held = await bench.insert(paused);
-      await bench.jobs.control({ kind: 'pause' }, { ids: held });
-      await bench.insert(runs);
-      await bench.claim(await bench.jobs.openBucket(node, runs), 1);
-      await bench.store.pauseLane(spoken);
+      const lane = bench.lane();
+      const bucket = await bench.jobs.openBucket(await bench.node([lane]), lane);
+      await bench.insert(lane, 6);
+      const buffered = bench.jobs.features?.claimAhead ? 2 : 0;
+      const { claimed } = await bench.claim(bucket, 4, buffered > 0 ? { wantAhead: buffered } : {});
+      const [first, canceled] = claimed;
+      bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 4, buffered }]);
 
-      bench.expect(await bench.laneOf(served)).toEqual({
-        name: served,
-        disabled: [],
-        nodes: [node.id],
-        buckets: 0,
-      });
-      for (const lane of [waits, paused]) {
-        bench.expect(await bench.laneOf(lane)).toEqual({ name: lane, disabled: [], nodes: [], buckets: 0 });
+      await bench.jobs.cancel(canceled?.id ?? '');
+      bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ begun: 3, buffered }]);
+      const settle = [
+        { id: first?.id ?? '', claimSeq: first?.claimSeq ?? '', outcome: 'succeeded' as const },
+      ];
+      await bench.claim(bucket, 0, { settle });
+      bench.jobs.travel(90_000);
+      try {
+        const [shown] = await bench.bucketsOf(lane);
+        bench.expect(shown).toMatchObject({ begun: 2, buffered });
+        bench.expect((shown?.oldestBegunMs ?? 0) >= 90_000).toBe(true);
+      } finally {
+        bench.jobs.travel(0);
       }
-      bench.expect(await bench.laneOf(runs)).toMatchObject({ nodes: [], buckets: 1 });
-      bench.expect((await bench.laneOf(spoken))?.pausedAt instanceof Date).toBe(true);
-      await bench.store.resumeLane(spoken);
-      bench.expect(await bench.laneOf(spoken)).toBe(undefined);
     },
   );
+
+  bench.it('lists a lane if a node serves it, if it has live jobs, or if it is paused', async () => {
+    const [served, waits, paused, runs, spoken] = Array.from({ length: 5 }, () => bench.lane()) as [
+      string,
+      string,
+      string,
+      string,
+      string,
+    ];
+    const node = await bench.node([served]);
+    await bench.insert(waits);
+    const held = await bench.insert(paused);
+    await bench.jobs.control({ kind: 'pause' }, { ids: held });
+    await bench.insert(runs);
+    await bench.claim(await bench.jobs.openBucket(node, runs), 1);
+    await bench.store.pauseLane(spoken);
+
+    bench.expect(await bench.laneOf(served)).toEqual({
+      name: served,
+      disabled: [],
+      nodes: [node.id],
+      buckets: 0,
+    });
+    for (const lane of [waits, paused]) {
+      bench.expect(await bench.laneOf(lane)).toEqual({ name: lane, disabled: [], nodes: [], buckets: 0 });
+    }
+    bench.expect(await bench.laneOf(runs)).toMatchObject({ nodes: [], buckets: 1 });
+    bench.expect((await bench.laneOf(spoken))?.pausedAt instanceof Date).toBe(true);
+    await bench.store.resumeLane(spoken);
+    bench.expect(await bench.laneOf(spoken)).toBe(undefined);
+  });
 }
 
-/** What people do, and what it says of it. */
+/** Tests pausing and draining, and the results that these actions return. */
 function describeActs(bench: BucketBench): void {
-  bench.it('pauses a lane and lets it go on, and says whether that was new', async () => {
+  bench.it('pauseLane and resumeLane return true only if they change the state of the lane', async () => {
     const lane = bench.lane();
     const node = await bench.node([lane]);
     await bench.jobs.openBucket(node, lane);
@@ -156,78 +162,87 @@ function describeActs(bench: BucketBench): void {
     bench.expect(await bench.bucketsOf(lane)).toMatchObject([{ lanePaused: false }]);
   });
 
-  bench.it('drains a bucket once; its owner keeps it, and ends it', async () => {
-    const lane = bench.lane();
-    const node = await bench.node([lane]);
-    const bucket = await bench.jobs.openBucket(node, lane);
-    const [id = ''] = await bench.insert(lane);
-    const { claimed } = await bench.claim(bucket, 1);
-    const moved = [{ id: bucket.id, lane, node }];
-    bench.expect(await bench.store.drainBucket(bucket.id)).toEqual({ moved });
-    bench.expect(await bench.store.drainBucket(bucket.id)).toEqual({ moved: [] });
-    bench.expect(await bench.store.drainBucket(uuidv7())).toBe(undefined);
-    bench.expect(await bench.store.drainBucket('no bucket')).toBe(undefined);
-    await bench.insert(lane);
-    const settle = claimed.map(({ claimSeq }) => ({ id, claimSeq, outcome: 'succeeded' as const }));
-    bench
-      .expect(await bench.claim(bucket, 5, { settle }))
-      .toMatchObject({ owned: true, recorded: [id], claimed: [] });
-    // Its owner has not heard of it yet.
-    bench.expect(await bench.jobs.setBucketStatus(bucket, 'active', 'completing')).toBe(true);
-    for (const [from, to] of [
-      ['completing', 'ready_to_drain'],
-      ['ready_to_drain', 'draining'],
-      ['draining', 'ready_to_delete'],
-    ] as const) {
-      bench.expect(await bench.jobs.setBucketStatus(bucket, from, to)).toBe(true);
-    }
-    bench.expect(await bench.bucketsOf(lane)).toEqual([]);
-  });
+  bench.it(
+    'a drained bucket claims no more jobs, but its owner can still settle jobs and close it',
+    async () => {
+      const lane = bench.lane();
+      const node = await bench.node([lane]);
+      const bucket = await bench.jobs.openBucket(node, lane);
+      const [id = ''] = await bench.insert(lane);
+      const { claimed } = await bench.claim(bucket, 1);
+      const moved = [{ id: bucket.id, lane, node }];
+      bench.expect(await bench.store.drainBucket(bucket.id)).toEqual({ moved });
+      bench.expect(await bench.store.drainBucket(bucket.id)).toEqual({ moved: [] });
+      bench.expect(await bench.store.drainBucket(uuidv7())).toBe(undefined);
+      bench.expect(await bench.store.drainBucket('no bucket')).toBe(undefined);
+      await bench.insert(lane);
+      const settle = claimed.map(({ claimSeq }) => ({ id, claimSeq, outcome: 'succeeded' as const }));
+      bench
+        .expect(await bench.claim(bucket, 5, { settle }))
+        .toMatchObject({ owned: true, recorded: [id], claimed: [] });
+      // The owner does not know about the drain yet, so it still passes `active` as the current status.
+      bench.expect(await bench.jobs.setBucketStatus(bucket, 'active', 'completing')).toBe(true);
+      for (const [from, to] of [
+        ['completing', 'ready_to_drain'],
+        ['ready_to_drain', 'draining'],
+        ['draining', 'ready_to_delete'],
+      ] as const) {
+        bench.expect(await bench.jobs.setBucketStatus(bucket, from, to)).toBe(true);
+      }
+      bench.expect(await bench.bucketsOf(lane)).toEqual([]);
+    },
+  );
 
-  bench.it('drains the buckets of a lane, of whatever node and priority, and no other', async () => {
-    const [lane, other] = [bench.lane(), bench.lane()];
-    const [a, b] = [await bench.node([lane]), await bench.node([lane, other])];
-    const buckets = [
-      await bench.jobs.openBucket(a, lane),
-      await bench.jobs.openBucket(b, lane, 4),
-      await bench.jobs.openBucket(b, lane, 0),
-    ];
-    await bench.jobs.openBucket(b, other);
-    const { moved } = await bench.store.drainLane(lane);
-    bench.expect(moved.map(({ id }) => id).sort()).toEqual(buckets.map(({ id }) => id).sort());
-    bench.expect(await bench.store.drainLane(lane)).toEqual({ moved: [] });
-    bench.expect(await bench.bucketsOf(other)).toMatchObject([{ status: 'active' }]);
-  });
+  bench.it(
+    'drainLane drains the buckets of every node and priority in the lane, and none in other lanes',
+    async () => {
+      const [lane, other] = [bench.lane(), bench.lane()];
+      const [a, b] = [await bench.node([lane]), await bench.node([lane, other])];
+      const buckets = [
+        await bench.jobs.openBucket(a, lane),
+        await bench.jobs.openBucket(b, lane, 4),
+        await bench.jobs.openBucket(b, lane, 0),
+      ];
+      await bench.jobs.openBucket(b, other);
+      const { moved } = await bench.store.drainLane(lane);
+      bench.expect(moved.map(({ id }) => id).sort()).toEqual(buckets.map(({ id }) => id).sort());
+      bench.expect(await bench.store.drainLane(lane)).toEqual({ moved: [] });
+      bench.expect(await bench.bucketsOf(other)).toMatchObject([{ status: 'active' }]);
+    },
+  );
 
-  bench.it('drains a node: no bucket of it stays active, and it opens none until it is let', async () => {
-    const lane = bench.lane();
-    const node = await bench.node([lane]);
-    const bucket = await bench.jobs.openBucket(node, lane);
-    bench.expect(await bench.store.drainNode(node.id)).toEqual({
-      node,
-      lanes: [lane],
-      changed: true,
-      moved: [{ id: bucket.id, lane, node }],
-    });
-    bench
-      .expect(await bench.store.drainNode(node.id))
-      .toEqual({ node, lanes: [lane], changed: false, moved: [] });
-    const refusal = bench.jobs.openBucket(node, lane).then(
-      () => undefined,
-      (error: unknown) => (error as { code?: unknown }).code,
-    );
-    bench.expect(await refusal).toBe('NODE_CORDONED');
-    const beat = { node, graceMs: 30_000, running: 0, lagMs: 0 };
-    bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(true);
-    bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: true });
-    bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: false });
-    bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(false);
-    await bench.jobs.openBucket(node, lane);
-    bench.expect(await bench.store.drainNode('no node')).toBe(undefined);
-    bench.expect(await bench.store.undrainNode('no node')).toBe(undefined);
-  });
+  bench.it(
+    'drainNode drains the buckets of a node, and the node cannot open a bucket until undrainNode',
+    async () => {
+      const lane = bench.lane();
+      const node = await bench.node([lane]);
+      const bucket = await bench.jobs.openBucket(node, lane);
+      bench.expect(await bench.store.drainNode(node.id)).toEqual({
+        node,
+        lanes: [lane],
+        changed: true,
+        moved: [{ id: bucket.id, lane, node }],
+      });
+      bench
+        .expect(await bench.store.drainNode(node.id))
+        .toEqual({ node, lanes: [lane], changed: false, moved: [] });
+      const refusal = bench.jobs.openBucket(node, lane).then(
+        () => undefined,
+        (error: unknown) => (error as { code?: unknown }).code,
+      );
+      bench.expect(await refusal).toBe('NODE_CORDONED');
+      const beat = { node, graceMs: 30_000, running: 0, lagMs: 0 };
+      bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(true);
+      bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: true });
+      bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ changed: false });
+      bench.expect((await bench.jobs.beat(beat)).cordoned).toBe(false);
+      await bench.jobs.openBucket(node, lane);
+      bench.expect(await bench.store.drainNode('no node')).toBe(undefined);
+      bench.expect(await bench.store.undrainNode('no node')).toBe(undefined);
+    },
+  );
 
-  bench.it('a process that starts again under the id of a drained node is not drained', async () => {
+  bench.it('a node that restarts with the id of a drained node is not drained', async () => {
     const lane = bench.lane();
     const node = await bench.node([lane]);
     await bench.store.drainNode(node.id);
@@ -236,7 +251,7 @@ function describeActs(bench: BucketBench): void {
     bench.expect(await bench.store.undrainNode(node.id)).toMatchObject({ node: next, changed: false });
   });
 
-  bench.it('leaves out no bucket that a drained node is just opening', async () => {
+  bench.it('drainNode also drains the buckets that the node is opening at the same time', async () => {
     const lane = bench.lane();
     for (let round = 0; round < 10; round += 1) {
       const node = await bench.node([lane]);
@@ -255,28 +270,31 @@ function describeActs(bench: BucketBench): void {
   });
 }
 
-/** Jobs that change their lane. */
+/** Tests moving jobs to another lane. */
 function describeMoves(bench: BucketBench): void {
-  bench.it('moves what waits, and nothing else of it', async () => {
-    const [from, to] = [bench.lane(), bench.lane()];
-    const bucket = await bench.jobs.openBucket(await bench.node([from]), from);
-    const [running = ''] = await bench.insert(from);
-    await bench.claim(bucket, 1);
-    const [pending = ''] = await bench.insert(from, 1, { priority: 4, businessKey: `key of ${from}` });
-    const [later = ''] = await bench.insert(from, 1, { delayMs: 3_600_000, priority: 0 });
-    const [paused = ''] = await bench.insert(from);
-    await bench.jobs.control({ kind: 'pause' }, { ids: [paused] });
-    const waiting = [pending, later, paused];
-    const before = await Promise.all(waiting.map((id) => bench.jobs.get(id)));
-    bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 3, more: false });
-    bench
-      .expect(await Promise.all(waiting.map((id) => bench.jobs.get(id))))
-      .toEqual(before.map((job) => ({ ...job, lane: to })));
-    bench.expect(await bench.jobs.get(running)).toMatchObject({ lane: from, status: 'running' });
-    bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 0, more: false });
-  });
+  bench.it(
+    'move changes only the lane of pending and paused jobs, and does not move running jobs',
+    async () => {
+      const [from, to] = [bench.lane(), bench.lane()];
+      const bucket = await bench.jobs.openBucket(await bench.node([from]), from);
+      const [running = ''] = await bench.insert(from);
+      await bench.claim(bucket, 1);
+      const [pending = ''] = await bench.insert(from, 1, { priority: 4, businessKey: `key of ${from}` });
+      const [later = ''] = await bench.insert(from, 1, { delayMs: 3_600_000, priority: 0 });
+      const [paused = ''] = await bench.insert(from);
+      await bench.jobs.control({ kind: 'pause' }, { ids: [paused] });
+      const waiting = [pending, later, paused];
+      const before = await Promise.all(waiting.map((id) => bench.jobs.get(id)));
+      bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 3, more: false });
+      bench
+        .expect(await Promise.all(waiting.map((id) => bench.jobs.get(id))))
+        .toEqual(before.map((job) => ({ ...job, lane: to })));
+      bench.expect(await bench.jobs.get(running)).toMatchObject({ lane: from, status: 'running' });
+      bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 0, more: false });
+    },
+  );
 
-  bench.it('moves one priority alone, if it is asked to', async () => {
+  bench.it('move with a priority moves only the jobs of that priority', async () => {
     const [from, to] = [bench.lane(), bench.lane()];
     const [low = ''] = await bench.insert(from, 1, { priority: 1 });
     const [normal = ''] = await bench.insert(from);
@@ -285,7 +303,7 @@ function describeMoves(bench: BucketBench): void {
     bench.expect(await bench.jobs.get(normal)).toMatchObject({ lane: from });
   });
 
-  bench.it('moves a thousand at most in one step, and says that there is more', async () => {
+  bench.it('move moves at most 1000 jobs in one call, and reports whether more remain', async () => {
     const [from, to] = [bench.lane(), bench.lane()];
     await bench.insert(from, 1_001);
     bench.expect(await bench.store.move({ from, to })).toEqual({ moved: 1_000, more: true });
@@ -293,7 +311,7 @@ function describeMoves(bench: BucketBench): void {
     bench.expect(await bench.jobs.count({ lanes: [to] })).toBe(1_001);
   });
 
-  bench.it('two movers and a claimer never have one job', async () => {
+  bench.it('each job is moved or claimed only once when two moves and a claim run concurrently', async () => {
     const [from, to] = [bench.lane(), bench.lane()];
     const bucket = await bench.jobs.openBucket(await bench.node([from]), from);
     await bench.insert(from, 1_500);
@@ -311,27 +329,32 @@ function describeMoves(bench: BucketBench): void {
     bench.expect(await bench.jobs.count({ lanes: [to], statuses: ['pending'] })).toBe(moved);
   });
 
-  bench.it('says which priorities of the target are switched off, and by whom', async () => {
-    const [from, to] = [bench.lane(), bench.lane()];
-    const node = await bench.node([to], { [to]: [0, 3] });
-    bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([]);
-    bench
-      .expect(await bench.store.moveObstacles({ from, to, priority: 3 }))
-      .toEqual([{ priority: 3, nodes: [node.id] }]);
-    bench.expect(await bench.store.moveObstacles({ from, to, priority: 2 })).toEqual([]);
-    await bench.insert(from);
-    bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([]);
-    await bench.insert(from, 1, { priority: 0 });
-    bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([{ priority: 0, nodes: [node.id] }]);
-  });
+  bench.it(
+    'moveObstacles lists the needed priorities that the target lane disables, with the nodes that disable them',
+    async () => {
+      const [from, to] = [bench.lane(), bench.lane()];
+      const node = await bench.node([to], { [to]: [0, 3] });
+      bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([]);
+      bench
+        .expect(await bench.store.moveObstacles({ from, to, priority: 3 }))
+        .toEqual([{ priority: 3, nodes: [node.id] }]);
+      bench.expect(await bench.store.moveObstacles({ from, to, priority: 2 })).toEqual([]);
+      await bench.insert(from);
+      bench.expect(await bench.store.moveObstacles({ from, to })).toEqual([]);
+      await bench.insert(from, 1, { priority: 0 });
+      bench
+        .expect(await bench.store.moveObstacles({ from, to }))
+        .toEqual([{ priority: 0, nodes: [node.id] }]);
+    },
+  );
 }
 
-/** What the nodes of a lane agree on. */
+/** Tests how the settings of all nodes of a lane decide which priorities are disabled. */
 function describeAgreement(bench: BucketBench): void {
   const off = async (lane: string): Promise<unknown> => (await bench.laneOf(lane))?.disabled ?? [];
 
   bench.it(
-    'a priority is off in a lane while every node that serves the lane has switched it off',
+    'a priority is disabled in a lane only while every node that serves the lane disables it',
     async () => {
       const [lane, other] = [bench.lane(), bench.lane()];
       const first = await bench.node([lane], { [lane]: [0, 1], [other]: [4] });
@@ -345,7 +368,7 @@ function describeAgreement(bench: BucketBench): void {
       bench.expect(await off(lane)).toEqual([1]);
       await bench.jobs.removeNode(first);
       bench.expect(await off(lane)).toEqual([1, 3]);
-      // It starts again with other settings.
+      // The second node restarts with different settings.
       const again = await bench.node([lane], { [lane]: [4] }, second.id);
       bench.expect(await off(lane)).toEqual([4]);
       await bench.jobs.removeNode(again);
@@ -353,13 +376,13 @@ function describeAgreement(bench: BucketBench): void {
     },
   );
 
-  bench.it('normal is never off: it is the priority of every job that says none', async () => {
+  bench.it('the normal priority stays enabled even if every node of the lane disables it', async () => {
     const lane = bench.lane();
     await bench.node([lane], { [lane]: [1, 2] });
     bench.expect(await off(lane)).toEqual([1]);
   });
 
-  bench.it('a node that is declared dead has no say any more', async () => {
+  bench.it('a node that is declared dead no longer affects the disabled priorities of its lane', async () => {
     const lane = bench.lane();
     const row = { host: 'contract', pid: 1, version: '1', lanes: [lane], handlers: [] };
     await bench.jobs.registerNode({ ...row, id: `dead of ${lane}` });
@@ -374,17 +397,20 @@ function describeAgreement(bench: BucketBench): void {
     }
   });
 
-  bench.it('comes out right when many come and go at once', async () => {
-    const lane = bench.lane();
-    for (let round = 0; round < 5; round += 1) {
-      const nodes = await Promise.all(
-        Array.from({ length: 8 }, (_, index) => bench.node([lane], { [lane]: index === 0 ? [0] : [0, 1] })),
-      );
-      bench.expect(await off(lane)).toEqual([0]);
-      await Promise.all(nodes.slice(0, 4).map((node) => bench.jobs.removeNode(node)));
-      bench.expect(await off(lane)).toEqual([0, 1]);
-      await Promise.all(nodes.slice(4).map((node) => bench.jobs.removeNode(node)));
-      bench.expect(await off(lane)).toEqual([]);
-    }
-  });
+  bench.it(
+    'the disabled priorities of a lane stay correct when many nodes join and leave concurrently',
+    async () => {
+      const lane = bench.lane();
+      for (let round = 0; round < 5; round += 1) {
+        const nodes = await Promise.all(
+          Array.from({ length: 8 }, (_, index) => bench.node([lane], { [lane]: index === 0 ? [0] : [0, 1] })),
+        );
+        bench.expect(await off(lane)).toEqual([0]);
+        await Promise.all(nodes.slice(0, 4).map((node) => bench.jobs.removeNode(node)));
+        bench.expect(await off(lane)).toEqual([0, 1]);
+        await Promise.all(nodes.slice(4).map((node) => bench.jobs.removeNode(node)));
+        bench.expect(await off(lane)).toEqual([]);
+      }
+    },
+  );
 }

@@ -1,4 +1,6 @@
-/** What the contract suites need of a test runner: jest and vitest (with `globals`) have it on `globalThis`. */
+/** Finds the test runner for the contract suites. It reads globals, so that the package depends on no test runner. */
+
+/** The functions that the contract suites need. Jest, and Vitest with `globals: true`, put them on `globalThis`. */
 export interface ContractRunner {
   readonly describe: (name: string, body: () => void) => void;
   readonly it: (name: string, body: () => Promise<void>) => void;
@@ -13,13 +15,14 @@ export interface ContractExpectation {
   toMatchObject(expected: object): void;
 }
 
-/** The runner that executes the calling file. */
+/** Returns the runner of the current test file. Throws a `TypeError` if one of its globals is missing. */
 export function contractRunner(): ContractRunner {
   const runner = globalThis as unknown as Partial<ContractRunner>;
   for (const name of ['describe', 'it', 'beforeAll', 'afterAll', 'expect'] as const) {
     if (typeof runner[name] !== 'function') {
       throw new TypeError(
-        `A contract suite needs the global "${name}" of a test runner; run it in jest, or in vitest with globals: true`,
+        `A contract suite needs the global function "${name}" of a test runner. ` +
+          'Run the suite in Jest, or in Vitest with globals: true.',
       );
     }
   }

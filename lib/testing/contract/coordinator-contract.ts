@@ -1,4 +1,7 @@
-/** The contract suite of a coordinator: its entry, and the tests by topic. */
+/**
+ * The contract suite for a `ClusterCoordinator`. Authors of custom coordinators call it, and `describeStoreContract`
+ * reuses its cases. The suite is released, so its cases must not become stricter.
+ */
 
 import type { ClusterCoordinator, ClusterSignal, WakeupHint } from '../../store/cluster-coordinator.js';
 import type { PriorityRank } from '../../jobs/priority.js';
@@ -6,11 +9,12 @@ import { contractRunner } from './contract-runner.js';
 import { ContractParty, CoordinatorBench, type CoordinatorSubject } from './coordinator/subject.js';
 
 /**
- * What every {@link ClusterCoordinator} must do, as tests of the runner whose globals are present (jest, or vitest with
- * `globals: true`). `create` is called once; allow each test 30 seconds.
+ * Registers the tests that every {@link ClusterCoordinator} must pass. Call it in a test file of Jest, or of Vitest
+ * with `globals: true`. `create` is called once, before the first test. Set the test timeout to 30 seconds.
  *
- * @param traits - what the tests need to know before the subject exists: whether it `carries` messages at all (the default), and
- * whether its transport `canBeCut` (then the subject has `cutTransport` and `restoreTransport`; not the default).
+ * @param traits - Selects the tests. Set `carries` to `false` if the coordinator delivers no messages (default:
+ * `true`). Set `canBeCut` to `true` to test outages, which needs `cutTransport` and `restoreTransport` (default:
+ * `false`).
  *
  * @example
  * ```ts
@@ -31,7 +35,7 @@ export function describeCoordinatorContract(
     const bench = new CoordinatorBench(runner, carries, async () => create());
     runner.beforeAll(() => bench.open());
     runner.afterAll(() => bench.end());
-    runner.describe('manners', () => describeManners(bench));
+    runner.describe('life cycle', () => describeManners(bench));
     if (carries) runner.describe('messages', () => describeMessages(bench));
     if (carries && canBeCut) runner.describe('outages', () => describeOutages(bench));
   });
@@ -41,14 +45,17 @@ export { type CoordinatorSubject };
 
 const BURST = 10_000;
 const BURST_LANES = 7;
-/** A burst takes some milliseconds; at one wakeup a lane every 20 ms this is generous. */
+/**
+ * Fewer wakeups than this must arrive from a burst. A burst takes a few milliseconds, so this is generous for a
+ * coordinator that sends one wakeup for each lane every 20 ms.
+ */
 const MOST_OF_A_BURST = BURST / 10;
 
-/** What others hear, and who does not. */
+/** Tests which coordinators and listeners receive a message. */
 export function describeMessages(bench: CoordinatorBench): void {
   const { expect, it } = bench.runner;
 
-  it('carries wakeups with all that they say, to all others, not to the sender', async () => {
+  it('delivers a wakeup with all of its fields to every coordinator except the sender', async () => {
     const [a, b, c] = (await bench.parties('a', 'b', 'c')) as [ContractParty, ContractParty, ContractParty];
     const hints: [PriorityRank, WakeupHint][] = [
       [0, {}],
@@ -64,7 +71,7 @@ export function describeMessages(bench: CoordinatorBench): void {
         const { dueInMs = 0, ...rest } = heard ?? {};
         const { dueInMs: saidMs = 0, ...said } = hint;
         expect(rest).toEqual({ lane, priority, source: 'a', ...said });
-        // Time has passed on the way; nobody's clock is asked how much.
+        // Delivery takes some time, so the received `dueInMs` may be smaller than the value that was sent.
         expect(saidMs === 0 ? dueInMs === 0 : dueInMs > saidMs / 2 && dueInMs <= saidMs).toBe(true);
         expect(more).toEqual([]);
       }
@@ -73,7 +80,7 @@ export function describeMessages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('carries signals with all that they say, to all others, not to the sender', async () => {
+  it('delivers a signal with all of its fields to every coordinator except the sender', async () => {
     const [a, b, c] = (await bench.parties('a', 'b', 'c')) as [ContractParty, ContractParty, ContractParty];
     const signals: ClusterSignal[] = [
       {
@@ -96,7 +103,7 @@ export function describeMessages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('carries between two processes that have the same node id', async () => {
+  it('delivers a wakeup between two processes that have the same node id', async () => {
     const [one, other] = (await bench.parties('pod', 'pod')) as [ContractParty, ContractParty];
     const lane = bench.lane();
     one.wake(lane);
@@ -106,7 +113,7 @@ export function describeMessages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('carries names that are not plain', async () => {
+  it('delivers a wakeup whose lane name contains quotes, line breaks and non-ASCII characters', async () => {
     const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
     const lane = `${bench.lane()} "quoted" 'n' \\ %s\n\u{1F427} Größe`;
     a.wake(lane);
@@ -115,10 +122,10 @@ export function describeMessages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('tells every listener, also when one throws, and none that has unregistered', async () => {
+  it('calls every registered listener even if one throws, and does not call an unregistered listener', async () => {
     const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
     const fail = (): never => {
-      throw new Error('a listener of the contract suite throws on purpose');
+      throw new Error('A listener of the contract suite throws this error on purpose.');
     };
     b.coordinator.registerWakeupListener(fail);
     b.coordinator.registerSignalListener(fail);
@@ -137,7 +144,7 @@ export function describeMessages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('gathers a burst: each lane is told of, and not ten thousand times', async () => {
+  it('merges a burst of 10,000 wakeups into fewer than 1000, and still wakes every lane', async () => {
     const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
     const before = b.wakeups.length;
     const lanes = Array.from({ length: BURST_LANES }, () => bench.lane());
@@ -159,7 +166,7 @@ export function describeMessages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('is heard no more after its close, and hears no more', async () => {
+  it('neither sends nor receives wakeups after close()', async () => {
     const [a, b, c] = (await bench.parties('a', 'b', 'c')) as [ContractParty, ContractParty, ContractParty];
     await bench.soon('close', a.coordinator.close());
     const lanes = [bench.lane(), bench.lane()] as const;
@@ -176,7 +183,7 @@ const keyOf = (signal: ClusterSignal): string => (signal.kind === 'hungry' ? sig
 
 const STATES = ['none', 'connected', 'connecting', 'down'];
 
-/** What holds for a coordinator that tells nobody anything, too. */
+/** Tests the rules that apply to every coordinator, including a coordinator that delivers no messages. */
 export function describeManners(bench: CoordinatorBench): void {
   const { expect, it } = bench.runner;
 
@@ -187,19 +194,19 @@ export function describeManners(bench: CoordinatorBench): void {
     coordinator.publish({ kind: 'ended', source: 'a', jobId: 'j', claimSeq: '1' }),
   ];
 
-  it('speaks before anybody listens, without a wait and without a throw', async () => {
+  it('notifyNewWork and publish return immediately and do not throw before any listener is registered', async () => {
     const coordinator = await bench.create();
     expect(speak(coordinator)).toEqual([undefined, undefined, undefined, undefined]);
     await bench.closeAll();
   });
 
-  it('speaks after its close without a throw', async () => {
+  it('notifyNewWork and publish do not throw after close()', async () => {
     const [party] = await bench.parties('a', 'b');
     await bench.soon('close', bench.closeAll());
     expect(party && speak(party.coordinator)).toEqual([undefined, undefined, undefined, undefined]);
   });
 
-  it('takes and forgets listeners at any time, each as often as it is told to', async () => {
+  it('listeners can be unregistered twice, and can be registered after close()', async () => {
     const coordinator = await bench.create();
     const register = (): (() => void)[] => [
       coordinator.registerWakeupListener(() => undefined),
@@ -215,7 +222,7 @@ export function describeManners(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('closes twice, and while it connects', async () => {
+  it('close() resolves when it is called twice, or while the coordinator is connecting', async () => {
     const unused = await bench.create();
     await bench.soon('close', Promise.all([unused.close(), unused.close()]));
     const connecting = await bench.create();
@@ -225,7 +232,7 @@ export function describeManners(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('says how it is, at any time', async () => {
+  it('health() returns a valid state before connecting, while connecting and after close()', async () => {
     const coordinator = await bench.create();
     const states = [coordinator.health().state];
     coordinator.registerWakeupListener(() => undefined);
@@ -237,26 +244,26 @@ export function describeManners(bench: CoordinatorBench): void {
   });
 }
 
-/** A transport that goes away costs latency, and nothing else. */
+/** Tests that an outage of the transport only delays work, and that the coordinator recovers afterwards. */
 function describeOutages(bench: CoordinatorBench): void {
   const { expect, it } = bench.runner;
 
-  it('goes on after an outage, and tells that messages may have been missed', async () => {
+  it('reconnects after an outage, and calls the catch-up listeners', async () => {
     const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
     await bench.subject.cutTransport?.();
-    await bench.until('the outage shows', () =>
+    await bench.until('health() to report the outage', () =>
       [a, b].every((party) => party.coordinator.health().state !== 'connected'),
     );
     for (let n = 0; n < 100; n += 1) a.wake(bench.lane());
     const before = b.catchUps;
     await bench.subject.restoreTransport?.();
-    await bench.until('the listener is told to catch up', () => b.catchUps > before);
+    await bench.until('a call of the catch-up listener', () => b.catchUps > before);
     await bench.hearEachOther([a, b]);
     expect([a, b].some((party) => party.coordinator.health().state === 'down')).toBe(false);
     await bench.closeAll();
   });
 
-  it('begins during an outage, and connects when it is over', async () => {
+  it('a coordinator that is created during an outage connects when the outage ends', async () => {
     await bench.subject.cutTransport?.();
     const parties = [
       new ContractParty('a', await bench.create()),
@@ -268,7 +275,7 @@ function describeOutages(bench: CoordinatorBench): void {
     await bench.closeAll();
   });
 
-  it('closes in bounded time during an outage', async () => {
+  it('close() does not hang during an outage', async () => {
     const [a] = (await bench.parties('a', 'b')) as [ContractParty];
     await bench.subject.cutTransport?.();
     a.wake(bench.lane());

@@ -1,3 +1,7 @@
+/**
+ * The contract suite for a `JobStore`. Authors of custom stores call it, and `describeStoreContract` reuses its cases,
+ * which are in job-store/. The suite is released, so its cases must not become stricter.
+ */
 import { contractRunner } from './contract-runner.js';
 import { describeControl } from './job-store/control.js';
 import { describeFallback } from './job-store/fallback.js';
@@ -11,8 +15,9 @@ import { describeUpkeep } from './job-store/upkeep.js';
 import { describeLogs, describeWatched } from './job-store/watching.js';
 
 /**
- * What every {@link JobStore} must do, as tests of the runner whose globals are present (jest, or vitest with
- * `globals: true`). `create` is called once. What belongs to one of `JobStore.features` is asked only of a store that declares it.
+ * Registers the tests that every {@link JobStore} must pass. Call it in a test file of Jest, or of Vitest with
+ * `globals: true`. `create` is called once, before the first test. A feature in `JobStore.features` is tested only if
+ * the store declares it.
  *
  * @example
  * ```ts
@@ -32,7 +37,8 @@ export function describeJobStoreContract(name: string, create: () => Promise<Job
       await subject?.close();
     });
     const released = (): JobStoreSubject => {
-      if (!subject) throw new Error('The factory of the contract suite has failed');
+      if (!subject)
+        throw new Error('This test cannot run, because the create function of the contract suite failed.');
       return subject;
     };
     describeJobCases(new ContractBench(runner, released, { released }));
@@ -50,7 +56,7 @@ export function describeJobCases(bench: ContractBench): void {
   runner.describe('with the feature outages', () => describeOutages(bench));
   runner.describe('insertClaimed', () => describeInsertClaimed(bench));
   runner.describe('control', () => describeControl(bench));
-  runner.describe('ends', () => describeEnded(bench));
+  runner.describe('ended jobs', () => describeEnded(bench));
   runner.describe('watched jobs', () => describeWatched(bench));
   runner.describe('with appendLogs', () => describeLogs(bench));
   runner.describe('fallback', () => describeFallback(bench));

@@ -1,12 +1,17 @@
+/**
+ * The contract suite for a `LockStore`. Authors of custom stores call it, and `describeStoreContract` reuses its cases.
+ * The suite is released, so its cases must not become stricter.
+ */
 import type { NodeRef } from '../../store/membership.js';
 import type { LockStore } from '../../store/lock-store.js';
 import { contractRunner, type ContractRunner } from './contract-runner.js';
 
-/** An implementation of {@link LockStore} to examine. */
+/** The {@link LockStore} to test. */
 export interface LockStoreSubject {
   readonly locks: LockStore;
-  /** Lets the store's time pass by so much. */
+  /** Moves the store's clock forward by `ms` milliseconds. */
   pass(ms: number): Promise<void> | void;
+  /** Called once after the last test. */
   close(): Promise<void>;
 }
 
@@ -14,7 +19,10 @@ const TTL_MS = 60_000;
 const a: NodeRef = { id: 'a', epoch: '1' };
 const b: NodeRef = { id: 'b', epoch: '2' };
 
-/** What every {@link LockStore} must do, as tests of the runner whose globals are present. `create` is called once. */
+/**
+ * Registers the tests that every {@link LockStore} must pass. Call it in a test file of Jest, or of Vitest with
+ * `globals: true`. `create` is called once, before the first test.
+ */
 export function describeLockStoreContract(name: string, create: () => Promise<LockStoreSubject>): void {
   const runner = contractRunner();
   runner.describe(`${name} keeps the contract of LockStore`, () => {
@@ -31,13 +39,13 @@ export function describeLockCases(
   { expect, it }: ContractRunner,
   subject: () => Omit<LockStoreSubject, 'close'>,
 ): void {
-  it('gives a lease to one node', async () => {
+  it('tryLock fails while another node holds the lock with that name', async () => {
     expect(await subject().locks.tryLock('one', TTL_MS, a)).toBe(true);
     expect(await subject().locks.tryLock('one', TTL_MS, b)).toBe(false);
     expect(await subject().locks.tryLock('another', TTL_MS, b)).toBe(true);
   });
 
-  it('lets exactly one of many win, and one of many who come when it expires', async () => {
+  it('exactly one of many concurrent nodes gets a lock that is free or has expired', async () => {
     const nodes = Array.from({ length: 20 }, (_, index) => ({
       id: `n${String(index)}`,
       epoch: String(index),
@@ -49,7 +57,7 @@ export function describeLockCases(
     }
   });
 
-  it('is re-entrant for the same epoch, and prolonged by that', async () => {
+  it('tryLock succeeds and extends the lease when the holder calls it again with the same epoch', async () => {
     expect(await subject().locks.tryLock('again', TTL_MS, a)).toBe(true);
     await subject().pass(TTL_MS / 2);
     expect(await subject().locks.tryLock('again', TTL_MS, a)).toBe(true);
@@ -57,7 +65,7 @@ export function describeLockCases(
     expect(await subject().locks.tryLock('again', TTL_MS, b)).toBe(false);
   });
 
-  it('takes a later or an earlier epoch of the same node for somebody else', async () => {
+  it('a node with the same id but a different epoch cannot take, renew or release a held lock', async () => {
     const next: NodeRef = { ...a, epoch: '9' };
     for (const other of [next, { ...a, epoch: '-9' }]) {
       const name = `epoch ${other.epoch}`;
@@ -72,7 +80,7 @@ export function describeLockCases(
     }
   });
 
-  it('knows nothing of the clock of this process', async () => {
+  it('a lock expires by the clock of the store, even if the clock of the process is wrong', async () => {
     const now = Date.now;
     try {
       expect(await subject().locks.tryLock('skewed', TTL_MS, a)).toBe(true);
@@ -88,7 +96,7 @@ export function describeLockCases(
     }
   });
 
-  it('is not there to be renewed before it was taken, nor after its release', async () => {
+  it('renew fails for a lock that was never taken, or that was released', async () => {
     expect(await subject().locks.renew('never', TTL_MS, a)).toBe(false);
     await subject().locks.release('never', a);
     expect(await subject().locks.tryLock('never', TTL_MS, a)).toBe(true);
@@ -96,7 +104,7 @@ export function describeLockCases(
     expect(await subject().locks.renew('never', TTL_MS, a)).toBe(false);
   });
 
-  it('is free again after a release by its holder', async () => {
+  it('release frees a lock only when the holder calls it', async () => {
     await subject().locks.tryLock('free', TTL_MS, a);
     await subject().locks.release('free', b);
     expect(await subject().locks.tryLock('free', TTL_MS, b)).toBe(false);
@@ -104,7 +112,7 @@ export function describeLockCases(
     expect(await subject().locks.tryLock('free', TTL_MS, b)).toBe(true);
   });
 
-  it('expires, and then cannot be renewed', async () => {
+  it('the holder can renew a lock before it expires, but not afterwards', async () => {
     await subject().locks.tryLock('short', TTL_MS, a);
     await subject().pass(TTL_MS / 2);
     expect(await subject().locks.renew('short', TTL_MS, a)).toBe(true);

@@ -1,3 +1,7 @@
+/**
+ * The contract suite for a `ScheduleStore`. Authors of custom stores call it, and `describeStoreContract` reuses its
+ * cases, which are in schedule-store/. The suite is released, so its cases must not become stricter.
+ */
 import { contractRunner, type ContractRunner } from './contract-runner.js';
 import { describeFiring } from './schedule-store/firing.js';
 import { describeOverlap } from './schedule-store/overlap.js';
@@ -6,8 +10,8 @@ import { ScheduleBench, type ScheduleParts, type ScheduleStoreSubject } from './
 import { describeWriting } from './schedule-store/writing.js';
 
 /**
- * What every {@link ScheduleStore} must do, as tests of the runner whose globals are present (jest, or vitest with
- * `globals: true`). `create` is called once.
+ * Registers the tests that every {@link ScheduleStore} must pass. Call it in a test file of Jest, or of Vitest with
+ * `globals: true`. `create` is called once, before the first test.
  *
  * @example
  * ```ts
@@ -28,7 +32,8 @@ export function describeScheduleStoreContract(
       await subject?.close();
     });
     describeScheduleCases(runner, () => {
-      if (!subject) throw new Error('The factory of the contract suite has failed');
+      if (!subject)
+        throw new Error('This test cannot run, because the create function of the contract suite failed.');
       return subject;
     });
   });

@@ -1,4 +1,7 @@
-/** The contract suite for a whole `Store`. New cases belong here, because the suites of the released ports must not become stricter. */
+/**
+ * The contract suite for a whole `Store`, which authors of stores call from their tests. Add new cases to this suite,
+ * because the released suites (`describeJobStoreContract` and the others) must not become stricter.
+ */
 import { contractRunner } from './contract-runner.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
@@ -19,11 +22,12 @@ import { describeHandlerTransactions, describeJoining } from './store/transactio
 import { describeWaitGraph } from './store/wait-graph.js';
 
 /**
- * Registers what every `Store` must do, as tests of the runner whose globals are present (jest, or vitest with `globals: true`).
- * `create` is called for each test, and must return an empty store. Allow each test 30 seconds, and do not run them concurrently.
+ * Registers the tests that every `Store` must pass. Call it in a test file of Jest, or of Vitest with `globals: true`.
+ * `create` is called for each test, and must return an empty store. Set the test timeout to 30 seconds, and do not run
+ * the tests concurrently.
  *
- * @param options - `lacks` lists the optional parts and features that the store does not have. Their cases are left out. One test
- * fails unless the list is exact, so nothing is left out by accident.
+ * @param options - `lacks` lists the optional parts and features that the store does not have. Their tests are left
+ * out. One test fails if the list does not match the store exactly, so nothing is left out by accident.
  *
  * @example
  * ```ts
@@ -54,7 +58,7 @@ export function describeStoreContract(
     });
     describeCases(suite, 'life cycle', [], describeLifeCycle);
     describeReleasedCases(suite);
-    describeCases(suite, 'more about jobs and nodes', [], describeJobs);
+    describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
     describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
     describeCases(suite, 'support for a worker', [], describeWorkerSupport);
     describeCases(suite, 'steps: records', ['steps'], describeRecords);

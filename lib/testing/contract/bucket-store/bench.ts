@@ -1,4 +1,4 @@
-/** The helpers of the cases for a bucket store. */
+/** Helpers for the cases in bucket-store-contract.ts. */
 import { uuidv7 } from 'uuidv7';
 import type { BucketStore, BucketView, LaneView } from '../../../store/bucket-store.js';
 import type { ExchangeAnswer, ExchangeRequest } from '../../../store/exchange.js';
@@ -7,13 +7,13 @@ import type { NewJob } from '../../../store/new-job.js';
 import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
 import type { JobParts } from '../job-store/job-parts.js';
 
-/** The methods that the cases need of a subject or of a `Store`. */
+/** The store parts that the cases use. They come from a `BucketStoreSubject` or from a `Store`. */
 export interface BucketParts {
   readonly buckets: BucketStore;
   readonly jobs: JobParts;
 }
 
-/** Short words for the suite's tests. Every test works in lanes and on nodes of its own. */
+/** Creates lanes, nodes and jobs for the cases. Every case uses its own lanes and nodes, so cases can share a store. */
 export class BucketBench {
   constructor(
     readonly runner: ContractRunner,

@@ -1,25 +1,26 @@
-/** The subject of the cases for a coordinator, and their helpers. */
+/** The subject and the helpers for the cases in coordinator-contract.ts. */
 import { performance } from 'node:perf_hooks';
 import type { ClusterCoordinator, ClusterSignal, Wakeup } from '../../../store/cluster-coordinator.js';
 import { inTime, realTime, sleep } from '../../../support/timing/clock.js';
 import type { ContractRunner } from '../contract-runner.js';
 
-/** An implementation of {@link ClusterCoordinator} to examine, on a transport that nothing else uses. */
+/** The {@link ClusterCoordinator} to test. Nothing else may use its transport during the tests. */
 export interface CoordinatorSubject {
-  /** One coordinator more on the same transport, as another process would make it. The suite closes it. */
+  /** Creates another coordinator on the same transport, as another process would. The suite closes the coordinator. */
   create(): ClusterCoordinator | Promise<ClusterCoordinator>;
-  /** Cuts the transport off for all coordinators, as an outage would; needed for `canBeCut`. */
+  /** Disconnects all coordinators from the transport, as an outage would. Required if `canBeCut` is `true`. */
   cutTransport?(): Promise<void> | void;
+  /** Ends the outage that `cutTransport` started. Required if `canBeCut` is `true`. */
   restoreTransport?(): Promise<void> | void;
-  /** Called once at the end. */
+  /** Called once after the last test. */
   close(): Promise<void> | void;
 }
 
-/** The longest that a message may take in the suite, an outage that has just ended included. */
+/** How long the suite waits for a message. This includes the time to reconnect after an outage. */
 const PATIENCE_MS = 15_000;
 const AGAIN_MS = 25;
 
-/** One coordinator, and what it has heard. */
+/** Wraps one coordinator and records the messages that it receives. */
 export class ContractParty {
   readonly wakeups: Wakeup[] = [];
   readonly signals: ClusterSignal[] = [];
@@ -37,7 +38,7 @@ export class ContractParty {
     ];
   }
 
-  /** Tells of work in a lane. */
+  /** Sends a wakeup for a lane. */
   wake(lane: string): void {
     this.coordinator.notifyNewWork(2, this.name, lane);
   }
@@ -47,7 +48,7 @@ export class ContractParty {
   }
 }
 
-/** Short words for the suite's tests. Every test works in lanes of its own. */
+/** Creates coordinators for the cases, and waits for their messages. Every case uses its own lanes. */
 export class CoordinatorBench {
   readonly #open: ClusterCoordinator[] = [];
   #lanes = 0;
@@ -61,7 +62,8 @@ export class CoordinatorBench {
   ) {}
 
   get subject(): CoordinatorSubject {
-    if (!this.#subject) throw new Error('The factory of the contract suite has failed');
+    if (!this.#subject)
+      throw new Error('This test cannot run, because the create function of the contract suite failed.');
     return this.#subject;
   }
 
@@ -69,7 +71,7 @@ export class CoordinatorBench {
     this.#subject = await this.make();
   }
 
-  /** Two tests never hear each other. */
+  /** Returns a new lane name, so that a case cannot mistake the wakeups of another case for its own. */
   lane(): string {
     this.#lanes += 1;
     return `contract-${String(this.#lanes)}`;
@@ -81,7 +83,7 @@ export class CoordinatorBench {
     return coordinator;
   }
 
-  /** Coordinators that hear each other. */
+  /** Creates one coordinator for each name, and waits until all of them receive each other's messages. */
   async parties(...names: string[]): Promise<ContractParty[]> {
     const parties: ContractParty[] = [];
     for (const name of names) parties.push(new ContractParty(name, await this.create()));
@@ -89,39 +91,49 @@ export class CoordinatorBench {
     return parties;
   }
 
-  /** Hints may be lost until everyone is connected: they are repeated until each has heard each. */
+  /**
+   * Repeats wakeups until every coordinator has received a wakeup from each of the others. Wakeups may be lost while a
+   * coordinator is still connecting.
+   */
   async hearEachOther(parties: readonly ContractParty[]): Promise<void> {
     for (const speaker of parties) {
       const lane = this.lane();
       const others = parties.filter((party) => party !== speaker);
-      await this.until(`${speaker.name} is heard by the others`, () => {
+      await this.until(`the other coordinators to receive a wakeup from "${speaker.name}"`, () => {
         speaker.wake(lane);
         return others.every((party) => party.hasHeard(lane));
       });
     }
   }
 
-  /** Resolves when all that was told before has been heard: one process tells in order. */
+  /**
+   * Resolves when the listeners have received all earlier messages of `speaker`. A coordinator sends in order, so it is
+   * enough to wait for one more wakeup.
+   */
   async heardSoFar(speaker: ContractParty, ...listeners: readonly ContractParty[]): Promise<void> {
     const lane = this.lane();
-    await this.until(`the others hear what ${speaker.name} says last`, () => {
+    await this.until(`the other coordinators to receive the last wakeup from "${speaker.name}"`, () => {
       speaker.wake(lane);
       return listeners.every((party) => party.hasHeard(lane));
     });
   }
 
-  /** Asks again and again: what it waits for may need any number of tries. */
+  /**
+   * Polls `condition` until it is true, and throws on a timeout. `what` completes the sentence "Timed out waiting for
+   * …".
+   */
   async until(what: string, isSo: () => boolean): Promise<void> {
     const untilMs = performance.now() + this.patienceMs;
     while (!isSo()) {
-      if (performance.now() > untilMs) throw new Error(`Not within ${String(this.patienceMs)} ms: ${what}`);
+      if (performance.now() > untilMs)
+        throw new Error(`Timed out after ${String(this.patienceMs)} ms while waiting for ${what}.`);
       await sleep(realTime, AGAIN_MS);
     }
   }
 
-  /** What `work` resolves to, or an error that names it. */
+  /** Returns the result of `work`. On a timeout, throws an error that names the method `what`. */
   async soon<T>(what: string, work: Promise<T>): Promise<T> {
-    const late = (): Error => new Error(`Not within ${String(this.patienceMs)} ms: ${what}`);
+    const late = (): Error => new Error(`${what}() did not finish within ${String(this.patienceMs)} ms.`);
     return await inTime(realTime, this.patienceMs, work, late);
   }
 

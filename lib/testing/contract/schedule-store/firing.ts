@@ -1,12 +1,12 @@
+/** Cases for schedule-store-contract.ts: when a schedule is due, and that each occurrence becomes exactly one job. */
 import { uuidv7 } from 'uuidv7';
 import { recurrenceOf } from '../../../jobs/recurrence.js';
 import type { ScheduleRow } from '../../../store/schedule-store.js';
 import { HOLDER, LEASE_MS, type ScheduleBench } from './subject.js';
 
-/** When a schedule is due, and that each of its occurrences becomes one job. */
 export function describeFiring(bench: ScheduleBench): void {
   bench.it(
-    'says what is due to the node that has the lease, and to the others how long that one has it',
+    'returns due schedules only to the node with the lease, and the remaining lease time to other nodes',
     async (each) => {
       const row = await each.written();
       const other = { id: `other-${uuidv7()}`, epoch: '1' };
@@ -29,7 +29,7 @@ export function describeFiring(bench: ScheduleBench): void {
     },
   );
 
-  bench.it('asks nobody for the lease while nothing is due', async (each) => {
+  bench.it('gives the lease to no node while no schedule is due', async (each) => {
     await each.written({}, each.at(3_600_000));
     await each.later(10 * LEASE_MS, async () => {
       for (const id of ['a', 'b']) {
@@ -41,7 +41,7 @@ export function describeFiring(bench: ScheduleBench): void {
     });
   });
 
-  bench.it('tells a node with its heartbeat when the next one is due', async (each) => {
+  bench.it('the reply to a heartbeat contains the time until the next schedule is due', async (each) => {
     const beat = async (): Promise<number | undefined> =>
       (await each.jobs.beat({ node: each.node, graceMs: 3_600_000, running: 0, lagMs: 0 })).scheduleInMs;
     each.expect(await beat()).toBe(undefined);
@@ -54,15 +54,18 @@ export function describeFiring(bench: ScheduleBench): void {
     each.expect(await beat()).toBe(undefined);
   });
 
-  bench.it('gives the oldest first, and says that there are more', async (each) => {
-    const rows = [];
-    for (const ms of [-30, -10, -20]) rows.push(await each.written({}, each.at(ms)));
-    const answer = await each.store.due({ node: HOLDER, leaseMs: LEASE_MS, limit: 2 });
-    each.expect(answer.due.map(({ id }) => id)).toEqual([rows[0]?.id, rows[2]?.id]);
-    each.expect(answer.more).toBe(true);
-  });
+  bench.it(
+    'returns the most overdue schedules first, and reports when more are due than the limit',
+    async (each) => {
+      const rows = [];
+      for (const ms of [-30, -10, -20]) rows.push(await each.written({}, each.at(ms)));
+      const answer = await each.store.due({ node: HOLDER, leaseMs: LEASE_MS, limit: 2 });
+      each.expect(answer.due.map(({ id }) => id)).toEqual([rows[0]?.id, rows[2]?.id]);
+      each.expect(answer.more).toBe(true);
+    },
+  );
 
-  bench.it('makes a job of an occurrence, as the template says', async (each) => {
+  bench.it('firing a schedule creates a job with the payload and settings of its template', async (each) => {
     const { id } = await each.written(
       {
         template: {
@@ -118,27 +121,30 @@ export function describeFiring(bench: ScheduleBench): void {
       .toEqual({ scheduleId: id, scheduledFor: run.at, previous: undefined, missed: 3 });
   });
 
-  bench.it('tells a run of the one before it, and delays it by its jitter', async (each) => {
-    const { id } = await each.written({ overlap: 'allow' });
-    const first = each.run(each.at(0), { ifBusy: 'run' });
-    const second = each.run(each.at(1_000), { ifBusy: 'run', delayMs: 3_600_000 });
-    const outcome = await each.fire(id, [first, second], { advanceTo: each.at(2_000) });
-    const jobs = outcome.outcome === 'fired' ? outcome.jobs : [];
-    const dueInMs = jobs[1]?.dueInMs ?? 0;
-    each.expect(dueInMs > 3_500_000 && dueInMs <= 3_601_000).toBe(true);
-    each.expect((await each.jobs.get(second.jobId))?.scheduledAt).toEqual(each.at(3_601_000));
-    each
-      .expect(recurrenceOf((await each.jobs.get(second.jobId))?.metadata))
-      .toMatchObject({ scheduledFor: second.at, previous: first.at });
-    const third = each.run(each.at(2_000), { ifBusy: 'run' });
-    await each.fire(id, [third], { advanceTo: undefined });
-    each
-      .expect(recurrenceOf((await each.jobs.get(third.jobId))?.metadata))
-      .toMatchObject({ scheduledFor: third.at, previous: second.at });
-    each.expect(await each.row(id)).toMatchObject({ nextAt: undefined, lastAt: third.at });
-  });
+  bench.it(
+    'the job of an occurrence has the time of the previous occurrence, and is delayed by its jitter',
+    async (each) => {
+      const { id } = await each.written({ overlap: 'allow' });
+      const first = each.run(each.at(0), { ifBusy: 'run' });
+      const second = each.run(each.at(1_000), { ifBusy: 'run', delayMs: 3_600_000 });
+      const outcome = await each.fire(id, [first, second], { advanceTo: each.at(2_000) });
+      const jobs = outcome.outcome === 'fired' ? outcome.jobs : [];
+      const dueInMs = jobs[1]?.dueInMs ?? 0;
+      each.expect(dueInMs > 3_500_000 && dueInMs <= 3_601_000).toBe(true);
+      each.expect((await each.jobs.get(second.jobId))?.scheduledAt).toEqual(each.at(3_601_000));
+      each
+        .expect(recurrenceOf((await each.jobs.get(second.jobId))?.metadata))
+        .toMatchObject({ scheduledFor: second.at, previous: first.at });
+      const third = each.run(each.at(2_000), { ifBusy: 'run' });
+      await each.fire(id, [third], { advanceTo: undefined });
+      each
+        .expect(recurrenceOf((await each.jobs.get(third.jobId))?.metadata))
+        .toMatchObject({ scheduledFor: third.at, previous: second.at });
+      each.expect(await each.row(id)).toMatchObject({ nextAt: undefined, lastAt: third.at });
+    },
+  );
 
-  bench.it('carries payloads of every size', async (each) => {
+  bench.it('a null payload and a large payload reach the job of a schedule unchanged', async (each) => {
     for (const payload of [null, { text: 'x'.repeat(100_000) }]) {
       const { id } = await each.written({ template: { payload: JSON.stringify(payload) } });
       await each.fire(id, [each.run(each.now)]);
@@ -147,7 +153,7 @@ export function describeFiring(bench: ScheduleBench): void {
     }
   });
 
-  bench.it('fires an occurrence once, however many fire it', async (each) => {
+  bench.it('an occurrence creates only one job when several callers fire it concurrently', async (each) => {
     const rows: ScheduleRow[] = [];
     for (let n = 0; n < 10; n += 1) rows.push(await each.written({ overlap: 'allow' }));
     const answers = await Promise.all(
@@ -162,32 +168,38 @@ export function describeFiring(bench: ScheduleBench): void {
     for (const { id } of rows) each.expect((await each.row(id)).liveJobs).toBe(1);
   });
 
-  bench.it('fires nothing that was fired or changed since it was seen', async (each) => {
-    const row = await each.written({ overlap: 'allow' });
-    const stale = each.firing(row);
-    await each.fire(row.id, [each.run(each.now)]);
-    each.expect(await each.store.fire([stale])).toEqual([{ id: row.id, outcome: 'superseded' }]);
+  bench.it(
+    'a firing is superseded if its schedule was fired or changed since it was read, or does not exist',
+    async (each) => {
+      const row = await each.written({ overlap: 'allow' });
+      const stale = each.firing(row);
+      await each.fire(row.id, [each.run(each.now)]);
+      each.expect(await each.store.fire([stale])).toEqual([{ id: row.id, outcome: 'superseded' }]);
 
-    const changed = each.firing(await each.row(row.id));
-    const write = { spec: row, revision: row.revision, anchor: each.now, nextAt: 'keep' } as const;
-    each.expect(await each.store.write([write])).toEqual(['written']);
-    each.expect(await each.store.fire([changed])).toEqual([{ id: row.id, outcome: 'superseded' }]);
-    each
-      .expect(await each.store.fire([each.firing({ ...row, id: 'none' })]))
-      .toEqual([{ id: 'none', outcome: 'superseded' }]);
-    each.expect((await each.row(row.id)).liveJobs).toBe(1);
-  });
+      const changed = each.firing(await each.row(row.id));
+      const write = { spec: row, revision: row.revision, anchor: each.now, nextAt: 'keep' } as const;
+      each.expect(await each.store.write([write])).toEqual(['written']);
+      each.expect(await each.store.fire([changed])).toEqual([{ id: row.id, outcome: 'superseded' }]);
+      each
+        .expect(await each.store.fire([each.firing({ ...row, id: 'none' })]))
+        .toEqual([{ id: 'none', outcome: 'superseded' }]);
+      each.expect((await each.row(row.id)).liveJobs).toBe(1);
+    },
+  );
 
-  bench.it('makes no second job of a time, also when a schedule is set back', async (each) => {
-    const row = await each.written({ overlap: 'allow' });
-    await each.fire(row.id, [each.run(each.now, { ifBusy: 'run' })]);
-    await each.store.write([{ spec: row, revision: row.revision, anchor: each.now, nextAt: each.now }]);
-    const again = await each.fire(row.id, [each.run(each.now, { ifBusy: 'run' })]);
-    each.expect(again).toEqual({ id: row.id, outcome: 'fired', jobs: [], skipped: [], waiting: [] });
-    each.expect((await each.row(row.id)).liveJobs).toBe(1);
-  });
+  bench.it(
+    'an occurrence creates no second job when its schedule is set back to the same time',
+    async (each) => {
+      const row = await each.written({ overlap: 'allow' });
+      await each.fire(row.id, [each.run(each.now, { ifBusy: 'run' })]);
+      await each.store.write([{ spec: row, revision: row.revision, anchor: each.now, nextAt: each.now }]);
+      const again = await each.fire(row.id, [each.run(each.now, { ifBusy: 'run' })]);
+      each.expect(again).toEqual({ id: row.id, outcome: 'fired', jobs: [], skipped: [], waiting: [] });
+      each.expect((await each.row(row.id)).liveJobs).toBe(1);
+    },
+  );
 
-  bench.it('remembers what was missed, one by one and as ranges, newest first', async (each) => {
+  bench.it('lists missed occurrences as single times and as ranges, newest first', async (each) => {
     const { id } = await each.written({}, each.at(-9_000));
     const missed = [
       { from: each.at(-9_000), to: each.at(-5_000), count: 5 },
@@ -220,7 +232,7 @@ export function describeFiring(bench: ScheduleBench): void {
     each.expect((await each.store.occurrences({ scheduleId: id, limit: 1 }))[0]?.jobStatus).toBe('succeeded');
   });
 
-  bench.it('adds up what no run was told of, until one is', async (each) => {
+  bench.it('adds up missed occurrences until a later occurrence becomes a job', async (each) => {
     const { id } = await each.written();
     const missed = (count: number, ms: number): { from: Date; to: Date; count: number }[] => [
       { from: each.at(ms), to: each.at(ms), count },
@@ -231,7 +243,7 @@ export function describeFiring(bench: ScheduleBench): void {
     each.expect((await each.due(id))?.untold).toBe(7);
     await each.fire(id, [each.run(each.at(2))], { missed: missed(1, 3), advanceTo: each.at(-1) });
     each.expect((await each.due(id))?.untold).toBe(0);
-    // The job of that one is live: this run is skipped, and is told nothing.
+    // The previous run's job is still live. This run is therefore skipped, and the missed count is not reset.
     await each.fire(id, [each.run(each.at(4))], { missed: missed(2, 5), advanceTo: each.at(-1) });
     each.expect((await each.due(id))?.untold).toBe(2);
   });

@@ -1,11 +1,14 @@
+/**
+ * Cases for schedule-store-contract.ts: a schedule is deleted by a call, or is removed because no node declares it with
+ * `@Recurring` any more.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { ScheduleBench, ScheduleCase } from './subject.js';
 
 const WINDOW_MS = 300_000;
 
-/** How schedules end: deleted by hand, or removed because no node has their annotation any more. */
 export function describeRemoval(bench: ScheduleBench): void {
-  /** A further node with these annotations. */
+  /** Registers another node that declares the schedules with these ids. */
   const nodeWith = (
     each: ScheduleCase,
     schedules: readonly string[],
@@ -21,7 +24,7 @@ export function describeRemoval(bench: ScheduleBench): void {
     });
 
   bench.it(
-    'deletes a schedule with its occurrences, and cancels its jobs that are not running',
+    'deleting a schedule deletes its occurrences, and cancels its jobs that are not running',
     async (each) => {
       const { id } = await each.written({ overlap: 'allow' });
       const other = await each.written();
@@ -51,7 +54,7 @@ export function describeRemoval(bench: ScheduleBench): void {
     },
   );
 
-  bench.it('leaves no job behind when a schedule is deleted while it is fired', async (each) => {
+  bench.it('no live job remains when a schedule is deleted while it is being fired', async (each) => {
     for (let round = 0; round < 10; round += 1) {
       const row = await each.written();
       const firing = each.firing(row);
@@ -64,7 +67,7 @@ export function describeRemoval(bench: ScheduleBench): void {
     }
   });
 
-  bench.it('begins anew under an id that was deleted', async (each) => {
+  bench.it('a schedule that reuses the id of a deleted schedule fires as a new schedule', async (each) => {
     const row = await each.written();
     await each.busy(row.id);
     await each.store.delete([row.id]);
@@ -75,65 +78,76 @@ export function describeRemoval(bench: ScheduleBench): void {
     each.expect((await each.row(row.id)).liveJobs).toBe(1);
   });
 
-  bench.it('removes an annotated schedule that no node has for longer than the window', async (each) => {
-    const { id } = await each.written({ origin: 'annotation', overlap: 'queue' });
-    const node = await nodeWith(each, [id]);
-    await each.busy(id);
-    await each.fire(id, [each.run(each.at(1), { ifBusy: 'wait' })], { advanceTo: each.at(3_600_000) });
-    await each.later(WINDOW_MS * 2, async () => each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]));
+  bench.it(
+    'sweep removes a @Recurring schedule that no node has declared for longer than the window',
+    async (each) => {
+      const { id } = await each.written({ origin: 'annotation', overlap: 'queue' });
+      const node = await nodeWith(each, [id]);
+      await each.busy(id);
+      await each.fire(id, [each.run(each.at(1), { ifBusy: 'wait' })], { advanceTo: each.at(3_600_000) });
+      await each.later(WINDOW_MS * 2, async () => each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]));
 
-    await each.jobs.removeNode(node);
-    each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
-    await each.later(WINDOW_MS - 10_000, async () =>
-      each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]),
-    );
-    each.expect((await each.row(id)).nextAt).toEqual(each.at(3_600_000));
-    const before = await each.row(id);
-    await each.later(WINDOW_MS + 10_000, async () =>
-      each.expect(await each.store.sweep(WINDOW_MS)).toEqual([id]),
-    );
-
-    const row = await each.row(id);
-    each.expect(row).toMatchObject({ nextAt: undefined, liveJobs: 0, waiting: 0 });
-    each.expect(row.removedAt === undefined || row.revision === before.revision).toBe(false);
-    each.expect(await each.store.trigger({ id, jobId: uuidv7(), ifBusy: 'run' })).toBe(undefined);
-    const ids = async (removed: boolean): Promise<boolean> =>
-      (await each.store.list({ limit: 1_000, removed })).some((listed) => listed.id === id);
-    each.expect([await ids(false), await ids(true)]).toEqual([false, true]);
-    each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
-
-    const again = { spec: row, revision: row.revision, anchor: each.now, nextAt: each.now };
-    each.expect(await each.store.write([again])).toEqual(['written']);
-    each.expect((await each.row(id)).removedAt).toBe(undefined);
-    each.expect(await each.fire(id, [each.run(each.at(5))])).toMatchObject({ outcome: 'fired', skipped: [] });
-  });
-
-  bench.it('begins to count anew when a node has it again meanwhile', async (each) => {
-    const { id } = await each.written({ origin: 'annotation' });
-    each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
-    const node = await nodeWith(each, [id]);
-    await each.jobs.removeNode(node);
-    await each.later(WINDOW_MS + 10_000, async () => {
+      await each.jobs.removeNode(node);
       each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
-      const another = await nodeWith(each, [id, 'and another']);
-      each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
-      await each.jobs.removeNode(another);
-    });
-    each.expect((await each.row(id)).removedAt).toBe(undefined);
-  });
+      await each.later(WINDOW_MS - 10_000, async () =>
+        each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]),
+      );
+      each.expect((await each.row(id)).nextAt).toEqual(each.at(3_600_000));
+      const before = await each.row(id);
+      await each.later(WINDOW_MS + 10_000, async () =>
+        each.expect(await each.store.sweep(WINDOW_MS)).toEqual([id]),
+      );
 
-  bench.it('never removes what was made by a program, or what a node has', async (each) => {
-    const api = await each.written({ origin: 'api' });
-    const had = await each.written({ origin: 'annotation' });
-    const nodes = [await nodeWith(each, []), await nodeWith(each, ['x', had.id])];
-    each.expect(await each.store.sweep(0)).toEqual([]);
-    await each.later(10 * WINDOW_MS, async () => each.expect(await each.store.sweep(0)).toEqual([]));
-    for (const { id } of [api, had]) each.expect((await each.row(id)).removedAt).toBe(undefined);
-    for (const node of nodes) await each.jobs.removeNode(node);
-  });
+      const row = await each.row(id);
+      each.expect(row).toMatchObject({ nextAt: undefined, liveJobs: 0, waiting: 0 });
+      each.expect(row.removedAt === undefined || row.revision === before.revision).toBe(false);
+      each.expect(await each.store.trigger({ id, jobId: uuidv7(), ifBusy: 'run' })).toBe(undefined);
+      const ids = async (removed: boolean): Promise<boolean> =>
+        (await each.store.list({ limit: 1_000, removed })).some((listed) => listed.id === id);
+      each.expect([await ids(false), await ids(true)]).toEqual([false, true]);
+      each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
+
+      const again = { spec: row, revision: row.revision, anchor: each.now, nextAt: each.now };
+      each.expect(await each.store.write([again])).toEqual(['written']);
+      each.expect((await each.row(id)).removedAt).toBe(undefined);
+      each
+        .expect(await each.fire(id, [each.run(each.at(5))]))
+        .toMatchObject({ outcome: 'fired', skipped: [] });
+    },
+  );
 
   bench.it(
-    'forgets occurrences by their age, never those that wait, and removed schedules with them',
+    'the removal window of a @Recurring schedule restarts when a node declares the schedule again',
+    async (each) => {
+      const { id } = await each.written({ origin: 'annotation' });
+      each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
+      const node = await nodeWith(each, [id]);
+      await each.jobs.removeNode(node);
+      await each.later(WINDOW_MS + 10_000, async () => {
+        each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
+        const another = await nodeWith(each, [id, 'and another']);
+        each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
+        await each.jobs.removeNode(another);
+      });
+      each.expect((await each.row(id)).removedAt).toBe(undefined);
+    },
+  );
+
+  bench.it(
+    'sweep never removes a schedule that was created through the API, or that a node still declares',
+    async (each) => {
+      const api = await each.written({ origin: 'api' });
+      const had = await each.written({ origin: 'annotation' });
+      const nodes = [await nodeWith(each, []), await nodeWith(each, ['x', had.id])];
+      each.expect(await each.store.sweep(0)).toEqual([]);
+      await each.later(10 * WINDOW_MS, async () => each.expect(await each.store.sweep(0)).toEqual([]));
+      for (const { id } of [api, had]) each.expect((await each.row(id)).removedAt).toBe(undefined);
+      for (const node of nodes) await each.jobs.removeNode(node);
+    },
+  );
+
+  bench.it(
+    'forget deletes old occurrences and old removed schedules, but keeps waiting occurrences',
     async (each) => {
       const { id } = await each.written({ overlap: 'queue' });
       await each.busy(id);

@@ -1,3 +1,4 @@
+/** The subject and the helpers for the cases of schedule-store-contract.ts. */
 import { uuidv7 } from 'uuidv7';
 import type { BucketRef, NodeRef } from '../../../store/membership.js';
 import type { ClaimedJob } from '../../../store/exchange.js';
@@ -16,30 +17,37 @@ import type {
 import type { ContractExpectation, ContractRunner } from '../contract-runner.js';
 import type { JobParts } from '../job-store/job-parts.js';
 
-/** An implementation of {@link ScheduleStore} to examine, on a database that nothing else uses. */
+/** The {@link ScheduleStore} to test. Nothing else may use its database during the tests. */
 export interface ScheduleStoreSubject {
   readonly schedules: ScheduleStore;
-  /** Where its jobs go, opened. Its `travel` moves the clock of both. */
+  /**
+   * The job store that receives the schedules' jobs, already opened. Its `travel` must move the clock of both stores.
+   */
   readonly jobs: JobStore;
-  /** Called once at the end; closes the stores too. */
+  /** Called once after the last test. It must also close the stores. */
   close(): Promise<void>;
 }
 
-/** The methods that the cases need of a subject or of a `Store`. */
+/** The store parts that the cases use. They come from a `ScheduleStoreSubject` or from a `Store`. */
 export interface ScheduleParts {
   readonly schedules: ScheduleStore;
   readonly jobs: JobParts;
 }
 
 export const LEASE_MS = 60_000;
-/** Who asks what is due: one for all tests, because it has the lease for a minute. */
+/**
+ * The node that queries due schedules. All cases use the same node, because its lease lasts for a minute and would
+ * block any other node.
+ */
 export const HOLDER: NodeRef = { id: 'contract', epoch: '1' };
 const MOST_DUE = 1_000;
 
-/** A spec in the parts that a test is about. */
+/** The fields of a schedule that a case wants to set. The other fields get defaults. */
 type PartialSpec = Partial<Omit<ScheduleSpec, 'template'>> & { readonly template?: Partial<JobTemplate> };
 
-/** Tests, each with a lane, a node and schedules of its own, which are deleted when it has ended. */
+/**
+ * Registers cases. Each case gets its own lane, node and schedules. The node and the schedules are deleted afterwards.
+ */
 export class ScheduleBench {
   constructor(
     readonly runner: ContractRunner,
@@ -66,7 +74,7 @@ export class ScheduleCase {
     private readonly subject: ScheduleParts,
     readonly node: NodeRef,
     private readonly bucket: BucketRef,
-    /** The store's, when the test began. */
+    /** The store's time at the start of the case. */
     readonly now: Date,
   ) {}
 
@@ -100,7 +108,7 @@ export class ScheduleCase {
     return this.runner.expect(actual);
   }
 
-  /** So many milliseconds from the beginning of the test. */
+  /** Returns the time `ms` milliseconds after the start of the case. */
   at(ms: number): Date {
     return new Date(this.now.getTime() + ms);
   }
@@ -115,7 +123,7 @@ export class ScheduleCase {
     return specOf(overrides.id ?? this.id(), this.lane, overrides);
   }
 
-  /** A schedule that is due since the beginning of the test, unless `nextAt` says something else. */
+  /** Writes a new schedule and returns its row. By default, the schedule is due at the start of the case. */
   async written(overrides: PartialSpec = {}, nextAt: Date | undefined = this.now): Promise<ScheduleRow> {
     const spec = this.spec(overrides);
     await this.store.write([{ spec, revision: undefined, anchor: this.now, nextAt }]);
@@ -124,7 +132,7 @@ export class ScheduleCase {
 
   async row(id: string): Promise<ScheduleRow> {
     const row = await this.find(id);
-    if (!row) throw new Error(`There is no schedule ${id}`);
+    if (!row) throw new Error(`The store did not return schedule "${id}", although the test has written it.`);
     return row;
   }
 
@@ -132,7 +140,7 @@ export class ScheduleCase {
     return (await this.store.byIds([id])).schedules[0];
   }
 
-  /** As the holder of the lease. */
+  /** Returns the schedule if it is due. The query is made as `HOLDER`, the node that holds the lease. */
   async due(id: string): Promise<DueSchedule | undefined> {
     const answer = await this.store.due({ node: HOLDER, leaseMs: LEASE_MS, limit: MOST_DUE });
     return answer.due.find((schedule) => schedule.id === id);
@@ -142,7 +150,7 @@ export class ScheduleCase {
     return { at, jobId: uuidv7(), delayMs: 0, missed: 0, ifBusy: 'skip', ...overrides };
   }
 
-  /** One run at the time that it is due, and due again a minute later. */
+  /** Builds a firing that has one run at the schedule's due time, and makes the schedule due again a minute later. */
   firing(schedule: Pick<ScheduleRow, 'id' | 'revision' | 'nextAt'>, overrides: Partial<Firing> = {}): Firing {
     const nextAt = schedule.nextAt ?? this.now;
     return {
@@ -156,7 +164,7 @@ export class ScheduleCase {
     };
   }
 
-  /** Fires it as it stands. */
+  /** Fires the schedule, using its current revision and due time. */
   async fire(
     id: string,
     runs: readonly PlannedRun[],
@@ -166,15 +174,15 @@ export class ScheduleCase {
     return outcome as FiringOutcome;
   }
 
-  /** Fires it once; its job is live from now on. */
+  /** Fires the schedule once, so that it has a live job. Returns that job. */
   async busy(id: string): Promise<FiredJob> {
     const outcome = await this.fire(id, [this.run((await this.row(id)).nextAt ?? this.now)]);
     const [job] = outcome.outcome === 'fired' ? outcome.jobs : [];
-    if (!job) throw new Error(`The schedule ${id} made no job`);
+    if (!job) throw new Error(`Schedule "${id}" was fired, but the store created no job.`);
     return job;
   }
 
-  /** Jobs of the test's lane, running from now on. */
+  /** Claims due jobs from the lane of this case. */
   async claim(want = 100): Promise<readonly ClaimedJob[]> {
     return (await this.#exchange(want, [])).claimed;
   }
@@ -183,7 +191,7 @@ export class ScheduleCase {
     await this.#exchange(0, jobs);
   }
 
-  /** Moves the clock for the time of `work`. */
+  /** Moves the store's clock forward by `ms` while `work` runs, and then resets the clock. */
   async later<T>(ms: number, work: () => Promise<T>): Promise<T> {
     this.jobs.travel(ms);
     try {

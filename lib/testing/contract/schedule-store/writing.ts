@@ -1,10 +1,10 @@
+/** Cases for schedule-store-contract.ts: writing, changing, reading and listing schedules. */
 import { uuidv7 } from 'uuidv7';
 import type { ScheduleWrite } from '../../../store/schedule-store.js';
 import type { ScheduleBench } from './subject.js';
 
-/** What a schedule says, who may change it, and how it is found. */
 export function describeWriting(bench: ScheduleBench): void {
-  bench.it('gives back what was written', async (each) => {
+  bench.it('a schedule is read back with all the fields that were written', async (each) => {
     const spec = each.spec({
       origin: 'annotation',
       owner: 'Reports.daily',
@@ -41,18 +41,21 @@ export function describeWriting(bench: ScheduleBench): void {
     each.expect(JSON.parse(row.template.payload)).toEqual(JSON.parse(payload));
   });
 
-  bench.it('gives back what is left out, and payloads of every size', async (each) => {
-    const large = JSON.stringify({ text: 'x'.repeat(50_000) });
-    for (const payload of ['null', '"text"', large]) {
-      const row = await each.written({ template: { payload } });
-      each.expect(JSON.parse(row.template.payload)).toEqual(JSON.parse(payload));
-      each.expect(row.template.backoff).toBe(undefined);
-      each.expect(row.template.maxRetries).toBe(undefined);
-      each.expect(row.businessKey).toBe(undefined);
-    }
-  });
+  bench.it(
+    'a schedule is read back with omitted fields undefined, and with a payload of any size unchanged',
+    async (each) => {
+      const large = JSON.stringify({ text: 'x'.repeat(50_000) });
+      for (const payload of ['null', '"text"', large]) {
+        const row = await each.written({ template: { payload } });
+        each.expect(JSON.parse(row.template.payload)).toEqual(JSON.parse(payload));
+        each.expect(row.template.backoff).toBe(undefined);
+        each.expect(row.template.maxRetries).toBe(undefined);
+        each.expect(row.businessKey).toBe(undefined);
+      }
+    },
+  );
 
-  bench.it('lets one of twenty who insert the same schedules win', async (each) => {
+  bench.it('only one write succeeds when 20 callers insert the same schedule concurrently', async (each) => {
     const specs = Array.from({ length: 10 }, () => each.spec());
     const writes = specs.map((spec) => ({ spec, revision: undefined, anchor: each.now, nextAt: each.now }));
     const answers = await Promise.all(
@@ -66,7 +69,7 @@ export function describeWriting(bench: ScheduleBench): void {
     each.expect((await each.store.byIds(specs.map(({ id }) => id))).schedules.length).toBe(specs.length);
   });
 
-  bench.it('overwrites the revision that it is told, and no other', async (each) => {
+  bench.it('a write replaces a schedule only if it passes the current revision', async (each) => {
     const row = await each.written();
     const write = (revision: string | undefined, name: string): ScheduleWrite => ({
       spec: { ...row, name },
@@ -87,15 +90,18 @@ export function describeWriting(bench: ScheduleBench): void {
     each.expect((await each.row(row.id)).name).toBe('second');
   });
 
-  bench.it('keeps when a schedule is due, also when it was fired since it was read', async (each) => {
-    const row = await each.written();
-    await each.fire(row.id, [], { advanceTo: each.at(5_000) });
-    const write = { spec: row, revision: row.revision, anchor: row.anchor, nextAt: 'keep' } as const;
-    each.expect(await each.store.write([write])).toEqual(['written']);
-    each.expect((await each.row(row.id)).nextAt).toEqual(each.at(5_000));
-  });
+  bench.it(
+    'a write with nextAt "keep" keeps the due time, even if the schedule was fired since it was read',
+    async (each) => {
+      const row = await each.written();
+      await each.fire(row.id, [], { advanceTo: each.at(5_000) });
+      const write = { spec: row, revision: row.revision, anchor: row.anchor, nextAt: 'keep' } as const;
+      each.expect(await each.store.write([write])).toEqual(['written']);
+      each.expect((await each.row(row.id)).nextAt).toEqual(each.at(5_000));
+    },
+  );
 
-  bench.it('gives a business key to one schedule', async (each) => {
+  bench.it('a schedule cannot take a business key while another schedule holds it', async (each) => {
     const businessKey = `key-${uuidv7()}`;
     const first = await each.written({ businessKey });
     const second = await each.written();
@@ -115,7 +121,7 @@ export function describeWriting(bench: ScheduleBench): void {
   });
 
   bench.it(
-    'gives a new business key to one of those who ask for it in one call, or at once',
+    'only one schedule gets a business key when several request it in one call or concurrently',
     async (each) => {
       const writes = Array.from({ length: 6 }, () => ({
         spec: each.spec({ businessKey: `key of ${each.lane}` }),
@@ -131,31 +137,34 @@ export function describeWriting(bench: ScheduleBench): void {
     },
   );
 
-  bench.it('pauses, resumes, and marks as broken, each time under another revision', async (each) => {
-    const row = await each.written();
-    const otherRevision = row.revision === '1' ? '2' : '1';
-    each.expect(await each.store.mark(row.id, otherRevision, { kind: 'paused' })).toBe(false);
-    each.expect(await each.store.mark(row.id, row.revision, { kind: 'paused' })).toBe(true);
-    const paused = await each.row(row.id);
-    each.expect(paused).toMatchObject({ paused: true, nextAt: undefined });
-    each.expect(await each.due(row.id)).toBe(undefined);
-    each.expect(await each.store.mark(row.id, row.revision, { kind: 'broken', fault: 'late' })).toBe(false);
+  bench.it(
+    'mark pauses, resumes or marks a schedule as broken only if it is given the current revision',
+    async (each) => {
+      const row = await each.written();
+      const otherRevision = row.revision === '1' ? '2' : '1';
+      each.expect(await each.store.mark(row.id, otherRevision, { kind: 'paused' })).toBe(false);
+      each.expect(await each.store.mark(row.id, row.revision, { kind: 'paused' })).toBe(true);
+      const paused = await each.row(row.id);
+      each.expect(paused).toMatchObject({ paused: true, nextAt: undefined });
+      each.expect(await each.due(row.id)).toBe(undefined);
+      each.expect(await each.store.mark(row.id, row.revision, { kind: 'broken', fault: 'late' })).toBe(false);
 
-    const resume = { kind: 'resumed', nextAt: each.at(-1) } as const;
-    each.expect(await each.store.mark(row.id, paused.revision, resume)).toBe(true);
-    const resumed = await each.row(row.id);
-    each.expect(resumed).toMatchObject({ paused: false, nextAt: each.at(-1) });
+      const resume = { kind: 'resumed', nextAt: each.at(-1) } as const;
+      each.expect(await each.store.mark(row.id, paused.revision, resume)).toBe(true);
+      const resumed = await each.row(row.id);
+      each.expect(resumed).toMatchObject({ paused: false, nextAt: each.at(-1) });
 
-    const broken = { kind: 'broken', fault: 'no such zone' } as const;
-    each.expect(await each.store.mark(row.id, resumed.revision, broken)).toBe(true);
-    const marked = await each.row(row.id);
-    each.expect(marked).toMatchObject({ fault: 'no such zone', nextAt: undefined });
-    const write = { spec: row, revision: marked.revision, anchor: each.now, nextAt: each.now };
-    each.expect(await each.store.write([write])).toEqual(['written']);
-    each.expect((await each.row(row.id)).fault).toBe(undefined);
-  });
+      const broken = { kind: 'broken', fault: 'no such zone' } as const;
+      each.expect(await each.store.mark(row.id, resumed.revision, broken)).toBe(true);
+      const marked = await each.row(row.id);
+      each.expect(marked).toMatchObject({ fault: 'no such zone', nextAt: undefined });
+      const write = { spec: row, revision: marked.revision, anchor: each.now, nextAt: each.now };
+      each.expect(await each.store.write([write])).toEqual(['written']);
+      each.expect((await each.row(row.id)).fault).toBe(undefined);
+    },
+  );
 
-  bench.it('keeps a schedule paused when it is written again', async (each) => {
+  bench.it('a paused schedule stays paused when it is written again', async (each) => {
     const row = await each.written();
     await each.store.mark(row.id, row.revision, { kind: 'paused' });
     const { revision } = await each.row(row.id);
@@ -163,7 +172,7 @@ export function describeWriting(bench: ScheduleBench): void {
     each.expect((await each.row(row.id)).paused).toBe(true);
   });
 
-  bench.it('lists page by page, by tag and by origin', async (each) => {
+  bench.it('lists schedules page by page, filtered by tag and by origin', async (each) => {
     const tag = `tag-${uuidv7()}`;
     const rows = [];
     for (const origin of ['api', 'annotation', 'api'] as const) {
@@ -179,24 +188,30 @@ export function describeWriting(bench: ScheduleBench): void {
     each.expect(await idsOf({ tag: 'nobody has it' })).toEqual([]);
   });
 
-  bench.it('knows whether a node has the handler, and what is live', async (each) => {
-    const served = await each.written({ overlap: 'queue' });
-    const unserved = await each.written({ template: { name: 'nobody.has.it' } });
-    await each.busy(served.id);
-    await each.store.trigger({ id: served.id, jobId: uuidv7(), ifBusy: 'wait' });
-    each.expect(await each.row(served.id)).toMatchObject({ served: true, liveJobs: 1, waiting: 1 });
-    each.expect(await each.row(unserved.id)).toMatchObject({ served: false, liveJobs: 0, waiting: 0 });
-    each.expect((await each.jobs.nodes()).find(({ id }) => id === each.node.id)?.schedules).toEqual([]);
-  });
+  bench.it(
+    'a schedule reports whether a node has its handler, and counts its live jobs and waiting occurrences',
+    async (each) => {
+      const served = await each.written({ overlap: 'queue' });
+      const unserved = await each.written({ template: { name: 'nobody.has.it' } });
+      await each.busy(served.id);
+      await each.store.trigger({ id: served.id, jobId: uuidv7(), ifBusy: 'wait' });
+      each.expect(await each.row(served.id)).toMatchObject({ served: true, liveJobs: 1, waiting: 1 });
+      each.expect(await each.row(unserved.id)).toMatchObject({ served: false, liveJobs: 0, waiting: 0 });
+      each.expect((await each.jobs.nodes()).find(({ id }) => id === each.node.id)?.schedules).toEqual([]);
+    },
+  );
 
-  bench.it('tells its time in whole milliseconds, the offset of tests included', async (each) => {
-    await each.later(86_400_000, async () => {
-      const [own, told] = [await each.store.now(), (await each.store.byIds([])).now];
-      for (const time of [own, told]) {
-        const ahead = time.getTime() - each.now.getTime();
-        each.expect(ahead >= 86_400_000 && ahead < 86_400_000 + 60_000).toBe(true);
-        each.expect(Number.isInteger(time.getTime())).toBe(true);
-      }
-    });
-  });
+  bench.it(
+    'the store reports its time in whole milliseconds, including the offset set by travel()',
+    async (each) => {
+      await each.later(86_400_000, async () => {
+        const [own, told] = [await each.store.now(), (await each.store.byIds([])).now];
+        for (const time of [own, told]) {
+          const ahead = time.getTime() - each.now.getTime();
+          each.expect(ahead >= 86_400_000 && ahead < 86_400_000 + 60_000).toBe(true);
+          each.expect(Number.isInteger(time.getTime())).toBe(true);
+        }
+      });
+    },
+  );
 }
