@@ -106,7 +106,8 @@ export function nothingDue(
     );
   const why =
     taken.length > 0
-      ? 'Another node is running jobs from this database. Stop that node, or give the tests their own database or schema.'
+      ? 'Another node is running jobs from this database. ' +
+        'Stop that node, or give the tests their own database or schema.'
       : repeated.length > 0
         ? 'An enqueue created no job, because a job from another test or an earlier test run has the same key. ' +
           'Use a new key each time, or call tester.clear() before the app closes.'
