@@ -1,15 +1,18 @@
-/** The page's side of the JSON API: typed by the server's own routes, and polled only while somebody looks. */
+/**
+ * The client for the dashboard's JSON API, used by all views. Its types come from the server's routes. Polling runs
+ * only while the browser tab is visible and live updates are on.
+ */
 import { useEffect, useState } from 'preact/hooks';
 import type { Answers } from '../lib/dashboard/api.js';
 import { type Query, queryText } from './route.js';
 import { Shared, useShared } from './shared.js';
 
-/** What JSON leaves of a type. */
+/** The type that `T` has after it was sent as JSON: each `Date` becomes a string. */
 export type Json<T> = T extends Date ? string : T extends object ? { [Key in keyof T]: Json<T[Key]> } : T;
 export type Answer<Route extends keyof Answers> = Json<Answers[Route]>;
 
 export class Fault extends Error {
-  /** @param status - 0 when the dashboard itself did not answer. */
+  /** @param status - The HTTP status, or 0 if the dashboard's server could not be reached. */
   constructor(
     readonly status: number,
     message: string,
@@ -18,7 +21,7 @@ export class Fault extends Error {
   }
 }
 
-/** After a fault, `data` is still the last good answer. */
+/** The state of a polled request. After a failure, `data` still holds the last successful result. */
 export interface Asked<T> {
   readonly data?: T | undefined;
   readonly fault?: Fault;
@@ -33,10 +36,10 @@ const RETRY_MS = 3_000;
 const SLOWEST_POLL_MS = 30_000;
 let skewMs = 0;
 
-/** By the server's clock. */
+/** Returns the current time in milliseconds, according to the server's clock. */
 export const now = (): number => Date.now() + skewMs;
 
-/** Makes everything on the page ask again. */
+/** Reloads the data of every component on the page. */
 export function refresh(): void {
   round.set(round.value + 1);
 }
@@ -53,26 +56,29 @@ export function post<T>(route: 'preview' | 'actions', body: unknown): Promise<T>
   });
 }
 
-/** Rejects with a {@link Fault}. */
+/** Sends a request to the API and returns the parsed body. Rejects with a `Fault`. */
 async function call<T>(path: string, init: RequestInit): Promise<T> {
-  // From `origin`, because fetch refuses an address with a password in it.
+  // Build the URL from `origin`, because fetch rejects a URL that contains a password.
   const url = `${location.origin}${location.pathname.replace(/\/+$/, '')}/api/${path}`;
   const response = await fetch(url, { ...init, redirect: 'manual' }).catch(() => undefined);
   const body = (await response?.json().catch(() => undefined)) as { error?: unknown } | undefined;
   const isReached = response !== undefined && (body !== undefined || response.status < 500);
   isConnected.set(isReached);
-  if (!isReached) throw new Fault(0, 'The server does not answer.');
+  if (!isReached) throw new Fault(0, 'The server is not responding.');
   if (!response.ok || !body) {
-    const fromElsewhere = 'Something other than the dashboard answered. Reload the page to sign in again.';
+    const fromElsewhere = 'The response did not come from the dashboard. Reload the page to sign in again.';
     throw new Fault(response.status || 401, typeof body?.error === 'string' ? body.error : fromElsewhere);
   }
-  // The header has whole seconds.
+  // The Date header has only whole seconds, so a small difference between the clocks is ignored.
   const aheadMs = Date.parse(response.headers.get('date') ?? '') - Date.now();
   skewMs = Math.abs(aheadMs) > 3_000 ? aheadMs : 0;
   return body as T;
 }
 
-/** @param everyMs - `false` asks once. A slow answer is asked for less often. */
+/**
+ * Polls a GET route, and returns the latest result.
+ * @param everyMs - The poll interval, or `false` to load only once. A slow route is polled less often.
+ */
 export function useAnswer<Route extends keyof Answers>(
   route: Route,
   query: Query = {},
@@ -120,7 +126,10 @@ export function useAnswer<Route extends keyof Answers>(
   return state.path === path ? state : {};
 }
 
-/** A request that was refused would be refused again. */
+/**
+ * Returns the delay before the next poll, or `false` to stop. Polling stops after an error status below 429, because the
+ * server would reject the same request again.
+ */
 function waitAfter(fault: Fault | undefined, everyMs: number | false, tookMs: number): number | false {
   if (fault) return (fault.status === 0 || fault.status >= 429) && RETRY_MS;
   return everyMs && Math.max(everyMs, Math.min(tookMs * 100, SLOWEST_POLL_MS));

@@ -1,4 +1,4 @@
-/** Numbers, spans of time and errors, as short as a table needs them. */
+/** Formats numbers, durations and errors for the views, short enough to fit in a table cell. */
 
 const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
@@ -32,12 +32,15 @@ export function between(from: string | undefined, until: string | undefined): st
   return from && until ? span(Date.parse(until) - Date.parse(from)) : NONE;
 }
 
-/** The first line of an error, without a class name that says nothing about the cause. */
+/** Returns the first line of an error, without a generic prefix such as `Error: `. */
 export function headline(error: string): string {
   return error.slice(0, 300).replace(/^(\[UNRECOVERABLE\] Unrecoverable)?Error: |\n.*/gs, '');
 }
 
-/** A mark that turns the direction of writing could make a value read as another, so it is escaped. */
+/**
+ * Formats a value as JSON. Characters that change the text direction are escaped, because they could make one value
+ * look like another.
+ */
 export function jsonOf(value: unknown, indent = 0): string {
   return JSON.stringify(value, null, indent).replace(
     /[\u202a-\u202e\u2066-\u2069]/g,

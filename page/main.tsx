@@ -1,4 +1,7 @@
-/** The frame of the page, and the list of its views: a new one is a file in `views` and a line here. */
+/**
+ * The entry point of the dashboard page: the layout, the navigation and the list of views. To add a view, create a file
+ * in `views` and add a line to `VIEWS`.
+ */
 import { type FunctionComponent, render } from 'preact';
 import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
 import { isConnected, isLive, refresh, useAnswer } from './api.js';
@@ -23,8 +26,9 @@ interface Place {
   readonly path: string;
   readonly title: string;
   readonly View: FunctionComponent<ViewProps>;
-  /** With one, it is in the navigation. */
+  /** Only views with an icon appear in the navigation. */
   readonly icon?: IconName;
+  /** The path of the navigation entry to highlight while this view is open. */
   readonly below?: string;
 }
 
@@ -50,11 +54,11 @@ function App() {
   const shown = useRef(view);
   useLayoutEffect(() => {
     document.title = `${place?.title ?? 'Not found'} · Ratchet`;
-    // As after a link to another document: keyboards and screen readers go on from the new content.
+    // Move the focus to the new view, so that keyboard and screen reader users continue there, as after a page load.
     if (shown.current !== view) main.current?.focus();
     shown.current = view;
     scrollTo(0, 0);
-    // On a phone the navigation scrolls sideways.
+    // On a phone the navigation scrolls sideways, so scroll the current link into view.
     const link = document.querySelector<HTMLElement>('[aria-current=page]');
     link?.parentElement?.scrollTo({ left: link.offsetLeft - innerWidth / 3 });
   }, [view]);
@@ -99,10 +103,10 @@ function Content({ place, query }: ViewProps & { place: Place | undefined }) {
   if (error)
     return (
       <Empty icon="critical" title="This view cannot be shown">
-        Reload the page: the server may have been upgraded.
+        The server may have been upgraded. Reload the page.
       </Empty>
     );
-  return place ? <place.View query={query} /> : <Empty icon="info" title="There is no such view" />;
+  return place ? <place.View query={query} /> : <Empty icon="info" title="Page not found" />;
 }
 
 function Switches() {
@@ -115,11 +119,7 @@ function Switches() {
   };
   return (
     <div class="switches">
-      <button
-        class="plain"
-        title={live ? 'Stop updating this page' : 'Update this page again'}
-        onClick={toggle}
-      >
+      <button class="plain" title={live ? 'Stop live updates' : 'Resume live updates'} onClick={toggle}>
         <span class={`legend ${tone}`}>{word}</span>
       </button>
       <button
@@ -140,9 +140,9 @@ function ConnectionLost() {
     <div class="notice amber offline" role="alert">
       <Icon name="warning" />
       <p>
-        <strong>Connection lost.</strong> What you see may be out of date.
+        <strong>Connection lost.</strong> This page may be out of date.
       </p>
-      <button onClick={refresh}>Try now</button>
+      <button onClick={refresh}>Retry now</button>
     </div>
   );
 }

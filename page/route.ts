@@ -1,4 +1,7 @@
-/** Where the person is. The view and its filters are in the URL's fragment, so each can be bookmarked, shared and gone back to. */
+/**
+ * The page's router. The current view and its filters are stored in the URL fragment, so that bookmarks, shared links
+ * and the back button work.
+ */
 import { listItem } from '../lib/support/input/list-text.js';
 import { withOffsets } from './local-time.js';
 import { Shared } from './shared.js';
@@ -17,7 +20,7 @@ function readRoute(): { view: string; query: Query } {
   return { view, query: withOffsets(filled(Object.fromEntries(new URLSearchParams(search)))) };
 }
 
-/** Without the keys that say nothing. */
+/** Returns the query without the keys whose value is missing or blank. */
 export function filled(query: Query): Record<string, string> {
   return Object.fromEntries(
     Object.entries(query).filter((entry): entry is [string, string] => !!entry[1]?.trim()),
@@ -33,7 +36,7 @@ export function linkTo(view: string, query: Query = {}): string {
   return `#/${view}${queryText(query)}`;
 }
 
-/** A name as one value of a filter, in which commas separate alternatives. */
+/** Escapes a name for use as a single filter value, because commas in a filter separate alternatives. */
 export function literal(name: string): string {
   return listItem(name);
 }

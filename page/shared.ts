@@ -1,4 +1,7 @@
-/** A value that several parts of the page show, and any may change. */
+/**
+ * An observable value that several components share. A component that calls `useShared` renders again when the value
+ * changes.
+ */
 import { useLayoutEffect, useState } from 'preact/hooks';
 
 export class Shared<T> {

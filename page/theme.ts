@@ -1,4 +1,4 @@
-/** Light or dark: as the system says, until the person chooses the other. */
+/** Holds the light or dark theme. The page follows the system setting until the user switches to the other theme. */
 import { Shared } from './shared.js';
 
 const KEY = 'ratchet-theme';
@@ -19,7 +19,7 @@ function apply(name = storage()?.getItem(KEY) ?? ofSystem()): void {
   theme.set(name);
 }
 
-/** Throws where the browser blocks site data. */
+/** Returns `localStorage`, or `undefined` if the browser blocks site data, in which case accessing it throws. */
 function storage(): Storage | undefined {
   try {
     return localStorage;

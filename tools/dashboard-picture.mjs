@@ -1,4 +1,7 @@
-/** Makes docs/dashboard.png: lets the sample work until its charts of five minutes are full, and photographs the overview. */
+/**
+ * Creates docs/dashboard.png (`npm run picture`). Runs the sample until the five-minute charts are full, and then takes
+ * a screenshot of the overview.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
@@ -17,7 +20,7 @@ async function address() {
   for await (const line of createInterface({ input: sample.stdout })) {
     if (line.startsWith('Dashboard: ')) return line.split(' ')[1];
   }
-  throw new Error('the sample ended without a dashboard: try npm start');
+  throw new Error('The sample exited before it printed the dashboard URL. Run npm start to see why.');
 }
 
 const browser = await launchChromium().catch((error) => {
@@ -27,7 +30,7 @@ const browser = await launchChromium().catch((error) => {
 try {
   const page = await browser.newPage({ viewport: { width: 1200, height: 800 } });
   await page.goto(await address());
-  console.log(`watching ${page.url()} for five and a half minutes`);
+  console.log(`Waiting five and a half minutes for the charts at ${page.url()} to fill.`);
   await sleep(330_000);
   await page.screenshot({ path: join(ROOT, 'docs', 'dashboard.png') });
 } finally {

@@ -1,6 +1,6 @@
 /**
- * What the JSON API answers, route by route; the page takes its types from here. Whatever holds users' data is read through the
- * `Operator`, which redacts it.
+ * Defines the routes of the dashboard's JSON API. `DashboardHandler` calls them, and the page imports their types.
+ * Anything that contains user data must be read through the `Operator`, which redacts secrets.
  */
 import type { INestApplicationContext } from '@nestjs/common';
 import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
@@ -17,10 +17,10 @@ import { SharedAnswers } from '../admin/statistics/shared-answers.js';
 import { realTime } from '../support/timing/clock.js';
 import { Refusal } from './http.js';
 
-/** An app, or a `ModuleRef`. */
+/** Anything that can look up a provider: a Nest app or a `ModuleRef`. */
 export type Providers = Pick<INestApplicationContext, 'get'>;
 
-/** What each GET route answers, before it becomes JSON. */
+/** The result type of each GET route, before it is serialized to JSON. */
 export type Answers = {
   readonly [Route in keyof Reads]: Awaited<ReturnType<Reads[Route]>>;
 } & { readonly session: { readonly actor: string; readonly mayAct: boolean } };
@@ -31,13 +31,16 @@ const MAX_LIMIT = 200;
 
 export type Api = ReturnType<typeof apiOf>;
 
-/** @throws DashboardWithoutEngineError */
+/**
+ * Builds the API from the app's providers.
+ * @throws DashboardWithoutEngineError if the app does not import `RatchetModule`.
+ */
 export function apiOf(providers: Providers) {
   const services = servicesOf(providers);
   const { operator, shared } = services;
   return {
     reads: new Map<string, (query: URLSearchParams) => Promise<unknown>>(Object.entries(readsOf(services))),
-    // The next millisecond, since the end of a window is not in it.
+    // The end of a time range is exclusive, so add 1 ms to include jobs from the current millisecond.
     preview: (body: unknown) => operator.preview(readAction(body, new Date(Date.now() + 1))),
     act: (body: unknown, actor: string) =>
       operator.act(readAction(body), { actor, via: 'dashboard' }).finally(() => shared.clear()),
@@ -53,7 +56,7 @@ function servicesOf(providers: Providers) {
       buckets: providers.get(RatchetBuckets, anywhere),
       monitor: providers.get(RatchetMonitor, anywhere),
       recurring: providers.get(RecurringScheduler, anywhere),
-      // For what every viewer asks alike. The statistics share their own.
+      // Lets all viewers share the results of identical queries. `RatchetStatistics` has its own cache.
       shared: new SharedAnswers(realTime),
     };
   } catch (cause) {
@@ -103,7 +106,7 @@ function readsOf({
   };
 }
 
-/** A route with these parameters and no others. */
+/** Creates a route that accepts only the given query parameters. Any other parameter gives status 400. */
 function taking<Key extends string, T>(
   keys: readonly Key[],
   read: (given: Partial<Record<Key, string>>) => T,
@@ -125,5 +128,5 @@ function listsOf(query: URLSearchParams): Record<string, string[]> {
 function limitOf(text = '50'): number {
   const limit = Number(text);
   if (Number.isInteger(limit) && limit >= 1 && limit <= MAX_LIMIT) return limit;
-  throw new Refusal(400, `limit: "${text}" is wrong; allowed: an integer from 1 to ${MAX_LIMIT}`);
+  throw new Refusal(400, `limit must be an integer from 1 to ${MAX_LIMIT}, but it is "${text}".`);
 }

@@ -1,4 +1,7 @@
-/** A ready guard, for apps that have no login of their own. */
+/**
+ * Provides `basicAuthGuard`, a dashboard guard for apps that have no login of their own. Passwords must never appear in
+ * an error or a log line, and are compared in constant time.
+ */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { OptionSection } from '../support/input/option-section.js';
 import { isPlainObject } from '../support/input/reader.js';
@@ -6,23 +9,32 @@ import type { WithStrings } from '../support/input/with-strings.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import type { DashboardGuardFunction } from './guard.js';
 
-/** What a template string, a missing `await`, a shell or Kubernetes leaves where a value is missing. */
+/**
+ * Matches the strings that a template string, a missing `await`, a shell or Kubernetes produces for a missing value.
+ */
 const PLACEHOLDER = /^(?:undefined|null|NaN|false|\[object \w+\]|\$\{\w+\}|\$\(\w+\)|""|'')$/i;
-/** An unexpanded variable such as `$OPS_PASSWORD`, whose name shows that it is not a password. */
+/** Matches an unexpanded variable such as `$OPS_PASSWORD`, whose name shows that it is not a real password. */
 const PASSWORD_VARIABLE = /^\$[A-Z][A-Z0-9_]*_(?:PASSWORD|PASSWD|PASS|PWD)$/;
-/** Any other name after a `$` may be a real password, which must keep working. */
+/** Matches any `$name`. Such a string may be a real password, so it only causes a warning. */
 const POSSIBLE_VARIABLE = /^\$[a-z_]\w*$/i;
 
-/** One person of {@link basicAuthGuard}. */
+/** The settings of one user of {@link basicAuthGuard}. */
 export interface BasicAuthUser {
-  /** `undefined` and the string `"undefined"` are refused at once, so an environment variable can be passed as it is. */
+  /**
+   * The user's password. You can pass an environment variable directly: if the value is `undefined` or the string
+   * `"undefined"`, `basicAuthGuard` throws.
+   */
   readonly password: string | undefined;
-  /** @defaultValue `false` */
+  /**
+   * If true, the user can view the dashboard but cannot run actions.
+   * @defaultValue `false`
+   */
   readonly readOnly?: boolean | undefined;
 }
 
 /**
- * A guard that makes the browser ask for a name and a password. Use it over HTTPS, with long random passwords: it does not limit tries.
+ * Creates a dashboard guard that makes the browser ask for a user name and a password. The guard does not limit login
+ * attempts, so use HTTPS and long random passwords.
  *
  * @throws InvalidOptionError when there is no user, or a password is missing or is a placeholder such as `"undefined"`.
  *
@@ -32,43 +44,52 @@ export interface BasicAuthUser {
 export function basicAuthGuard(
   users: Readonly<Record<string, WithStrings<BasicAuthUser>>>,
 ): DashboardGuardFunction;
-/** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+/**
+ * This overload does not accept strings for numbers or booleans. It is declared last, so that `Parameters<>` gives the
+ * exact option types.
+ */
 export function basicAuthGuard(users: Readonly<Record<string, BasicAuthUser>>): DashboardGuardFunction;
 export function basicAuthGuard(
   users: Readonly<Record<string, WithStrings<BasicAuthUser>>>,
 ): DashboardGuardFunction {
   const known = OptionSection.of('basicAuthGuard', users, (all) => {
-    if (all.keys().length === 0) all.refuse('users', 'name at least one: { ops: { password } }');
+    if (all.keys().length === 0)
+      all.refuse('users', 'must name at least one user, such as { ops: { password } }.');
     return new Map(all.keys().map((name) => [name, readUser(all, name)]));
   });
   return ({ basic, access }) => {
     const user = basic && known.get(basic.name);
-    // Also for an unknown name, which must take as long as a known one.
+    // Compare the password even if the name is unknown, so that the response time does not reveal which names exist.
     const fits = isSameSecret(basic?.password.trim() ?? '', user?.password ?? '');
     if (!user || !fits) return { challenge: 'basic' };
     return (access === 'read' || !user.readOnly) && basic.name;
   };
 }
 
-/** No refusal shows the value. */
+/** Validates the settings of one user. The messages must not show the value, because it may contain a password. */
 function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
   if (!isPlainObject(all.peek(name)) || !/^[^:]+$/.test(name)) {
-    all.refuse(name, 'give a name without a colon, and for it { password, readOnly }');
+    all.refuse(
+      name,
+      'must be a user name without a colon, and its value must be an object { password, readOnly }.',
+    );
     return undefined;
   }
   return all.section(name, (user) => {
     const given = user.peek('password');
-    // A secret that was read from a file ends with a line break.
+    // Trim the password, because a secret that was read from a file often ends with a line break.
     const password = typeof given === 'string' ? given.trim() : '';
-    if (password === '') user.refuse('password', 'it is missing or empty; is its environment variable set?');
+    if (password === '')
+      user.refuse('password', 'is missing or empty. Check that its environment variable is set.');
     if (PLACEHOLDER.test(password) || PASSWORD_VARIABLE.test(password)) {
       user.refuse(
         'password',
-        'it is a placeholder for a missing value, such as "undefined", "null" or "${NAME}", which anybody can guess; is its environment variable set?',
+        'is a placeholder for a missing value, such as "undefined", "null" or "${NAME}", which anybody can guess. ' +
+          'Check that its environment variable is set.',
       );
     } else if (POSSIBLE_VARIABLE.test(password)) {
       loggerOf('RatchetDashboard').warn(
-        `basicAuthGuard: the password of ${JSON.stringify(name)} looks like an environment variable that was not expanded, which is easy to guess. ` +
+        `basicAuthGuard: The password of ${JSON.stringify(name)} looks like an environment variable that was not expanded, which is easy to guess. ` +
           'It is used as it is written. Check your configuration, or choose a password that does not start with "$".',
       );
     }
@@ -76,7 +97,7 @@ function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
   });
 }
 
-/** Takes the same time wherever the two differ. */
+/** Compares two secrets in constant time, so that the response time does not reveal how much of a guess was right. */
 export function isSameSecret(given: string, known: string): boolean {
   const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
   return timingSafeEqual(digest(given), digest(known));

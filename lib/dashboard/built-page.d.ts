@@ -1,7 +1,11 @@
-/** What `tools/build-page.mjs` makes of the folder `page`. A module and not a file to read, so that it survives an app's bundler. */
+/**
+ * Declares the module that `tools/build-page.mjs` generates from the `page` folder. `page.ts` imports it. The page is a
+ * module instead of an HTML file, so that an app's bundler includes it.
+ */
 
-/** The whole page, with its script and styles inside. */
+/** The complete HTML document, with its script and styles inlined. */
 export const html: string;
-/** What the Content-Security-Policy allows to run and to apply: `sha256-…`. */
+/** The hash (`sha256-…`) by which the Content-Security-Policy allows the inline script. */
 export const scriptHash: string;
+/** The hash (`sha256-…`) by which the Content-Security-Policy allows the inline styles. */
 export const styleHash: string;

@@ -1,4 +1,8 @@
-/** Who may read and who may act: the types of an app's guard, and the gate that asks it. Whatever is not a name is a refusal. */
+/**
+ * Decides who may view the dashboard and who may run actions. This file has the public types of an app's guard, and the
+ * gate: a wrapper around the guard that `DashboardHandler` calls for each request. A request is allowed only if the
+ * guard returns a user name.
+ */
 import type { IncomingHttpHeaders } from 'node:http';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
@@ -8,42 +12,51 @@ import { Throttle } from '../support/logging/throttle.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { type Call, namesThisMachine, Refusal } from './http.js';
 
-/** What the requests of express and fastify have in common. */
+/** The part of a request that Express and Fastify have in common. */
 export interface DashboardRequest {
   readonly headers: IncomingHttpHeaders;
 }
 
-/** What a guard is told. Name your framework's request as `Request` to read its session or user. */
+/**
+ * The argument of a dashboard guard. To read the session or the user, pass your framework's request type as `Request`.
+ */
 export interface DashboardGuardContext<Request = DashboardRequest> {
-  /** `act` is asked before each action and preview, and when the page loads, to learn whether to show buttons. */
+  /**
+   * The access that the request needs. The guard is called with `act` before each action and each preview, and also
+   * when the page loads, to decide whether to show the action buttons.
+   */
   readonly access: 'read' | 'act';
-  /** The request of express or fastify, after the app's middleware. On fastify, Nest middleware writes to `request.raw`. */
+  /**
+   * The Express or Fastify request, after the app's middleware has run. On Fastify, Nest middleware writes to
+   * `request.raw`.
+   */
   readonly request: Request;
-  /** What the request carries as Basic authentication. Nobody has checked it. */
+  /** The Basic authentication credentials of the request, if any. They are not verified: your guard must check them. */
   readonly basic: { readonly name: string; readonly password: string } | undefined;
 }
 
 /**
- * A name lets the person in, and is logged with what they do. `{ challenge: 'basic' }` makes the browser ask for a name and a
- * password. Everything else refuses.
+ * The result of a dashboard guard. A user name allows the request, and is logged with the user's actions.
+ * `{ challenge: 'basic' }` makes the browser ask for a user name and a password. Any other value rejects the request.
  */
 export type DashboardVerdict = string | { readonly challenge: 'basic' } | false | null | undefined;
 
-/** A guard as a function. One that throws, or takes over 10 s, refuses. */
+/** A dashboard guard written as a function. If the function throws or takes more than 10 s, the request is rejected. */
 export type DashboardGuardFunction<Request = DashboardRequest> = (
   context: DashboardGuardContext<Request>,
 ) => DashboardVerdict | Promise<DashboardVerdict>;
 
-/** A guard as a class, which can inject providers. */
+/** A dashboard guard written as a class, which can inject providers. */
 export interface DashboardGuard<Request = DashboardRequest> {
+  /** Returns the user's name to allow the request, or `false` to reject it. */
   authorize(context: DashboardGuardContext<Request>): DashboardVerdict | Promise<DashboardVerdict>;
 }
 
-/** Says who sent a request, or throws a `Refusal`. */
+/** Returns the name of the user who sent a request. Throws a `Refusal` if that user does not have the given access. */
 export type Gate = (call: Call, access: DashboardGuardContext['access']) => string | Promise<string>;
 
 const GUARD_LIMIT_MS = 10_000;
-/** What a template string makes of the name of a user who is not there. */
+/** Matches the result of a template string whose user is missing, such as `"undefined undefined"`. */
 const MISSING_NAME = /^\s*(?:(?:undefined|null)\b\s*)+$/;
 
 export function gateOf(guard: DashboardGuardFunction): Gate {
@@ -52,19 +65,19 @@ export function gateOf(guard: DashboardGuardFunction): Gate {
   const broken = (what: string, frames?: string): Refusal => {
     if (throttle.allows(what)) {
       logger.error(
-        `the guard ${what}, so the request is refused; it must return the person's name, or false`,
+        `The dashboard guard ${what}, so the request was rejected. The guard must return the user's name or false.`,
         frames,
       );
     }
-    return new Refusal(403, "The dashboard's guard failed. The app's log says why.");
+    return new Refusal(403, "The dashboard's guard failed. See the app's log for the cause.");
   };
   const ask = async (context: DashboardGuardContext): Promise<unknown> => {
     try {
       return await guard(context);
     } catch (error) {
-      // Nest's UnauthorizedException and ForbiddenException.
+      // Nest's UnauthorizedException and ForbiddenException are normal rejections, so they are not logged.
       if (isPlainObject(error) && (error['status'] === 401 || error['status'] === 403)) return false;
-      // Without the message, which may quote the credentials.
+      // Leave out the error's message, because it may contain the credentials.
       const { name, stack } = describeError(error);
       throw broken(`threw ${name}`, stack?.match(/^ +at .*/gm)?.join('\n'));
     }
@@ -73,7 +86,7 @@ export function gateOf(guard: DashboardGuardFunction): Gate {
   return async ({ request }, access) => {
     const asked = ask({ access, request, basic: basicOf(request.headers) });
     const verdict = await inTime(realTime, GUARD_LIMIT_MS, asked, () =>
-      broken(`took over ${GUARD_LIMIT_MS} ms`),
+      broken(`took more than ${GUARD_LIMIT_MS} ms`),
     );
     if (typeof verdict === 'string' && MISSING_NAME.test(verdict))
       throw broken(`returned the string ${showValue(verdict)}`);
@@ -83,21 +96,30 @@ export function gateOf(guard: DashboardGuardFunction): Gate {
         'www-authenticate': 'Basic realm="Ratchet", charset="UTF-8"',
       });
     }
-    if (verdict) throw broken(`returned ${verdict === true ? 'true' : `a nameless ${typeof verdict}`}`);
-    throw new Refusal(403, `You may not ${access === 'read' ? 'see' : 'act in'} this dashboard.`);
+    if (verdict)
+      throw broken(
+        `returned ${verdict === true ? 'true' : `a value of type ${typeof verdict} that is not a name`}`,
+      );
+    throw new Refusal(
+      403,
+      `You are not allowed to ${access === 'read' ? 'view' : 'run actions in'} this dashboard.`,
+    );
   };
 }
 
-/** Whether a guard cannot see the request. */
+/** Returns true if the guard declares no parameter, which means that it cannot see the request. */
 export function takesNoArgument(
   guard: DashboardGuardFunction | { readonly authorize: DashboardGuardFunction },
 ): boolean {
   const authorize = typeof guard === 'function' ? guard : guard.authorize;
-  // A wrapper with `...args` also has the length 0, so the source must show empty parentheses too.
+  // A function with `...args` also has length 0, so check that its source code has empty parentheses too.
   return authorize.length === 0 && /^[^(]*\(\s*\)/.test(authorize.toString());
 }
 
-/** Where there is no guard. A server whose NODE_ENV was forgotten must not be open to the world, directly or through its proxy. */
+/**
+ * The gate for a dashboard without a guard. It accepts only direct requests from localhost, so that a production server
+ * without NODE_ENV is not open to everyone, either directly or through its proxy.
+ */
 export const thisMachineOnly: Gate = ({ raw: { socket, headers } }) => {
   const isLoopback = /^(::1$|(::ffff:)?127\.)/.test(socket.remoteAddress ?? '');
   const isProxied = Object.keys(headers).some((name) =>
@@ -106,8 +128,8 @@ export const thisMachineOnly: Gate = ({ raw: { socket, headers } }) => {
   if (isLoopback && !isProxied && namesThisMachine(headers)) return 'developer';
   throw new Refusal(
     403,
-    'Without a guard the dashboard answers on localhost only, and not through a proxy or the port of a container. ' +
-      'Give RatchetDashboardModule a guard.',
+    'This dashboard has no guard, so it accepts requests only from localhost, and not through a proxy or a container port. ' +
+      'Pass a guard to RatchetDashboardModule.',
   );
 };
 

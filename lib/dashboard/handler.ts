@@ -1,4 +1,8 @@
-/** The one way of every request, on any server: its origin, the guard, the limits, the route. What goes wrong becomes a reply. */
+/**
+ * Handles every dashboard request, independent of the HTTP server: it checks the origin, the guard and the size limits,
+ * and then calls the route. `RatchetDashboardModule` and `serveDashboard` use it. Every error must become an HTTP
+ * reply.
+ */
 import { describeError, errorText } from '../errors/describe-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -14,7 +18,7 @@ const MAX_URL_LENGTH = 8_192;
 const MOST_READS = 64;
 const PATIENCE_MS = 20_000;
 
-/** By the code of one of Ratchet's errors. With any other, the database is what cannot serve. */
+/** Maps the code of a `RatchetError` to an HTTP status. Any other code counts as a database problem and gives 503. */
 const STATUSES = [
   [/^INVALID_/, 400],
   [/_NOT_FOUND$/, 404],
@@ -32,12 +36,12 @@ export class DashboardHandler {
     this.#gate = gate;
   }
 
-  /** Never rejects. */
+  /** Returns the reply to a request. Never rejects: errors become replies. */
   async answer(call: Call): Promise<Reply> {
     const [, route, search = ''] = /^\/+api\/([^?]*?)\/?(\?.*)?$/.exec(call.url) ?? [];
     try {
       if (call.url.length > MAX_URL_LENGTH)
-        throw new Refusal(414, `The address is over ${MAX_URL_LENGTH} characters: use a shorter filter.`);
+        throw new Refusal(414, `The URL is longer than ${MAX_URL_LENGTH} characters. Use a shorter filter.`);
       if (route === undefined) return await this.#page(call);
       refuseOtherOrigins(call.raw.headers);
       const answer = await (isRead(call) ? this.#read(call, route, search) : this.#act(call, route));
@@ -50,7 +54,10 @@ export class DashboardHandler {
     }
   }
 
-  /** A link on any site may lead here: the page holds no data, and no address makes it act. */
+  /**
+   * Serves the HTML page. The origin is not checked, so any site may link here. That is safe, because the page contains
+   * no data and no URL triggers an action.
+   */
   async #page(call: Call): Promise<Reply> {
     await this.#gate(call, 'read');
     if (!isRead(call) || !/^\/*(\?|$)/.test(call.url))
@@ -65,7 +72,7 @@ export class DashboardHandler {
     if (!read)
       throw new Refusal(
         404,
-        `No such route. GET one of: session, ${[...this.#api.reads.keys()].join(', ')}.`,
+        `This route does not exist. The GET routes are: session, ${[...this.#api.reads.keys()].join(', ')}.`,
       );
     return this.#bounded(() => read(new URLSearchParams(search)));
   }
@@ -79,25 +86,39 @@ export class DashboardHandler {
     }
   }
 
-  /** An action has no limit of time, and goes on when its sender leaves: half a redrive helps nobody. */
+  /**
+   * Runs an action or a preview. An action has no timeout and continues if the client disconnects, so that a bulk
+   * action such as a redrive is not left half done.
+   */
   async #act(call: Call, route: string): Promise<unknown> {
     const actor = await this.#gate(call, 'act');
     const takesPost = route === 'actions' || route === 'preview';
     if (!takesPost || call.raw.method !== 'POST') {
-      throw new Refusal(405, 'Read with GET, or POST to preview or actions.', {
-        allow: takesPost ? 'POST' : 'GET, HEAD',
-      });
+      throw new Refusal(
+        405,
+        'This method is not allowed. Use GET to read, or POST for the routes "preview" and "actions".',
+        {
+          allow: takesPost ? 'POST' : 'GET, HEAD',
+        },
+      );
     }
     const body = await readJson(call);
     return route === 'preview' ? this.#bounded(() => this.#api.preview(body)) : this.#api.act(body, actor);
   }
 
-  /** While the database hangs, polling pages must not pile up queries. One that was given up still counts until it ends. */
+  /**
+   * Runs a read with a timeout, and caps the number of concurrent reads, so that polling pages do not pile up queries
+   * while the database hangs. A read that timed out counts towards the cap until its query ends.
+   */
   #bounded(read: () => Promise<unknown>): Promise<unknown> {
     if (this.#reads >= MOST_READS) {
-      throw new Refusal(503, `${MOST_READS} requests are waiting for the database. Try again.`, {
-        'retry-after': '3',
-      });
+      throw new Refusal(
+        503,
+        `${MOST_READS} requests are already waiting for the database. Try again in a few seconds.`,
+        {
+          'retry-after': '3',
+        },
+      );
     }
     const answer = read().finally(() => (this.#reads -= 1));
     this.#reads += 1;
@@ -105,7 +126,7 @@ export class DashboardHandler {
       realTime,
       PATIENCE_MS,
       answer,
-      () => new Refusal(504, `The database has not answered for ${PATIENCE_MS / 1_000} s.`),
+      () => new Refusal(504, `The database did not respond within ${PATIENCE_MS / 1_000} s.`),
     );
   }
 
@@ -118,9 +139,12 @@ export class DashboardHandler {
       );
     }
     if (this.#throttle.allows(describeError(error).name)) {
-      loggerOf('RatchetDashboard').error(`a request failed: ${redactedHeadline(error)}`, errorText(error));
+      loggerOf('RatchetDashboard').error(
+        `A dashboard request failed: ${redactedHeadline(error)}`,
+        errorText(error),
+      );
     }
-    return new Refusal(500, "The request failed. The app's log says why.");
+    return new Refusal(500, "The request failed. See the app's log for the cause.");
   }
 }
 

@@ -1,15 +1,18 @@
-/** Requests and replies as the dashboard sees them on any server, and the checks that need nothing but HTTP. */
+/**
+ * Defines the request and reply types that the rest of the dashboard uses, independent of the HTTP server. It also has
+ * the checks that need only the request: origin, host, path spelling and body.
+ */
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http';
 import { findInexactNumber, mayBeRounded } from '../support/input/json-numbers.js';
 
 export const MAX_BODY_BYTES = 64 * 1024;
 
-/** One request. */
+/** An HTTP request to the dashboard. */
 export interface Call {
-  /** Path and query below the dashboard's own path. */
+  /** The path and query string, relative to the dashboard's own path. */
   readonly url: string;
   readonly raw: IncomingMessage;
-  /** The framework's request, with what its middleware and body parsers have added. */
+  /** The framework's request object, including the fields that middleware and body parsers have added. */
   readonly request: {
     readonly headers: IncomingHttpHeaders;
     readonly body?: unknown;
@@ -23,7 +26,10 @@ export interface Reply {
   readonly body: Buffer;
 }
 
-/** Ends a request with a status, and a sentence for the person who sent it. Never leaves the handler. */
+/**
+ * An error that rejects a request with an HTTP status and a message for the user. `DashboardHandler` always catches it
+ * and turns it into a reply.
+ */
 export class Refusal extends Error {
   constructor(
     readonly status: number,
@@ -37,7 +43,9 @@ export class Refusal extends Error {
 export const NOTHING_ALLOWED =
   "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/** What the app's middleware may have set for its own routes, and must not hold for these. */
+/**
+ * Headers that the app's middleware may set for the app's own routes. They are removed from the dashboard's replies.
+ */
 export const FOREIGN_HEADERS = [
   'access-control-allow-origin',
   'access-control-allow-credentials',
@@ -67,17 +75,18 @@ export function reply(
   };
 }
 
-/** What is left of a URL without the first segments of its path. */
+/** Removes the given number of leading path segments from a URL. */
 export function below(url: string | undefined, segments: number): string {
   return (url ?? '').replace(new RegExp(`^(/+[^/?]+){${segments}}`), '');
 }
 
 /**
- * Whether a request spells the dashboard's path exactly. Express ignores letter case and fastify decodes `%6A`, but the rule of a
- * proxy or a login in front of the dashboard may do neither.
+ * Returns true if a request spells the dashboard's path exactly. Express ignores letter case and Fastify decodes `%6A`,
+ * but a proxy or login rule in front of the dashboard may do neither. Another spelling could then bypass that rule.
  *
- * @param asked - may begin with the path of an outer app. It is undefined on an adapter that does not report it.
- * @param route - may have parameters from the global prefix, which match any value.
+ * @param asked - The requested path, which may start with the path of an outer app. Undefined if the HTTP adapter does
+ * not report it.
+ * @param route - The dashboard's path. It may contain parameters from the global prefix, which match any value.
  */
 export function isExactSpelling(asked: string | undefined, route: string): boolean {
   if (asked === undefined) return true;
@@ -92,7 +101,7 @@ export function isExactSpelling(asked: string | undefined, route: string): boole
   return true;
 }
 
-/** On node:http and express. A timeout middleware, or the guard itself, may have answered already. */
+/** Sends a reply on node:http or Express. Does nothing if a timeout middleware or the guard has already responded. */
 export function send(response: ServerResponse, { status, headers, body }: Reply): void {
   if (response.headersSent) return;
   for (const name of FOREIGN_HEADERS) response.removeHeader(name);
@@ -102,8 +111,11 @@ export function send(response: ServerResponse, { status, headers, body }: Reply)
 }
 
 /**
- * Browsers say where a request comes from, in headers that no page can set; scripts send neither. A preflight is no protection,
- * since the app's CORS may grant it, and then a page could also set `X-Forwarded-Host`.
+ * Rejects cross-site requests (CSRF). Browsers report a request's origin in `Sec-Fetch-Site` and `Origin`, which a web
+ * page cannot set. Clients such as curl send neither header, and are accepted.
+ *
+ * A CORS preflight is not enough protection, because the app's CORS settings may allow the request. For the same reason
+ * `X-Forwarded-Host` is ignored: another site could then set it.
  */
 export function refuseOtherOrigins({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): void {
   const isOwn =
@@ -113,18 +125,22 @@ export function refuseOtherOrigins({ 'sec-fetch-site': site, origin, host }: Inc
   if (isOwn) return;
   throw new Refusal(
     403,
-    'This request comes from another site. If it does not, use HTTPS or make your proxy pass the Host header on.',
+    'The request was rejected because it seems to come from another site. ' +
+      'If it came from the dashboard, use HTTPS or make your proxy forward the Host header.',
   );
 }
 
-/** A foreign name that resolves to this machine (DNS rebinding) shows in `Host`. Any port will do, for tunnels. */
+/**
+ * Returns true if the `Host` header names localhost. This stops DNS rebinding, where an attacker's domain resolves to
+ * this machine. Any port is accepted, so that tunnels work.
+ */
 export function namesThisMachine({ host = '' }: IncomingHttpHeaders): boolean {
   return /^(localhost|127\.0\.0\.1|\[::1\])(:\d+)?$/i.test(host);
 }
 
-/** The JSON of a request, whether or not a body parser of the app has read it before. */
+/** Returns the parsed JSON body of a request, whether or not the app's body parser has already read the body. */
 export async function readJson({ raw, request }: Call): Promise<unknown> {
-  // No form can send this type.
+  // An HTML form cannot send this content type, so a form on another site cannot trigger an action.
   if (!/^application\/json\s*(;|$)/i.test(raw.headers['content-type'] ?? '')) {
     throw new Refusal(415, 'Send the action with Content-Type: application/json.');
   }
@@ -143,11 +159,14 @@ export async function readJson({ raw, request }: Call): Promise<unknown> {
   } catch (error) {
     throw error instanceof Refusal
       ? error
-      : new Refusal(400, 'The body is not JSON, or is nested too deeply.');
+      : new Refusal(400, 'The request body is not valid JSON, or is nested too deeply.');
   }
 }
 
-/** The app's body parser has dropped the digits that were sent, so only the size of a number shows that it may have changed. */
+/**
+ * A `JSON.stringify` replacer that rejects numbers that may have been rounded. The app's body parser has discarded the
+ * original digits, so the size of a number is the only sign of rounding.
+ */
 function refuseRounded(_key: string, value: unknown): unknown {
   if (mayBeRounded(value)) throw inexactNumber(`near ${String(value)}`);
   return value;
@@ -156,14 +175,14 @@ function refuseRounded(_key: string, value: unknown): unknown {
 function inexactNumber(shown: string): Refusal {
   return new Refusal(
     400,
-    `JavaScript cannot hold the number ${shown.slice(0, 80)} exactly. Send it as a string.`,
+    `JavaScript cannot represent the number ${shown.slice(0, 80)} exactly. Send it as a string.`,
   );
 }
 
 async function readBytes(raw: IncomingMessage): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let bytes = 0;
-  // The socket has to outlive a refusal, which is sent on it.
+  // Keep the socket open if the loop throws, because the error reply must still be sent on that socket.
   for await (const chunk of raw.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
     bytes += chunk.length;
     requireSmall(bytes);
@@ -174,7 +193,11 @@ async function readBytes(raw: IncomingMessage): Promise<Buffer> {
 
 function requireSmall(bytes: number): void {
   if (bytes <= MAX_BODY_BYTES) return;
-  throw new Refusal(413, `The body is over ${MAX_BODY_BYTES} bytes: select the jobs by a filter.`, {
-    connection: 'close',
-  });
+  throw new Refusal(
+    413,
+    `The request body is larger than ${MAX_BODY_BYTES} bytes. Use a filter to select many jobs.`,
+    {
+      connection: 'close',
+    },
+  );
 }

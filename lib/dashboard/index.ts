@@ -1,5 +1,6 @@
 /**
- * The dashboard: a page and its JSON API, on the app's HTTP server or on a small one of its own.
+ * The web dashboard and its JSON API. Use `RatchetDashboardModule` to mount the dashboard on your app's HTTP server, or
+ * `serveDashboard` to start a separate server.
  *
  * @packageDocumentation
  */

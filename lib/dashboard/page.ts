@@ -1,6 +1,7 @@
 /**
- * Serves the page. It is one document that finds its API from its own address, so no prefix, proxy or trailing slash can part it
- * from its script, and neither can a rolling deploy.
+ * Serves the dashboard's HTML page for `DashboardHandler`. The page is a single document with an inline script, and
+ * derives the API's URL from its own URL. This way a path prefix, a proxy, a trailing slash or a rolling deploy cannot
+ * stop the script from loading.
  */
 import { createHash } from 'node:crypto';
 import type { IncomingHttpHeaders } from 'node:http';
@@ -25,7 +26,7 @@ async function load() {
     `style-src '${styleHash}'`,
     "connect-src 'self'",
     'img-src data:',
-    // The browser itself refuses to turn a text into markup.
+    // Makes the browser reject any attempt to insert a string as HTML.
     "require-trusted-types-for 'script'",
   ];
   const headers = {

@@ -1,6 +1,7 @@
 /**
- * Mounts the dashboard in an app. It is no controller: the app's middleware runs before it, so that the guard finds the session,
- * but global guards, pipes, interceptors, filters and versions, which are made for the app's own API, do not apply.
+ * Mounts the dashboard on the app's HTTP server. The dashboard is deliberately not a controller. The app's middleware
+ * runs first, so that the guard can read the session. Global guards, pipes, interceptors, filters and versioning do not
+ * apply, because they are meant for the app's own API.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import {
@@ -43,25 +44,33 @@ import {
 
 /** Options of {@link RatchetDashboardModule}. */
 export interface RatchetDashboardOptions<Request = DashboardRequest> {
-  /** Where the page is, below the app's global prefix. Everything below it is the dashboard's. @defaultValue `'/ratchet'` */
+  /**
+   * The dashboard's path, after the app's global prefix. The dashboard handles every URL under this path.
+   * @defaultValue `'/ratchet'`
+   */
   readonly path?: string | undefined;
-  /** Says who may read and who may act. Required in production. @defaultValue only requests from this machine are answered */
+  /**
+   * Decides who may view the dashboard and who may run actions. Required in production.
+   * @defaultValue no guard, so only requests from localhost are accepted
+   */
   readonly guard?:
     DashboardGuardFunction<Request> | DashboardGuard<Request> | Type<DashboardGuard<Request>> | undefined;
 }
 
-/** What {@link RatchetDashboardModule.forRootAsync} takes. */
+/** Options of {@link RatchetDashboardModule.forRootAsync}. */
 export interface RatchetDashboardAsyncOptions<Request = DashboardRequest> extends Pick<
   ModuleMetadata,
   'imports'
 > {
+  /** The providers to pass to `useFactory`. */
   readonly inject?: FactoryProvider['inject'];
+  /** Returns the dashboard's options. */
   readonly useFactory: (
     ...injected: never[]
   ) => RatchetDashboardOptions<Request> | Promise<RatchetDashboardOptions<Request>>;
 }
 
-/** What is used of fastify, which need not be installed. */
+/** The part of Fastify's API that this file uses. It is declared here, because Fastify may not be installed. */
 interface Fastify {
   all(
     url: string,
@@ -78,7 +87,11 @@ interface FastifyReply {
   send(body: Buffer): this;
 }
 
-/** @param mountedAt - the part of the request's path that the router took for the dashboard's path, as the request spells it. */
+/**
+ * Returns the reply to a request.
+ * @param mountedAt - The part of the request's path that the router matched as the dashboard's path, spelled as in the
+ * request.
+ */
 type Answer = (mountedAt: string | undefined, call: Call) => Reply | Promise<Reply>;
 
 interface Settings {
@@ -90,7 +103,8 @@ const SETTINGS = Symbol('RATCHET_DASHBOARD_SETTINGS');
 const OWNER = 'RatchetDashboardModule';
 
 /**
- * The dashboard on the app's own server, express or fastify. In a process without an HTTP server it does nothing.
+ * Mounts the dashboard on your app's HTTP server (Express or Fastify). In a process without an HTTP server, this module
+ * does nothing.
  *
  * @example
  * ```ts
@@ -100,8 +114,11 @@ const OWNER = 'RatchetDashboardModule';
 @Module({})
 export class RatchetDashboardModule implements NestModule {
   /**
-   * @param options - `imports` has the modules whose providers a guard class injects.
-   * @throws InvalidOptionError, DashboardUnguardedError at boot.
+   * Registers the dashboard.
+   *
+   * @param options - If the guard is a class that injects providers, list their modules in `imports`.
+   * @throws InvalidOptionError at startup, if an option is invalid.
+   * @throws DashboardUnguardedError at startup, if there is no guard in production.
    */
   static forRoot<Request = DashboardRequest>(
     options: RatchetDashboardOptions<Request> & Pick<ModuleMetadata, 'imports'> = {},
@@ -112,12 +129,12 @@ export class RatchetDashboardModule implements NestModule {
     return this.forRootAsync({ imports, useFactory: () => rest });
   }
 
-  /** The same with options that a factory makes. */
+  /** Registers the dashboard with options that a factory returns. The factory can inject providers. */
   static forRootAsync<Request = DashboardRequest>(
     options: RatchetDashboardAsyncOptions<Request>,
   ): DynamicModule {
     OptionSection.of(OWNER, options, (given) => {
-      for (const key of ['imports', 'inject']) given.get(key, accept.when(Array.isArray, 'a list'));
+      for (const key of ['imports', 'inject']) given.get(key, accept.when(Array.isArray, 'an array'));
       if (typeof given.peek('useFactory') !== 'function')
         given.wrong('useFactory', 'a function that returns { path, guard }');
     });
@@ -137,7 +154,8 @@ export class RatchetDashboardModule implements NestModule {
     @Inject(ApplicationConfig) private readonly config: ApplicationConfig,
     @Inject(ModulesContainer) modules: ModulesContainer,
   ) {
-    // Nest orders middleware by the distance of its module from the root. This one has to be the last.
+    // Nest orders middleware by its module's distance from the root module. The dashboard must run after all other
+    // middleware, so that the guard can read the session.
     for (const module of modules.values()) {
       if (module.metatype === RatchetDashboardModule) module.distance = Number.MAX_SAFE_INTEGER;
     }
@@ -156,14 +174,14 @@ export class RatchetDashboardModule implements NestModule {
         : reply(
             404,
             'text/plain',
-            'There is no such page. Check the letter case and the encoding of the address.',
+            'This page does not exist. Check the letter case and the encoding of the URL.',
           );
     const { httpAdapter } = this.host;
     if (httpAdapter.getType() === 'fastify')
       mountOnFastify(httpAdapter.getInstance<Fastify>(), fullPath, answer);
     else consumer.apply(expressMiddleware(answer)).forRoutes(path);
     loggerOf('RatchetDashboard').log(
-      `the dashboard is at ${fullPath}${guard ? '' : ', for localhost only: it has no guard'}`,
+      `The dashboard is at ${fullPath}${guard ? '' : ' (localhost only, because it has no guard)'}.`,
     );
   }
 
@@ -171,7 +189,7 @@ export class RatchetDashboardModule implements NestModule {
     const { guard } = this.settings;
     if (!guard) return thisMachineOnly;
     const made = isClass(guard) ? await this.#instanceOf(guard) : guard;
-    // `authorize` may be a field, which only the instance has.
+    // Validate the guard again, because `authorize` may be a field that exists only on the instance.
     readSettings({ guard: made });
     if (takesNoArgument(made)) {
       loggerOf('RatchetDashboard').warn(
@@ -183,7 +201,7 @@ export class RatchetDashboardModule implements NestModule {
     return gateOf(typeof made === 'function' ? made : (context) => made.authorize(context));
   }
 
-  /** The app's own, if one of its modules provides the class. */
+  /** Returns the app's instance of the guard class. Creates an instance if no module provides the class. */
   async #instanceOf(guard: Type<DashboardGuard>): Promise<DashboardGuard> {
     try {
       return this.providers.get<DashboardGuard>(guard, { strict: false });
@@ -193,14 +211,17 @@ export class RatchetDashboardModule implements NestModule {
   }
 }
 
-/** As middleware it comes before the routes, among which may be one that catches everything. */
+/** On Express, the dashboard is middleware, so that it runs before any catch-all route of the app. */
 function expressMiddleware(answer: Answer) {
   return async (raw: IncomingMessage & { baseUrl?: string }, response: ServerResponse): Promise<void> => {
     send(response, await answer(raw.baseUrl, { url: raw.url ?? '', raw, request: raw }));
   };
 }
 
-/** As routes, since middleware would run before the hooks of plugins, and never see fastify's request. */
+/**
+ * On Fastify, the dashboard is a pair of routes. Middleware would run before the hooks of plugins, and would not
+ * receive Fastify's request object.
+ */
 function mountOnFastify(fastify: Fastify, path: string, answer: Answer): void {
   const segments = path.split('/').length - 1;
   for (const route of [path, `${path}/*`]) {
@@ -218,12 +239,17 @@ function mountOnFastify(fastify: Fastify, path: string, answer: Answer): void {
 function readSettings(options: unknown): Settings {
   const settings = OptionSection.of(OWNER, options, (given) => {
     const isPath = (text: string): boolean => /^(\/(?!\.)[\w.~-]+)+$/.test(plainPath(text));
-    const path = given.text('path', isPath, "a path of letters, digits and - _ . ~ such as '/admin/jobs'");
+    const path = given.text(
+      'path',
+      isPath,
+      "a path such as '/admin/jobs' (letters, digits and the characters -_.~)",
+    );
     const guard = given.peek('guard');
     if (guard !== undefined && typeof (isPlainObject(guard) ? guard['authorize'] : guard) !== 'function') {
       given.refuse(
         'guard',
-        "give a function, or a class with a method authorize(), that returns the person's name; Nest's canActivate() names nobody",
+        "must be a function that returns the user's name, or a class with an authorize() method that does. " +
+          'A Nest guard with canActivate() does not work, because it returns no name.',
       );
     }
     return { path: plainPath(path ?? 'ratchet'), guard: guard as Settings['guard'] };

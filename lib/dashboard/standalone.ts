@@ -1,4 +1,7 @@
-/** The dashboard on a server of its own, for the command line and for apps without HTTP. Its secret address is its guard. */
+/**
+ * Serves the dashboard on a separate HTTP server, for the command line and for apps without an HTTP server. There is no
+ * guard. Instead, the server listens only on 127.0.0.1, and each request must have a random token in its URL.
+ */
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -15,22 +18,31 @@ import { below, namesThisMachine, Refusal, send } from './http.js';
 
 /** Options of {@link serveDashboard}. */
 export interface ServeDashboardOptions {
-  /** @defaultValue a free one */
+  /**
+   * The port to listen on.
+   * @defaultValue any free port
+   */
   readonly port?: number | undefined;
-  /** The name under which actions are logged. @defaultValue `'developer'` */
+  /**
+   * The user name that is logged with each action.
+   * @defaultValue `'developer'`
+   */
   readonly actor?: string | undefined;
 }
 
-/** A dashboard that listens. */
+/** A running dashboard server, returned by {@link serveDashboard}. */
 export interface ServedDashboard {
-  /** Holds the token: whoever has it, and can reach 127.0.0.1, may read and act. */
+  /**
+   * The dashboard's URL, which contains a secret token. Anyone who has this URL and can reach 127.0.0.1 can view jobs
+   * and run actions.
+   */
   readonly url: string;
-  /** Call it before the app is closed. Until then the server keeps the process alive. */
+  /** Stops the server. Call this before you close the app, because the server keeps the process alive. */
   close(): Promise<void>;
 }
 
 /**
- * Serves the dashboard of a started app on 127.0.0.1, at an address with a new random token.
+ * Serves the dashboard of a running app on 127.0.0.1, at a URL that contains a new random token.
  *
  * @throws DashboardListenError when the port cannot be used.
  *
@@ -41,7 +53,10 @@ export function serveDashboard(
   app: INestApplicationContext,
   options?: WithStrings<ServeDashboardOptions>,
 ): Promise<ServedDashboard>;
-/** This overload takes no strings for numbers or booleans. It comes last, so that `Parameters<>` gives the exact option types. */
+/**
+ * This overload does not accept strings for numbers or booleans. It is declared last, so that `Parameters<>` gives the
+ * exact option types.
+ */
 export function serveDashboard(
   app: INestApplicationContext,
   options?: ServeDashboardOptions,
@@ -54,11 +69,14 @@ export async function serveDashboard(
     port: given.whole('port', 0, 0, 65_535),
     actor: given.get('actor', accept.text(200)) ?? 'developer',
   }));
-  // In the path and not in a cookie, which every other port of this machine would be sent too.
+  // The token goes in the path instead of a cookie, because browsers send a cookie to every port of the same host.
   const token = randomBytes(16).toString('hex');
   const handler = new DashboardHandler(app, ({ raw: { headers, url = '' } }) => {
     if (namesThisMachine(headers) && isSameSecret(url.split(/[/?]/)[1] ?? '', token)) return actor;
-    throw new Refusal(403, 'Open the whole address that was printed when this dashboard started.');
+    throw new Refusal(
+      403,
+      'This URL is not valid. Open the full URL that was printed when this dashboard started.',
+    );
   });
   const server = createServer((raw, response) => {
     handler

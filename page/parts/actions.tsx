@@ -1,4 +1,7 @@
-/** Every action goes one way: a button, the server's preview in a dialog, a confirmation, and the server's word on what was done. */
+/**
+ * The action buttons of all views, and their confirmation dialog. Every action follows the same steps: a button opens a
+ * dialog with the server's preview, the user confirms, and a toast shows the server's result.
+ */
 import { createContext } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { ACTS_ON } from '../../lib/jobs/job-status.js';
@@ -12,7 +15,7 @@ import { filled, type Query, queryText, route } from '../route.js';
 import { Shared, useShared } from '../shared.js';
 import { Icon } from './icon.js';
 
-/** An action as it is sent: its filter and its numbers are text. */
+/** An action in the form that is sent to the server, with its filter values and numbers as strings. */
 type Wish =
   | Exclude<Action, BulkAction | LimitAction>
   | LimitActionText
@@ -20,9 +23,11 @@ type Wish =
 
 interface Question {
   readonly action: Wish;
-  /** Quoted in the dialog, where the action itself has only an id for it. */
+  /**
+   * Text to quote in the dialog when the action has only an id for its target, such as the message of an error group.
+   */
   readonly about?: string;
-  /** Parts of the action that are typed in the dialog; at least one of them, unless all are optional. */
+  /** Input fields to show in the dialog. The user must fill in at least one field, unless all fields are optional. */
   readonly fields?: readonly {
     name: keyof LimitActionText | keyof SignalAction;
     label: string;
@@ -53,7 +58,7 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   hold_limit: ['Hold', 'limit'],
   set_limit: ['Set', 'limit'],
   clear_limit: ['Clear', 'limit'],
-  unblock_limit: ['Unblock', 'line'],
+  unblock_limit: ['Unblock', 'waiting jobs'],
   signal: ['Send', 'signal'],
 };
 const TYPING_MS = 250;
@@ -64,7 +69,7 @@ const question = new Shared<Question | undefined>(undefined);
 const outcome = new Shared<{ sentence: string; failed?: boolean } | undefined>(undefined);
 route.listeners.add(() => question.set(undefined));
 
-/** What can be done to at least one of these jobs. */
+/** Returns the actions that apply to at least one of these jobs. */
 export function kindsFor(
   jobs: readonly Pick<Json<JobInfo>, 'status' | 'pauseRequested' | 'undoing' | 'waitingFor'>[],
 ): JobActionKind[] {
@@ -74,7 +79,7 @@ export function kindsFor(
       ({ status, pauseRequested, undoing, waitingFor }) =>
         statuses.includes(status) &&
         !(kind === 'cancel' && undoing) &&
-        // It would only come to its wait again.
+        // "Run now" does not help a job that waits at a step, because the job would only reach the same wait again.
         !(
           kind === 'run_now' &&
           waitingFor?.reason === 'step' &&
@@ -85,7 +90,7 @@ export function kindsFor(
   });
 }
 
-/** Nothing, for those who may only read. */
+/** A button that opens the confirmation dialog for an action. It is hidden from read-only users. */
 export function Act({ label, ...asked }: Question & { label?: string | undefined }) {
   if (!useContext(MayAct)) return null;
   return (
@@ -124,7 +129,10 @@ export function Confirmations() {
   );
 }
 
-/** The browser's modal dialog holds the focus, begins at a field or the harmless button, closes on Escape, and gives the focus back. */
+/**
+ * The confirmation dialog. The browser's modal `<dialog>` handles the keyboard: it focuses the first field or the "Go
+ * back" button, traps the focus, closes on Escape, and then restores the focus.
+ */
 function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [typed, setTyped] = useState<Query>({});
@@ -132,7 +140,7 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
   const [isBusy, setBusy] = useState(false);
   const action = { ...wish, ...filled(typed) };
   const isBlank = fields.some(({ isOptional }) => !isOptional) && queryText(typed) === '';
-  // Only what the person reads can be confirmed: never the preview of what was typed before.
+  // Ignore a preview of earlier input, so that the user can confirm only the action that the dialog describes.
   const preview = previewed?.of === typed ? previewed.answer : undefined;
   useLayoutEffect(() => dialog.current?.showModal(), []);
   useLayoutEffect(() => {
@@ -160,7 +168,7 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
     } catch (fault) {
       const { status, message } = fault as Fault;
       outcome.set({
-        sentence: status ? message : `${message} See Activity for whether it was done.`,
+        sentence: status ? message : `${message} Check the Activity page to see whether the action ran.`,
         failed: true,
       });
     }
@@ -196,9 +204,9 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
       )}
       <p id="preview" aria-live="polite">
         {(preview && inLocalTime(preview.sentence)) ??
-          (isBlank ? 'Type a value to see what it would do.' : 'Checking what this would do…')}
+          (isBlank ? 'Enter a value to see a preview.' : 'Loading the preview…')}
       </p>
-      {isFinal && <p>A canceled job cannot be brought back.</p>}
+      {isFinal && <p>A canceled job cannot be restored.</p>}
       <div class="row">
         <button onClick={() => dialog.current?.close()}>
           {isBusy ? 'Continue in background' : 'Go back'}

@@ -1,4 +1,7 @@
-/** Lines over time. The legend has the figures: those under the pointer, else the newest. */
+/**
+ * A line chart over time, used by the overview. The legend shows the values under the pointer, or else the newest
+ * values.
+ */
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import { NONE } from '../format.js';
@@ -8,11 +11,11 @@ import { Card } from './layout.js';
 
 interface ChartProps {
   title: string;
-  /** In milliseconds. */
+  /** The time of each point, in milliseconds since the epoch. */
   times: number[];
   lines: readonly { label: string; tone: string; values: (number | undefined)[] }[];
   format: (value: number) => string;
-  /** The distances that the ticks of the values may have. */
+  /** The allowed distances between the ticks of the value axis. */
   steps?: number[];
 }
 
@@ -124,7 +127,9 @@ function optionsOf(
   };
 }
 
-/** A value without neighbours makes no line. */
+/**
+ * Returns the indexes of the values that have no neighbour. They are drawn as dots, because a line needs two points.
+ */
 function lonePoints(values: readonly unknown[]): number[] {
   const has = (index: number): boolean => typeof values[index] === 'number';
   return [...values.keys()].filter((index) => has(index) && !has(index - 1) && !has(index + 1));

@@ -1,4 +1,7 @@
-/** Line icons on a grid of 20. Each stands beside words, so screen readers skip them. */
+/**
+ * The page's line icons, drawn on a 20 × 20 grid. Icons are hidden from screen readers, so each needs a text or a label
+ * next to it.
+ */
 
 const CIRCLE = 'M10 2.5a7.5 7.5 0 1 0 0 15 7.5 7.5 0 0 0 0-15';
 

@@ -1,4 +1,4 @@
-/** What every view is built of: its heading, cards, tables, and the states before and instead of an answer. */
+/** The layout components that all views use: headings, cards, tables, and the loading, error and empty states. */
 import type { ComponentChildren } from 'preact';
 import { type Asked, refresh } from '../api.js';
 import { Icon, type IconName } from './icon.js';
@@ -47,7 +47,10 @@ export function Empty({ icon, title, children }: Parent & { icon: IconName; titl
   );
 }
 
-/** A lost connection is told once for the whole page; every other fault in the place of its answer. */
+/**
+ * Renders the result of a request, or a loading placeholder, and the request's error if there is one. A lost connection
+ * is not shown here, because the page has one banner for that.
+ */
 export function Loaded<T>({
   from: { data, fault },
   children,
@@ -74,7 +77,10 @@ export function Loaded<T>({
 
 export interface Column<Row> {
   readonly title: string;
-  /** `main` takes the room that is left, and phones leave `minor` out. The titles of `pick` and `buttons` are for screen readers only. */
+  /**
+   * The `main` column takes the remaining width. `minor` columns are hidden on phones. The titles of `pick` (checkbox)
+   * and `buttons` columns are only for screen readers.
+   */
   readonly kind?: 'main' | 'number' | 'number minor' | 'buttons' | 'pick';
   readonly cell: (row: Row) => ComponentChildren;
 }
@@ -85,7 +91,7 @@ interface TableProps<Row> extends Parent {
   columns: readonly (Column<Row> | false)[];
 }
 
-/** Without rows it shows its children. On a phone each row becomes a block. */
+/** A table that shows its children instead if there are no rows. On a phone, each row becomes a block. */
 export function Table<Row>({ rows, keyOf, columns, children }: TableProps<Row>) {
   if (rows.length === 0) return <>{children}</>;
   const shown = columns.filter((column) => column !== false);
@@ -117,7 +123,7 @@ export function Table<Row>({ rows, keyOf, columns, children }: TableProps<Row>) 
   );
 }
 
-/** Names and values. What is `undefined` is left out. */
+/** A list of labels and values. Entries whose value is `undefined` are left out. */
 export function Facts({ of }: { of: Record<string, ComponentChildren> }) {
   const known = Object.entries(of).filter(([, value]) => value !== undefined);
   return (
@@ -132,7 +138,7 @@ export function Facts({ of }: { of: Record<string, ComponentChildren> }) {
   );
 }
 
-/** Links, of which one is where the person is. */
+/** A row of links that work like tabs, with the chosen link highlighted. */
 export function Choice({
   label,
   values,

@@ -1,4 +1,7 @@
-/** Single values: statuses, times, names and JSON. Users' text only ever becomes a text node. */
+/**
+ * Components that the views use to show one value: a status, a time, a name, an error or JSON. User data must be
+ * rendered only as text, never as HTML.
+ */
 import { useState } from 'preact/hooks';
 import { now } from '../api.js';
 import { count, headline, jsonOf, NONE, span } from '../format.js';
@@ -38,7 +41,7 @@ const TONES = {
   violet: ['paused', 'drained', 'snoozed', 'held', 'undoing', 'undone'],
 };
 
-/** The class that gives a status its colour. */
+/** Returns the CSS class for the colour of a status. */
 export function toneOf(status: string): string {
   return Object.entries(TONES).find(([, all]) => all.includes(status))?.[0] ?? 'gray';
 }
@@ -65,7 +68,10 @@ export function Time({ at, exact = false }: { at: string | undefined; exact?: bo
   );
 }
 
-/** Cut to the room that there is, and unable to turn its neighbours' direction of writing. */
+/**
+ * Shows a name, truncated to the available width. `<bdi>` stops the name from changing the direction of the surrounding
+ * text.
+ */
 export function Name({ text = NONE }: { text: string | undefined }) {
   return (
     <bdi class="name" title={text}>
@@ -82,7 +88,10 @@ export function JobLink({ id }: { id: string }) {
   );
 }
 
-/** What to do, with its `commands` set apart. Not for sentences that quote an error, which could pose as a command. */
+/**
+ * Shows advice on how to fix a problem, with the parts in backticks formatted as code. Do not use this for text that
+ * quotes an error, because the error could then look like a suggested command.
+ */
 export function Mend({ text }: { text: string }) {
   return <>{text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>;
 }
@@ -109,7 +118,10 @@ export function FoldedError({ error }: { error: string | undefined }) {
 
 const FIRST_CHARACTERS = 10_000;
 
-/** A long value is cut until the person asks, and only its start is coloured. */
+/**
+ * Shows a value as JSON. A long value is truncated until the user expands it, and only its first part has syntax
+ * highlighting.
+ */
 export function JsonText({ value }: { value: unknown }) {
   const [isWhole, setWhole] = useState(false);
   const text = jsonOf(value, 2);

@@ -1,4 +1,4 @@
-/** What a job waits for, with a link to that limit or batch. */
+/** Shows what a job is waiting for, with a link to the limit or batch. The job list and the job view use it. */
 import { CAUSE_WORDS, KEPT_WORDS } from '../../lib/admin/operator/limit-words.js';
 import { MOST_LISTED_WAITS, stepOf } from '../../lib/admin/operator/step-words.js';
 import type { StepWait, WaitingAtStep, WaitingFor, WaitingForLimit } from '../../lib/store/job-control.js';
@@ -20,7 +20,7 @@ function Limit({ reason: { limit, key, cause, keptBy, until } }: { reason: Json<
       {keptBy && `, ${KEPT_WORDS}`}
       {until && (
         <>
-          , free <Time at={until} />
+          , earliest start <Time at={until} />
         </>
       )}
       )

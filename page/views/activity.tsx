@@ -1,4 +1,4 @@
-/** The log of actions: who did what, here or on the command line. */
+/** The Activity view: the log of the actions that users ran from the dashboard or the command line. */
 import { useAnswer } from '../api.js';
 import { inLocalTime } from '../local-time.js';
 import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
@@ -16,20 +16,20 @@ export function Activity() {
               keyOf={(_, index) => actions.length - index}
               columns={[
                 {
-                  title: 'Who',
+                  title: 'User',
                   cell: ({ actor }) => (
                     <b>
                       <Name text={actor} />
                     </b>
                   ),
                 },
-                { title: 'What', kind: 'main', cell: ({ sentence }) => inLocalTime(sentence) },
-                { title: 'From', cell: ({ via }) => <span class="chip">{via}</span> },
-                { title: 'When', kind: 'number', cell: ({ at }) => <Time at={at} exact /> },
+                { title: 'Action', kind: 'main', cell: ({ sentence }) => inLocalTime(sentence) },
+                { title: 'Source', cell: ({ via }) => <span class="chip">{via}</span> },
+                { title: 'Time', kind: 'number', cell: ({ at }) => <Time at={at} exact /> },
               ]}
             >
-              <Empty icon="person" title="Nobody has acted yet">
-                Each cancel, redrive, pause and drain is listed here, with who did it.
+              <Empty icon="person" title="No actions yet">
+                Actions such as cancel, redrive, pause and drain are listed here with the user who ran them.
               </Empty>
             </Table>
           )}

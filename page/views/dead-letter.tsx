@@ -1,4 +1,4 @@
-/** Failed jobs by their error, so that one cause is mended and redriven at a time. */
+/** The Dead letter view: failed jobs grouped by error, so that the user can fix one cause and then redrive its jobs. */
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, headline } from '../format.js';
 import { Act } from '../parts/actions.js';
@@ -11,7 +11,7 @@ export function DeadLetter() {
     <>
       <Heading
         title="Dead letter"
-        note="Jobs that failed for good, by error. Mend the cause, then redrive them."
+        note="Jobs that failed permanently, grouped by error. Fix the cause, then redrive the jobs to run them again."
       />
       <Loaded from={useAnswer('dead-letter')}>{(data) => <Groups {...data} />}</Loaded>
     </>
@@ -41,7 +41,7 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
                 <small>
                   <bdi>{name}</bdi> ·{' '}
                   <a class="link" href={linkTo('job', { id: exampleId })}>
-                    example
+                    example job
                   </a>
                 </small>
               </>
@@ -52,8 +52,8 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
             kind: 'number',
             cell: (group) => <b class="red toned">{count(group.count, estimated)}</b>,
           },
-          { title: 'First', kind: 'number', cell: ({ firstAt }) => <Time at={firstAt} /> },
-          { title: 'Last', kind: 'number', cell: ({ lastAt }) => <Time at={lastAt} /> },
+          { title: 'First failed', kind: 'number', cell: ({ firstAt }) => <Time at={firstAt} /> },
+          { title: 'Last failed', kind: 'number', cell: ({ lastAt }) => <Time at={lastAt} /> },
           {
             title: 'Actions',
             kind: 'buttons',
@@ -67,12 +67,13 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
         ]}
       >
         <Empty icon="check" title="The dead letter is empty">
-          A job comes here when it has no retries left.
+          Jobs appear here when they fail permanently, for example after their last retry.
         </Empty>
       </Table>
       {estimated && (
         <footer class="muted">
-          Older jobs were sampled: counts are approximate, and a small group may be missing.
+          Only a sample of the older jobs was counted. The counts are approximate, and rare errors may be
+          missing.
         </footer>
       )}
     </Card>

@@ -1,4 +1,4 @@
-/** The filter of the list of jobs. It lives in the URL: the form only shows it, and leads to the next one. */
+/** The filter form of the Jobs view. The filter is stored in the URL, so submitting the form navigates to a new URL. */
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { isUuid } from '../../lib/support/input/values.js';
 import { JOB_PRIORITIES } from '../../lib/jobs/priority.js';
@@ -20,14 +20,14 @@ const FIELDS: readonly { key: FilterKey; label: string; hint?: string }[] = [
   { key: 'createdFrom', label: 'Created since', hint: '2h or date' },
 ];
 
-/** Conditions that the overview's links set. */
+/** Readable labels for the filter conditions that the links on the overview set. */
 const WORDS: Query = { 'scheduledUntil: 0s': 'due', 'scheduledFrom: 0s': 'delayed' };
 
 type Suggestions = Partial<Record<FilterKey, readonly string[]>>;
 
 export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions }) {
   const [typed, setTyped] = useState(filter);
-  // Only phones fold the fields that are not in use.
+  // On phones, unused fields are hidden until the user expands the form. Wider screens ignore this state.
   const [isUnfolded, unfold] = useState(false);
   useLayoutEffect(() => setTyped(filter), [queryText(filter)]);
   const suggested: Suggestions = {

@@ -1,4 +1,4 @@
-/** One job: first why it is where it is, then everything that is known of it. */
+/** The view of a single job: an explanation of its current status, followed by its data, steps, executions and logs. */
 import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between } from '../format.js';
@@ -22,7 +22,7 @@ export function Job({ query: { id } }: ViewProps) {
           <Whole job={job} {...story} />
         ) : (
           <Card>
-            <Empty icon="list" title="No such job">
+            <Empty icon="list" title="Job not found">
               {story.explanation.sentence}
             </Empty>
           </Card>
@@ -99,7 +99,7 @@ function Data({ title, value }: { title: string; value: unknown }) {
   );
 }
 
-/** Progress is any JSON. A number up to 100, and `{ done, total }`, make a bar. */
+/** Shows a job's progress, which can be any JSON value. A number up to 100 or `{ done, total }` is shown as a bar. */
 function Progress({ value }: { value: unknown }) {
   const { done, total, ...more } = (
     typeof value === 'number' ? { done: value, total: 100 } : Object(value)
@@ -129,8 +129,8 @@ function Details({ job }: Found) {
     <Card title="Details">
       <Facts
         of={{
-          'Waits for': job.waitingFor && <WaitsFor reason={job.waitingFor} />,
-          Behind: job.waitingFor?.behind?.[0] && (
+          'Waiting for': job.waitingFor && <WaitsFor reason={job.waitingFor} />,
+          'Behind jobs': job.waitingFor?.behind?.[0] && (
             <span class="row">
               {job.waitingFor.behind.map((id) => (
                 <JobLink key={id} id={id} />
@@ -143,7 +143,7 @@ function Details({ job }: Found) {
           Priority: job.priority,
           Created: time(job.createdAt),
           Due: time(dueTime(job)),
-          Began: time(job.begunAt),
+          Started: time(job.begunAt),
           Ended: time(job.endedAt),
           Node: job.node,
           Failures: job.failures,
@@ -154,7 +154,7 @@ function Details({ job }: Found) {
             <span class="row">{job.tags.map((tag) => jobs(tag, { tag: literal(tag) }))}</span>
           ),
           Parent: job.parentId && <JobLink id={job.parentId} />,
-          Children: jobs('Search', { parentId: job.id }),
+          'Child jobs': jobs('Search', { parentId: job.id }),
         }}
       />
     </Card>
@@ -169,7 +169,7 @@ function Executions({ executions }: Story) {
         keyOf={(_, index) => executions.length - index}
         columns={[
           {
-            title: 'Run',
+            title: 'Execution',
             kind: 'main',
             cell: ({ number, node, error, lateOutcome, lateError }) => (
               <>
@@ -180,14 +180,14 @@ function Executions({ executions }: Story) {
                   </>
                 )}
                 <FoldedError error={error} />
-                {lateOutcome && <small>Its outcome came too late: {lateOutcome}</small>}
+                {lateOutcome && <small>Outcome reported too late: {lateOutcome}</small>}
                 <FoldedError error={lateError} />
               </>
             ),
           },
           { title: 'Outcome', cell: ({ outcome }) => <Badge status={outcome} /> },
-          { title: 'Began', kind: 'number', cell: ({ beganAt }) => <Time at={beganAt} /> },
-          { title: 'Took', kind: 'number', cell: ({ beganAt, endedAt }) => between(beganAt, endedAt) },
+          { title: 'Started', kind: 'number', cell: ({ beganAt }) => <Time at={beganAt} /> },
+          { title: 'Duration', kind: 'number', cell: ({ beganAt, endedAt }) => between(beganAt, endedAt) },
         ]}
       />
     </Card>

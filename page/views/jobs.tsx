@@ -1,4 +1,7 @@
-/** Jobs by filter, newest first, with actions on those that are picked or on all that match. */
+/**
+ * The Jobs view: the jobs that match a filter, newest first. Actions apply to the selected jobs or to all matching
+ * jobs.
+ */
 import { useContext, useState } from 'preact/hooks';
 import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
 import { dueTime } from '../../lib/admin/operator/step-words.js';
@@ -35,7 +38,7 @@ const COLUMNS: readonly Column<Row>[] = [
         </small>
         {waitingFor && (
           <small class="waits">
-            Waits for <WaitsFor reason={waitingFor} />
+            Waiting for <WaitsFor reason={waitingFor} />
             {waitingFor.behind?.[0] && (
               <>
                 , behind <JobLink id={waitingFor.behind[0]} />
@@ -64,16 +67,16 @@ const COLUMNS: readonly Column<Row>[] = [
       </>
     ),
   },
-  { title: 'Runs', kind: 'number minor', cell: ({ executions }) => executions },
-  { title: 'Took', kind: 'number minor', cell: ({ begunAt, endedAt }) => between(begunAt, endedAt) },
+  { title: 'Executions', kind: 'number minor', cell: ({ executions }) => executions },
+  { title: 'Duration', kind: 'number minor', cell: ({ begunAt, endedAt }) => between(begunAt, endedAt) },
   {
-    title: 'When',
+    title: 'Time',
     kind: 'number',
     cell: ({ status, scheduledAt, begunAt, endedAt }) => {
       const [word, at] = endedAt
         ? ['ended', endedAt]
         : status === 'running' && begunAt
-          ? ['began', begunAt]
+          ? ['started', begunAt]
           : ['due', dueTime({ scheduledAt })];
       return (
         <>
@@ -92,7 +95,7 @@ export function Jobs({ query }: ViewProps) {
     <>
       <Heading
         title="Jobs"
-        note={`Live and finished, newest first. Times are shown and typed in ${TIME_ZONE}.`}
+        note={`Newest jobs first. All times, including those in filters, are in ${TIME_ZONE}.`}
       >
         <Choice
           label="Status"
@@ -137,7 +140,7 @@ function Batch({ id }: { id: string }) {
 }
 
 function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: string | undefined }) {
-  // While jobs are picked the list stands still, so that nobody acts on a job that has left the page.
+  // The list stops updating while jobs are selected, so that an action never affects a job that is no longer shown.
   const [held, hold] = useState<{ page: Page; picked: readonly Row[] }>();
   const { page, picked } = held ?? { page: fresh, picked: [] };
   const pick = (rows: readonly Row[]): void => hold(rows.length > 0 ? { page, picked: rows } : undefined);
@@ -201,7 +204,7 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
       />
       {page.partial && (
         <footer class="muted">
-          The search stopped early to spare the database. The next page goes on with older jobs.
+          The search stopped early to limit database load. The next page continues with older jobs.
         </footer>
       )}
       <Pager
@@ -212,7 +215,10 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
   );
 }
 
-/** Counting is the dearest read, so it is not repeated until the person searches or acts. */
+/**
+ * Shows the number of matching jobs. Counting is the most expensive query, so the count is reloaded only after a search
+ * or an action.
+ */
 function Total({ filter, atLeast }: { filter: Query; atLeast: number }) {
   const { data } = useAnswer('count', filter, false);
   return <>{data ? counted(Math.max(data.count, atLeast), 'job', data.estimated) : 'Jobs'}</>;

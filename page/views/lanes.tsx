@@ -1,4 +1,4 @@
-/** Lanes with their backlog, to pause, resume and drain. */
+/** The Lanes view: each lane with its backlog, and buttons to pause, resume or drain the lane. */
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, span, sum } from '../format.js';
 import { Act } from '../parts/actions.js';
@@ -6,7 +6,7 @@ import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
 import { Badge, Name } from '../parts/values.js';
 import { linkTo, literal } from '../route.js';
 
-/** Over the priorities of one lane, or of all. */
+/** Sums the backlog over all priorities of one lane, or of all lanes if `lane` is undefined. */
 export function totalOf(backlog: Answer<'lanes'>['backlog'], lane: string | undefined) {
   const parts = backlog.filter((part) => lane === undefined || part.lane === lane);
   const ages = parts.flatMap(({ oldestDueMs }) => oldestDueMs ?? []);
@@ -27,7 +27,10 @@ export function totalOf(backlog: Answer<'lanes'>['backlog'], lane: string | unde
 export function Lanes() {
   return (
     <>
-      <Heading title="Lanes" note="Separate queues. A paused lane takes new jobs and starts none." />
+      <Heading
+        title="Lanes"
+        note="Each lane is a separate queue. A paused lane accepts new jobs, but does not start any."
+      />
       <Card>
         <Loaded from={useAnswer('lanes')}>{(data) => <LaneTable {...data} />}</Loaded>
       </Card>
@@ -65,13 +68,17 @@ function LaneTable({ lanes, backlog }: Answer<'lanes'>) {
           ),
         },
         { title: 'Due', kind: 'number', cell: ({ due, estimated }) => count(due, estimated) },
-        { title: 'Oldest', kind: 'number', cell: ({ oldestDueMs }) => span(oldestDueMs) },
+        { title: 'Oldest due job', kind: 'number', cell: ({ oldestDueMs }) => span(oldestDueMs) },
         {
           title: 'Held by a limit',
           kind: 'number',
           cell: ({ heldByLimit, estimated }) => count(heldByLimit, estimated),
         },
-        { title: 'At a wait', kind: 'number', cell: ({ atWait, estimated }) => count(atWait, estimated) },
+        {
+          title: 'Waiting at a step',
+          kind: 'number',
+          cell: ({ atWait, estimated }) => count(atWait, estimated),
+        },
         { title: 'Running', kind: 'number', cell: ({ running }) => count(running) },
         { title: 'Delayed', kind: 'number', cell: ({ delayed, estimated }) => count(delayed, estimated) },
         { title: 'Paused', kind: 'number', cell: ({ paused, estimated }) => count(paused, estimated) },
@@ -88,7 +95,7 @@ function LaneTable({ lanes, backlog }: Answer<'lanes'>) {
       ]}
     >
       <Empty icon="lanes" title="No lanes yet">
-        A lane appears when a node serves it or a job waits in it.
+        A lane appears here when a node serves the lane or a job is waiting in it.
       </Empty>
     </Table>
   );

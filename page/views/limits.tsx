@@ -1,4 +1,7 @@
-/** The limits of the cluster, and one of them with its keys: who runs, who waits, and what can be done about it. */
+/**
+ * The list of all limits, and the view of a single limit with its keys. Both show the numbers of running and waiting
+ * jobs, and buttons for actions.
+ */
 import { numbersText, rateText, statesOf } from '../../lib/admin/operator/limit-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, NONE } from '../format.js';
@@ -10,14 +13,14 @@ import { linkTo, type Query, type ViewProps } from '../route.js';
 type Row = Answer<'limits'>[number];
 type KeyRow = Answer<'limit'>['keys'][number];
 
-const HOLD_FIELDS = [{ name: 'duration', label: 'For how long', hint: '30s, 5m or 2h' }] as const;
+const HOLD_FIELDS = [{ name: 'duration', label: 'Duration', hint: '30s, 5m or 2h' }] as const;
 
 export function Limits() {
   return (
     <>
       <Heading
         title="Limits"
-        note="How many jobs may run at once, and start in a time, in the whole cluster."
+        note="Cluster-wide limits on how many jobs may run at once (concurrency) or start per period (rate)."
       />
       <Card>
         <Loaded from={useAnswer('limits')}>{(limits) => <LimitTable limits={limits} />}</Loaded>
@@ -31,7 +34,10 @@ export function Limit({ query: { name, key } }: ViewProps) {
     <Loaded from={useAnswer('limit', { name, key })}>
       {({ limit, keys }) => (
         <>
-          <Heading title={<Name text={limit.name} />} note="One limit, and how its keys stand.">
+          <Heading
+            title={<Name text={limit.name} />}
+            note="The current usage of this limit, in total and per key."
+          >
             {!limit.pausedAt && !limit.heldUntil && keys.some(({ heldUntil }) => heldUntil) && (
               <Act label="End all holds" action={{ kind: 'resume_limit', limit: limit.name }} />
             )}
@@ -40,7 +46,7 @@ export function Limit({ query: { name, key } }: ViewProps) {
             <LimitTable limits={[limit]} />
           </Card>
           <Card
-            title={key === undefined ? 'Busiest keys' : 'One key'}
+            title={key === undefined ? 'Busiest keys' : 'Selected key'}
             aside={<KeySearch key={key} limit={limit.name} shown={key} />}
           >
             <KeyTable limit={limit.name} keys={keys} />
@@ -74,7 +80,7 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
               <small>
                 <Name text={`for ${jobs.join(', ')}`} />
               </small>
-              {changed && <p class="muted">The code says {numbersText(declared)}.</p>}
+              {changed && <p class="muted">Declared in code: {numbersText(declared)}.</p>}
             </>
           ),
         },
@@ -87,25 +93,25 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
               </div>
             )),
         },
-        { title: 'At once', kind: 'number', cell: (one) => each(one.concurrency, one.keyed.concurrency) },
+        { title: 'Concurrency', kind: 'number', cell: (one) => each(one.concurrency, one.keyed.concurrency) },
         { title: 'Rate', kind: 'number', cell: (one) => each(rateText(one.rateLimit), one.keyed.rateLimit) },
         ...columnsOfUse<Row>(({ name }) => ({ under: name })),
         { title: 'Actions', kind: 'buttons', cell: (limit) => <LimitActions limit={limit} /> },
       ]}
     >
       <Empty icon="gauge" title="No limits">
-        Give a job a <code>concurrency</code>, a <code>rateLimit</code> or <code>limits</code>, and they
-        appear here once a worker has started.
+        Set <code>concurrency</code>, <code>rateLimit</code> or <code>limits</code> on a job definition. The
+        limit appears here once a worker has started.
       </Empty>
     </Table>
   );
 }
 
 function LimitActions({ limit: { name: limit, ...now } }: { limit: Row }) {
-  // Empty, with the numbers in force as hints: what is not typed goes on following the code.
+  // The fields start empty, with the current values as placeholders. A field that stays empty is not overridden.
   const numbers = [
-    { name: 'concurrency', label: 'At once', hint: String(now.concurrency ?? 'no limit') },
-    { name: 'rate', label: 'Rate', hint: rateText(now.rateLimit) ?? 'none; like 100/1m' },
+    { name: 'concurrency', label: 'Concurrency', hint: String(now.concurrency ?? 'no limit') },
+    { name: 'rate', label: 'Rate', hint: rateText(now.rateLimit) ?? 'none (e.g. 100/1m)' },
   ] as const;
   return (
     <>
@@ -118,7 +124,10 @@ function LimitActions({ limit: { name: limit, ...now } }: { limit: Row }) {
   );
 }
 
-/** @param filterOf - selects the jobs of a row. */
+/**
+ * Returns the usage columns that the limit table and the key table share.
+ * @param filterOf - Returns the job filter that selects the jobs of a row.
+ */
 function columnsOfUse<Use extends Row | KeyRow>(filterOf: (row: Use) => Query): Column<Use>[] {
   const jobs = (row: Use, status: 'running' | 'waiting', isEstimate = false) =>
     row[status] === 0 ? (
@@ -131,7 +140,7 @@ function columnsOfUse<Use extends Row | KeyRow>(filterOf: (row: Use) => Query): 
   return [
     { title: 'Running', kind: 'number', cell: (row) => jobs(row, 'running') },
     { title: 'Waiting', kind: 'number', cell: (row) => jobs(row, 'waiting', row.approximate) },
-    { title: 'Next free', kind: 'number', cell: ({ nextFreeAt }) => <Time at={nextFreeAt} /> },
+    { title: 'Earliest start', kind: 'number', cell: ({ nextFreeAt }) => <Time at={nextFreeAt} /> },
   ];
 }
 
@@ -168,7 +177,7 @@ function KeyTable({ limit, keys }: { limit: string; keys: readonly KeyRow[] }) {
               {key ? <Name text={key} /> : <span class="muted">Jobs without a key</span>}
               {heldBy && (
                 <small>
-                  Its line is held by <JobLink id={heldBy} />
+                  Blocked by job <JobLink id={heldBy} />
                 </small>
               )}
             </>
@@ -193,7 +202,7 @@ function KeyTable({ limit, keys }: { limit: string; keys: readonly KeyRow[] }) {
         },
       ]}
     >
-      <Empty icon="gauge" title="No key has a job" />
+      <Empty icon="gauge" title="No keys with jobs" />
     </Table>
   );
 }

@@ -1,4 +1,7 @@
-/** Nodes and their buckets as they live, drain and die. A node that leaves while the person looks stays in the list, as gone. */
+/**
+ * The Nodes view: the nodes and their buckets. A node that leaves while the view is open stays in the list with the
+ * status "gone".
+ */
 import { useRef } from 'preact/hooks';
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, span } from '../format.js';
@@ -13,7 +16,10 @@ const MOST_GONE = 10;
 export function Nodes() {
   return (
     <>
-      <Heading title="Nodes" note="The processes that run jobs, and the buckets in which they hold them." />
+      <Heading
+        title="Nodes"
+        note="A node is a process that runs jobs. A bucket holds the jobs that a node has claimed from one lane."
+      />
       <Loaded from={useAnswer('nodes', {}, 3_000)}>
         {(cluster) => (
           <>
@@ -60,7 +66,7 @@ function NodeTable({ nodes }: Cluster) {
           ),
         },
         { title: 'Running', kind: 'number', cell: ({ running }) => count(running) },
-        { title: 'Loop lag', kind: 'number', cell: ({ lagMs }) => span(lagMs) },
+        { title: 'Event loop lag', kind: 'number', cell: ({ lagMs }) => span(lagMs) },
         {
           title: 'Heartbeat',
           kind: 'number',
@@ -111,9 +117,9 @@ function BucketTable({ buckets }: Cluster) {
             <Badge status={status === 'active' && lanePaused ? 'paused' : status} />
           ),
         },
-        { title: 'Begun', kind: 'number', cell: ({ begun }) => count(begun) },
+        { title: 'Started', kind: 'number', cell: ({ begun }) => count(begun) },
         { title: 'Claimed ahead', kind: 'number', cell: ({ buffered }) => count(buffered) },
-        { title: 'Longest run', kind: 'number', cell: ({ oldestBegunMs }) => span(oldestBegunMs) },
+        { title: 'Longest running', kind: 'number', cell: ({ oldestBegunMs }) => span(oldestBegunMs) },
         {
           title: 'Actions',
           kind: 'buttons',
@@ -122,7 +128,7 @@ function BucketTable({ buckets }: Cluster) {
       ]}
     >
       <Empty icon="tray" title="No buckets">
-        Each node opens one for each lane that it serves, unless it is drained.
+        A node opens a bucket for each lane that it serves, unless the node is drained.
       </Empty>
     </Table>
   );

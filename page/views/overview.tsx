@@ -1,4 +1,7 @@
-/** The first view: what needs attention, the figures of now, and how they came about. */
+/**
+ * The Overview, which is the start page: problems that need attention, the current job counts, and charts of recent
+ * activity.
+ */
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, NONE, short, span, sum } from '../format.js';
 import { Chart } from '../parts/chart.js';
@@ -12,14 +15,17 @@ type Finding = Answer<'findings'>[number];
 
 const WINDOWS = ['5m', '1h', '6h', '24h'];
 const FIRST_FINDINGS = 3;
-/** Round in milliseconds, seconds, minutes, hours and days. */
+/** The allowed tick distances of a duration axis: round numbers of milliseconds, seconds, minutes, hours and days. */
 const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, index, units) =>
   [1, 2, 5, 10, 20, 50, 100, 200, 500]
     .map((times) => times * unit)
     .filter((step) => step * 2 <= (units[index + 1] ?? Infinity)),
 );
 
-/** Where to look at a finding, and to act on it. The others are mended in the database or in the app. */
+/**
+ * Maps the link to a view to the findings that the user can inspect or fix in that view. Findings that must be fixed in
+ * the database or in the app have no link.
+ */
 const PLACES: Record<string, readonly Finding['code'][]> = {
   [linkTo('nodes')]: [
     'no_node',
@@ -28,7 +34,7 @@ const PLACES: Record<string, readonly Finding['code'][]> = {
     'node_failing',
     'node_drained',
     'bucket_stuck',
-    // Their jobs do not show as running any more.
+    // Jobs with a hung handler are no longer listed as running, so this finding links to the nodes.
     'hung_jobs',
   ],
   [linkTo('lanes')]: ['lane_paused', 'lane_unserved', 'lane_fallback', 'priority_disabled', 'backlog_old'],
@@ -50,7 +56,7 @@ export function Overview({ query }: ViewProps) {
 
   return (
     <>
-      <Heading title="Overview" note="The whole cluster, as it works now.">
+      <Heading title="Overview" note="The current state of the whole cluster.">
         <select
           aria-label="Lane"
           value={lane ?? ''}
@@ -64,7 +70,7 @@ export function Overview({ query }: ViewProps) {
           ))}
         </select>
         <Choice
-          label="Time shown"
+          label="Time range"
           values={WINDOWS}
           chosen={window}
           link={(chosen) => linkTo('', { ...query, window: chosen })}
@@ -81,28 +87,28 @@ export function Overview({ query }: ViewProps) {
                 title="Due"
                 tone="amber"
                 figure={count(due, estimated)}
-                note={due ? `the oldest for ${span(oldestDueMs)}` : 'nothing is due'}
+                note={due ? `oldest due for ${span(oldestDueMs)}` : 'nothing is due'}
                 href={jobs({ status: 'pending,waiting', scheduledUntil: '0s' })}
               />
               <Tile
                 title="Waiting"
                 tone="amber"
                 figure={count(waiting, estimated)}
-                note={`${count(heldByLimit, estimated)} held by a limit, ${count(atWait, estimated)} at a wait`}
+                note={`${count(heldByLimit, estimated)} held by a limit, ${count(atWait, estimated)} at a step`}
                 href={jobs({ status: 'waiting' })}
               />
               <Tile
                 title="Running"
                 tone="blue"
                 figure={count(running)}
-                note="or claimed ahead"
+                note="includes claimed jobs"
                 href={jobs({ status: 'running' })}
               />
               <Tile
                 title="Delayed"
                 tone="gray"
                 figure={count(delayed, estimated)}
-                note={paused ? `and ${count(paused, estimated)} paused` : 'retries included'}
+                note={paused ? `and ${count(paused, estimated)} paused` : 'includes retries'}
                 href={jobs({ status: 'pending', scheduledFrom: '0s' })}
               />
               <Tile
@@ -134,8 +140,8 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       <div class="notice green">
         <Icon name="check" />
         <p>
-          <strong>Nothing needs attention.</strong> The checks of nodes, lanes and the database found no
-          fault.
+          <strong>Nothing needs attention.</strong> No problems were found in the nodes, the lanes or the
+          database.
         </p>
       </div>
     );
@@ -168,7 +174,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
 
 function Show({ code, data: { name, limit, key } }: Pick<Finding, 'code' | 'data'>) {
   const ofLimit = code === 'limit_paused' || code === 'line_blocked';
-  // That list offers to cancel all of its jobs, so it holds only those of this name.
+  // The job list has a "Cancel all" button, so the link must select only the jobs with the finding's name.
   const link =
     code === 'no_handler' || code === 'version_too_new'
       ? linkTo('jobs', { status: 'pending,waiting', name: literal(name as string) })
@@ -199,7 +205,7 @@ function Tile({
 }
 
 function Charts({ stepMs, points: all }: Answer<'series'>) {
-  // The last step is not over: as a rate it would always look like a slump.
+  // Leave out the last interval. It is still incomplete, so its rate would always look like a drop.
   const points = all.slice(0, -1);
   const times = points.map(({ at }) => Date.parse(at) + stepMs);
   const line = (
@@ -223,13 +229,13 @@ function Charts({ stepMs, points: all }: Answer<'series'>) {
       />
       <Chart title="Backlog" times={times} format={short} lines={[line('due', 'amber', 'backlog')]} />
       <Chart
-        title="Waits"
+        title="Latency"
         times={times}
         format={(ms) => span(ms)}
         steps={TIME_STEPS}
         lines={[
-          line('longest', 'gray', 'maxWaitMs'),
-          line('mean', 'violet', 'waitMs'),
+          line('max wait', 'gray', 'maxWaitMs'),
+          line('mean wait', 'violet', 'waitMs'),
           line('run time', 'blue', 'durationMs'),
         ]}
       />

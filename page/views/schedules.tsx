@@ -1,4 +1,4 @@
-/** Recurring schedules, and what became of the occurrences of one. */
+/** The list of recurring schedules, and the view of a single schedule with the outcomes of its occurrences. */
 import { MOST_LIVE_COUNTED } from '../../lib/jobs/job-status.js';
 import { type Answer, useAnswer } from '../api.js';
 import { counted, headline } from '../format.js';
@@ -53,7 +53,7 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
         },
         { title: 'Status', cell: (schedule) => <Badge status={statusOf(schedule)} /> },
         {
-          title: 'When',
+          title: 'Timing',
           cell: ({ expression, timeZone, scope }) => (
             <>
               <span class="mono">
@@ -66,9 +66,13 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
             </>
           ),
         },
-        { title: 'Last', kind: 'number', cell: ({ lastOccurrence }) => <Time at={lastOccurrence} /> },
         {
-          title: 'Next',
+          title: 'Last occurrence',
+          kind: 'number',
+          cell: ({ lastOccurrence }) => <Time at={lastOccurrence} />,
+        },
+        {
+          title: 'Next occurrence',
           kind: 'number',
           cell: ({ nextOccurrence, paused }) => <Time at={paused ? undefined : nextOccurrence} />,
         },
@@ -85,7 +89,7 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
       ]}
     >
       <Empty icon="clock" title="No schedules">
-        Mark a method with <code>@Recurring</code>, and it appears here.
+        Add <code>@Recurring</code> to a method to create a schedule.
       </Empty>
     </Table>
   );
@@ -114,7 +118,7 @@ export function Schedule({ query: { id } }: ViewProps) {
               rows={occurrences}
               keyOf={({ scheduledFor }) => scheduledFor}
               columns={[
-                { title: 'Planned for', cell: ({ scheduledFor }) => <Time at={scheduledFor} exact /> },
+                { title: 'Scheduled for', cell: ({ scheduledFor }) => <Time at={scheduledFor} exact /> },
                 {
                   title: 'Outcome',
                   cell: ({ outcome, jobStatus }) => <Badge status={jobStatus ?? outcome} />,
@@ -133,10 +137,10 @@ export function Schedule({ query: { id } }: ViewProps) {
                     </>
                   ),
                 },
-                { title: 'Started by', cell: ({ triggered }) => (triggered ? 'a trigger' : 'the plan') },
+                { title: 'Started by', cell: ({ triggered }) => (triggered ? 'manual trigger' : 'schedule') },
               ]}
             >
-              <Empty icon="clock" title="No occurrence is on record" />
+              <Empty icon="clock" title="No occurrences recorded" />
             </Table>
           )}
         </Loaded>

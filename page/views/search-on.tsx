@@ -1,4 +1,7 @@
-/** One request looks at some thousand jobs. Where none of them matched, this goes on through older ones, a few seconds at a time. */
+/**
+ * Continues a search of the Jobs view that has found nothing yet. One request scans only a few thousand jobs, so this
+ * component keeps requesting older jobs. It pauses after a few seconds to limit the load on the database.
+ */
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { type Fault, get } from '../api.js';
 import { Empty } from '../parts/layout.js';
@@ -6,7 +9,7 @@ import { linkTo, type Query } from '../route.js';
 
 const STRETCH_MS = 5_000;
 
-/** @param from - the cursor of the empty page; none when all jobs have been looked at. */
+/** @param from - The cursor that came with the empty page, or `undefined` if all jobs have been scanned. */
 export function SearchOn({ filter, from }: { filter: Query; from: string | undefined }) {
   const cursor = useRef(from);
   const [halt, setHalt] = useState<string>();
@@ -20,7 +23,7 @@ export function SearchOn({ filter, from }: { filter: Query; from: string | undef
         if (page.jobs.length > 0) return location.replace(linkTo('jobs', query));
         cursor.current = page.cursor;
       }
-      setHalt('The search has paused, to spare the database.');
+      setHalt('The search was paused to limit database load.');
     };
     if (!halt)
       search(performance.now() + STRETCH_MS).catch((fault: unknown) => setHalt((fault as Fault).message));
@@ -31,8 +34,8 @@ export function SearchOn({ filter, from }: { filter: Query; from: string | undef
 
   if (!cursor.current)
     return (
-      <Empty icon="list" title={filter['cursor'] ? 'No older job matches' : 'No job matches'}>
-        Names, lanes, tags and keys must match in full.
+      <Empty icon="list" title={filter['cursor'] ? 'No older matching jobs' : 'No matching jobs'}>
+        Names, lanes, tags and keys must match exactly.
       </Empty>
     );
   return (

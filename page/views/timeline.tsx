@@ -1,4 +1,7 @@
-/** The steps of one job, from the first to the last: what each did or waits for, and how an undo went. */
+/**
+ * The timeline in the job view: the job's steps in order, with the result or the wait of each step, and the progress of
+ * an undo.
+ */
 import { countsText, remarkOn, shownState } from '../../lib/admin/operator/step-words.js';
 import { type Answer } from '../api.js';
 import { between, counted, jsonOf } from '../format.js';
@@ -63,7 +66,7 @@ function Body(entry: Entry) {
       {waits.map((wait, index) => (
         <p class="row">
           <span>
-            <span class="muted">{index === 0 ? 'for' : 'or'}</span> <Wait for={wait} />
+            <span class="muted">{index === 0 ? 'waiting for' : 'or'}</span> <Wait for={wait} />
           </span>
           {wait.signal !== undefined && (
             <Act
@@ -78,7 +81,7 @@ function Body(entry: Entry) {
         <p class="row">
           {batch.counts && <BatchBar {...batch.counts} />}
           <a class="link" href={linkTo('jobs', { batch: batch.id })}>
-            Its jobs
+            View jobs
           </a>
         </p>
       )}

@@ -1,4 +1,7 @@
-/** With RATCHET_SHOTS=folder, each view is also photographed: light and dark, wide and narrow. */
+/**
+ * Tests the dashboard in Chromium. Set RATCHET_SHOTS to a folder to also save screenshots of each view, in both themes
+ * and both widths.
+ */
 import { join } from 'node:path';
 import { defineJob } from 'nestjs-ratchet';
 import { type Browser, type Locator, type Page } from 'playwright-core';
@@ -12,7 +15,7 @@ const NARROW = { width: 375, height: 900 };
 let shop: Awaited<ReturnType<typeof openShop>>;
 let browser: Browser;
 let page: Page;
-/** Errors of the script, violations of the CSP, alerts, and requests to anywhere else. */
+/** Collects script errors, CSP violations, alerts and requests to other URLs. Must be empty after each test. */
 let mishaps: string[];
 
 beforeAll(async () => {
@@ -36,7 +39,7 @@ async function signIn(username = 'ops', timezoneId = 'UTC'): Promise<void> {
     viewport: WIDE,
     reducedMotion: 'reduce',
   });
-  // On a loaded machine a shared answer is kept for up to 30 s, and so is the pause between two polls.
+  // On a busy machine, the server caches a result for up to 30 s, and the page waits up to 30 s between polls.
   page.setDefaultTimeout(70_000);
   mishaps = [];
   page.on('pageerror', (error) => mishaps.push(error.message));
@@ -71,7 +74,7 @@ async function shoot(name: string): Promise<void> {
   }
 }
 
-/** Name, address, and a text that is there when it has loaded. */
+/** Lists each view with its name, its URL fragment, and a string that appears once the view has loaded. */
 const views = () =>
   [
     ['jobs', 'jobs', 'report.export'],
@@ -82,14 +85,14 @@ const views = () =>
     ['lanes', 'lanes', '1 node'],
     ['limits', 'limits', 'stripe'],
     ['limit', 'limit?name=card.charge', 'onerror'],
-    ['waiting', `job?id=${shop.jobs.waiting.id}`, 'Waits for'],
+    ['waiting', `job?id=${shop.jobs.waiting.id}`, 'Waiting for'],
     ['nodes', 'nodes', 'standard bucket'],
     ['overview', '', 'Throughput'],
   ] as const;
 
 describe('the dashboard in a browser', () => {
   it.each([WIDE, NARROW])(
-    'fits every view into $width pixels, with texts as text and no secret',
+    'fits every view into $width pixels, escapes user data and hides secrets',
     async (viewport) => {
       await signIn();
       await page.setViewportSize(viewport);
@@ -113,7 +116,7 @@ describe('the dashboard in a browser', () => {
     },
   );
 
-  it('shows no buttons to somebody who may only read', async () => {
+  it('shows no action buttons to a read-only user', async () => {
     await signIn('support');
     for (const [, place, text] of views()) {
       await go(place);
@@ -123,7 +126,7 @@ describe('the dashboard in a browser', () => {
     }
   });
 
-  it('keeps filters and pages in the address, and says what is wrong with one', async () => {
+  it('keeps the filter and the page in the URL, and shows an error for an invalid filter', async () => {
     await signIn();
     await page.goto(`${shop.url}/#/lanes`);
     await row('onerror').getByRole('link').click();
@@ -137,7 +140,7 @@ describe('the dashboard in a browser', () => {
     await page.goBack();
     await sees(newest);
     await link('canceled').click();
-    await sees('No job matches');
+    await sees('No matching jobs');
     await shoot('empty');
     await page.getByLabel('Priority').fill('hihg');
     await button('Search').click();
@@ -151,10 +154,10 @@ describe('the dashboard in a browser', () => {
     await go('jobs?tag=oldest');
     await row('newsletter').waitFor();
     await go('job?id=nonsense');
-    await sees('No such job');
+    await sees('Job not found');
   });
 
-  it('redrives one error by keyboard alone, and logs who did', async () => {
+  it('redrives an error group using only the keyboard, and logs the user who did it', async () => {
     const tabTo = async (text: string) => {
       await until(async () => {
         await page.keyboard.press('Tab');
@@ -183,12 +186,12 @@ describe('the dashboard in a browser', () => {
     await sees('ops', row('Redrove 200 jobs'));
   });
 
-  it('acts on a job, on those that are picked, and on no others', async () => {
+  it('runs actions on a single job and on the selected jobs, without changing other jobs', async () => {
     await signIn();
     await go(`job?id=${shop.jobs.delayed.id}`);
     await confirm(button('Pause'), 'Would pause');
     await confirm(button('Resume'), 'Would resume');
-    await confirm(button('Run now'), 'due now');
+    await confirm(button('Run now'), 'sets the due time to now');
     await sees('succeeded', page.locator('h1'));
     await go('jobs?lane=mail&status=pending');
     for (const index of [0, 2]) await page.getByRole('checkbox').nth(index).check();
@@ -197,7 +200,7 @@ describe('the dashboard in a browser', () => {
     expect(await shop.scheduler.count({ status: 'canceled' })).toBe(2);
   });
 
-  it('reads a typed time in the zone that it shows, and cancels only the jobs since then', async () => {
+  it('reads a typed time in the time zone of the browser, and cancels only the jobs created since then', async () => {
     const enqueueAt = async (createdAt: string) => {
       const { id } = await shop.scheduler.enqueue(defineJob('reminder'), undefined, {
         delay: '3h',
@@ -212,7 +215,7 @@ describe('the dashboard in a browser', () => {
     await go(`job?id=${after}`);
     await sees('Jul 1, 2026, 14:30:00');
 
-    // The offset is that of the typed day, in summer and in winter.
+    // The page must use the UTC offset of the typed date, which differs between summer and winter.
     await go('jobs?tag=zone&createdFrom=2026-01-15');
     await sees(/^2 jobs$/);
     expect(await page.getByLabel('Created since').inputValue()).toBe('2026-01-15T00:00-05:00');
@@ -235,14 +238,14 @@ describe('the dashboard in a browser', () => {
     await sees('created from Jul 1, 2026, 14:00:00 EDT');
   });
 
-  it('acts on schedules, lanes and nodes, and sees a node leave', async () => {
+  it('runs actions on schedules, lanes and nodes, and shows a stopped node as gone', async () => {
     await signIn();
     await go('schedules');
     await confirm(button('Pause', row('onerror')), 'Would pause schedule');
     await sees('paused', row('onerror'));
     await confirm(button('Run now', row('yearly')), 'Would trigger');
     await link('yearly-statement').click();
-    await sees('succeeded', row('a trigger'));
+    await sees('succeeded', row('manual trigger'));
     await go('lanes');
     await confirm(button('Pause', row('reports')), 'Would pause lane');
     await sees('paused', row('reports'));
@@ -260,7 +263,7 @@ describe('the dashboard in a browser', () => {
     await shoot('activity');
   });
 
-  /** Only the first findings are unfolded, and how many there are depends on what the shop has just done. */
+  /** Follows the link of a finding. Earlier tests change the list, so the finding may be in its collapsed part. */
   async function show(code: string): Promise<void> {
     const finding = page.locator('.finding', { hasText: code });
     await finding.waitFor({ state: 'attached' });
@@ -268,7 +271,7 @@ describe('the dashboard in a browser', () => {
     await finding.getByText('Show', { exact: true }).click();
   }
 
-  it('leads from a waiting job to its limit, and steers that', async () => {
+  it('links from a waiting job to its limit, and can hold, set, pause, clear and resume a limit', async () => {
     const { charging, waiting } = shop.jobs;
     const dialog = () => page.getByRole('dialog');
     await signIn();
@@ -281,7 +284,7 @@ describe('the dashboard in a browser', () => {
     for (const name of ['Run now', 'Pause', 'Cancel']) await button(name).waitFor();
     await page.getByLabel('Details').getByRole('link', { name: 'onerror' }).click();
     await button('Hold', row('onerror')).click();
-    await page.getByLabel('For how long').fill('2 hours');
+    await page.getByLabel('Duration').fill('2 hours');
     await sees('for 2h', dialog());
     await button('Hold limit').click();
     await sees(/^held$/, row('onerror'));
@@ -294,13 +297,13 @@ describe('the dashboard in a browser', () => {
     await link('Limits').click();
     await button('Set', row('stripe')).click();
     await page.getByLabel('Rate').fill('100');
-    await sees('like 100/1m', dialog());
+    await sees('such as 100/1m', dialog());
     expect(await button('Set limit').isDisabled()).toBe(true);
     await page.getByLabel('Rate').fill('100 / min');
     await sees('Would set limit "stripe" to rate 100/1m', dialog());
     await shoot('set-limit');
     await button('Set limit').click();
-    await sees('The code says concurrency 20 and rate 25/1s', row('stripe'));
+    await sees('Declared in code: concurrency 20 and rate 25/1s', row('stripe'));
     await confirm(button('Pause', row('stripe')), 'Would pause limit');
     await sees('paused', row('stripe'));
     await shoot('limits-changed');
@@ -314,7 +317,7 @@ describe('the dashboard in a browser', () => {
     await sees('ops', row('Set limit "stripe"'));
   });
 
-  it('leads from a finding to what mends it', async () => {
+  it('links from a finding to the view in which the problem can be fixed', async () => {
     await shop.scheduler.enqueueNamed('retired');
     await shop.database.query(
       `update ratchet.schedule set fault = 'no such zone', next_at = null where id = 'yearly-statement'`,
@@ -329,12 +332,12 @@ describe('the dashboard in a browser', () => {
     await sees('active', row('yearly'));
   });
 
-  it('follows the steps of a job, sends its signal, and sees it undone', async () => {
+  it('shows the steps of a job, sends the signal that the job waits for, and shows the undo after a cancel', async () => {
     const { id } = await shop.scheduler.enqueue(Fulfil, { order: 42 });
     const entry = (hasText: string) => page.locator('.timeline li', { hasText }).first();
     await signIn();
     await go('jobs?name=order.fulfil');
-    await sees('Waits for signal shipment.delivered · 42 or its timer', row('order.fulfil'));
+    await sees('Waiting for signal shipment.delivered · 42 or its timer', row('order.fulfil'));
     await link('order.fulfil').click();
     await sees('1 failed attempt', entry('check the address'));
     await sees('3 of 3 succeeded', entry('labels'));
@@ -343,30 +346,30 @@ describe('the dashboard in a browser', () => {
 
     await button('Send signal').click();
     await page.getByLabel('Payload (JSON)').fill('{ signedBy');
-    await sees('a text stands in double quotes', page.getByRole('dialog'));
+    await sees('put it in double quotes', page.getByRole('dialog'));
     await page.getByLabel('Payload (JSON)').fill('{ "signedBy": "Ann" }');
     await sees('Would send signal "shipment.delivered" for key "42"');
     await button('Send signal', page.getByRole('dialog')).click();
     await sees('{"signedBy":"Ann"}', entry('delivery'));
     await sees(HOSTILE, entry('review'));
-    await sees('Waits for');
+    await sees('Waiting for');
     expect(await page.locator('main').textContent()).not.toMatch(new RegExp(`${PASSWORD}|, 9999`));
     await page.setViewportSize(NARROW);
     await shoot('steps');
     expect(await page.evaluate('document.documentElement.scrollWidth')).toBe(NARROW.width);
     await page.setViewportSize(WIDE);
 
-    await confirm(button('Cancel'), 'Its steps are undone first');
+    await confirm(button('Cancel'), 'steps will be undone first');
     await sees('succeeded', entry('compensation'));
     await sees('undone', page.locator('.timeline .step-entry .badge.violet'));
     await sees('undone', row('#'));
     await shoot('steps-undone');
-    await link('Its jobs').click();
+    await link('View jobs').click();
     await sees(id, page.getByRole('region', { name: 'Batch' }));
     await sees('3 jobs');
   });
 
-  it('asks nothing while hidden or frozen, gets over a lost connection, and remembers dark mode', async () => {
+  it('does not poll while hidden or frozen, reports a lost connection, and remembers dark mode', async () => {
     const hide = (value: boolean) =>
       page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${value}, configurable: true });
         document.dispatchEvent(new Event('visibilitychange'))`);

@@ -1,4 +1,7 @@
-/** What the journeys look at: 100 000 jobs in every status, with hostile texts, behind a proxy that strips a prefix. */
+/**
+ * The app that the browser tests run against. It has 100 000 jobs across all statuses, some with HTML and control
+ * characters in their data, and is served through a proxy that strips a path prefix.
+ */
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import { type AddressInfo } from 'node:net';
