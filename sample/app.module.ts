@@ -29,14 +29,16 @@ export class AppModule {
           dataSource: 'default',
           schema: ENGINE_SCHEMA,
           coordinator: coordinatorByUrl(),
-          // A fixed id: what this process was doing when it was killed comes back as soon as it starts again.
+          // With a fixed node id, the jobs that were running when this process was killed run again right after a
+          // restart.
           nodeId: 'sample',
           concurrency: 5,
-          // For the dashboard.
+          // Store the log lines of jobs, so that the dashboard can show them.
           keepLogs: true,
-          // You are invited to kill it. A job that is running each time would count as the culprit after the third.
+          // The sample invites you to kill it. With the default, a job that was running during several kills would fail
+          // permanently.
           maxCrashRedeliveries: 100,
-          // The table at the end is read from the history.
+          // Keep finished jobs for a long time, because the summary table is read from the history.
           retention: { history: '365d', executions: '365d', deadLetter: '365d' },
         }),
       ],

@@ -16,7 +16,7 @@ import { Summary } from './report/summary.js';
 import { Terminal } from './report/terminal.js';
 import { SampleOptions } from './sample-options.js';
 
-/** The whole app on a real database; only the engine waits for the test to say when. */
+/** Runs the whole app on a real database. Jobs run only when the test asks for it. */
 describe('the shop', () => {
   let database: TestDatabase;
   let folder: string;
@@ -43,7 +43,7 @@ describe('the shop', () => {
     await rm(folder, { recursive: true, force: true });
   });
 
-  it('invoices every order once, however often the file is imported', async () => {
+  it('invoices every order once, even if the file is imported several times', async () => {
     await open();
     const tester = RatchetTester.of(app);
     expect(await app.get(OrderImport).run()).toEqual({ orders: 60, created: 60 });

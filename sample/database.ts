@@ -3,15 +3,18 @@ import pg from 'pg';
 import { type SampleOptions } from './sample-options.js';
 import { ENGINE_SCHEMA, SHOP_SCHEMA } from './schemas.js';
 
-/** The database of this start. */
+/** The database that this run of the sample uses. */
 export interface SampleDatabase {
   readonly url: string;
-  /** Whose it is, for the first line that the sample prints. */
+  /** Describes the database in the first line that the sample prints. */
   readonly label: string;
   close(): Promise<void>;
 }
 
-/** The user's PostgreSQL when DATABASE_URL names one, else an embedded server. A server that a killed start left behind is taken over. */
+/**
+ * Connects to DATABASE_URL, or starts an embedded PostgreSQL if that variable is not set. An embedded server that is
+ * still running after the sample was killed is reused.
+ */
 export async function openDatabase(
   options: SampleOptions,
   own = process.env['DATABASE_URL'],
@@ -29,7 +32,10 @@ export async function openDatabase(
   };
 }
 
-/** Makes the shop's schema. The connection stays open: it holds the lock that keeps a second start out, until this process ends in whatever way. */
+/**
+ * Creates the shop's schema. The returned connection stays open, because it holds the lock that stops a second copy of
+ * the sample from starting. The lock is released when this process exits or is killed.
+ */
 async function prepare(url: string, options: SampleOptions): Promise<pg.Client> {
   const guard = new pg.Client({ connectionString: url, application_name: 'ratchet-sample' });
   await guard.connect();
@@ -41,7 +47,7 @@ async function prepare(url: string, options: SampleOptions): Promise<pg.Client> 
   return guard;
 }
 
-/** The lock belongs to a transaction: behind a pooler, that of a session would outlive this process. */
+/** Takes a transaction-level lock. Behind a connection pooler, a session-level lock would outlive this process. */
 async function beginAlone(guard: pg.Client): Promise<void> {
   await guard.query(
     'begin isolation level read committed; set local idle_in_transaction_session_timeout = 0',
@@ -51,6 +57,6 @@ async function beginAlone(guard: pg.Client): Promise<void> {
   );
   if (!rows[0]?.free) {
     await guard.end();
-    throw new Error('the sample is already running on this database');
+    throw new Error('The sample is already running on this database.');
   }
 }

@@ -11,12 +11,12 @@ import { OrderDay } from './orders/order-day.js';
 import { Summary } from './report/summary.js';
 import { readOptions, SampleOptions, USAGE } from './sample-options.js';
 
-/** One start of the sample, from the first line to the table. Returns the exit code. */
+/** Runs the sample once, up to the summary table. Returns the exit code. */
 async function main(options: SampleOptions): Promise<number> {
   const stop = new AbortController();
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => stop.abort());
 
-  // What jobs do is shown by the sample itself.
+  // Reduce Nest's logging, because the sample prints the progress of the jobs itself.
   Logger.overrideLogger(['fatal', 'error']);
   const database = await openDatabase(options);
   console.log(`Ratchet sample on ${database.label}, invoices in ${options.outputDir}`);
@@ -27,7 +27,7 @@ async function main(options: SampleOptions): Promise<number> {
       abortOnError: false,
     });
     try {
-      // This app has no HTTP server. One that has imports RatchetDashboardModule instead.
+      // This app has no HTTP server. An app with an HTTP server would import RatchetDashboardModule instead.
       const dashboard = await serveDashboard(app);
       return await openShop(app, dashboard.url, stop.signal).finally(() => dashboard.close());
     } finally {
@@ -44,20 +44,20 @@ async function openShop(app: INestApplicationContext, dashboard: string, stop: A
   console.log(`Dashboard: ${dashboard}`);
   console.log(
     stay
-      ? 'It stays open until Ctrl+C.\n'
-      : 'It closes with the sample. To keep it open: npm start -- --stay\n',
+      ? 'The dashboard stays open until Ctrl+C.\n'
+      : 'The dashboard closes when the sample ends. To keep it open: npm start -- --stay\n',
   );
   await app.get(OrderDay).run(stop);
   const { broker, state, detail } = app.get(RatchetMonitor).snapshot().coordinator;
   if (broker) console.log(`\nCoordinator ${state}: ${detail ?? broker}`);
   const isCutShort = stop.aborted;
-  if (isCutShort) console.log('\nStopping: invoices under way are finished first.');
-  // Drained before the table is read, so that it counts those too.
+  if (isCutShort) console.log('\nStopping. Invoices that are being built will be finished first.');
+  // Drain before the summary is read, so that the summary includes the jobs that are still running.
   if (isCutShort || !stay) await app.get(RatchetRuntime).drain();
   console.log(isCutShort ? '\nSo far:\n' : '\nWhat happened:\n');
   const complete = await app.get(Summary).print();
   if (isCutShort) {
-    console.log('\nnpm start goes on from here.');
+    console.log('\nRun npm start again to continue.');
   } else if (stay) {
     console.log(`\nThe shop keeps working until Ctrl+C. Watch it at ${dashboard}`);
     await stopped;

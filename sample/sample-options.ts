@@ -1,18 +1,18 @@
 import { isatty } from 'node:tty';
 import { parseArgs } from 'node:util';
 
-/** What the command line says. `npm start -- --help` prints it. */
+/** The sample's command-line options. `npm start -- --help` lists them. */
 export class SampleOptions {
   constructor(
-    /** Forget everything of earlier starts first. */
+    /** Delete the data of earlier runs before starting. */
     readonly reset: boolean,
-    /** How long the tax service takes to answer, in milliseconds: this is what makes the sample slow enough to be killed by hand. */
+    /** The tax service's response time in milliseconds. This delay gives you time to kill the sample while it runs. */
     readonly taxLatencyMs: number,
     /** Where the embedded PostgreSQL keeps its data. Not used with DATABASE_URL. */
     readonly dataDir: string,
     /** The CSV file to import. */
     readonly ordersFile: string,
-    /** Where the invoices go. */
+    /** The folder that the invoices are written to. */
     readonly outputDir: string,
     /** Keep the shop and its dashboard open until Ctrl+C. */
     readonly stay = false,
@@ -21,21 +21,21 @@ export class SampleOptions {
 
 export const USAGE = `
 npm start                  import the orders, build an invoice for each, show what happened
-npm start -- --reset       the same, from the beginning
+npm start -- --reset       delete the data of earlier runs first
 npm start -- --stay        keep working for the dashboard until Ctrl+C (the default in a terminal)
-npm start -- --once        end when the invoices are built (the default elsewhere)
-npm start -- --fast        without the pauses that make it slow enough to watch
+npm start -- --once        end when the invoices are built (the default without a terminal)
+npm start -- --fast        skip the delays that make the sample slow enough to watch
 npm start -- --orders FILE which orders to import (sample/data/orders.csv)
 npm start -- --data DIR    where the embedded PostgreSQL keeps its data (.ratchet/sample)
 npm start -- --output DIR  where the invoices go (sample/output)
 
-DATABASE_URL=postgres://… uses your PostgreSQL. The sample stays inside two schemas of its own:
+DATABASE_URL=postgres://… uses your PostgreSQL. The sample uses only its own two schemas:
 sample_shop and sample_ratchet.
 
 COORDINATOR_URL=redis://…, nats://… or amqp://… sends the wakeups through that broker.
 `;
 
-/** Undefined: the user asked for help. Throws on an unknown flag. */
+/** Parses the command line. Returns `undefined` if the user asked for help, and throws on an unknown flag. */
 export function readOptions(argv: readonly string[]): SampleOptions | undefined {
   const { values } = parseArgs({
     args: [...argv],

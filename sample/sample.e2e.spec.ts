@@ -17,7 +17,10 @@ import { compileFolder } from '../test/support/compile.mjs';
 import { until } from '../test/support/until.js';
 
 const ROOT = join(import.meta.dirname, '..');
-/** A copy of library and sample as users run them: compiled, the library found as a package. `dist` is left to the build. */
+/**
+ * The folder for the compiled sample, with the library installed as a package. The tests do not touch the build's
+ * `dist` folder.
+ */
 const STAGE = join(ROOT, '.ratchet', 'sample-e2e');
 
 function stage(): void {
@@ -30,12 +33,12 @@ function stage(): void {
 
 function newFolder(): string {
   const folder = mkdtempSync(join(tmpdir(), 'ratchet-sample-'));
-  // Run as root, the server becomes the user postgres, who must get in.
+  // When the tests run as root, PostgreSQL runs as the user postgres, who needs access to this folder.
   chmodSync(folder, 0o755);
   return folder;
 }
 
-/** A start of the sample, with its lines. */
+/** One run of the sample in a child process, with its output. */
 class Start {
   readonly lines: string[] = [];
   readonly ended: Promise<{ code: number | null; signal: NodeJS.Signals | null }>;
@@ -68,7 +71,7 @@ class Start {
     });
   }
 
-  /** The first line that matches. Rejects when the process ends without it. */
+  /** Waits for the first output line that matches. Rejects if the process exits without printing such a line. */
   async line(pattern: RegExp): Promise<string> {
     await Promise.race([
       new Promise<void>((found) => {
@@ -86,7 +89,7 @@ class Start {
     this.#child.kill(signal);
   }
 
-  /** A figure of the table. */
+  /** Returns a number from the summary table. */
   figure(label: string): number {
     const row = this.lines.findLast((line) => line.trim().startsWith(label));
     return Number(/([\d.]+)$/.exec(row ?? '')?.[1]);
@@ -99,7 +102,7 @@ describe('the sample, as users run it', () => {
   beforeAll(stage, 120_000);
   afterAll(() => rmSync(STAGE, { recursive: true, force: true }));
   afterEach(async () => {
-    // Takes the server over and stops it, whatever the test left behind.
+    // Attach to any PostgreSQL server that the test left running, and stop it.
     const last = new Start(folder);
     await last.ended;
     rmSync(folder, { recursive: true, force: true });
@@ -139,13 +142,13 @@ describe('the sample, as users run it', () => {
     expect(third.figure('succeeded')).toBe(60);
     expect(third.figure('invoice files')).toBe(60);
     expect(third.figure('redriven')).toBe(1);
-    expect(third.figure('failed for good')).toBe(1);
+    expect(third.figure('failed permanently')).toBe(1);
     expect(third.figure('failed and retried')).toBeGreaterThan(0);
-    // What was claimed ahead comes back from a kill uncharged. A row without any is not printed.
-    const killed = (third.figure('cut off by a kill') || 0) + (third.figure('given back') || 0);
+    // Jobs that were claimed but not started are released after a kill. Both rows are printed only if they are above 0.
+    const killed = (third.figure('interrupted by a kill') || 0) + (third.figure('released') || 0);
     expect(killed).toBeGreaterThan(0);
     expect(third.figure('invoiced, EUR').toFixed(2)).toBe(total());
-    const parts = ['succeeded', 'failed and retried', 'failed for good'];
+    const parts = ['succeeded', 'failed and retried', 'failed permanently'];
     expect(third.figure('executions')).toBe(parts.reduce((sum, part) => sum + third.figure(part), killed));
 
     const fourth = new Start(folder);
@@ -154,14 +157,14 @@ describe('the sample, as users run it', () => {
     expect(fourth.figure('executions')).toBe(third.figure('executions'));
   }, 120_000);
 
-  it('finishes what is under way when it is interrupted, and goes on at the next start', async () => {
+  it('finishes its running jobs on SIGINT, and continues at the next start', async () => {
     folder = newFolder();
 
     const first = new Start(folder);
     await first.line(/ [1-9]\d* of 60 invoices/);
     first.kill('SIGINT');
     expect(await first.ended).toEqual({ code: 130, signal: null });
-    await first.line(/npm start goes on from here/);
+    await first.line(/npm start again to continue/);
     expect(existsSync(join(folder, 'postgres', 'postmaster.pid'))).toBe(false);
     const built = first.figure('invoice files');
     expect(first.figure('succeeded')).toBe(built);
@@ -169,7 +172,7 @@ describe('the sample, as users run it', () => {
     const second = new Start(folder);
     expect(await second.ended).toEqual({ code: 0, signal: null });
     expect(second.figure('succeeded')).toBe(60);
-    expect(second.lines.join('\n')).not.toContain('cut off by a kill');
+    expect(second.lines.join('\n')).not.toContain('interrupted by a kill');
 
     const third = new Start(folder, '--reset', '--stay');
     const dashboard = (await third.line(/^Dashboard: /)).split(' ')[1]!;

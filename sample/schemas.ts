@@ -1,3 +1,3 @@
-/** Where the sample keeps its things, so that it can be pointed at any database and leaves no trace elsewhere. */
+/** The only schemas that the sample writes to, so that you can run it on any database without affecting other data. */
 export const SHOP_SCHEMA = 'sample_shop';
 export const ENGINE_SCHEMA = 'sample_ratchet';

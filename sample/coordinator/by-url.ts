@@ -3,9 +3,12 @@ import { AmqpCoordinator } from 'nestjs-ratchet/amqp';
 import { NatsCoordinator } from 'nestjs-ratchet/nats';
 import { RedisCoordinator } from 'nestjs-ratchet/redis';
 
-/** The option `coordinator` for the broker that COORDINATOR_URL names. Without one, PostgreSQL carries the wakeups. */
+/**
+ * Returns the `coordinator` option for the broker in COORDINATOR_URL. If the variable is not set, wakeups go through
+ * PostgreSQL.
+ */
 export function coordinatorByUrl(url = process.env['COORDINATOR_URL']): RatchetModuleOptions['coordinator'] {
-  // By a factory: Ratchet closes what it has made.
+  // Use a factory, because Ratchet then closes the coordinator at shutdown.
   return url?.trim() ? { useFactory: () => coordinatorOf(url.trim()) } : undefined;
 }
 
@@ -13,5 +16,5 @@ function coordinatorOf(url: string): ClusterCoordinator {
   if (/^rediss?:/i.test(url)) return new RedisCoordinator(url);
   if (/^(nats|tls):/i.test(url)) return new NatsCoordinator(url);
   if (/^amqps?:/i.test(url)) return new AmqpCoordinator(url);
-  throw new Error('COORDINATOR_URL must begin with redis://, nats:// or amqp://');
+  throw new Error('COORDINATOR_URL must start with redis://, nats:// or amqp://');
 }

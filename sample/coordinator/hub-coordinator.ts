@@ -5,8 +5,8 @@ import { linesOf } from './lines-of.js';
 const RETRY_MS = 200;
 
 /**
- * Carries wakeups through a {@link Hub}: what a coordinator of your own takes. `BroadcastCoordinator` does the rest: it gathers,
- * checks, tries again, and keeps a process from hearing itself.
+ * An example of a custom coordinator, which sends wakeups through a {@link Hub}. The base class `BroadcastCoordinator`
+ * batches and validates messages, retries, and ignores a process's own messages.
  */
 export class HubCoordinator extends BroadcastCoordinator {
   #socket: Socket | undefined;
@@ -27,9 +27,9 @@ export class HubCoordinator extends BroadcastCoordinator {
 
   protected override async broadcast(texts: readonly string[]): Promise<void> {
     const socket = this.#open();
-    // A write that fails rejects, and the messages are sent again.
+    // Reject if the write fails, so that the base class sends the messages again.
     await new Promise<void>((resolve, reject) => {
-      const fail = (): void => reject(new Error('the hub is away'));
+      const fail = (): void => reject(new Error('The hub is unreachable.'));
       socket.once('close', fail);
       socket.write(texts.map((text) => `${text}\n`).join(''), (error) => {
         socket.off('close', fail);
@@ -45,7 +45,7 @@ export class HubCoordinator extends BroadcastCoordinator {
     this.#state = 'none';
     return new Promise((resolve) => {
       if (!socket) resolve();
-      // What was written last still goes out.
+      // Close the socket gracefully, so that the last messages are still sent.
       else socket.once('close', () => resolve()).destroySoon();
     });
   }

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { createServer, type AddressInfo, type Server, type Socket } from 'node:net';
 import { linesOf } from './lines-of.js';
 
-/** Passes each line that one connection sends on to all the others. It keeps nothing. */
+/** A tiny message broker. It forwards each line from one connection to all other connections, and stores nothing. */
 export class Hub {
   readonly #sockets = new Set<Socket>();
   readonly #server: Server;
@@ -11,7 +11,7 @@ export class Hub {
     this.#server = createServer((socket) => this.#welcome(socket));
   }
 
-  /** @returns the port: the given one, or a free one for 0. */
+  /** Starts listening and returns the port. Pass 0 to get a free port. */
   async listen(port = 0): Promise<number> {
     this.#server.listen(port, '127.0.0.1');
     await once(this.#server, 'listening');

@@ -1,4 +1,7 @@
-/** A customer, her welcome job and her monthly report exist together or not at all. */
+/**
+ * Creates a customer, a welcome job and a monthly report schedule in one transaction, so that all or none of them
+ * exist.
+ */
 import { Inject, Injectable } from '@nestjs/common';
 import { eq, sql } from 'drizzle-orm';
 import {
@@ -39,14 +42,17 @@ export class Customers {
     });
   }
 
-  /** Fails once on purpose. The credit is given once all the same: it is committed with the job's success. */
+  /**
+   * Fails once on purpose. The customer is still credited only once, because the credit is committed together with the
+   * job's success.
+   */
   @Job(Welcome, { transactional: true })
   async welcome({ name }: PayloadOf<typeof Welcome>, ctx: JobTransactionContext<Tx>): Promise<void> {
     await ctx.transaction
       .update(customers)
       .set({ credit: sql`${customers.credit} + 10` })
       .where(eq(customers.name, name));
-    if (ctx.failures === 0) throw new Error('a hiccup after the write');
+    if (ctx.failures === 0) throw new Error('a simulated failure after the write');
   }
 
   @Job(Report)

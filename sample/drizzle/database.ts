@@ -1,4 +1,4 @@
-/** The app's own table, and its Drizzle database as a provider. */
+/** Defines the app's own table, and a provider for the Drizzle database. */
 import { type NodePgDatabase } from 'drizzle-orm/node-postgres';
 import { integer, pgSchema, text } from 'drizzle-orm/pg-core';
 
@@ -15,7 +15,7 @@ export const customers = pgSchema(APP_SCHEMA).table('customer', {
   credit: integer().notNull().default(0),
 });
 
-/** Each start begins anew. An app would use drizzle-kit. */
+/** Recreates the tables on each run. A real app would use drizzle-kit migrations. */
 export async function resetTables(db: Db): Promise<void> {
   await db.execute(`
     drop schema if exists ${APP_SCHEMA}, ${ENGINE_SCHEMA} cascade;

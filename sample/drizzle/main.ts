@@ -1,4 +1,7 @@
-/** `npm run sample:drizzle`: an app without TypeORM, on DATABASE_URL or else on an embedded PostgreSQL. */
+/**
+ * The entry point of `npm run sample:drizzle`, an app without TypeORM. It uses DATABASE_URL, or else an embedded
+ * PostgreSQL.
+ */
 import 'reflect-metadata';
 import { startEmbeddedPostgres } from 'nestjs-ratchet/embedded';
 import { tellStory } from './story.js';

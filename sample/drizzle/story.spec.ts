@@ -2,7 +2,7 @@ import { expect, it } from '@jest/globals';
 import { createTestDatabase } from '../../test/support/database.js';
 import { tellStory } from './story.js';
 
-it('the sample on Drizzle keeps one customer with her schedule, and credits her once', async () => {
+it('the Drizzle sample rolls back the failed sign-up, and credits the other customer once', async () => {
   const database = await createTestDatabase();
   const lines: string[] = [];
   await tellStory(database.url, (line) => lines.push(line)).finally(() => database.drop());

@@ -1,4 +1,6 @@
-/** Boots the app, signs up two customers of whom one fails, and tells what is left. */
+/**
+ * Starts the app, signs up two customers, and prints what was saved. One of the two sign-ups fails and is rolled back.
+ */
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { drizzle } from 'drizzle-orm/node-postgres';

@@ -4,19 +4,22 @@ import { join } from 'node:path';
 import { Injectable, type OnModuleInit } from '@nestjs/common';
 import { SampleOptions } from '../sample-options.js';
 
-/** The folder of invoices. */
+/** Manages the folder that the invoices are written to. */
 @Injectable()
 export class InvoiceFiles implements OnModuleInit {
   constructor(private readonly options: SampleOptions) {}
 
-  /** Makes the folder, and clears away the drafts that a killed start left. */
+  /** Creates the folder, and deletes any half-written files that a killed run left behind. */
   async onModuleInit(): Promise<void> {
     await mkdir(this.options.outputDir, { recursive: true });
     const drafts = (await readdir(this.options.outputDir)).filter((name) => name.startsWith('.INV-'));
     await Promise.all(drafts.map((name) => rm(join(this.options.outputDir, name), { force: true })));
   }
 
-  /** Writes a file so that a reader sees the whole of it or none, whenever the process is killed. Returns its name. */
+  /**
+   * Writes a file atomically, so that a reader never sees a partial file, even if the process is killed. Returns the
+   * file's name.
+   */
   async write(name: string, content: string): Promise<string> {
     const draft = join(this.options.outputDir, `.${name}.${randomUUID()}`);
     try {
@@ -35,7 +38,7 @@ export class InvoiceFiles implements OnModuleInit {
     return name;
   }
 
-  /** Names of the invoices that are there. */
+  /** Returns the file names of the existing invoices. */
   async list(): Promise<string[]> {
     return (await readdir(this.options.outputDir)).filter((name) => name.startsWith('INV-'));
   }

@@ -9,7 +9,7 @@ import { InvoiceHandler } from './invoice.handler.js';
 import { BuildInvoice } from './invoice.jobs.js';
 import { TaxService } from './tax-service.js';
 
-/** No database and no waiting: `nestjs-ratchet/testing` runs the job when the test says so. */
+/** These tests need no database and no real waiting, because `nestjs-ratchet/testing` runs the job on demand. */
 describe('the job that builds an invoice', () => {
   const order = Object.assign(new Order(), {
     number: 'A-1',
@@ -56,7 +56,7 @@ describe('the job that builds an invoice', () => {
 
   afterEach(() => app.close());
 
-  it('writes the file and returns name and total', async () => {
+  it('writes the invoice file, and returns the file name and the total', async () => {
     taxAnswers = [() => 23];
     await enqueue();
     expect(await tester.runNext(BuildInvoice)).toMatchObject({
@@ -66,7 +66,7 @@ describe('the job that builds an invoice', () => {
     expect(written.get('INV-A-1.txt')).toContain('Total EUR');
   });
 
-  it('is tried again when the tax service is down, after its backoff', async () => {
+  it('is retried after its backoff when the tax service is down', async () => {
     taxAnswers = [down, () => 23];
     await enqueue();
     expect(await tester.runNext()).toMatchObject({ outcome: 'retried', execution: 1 });
@@ -74,7 +74,7 @@ describe('the job that builds an invoice', () => {
     expect(await tester.runNext()).toMatchObject({ outcome: 'succeeded', execution: 2 });
   });
 
-  it('goes to the dead letter when it stays down', async () => {
+  it('goes to the dead letter when the tax service stays down', async () => {
     taxAnswers = [];
     const id = await enqueue();
     const ran = await tester.drain({ within: '1h' });
@@ -82,7 +82,7 @@ describe('the job that builds an invoice', () => {
     expect(await app.get(JobScheduler).get(id)).toMatchObject({ status: 'failed', failures: 9 });
   });
 
-  it('does not retry what nobody can read, and works when it is mended and redriven', async () => {
+  it('is not retried for an invalid order, and succeeds after the order is fixed and the job is redriven', async () => {
     taxAnswers = [() => 23];
     const changes = { items: 'two x Digital scale @ 34.90' };
     const id = await enqueue(changes);

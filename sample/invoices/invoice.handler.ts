@@ -19,8 +19,8 @@ export class InvoiceHandler {
   ) {}
 
   /**
-   * May run twice for one order (a kill after the file was written, before that was recorded), so it is written to do no
-   * harm then: the same order gives the same file.
+   * This handler can run twice for one order, if the process is killed after the file is written but before the success
+   * is recorded. That is safe, because the same order always produces the same file.
    */
   @Job(BuildInvoice)
   async build({ orderNumber }: PayloadOf<typeof BuildInvoice>, ctx: JobContext): Promise<BuiltInvoice> {
@@ -34,7 +34,10 @@ export class InvoiceHandler {
   }
 }
 
-/** Text that nobody can read today will not be readable in a second: straight to the dead letter, no retries. */
+/**
+ * Parses the order's items. A retry cannot fix invalid data, so a parse error sends the job straight to the dead
+ * letter.
+ */
 function readItems(order: Order): OrderItem[] {
   try {
     return parseItems(order.items);

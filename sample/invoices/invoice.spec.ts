@@ -24,7 +24,7 @@ describe('an invoice', () => {
     expect(invoice).toMatchObject({ number: 'INV-A-1', netCents: 5710, taxCents: 1313, totalCents: 7023 });
   });
 
-  it('is text that a customer can read', () => {
+  it('is formatted as readable text', () => {
     expect(renderInvoice(invoice)).toBe(
       [
         'INVOICE INV-A-1',

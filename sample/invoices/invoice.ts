@@ -11,7 +11,10 @@ export interface Invoice {
   readonly totalCents: number;
 }
 
-/** Depends on nothing but the order and the rate: building an invoice twice gives the same invoice. */
+/**
+ * Builds an invoice. The result depends only on the order and the tax rate, so building it twice gives the same
+ * invoice.
+ */
 export function invoiceFor(order: Order, items: readonly OrderItem[], taxPercent: number): Invoice {
   const netCents = items.reduce((sum, item) => sum + item.quantity * item.unitCents, 0);
   const taxCents = Math.round((netCents * taxPercent) / 100);
@@ -47,7 +50,7 @@ export function renderInvoice(invoice: Invoice): string {
   ].join('\n');
 }
 
-/** `1234.50` of 123450 cents. */
+/** Formats cents as euros: 123450 becomes `1234.50`. */
 export function euro(cents: number): string {
   return (cents / 100).toFixed(2);
 }

@@ -14,14 +14,17 @@ const PERCENT: Record<string, number> = {
   PT: 23,
 };
 
-/** Stands for somebody else's service: slow, and every fifth request fails. */
+/** Simulates a third-party service that is slow and fails on every fifth request. */
 @Injectable()
 export class TaxService {
   #requests = 0;
 
   constructor(private readonly options: SampleOptions) {}
 
-  /** Percent. Rejects when the service is down, and when `signal` is aborted (timeout, cancel, shutdown). */
+  /**
+   * Returns the tax rate in percent. Rejects if the service is down, or if `signal` is aborted by a timeout, a cancel
+   * or a shutdown.
+   */
   async rateOf(country: string, signal: AbortSignal): Promise<number> {
     this.#requests += 1;
     const down = this.#requests % 5 === 0;

@@ -1,6 +1,6 @@
 import { type BucketInfo } from 'nestjs-ratchet';
 
-/** One look at the buckets, as rows of a table. */
+/** Formats the buckets as the lines of a table. */
 export function bucketTable(buckets: readonly BucketInfo[]): string[] {
   const rows = shown(buckets).map((bucket) => [
     bucket.lane,
@@ -14,7 +14,10 @@ export function bucketTable(buckets: readonly BucketInfo[]): string[] {
   return [HEAD, ...rows].map((row) => row.map((cell, place) => fit(cell, place)).join('  '));
 }
 
-/** Of the lanes of the sample: every node serves `default` as well, and has nothing to do there. */
+/**
+ * Returns the buckets to show, sorted. The `default` lane is left out: every node serves it, but this sample does not
+ * use it.
+ */
 export function shown(buckets: readonly BucketInfo[]): BucketInfo[] {
   return buckets
     .filter(({ lane }) => lane !== 'default')
@@ -27,7 +30,7 @@ export function shown(buckets: readonly BucketInfo[]): BucketInfo[] {
     );
 }
 
-/** `active`, or what the lane says of it. */
+/** Returns the bucket's status, or `paused` if the bucket is active but its lane is paused. */
 export function statusOf({ status, lanePaused }: BucketInfo): string {
   return status === 'active' && lanePaused ? 'paused' : status;
 }
@@ -40,7 +43,7 @@ function rank({ priority }: BucketInfo): number {
   return priority === undefined ? -1 : PRIORITIES.indexOf(priority);
 }
 
-/** Figures to the right. */
+/** Pads a cell to the width of its column. Numbers are aligned to the right. */
 function fit(cell: string, place: number): string {
   const width = WIDTHS[place] ?? 0;
   return place >= 4 ? cell.padStart(width) : cell.padEnd(width);

@@ -1,27 +1,27 @@
 import pg from 'pg';
 import { LANES_SCHEMA } from './lanes.module.js';
 
-/** What the database says of the jobs of one lane and priority. */
+/** Statistics for the jobs of one lane and priority, read from the database. */
 export interface EndedJobs {
   readonly lane: string;
   readonly priority: string;
   readonly jobs: number;
   readonly succeeded: number;
-  /** From the enqueue to the start of the first execution. */
+  /** The mean time from the enqueue to the start of the first execution. */
   readonly meanWaitMs: number;
 }
 
-/** What it says of all of them. */
+/** Statistics for all jobs of the sample. */
 export interface Proof {
   readonly groups: readonly EndedJobs[];
-  /** Ids, and ids that have a recorded success: equal when each job was recorded once. */
+  /** The number of distinct jobs. It equals `succeeded` if each job succeeded exactly once. */
   readonly jobs: number;
   readonly succeeded: number;
-  /** Executions whose process was killed in their midst: each was charged, and its job ran again. */
+  /** The number of executions whose process was killed. Each counted as a crash, and its job ran again. */
   readonly crashed: number;
 }
 
-/** Reads Ratchet's views. */
+/** Reads the statistics from Ratchet's SQL views. */
 export async function readProof(databaseUrl: string): Promise<Proof> {
   const client = new pg.Client({ connectionString: databaseUrl });
   await client.connect();
@@ -47,13 +47,16 @@ export async function readProof(databaseUrl: string): Promise<Proof> {
   }
 }
 
-/** Prints it, and says whether it proves what the sample is to show. */
+/**
+ * Prints the statistics. Returns true if each job succeeded once, the number of crashes is as expected, and urgent jobs
+ * waited less.
+ */
 export function printProof(
   { groups, jobs, succeeded, crashed }: Proof,
   expected: { enqueued: number; crashed: number },
 ): boolean {
   const { enqueued } = expected;
-  console.log('\nWhat the database says:\n');
+  console.log('\nResults from the database:\n');
   console.log('lane      priority    jobs  succeeded     mean wait');
   for (const { lane, priority, jobs, succeeded, meanWaitMs } of groups) {
     console.log(
@@ -67,26 +70,26 @@ export function printProof(
   const once = jobs === enqueued && succeeded === enqueued && groups.every((g) => g.succeeded === g.jobs);
   console.log(
     `\n${String(enqueued)} jobs enqueued, ${String(jobs)} in the database, ${String(succeeded)} successes recorded` +
-      `${once ? ': each once' : ': NOT each once'}.`,
+      `${once ? '. Each job succeeded exactly once' : '. ERROR: not every job succeeded exactly once'}.`,
   );
   const charged = crashed === expected.crashed;
   console.log(
-    `${String(crashed)} executions were cut off by the kill and charged; their jobs ran again elsewhere` +
-      `${charged ? '' : `: NOT the ${String(expected.crashed)} that had begun`}.`,
+    `${String(crashed)} executions were interrupted by the kill and counted as crashes. Their jobs ran on other nodes` +
+      `${charged ? '' : `. ERROR: expected ${String(expected.crashed)} crashes, one for each started job`}.`,
   );
   const urgent = ['mail', 'reports'].map((lane) => isUrgentFirst(groups, lane));
   return once && charged && urgent.every(Boolean);
 }
 
-/** In a lane: the most urgent jobs waited less than the least urgent ones. */
+/** Prints the wait times of a lane. Returns true if its most urgent jobs waited less than its least urgent jobs. */
 function isUrgentFirst(groups: readonly EndedJobs[], lane: string): boolean {
   const own = groups.filter((group) => group.lane === lane);
   const [first, last] = [own[0], own.at(-1)];
   if (!first || !last || first === last) return false;
   const holds = first.meanWaitMs < last.meanWaitMs;
   console.log(
-    `${lane}: ${first.priority} jobs waited ${msOf(first.meanWaitMs)}, ${last.priority} ones ` +
-      `${msOf(last.meanWaitMs)}${holds ? '' : ': NOT less'}.`,
+    `${lane}: ${first.priority} jobs waited ${msOf(first.meanWaitMs)}, ${last.priority} jobs waited ` +
+      `${msOf(last.meanWaitMs)}${holds ? '' : '. ERROR: the more urgent jobs did not wait less'}.`,
   );
   return holds;
 }

@@ -2,16 +2,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Injectable } from '@nestjs/common';
 import { defineJob, Job, JobContext, type PayloadOf } from 'nestjs-ratchet';
 
-/** Mail: many short jobs, some of them urgent. */
+/** The mail lane has many short jobs, some of which are urgent. */
 export const SendMail = defineJob<{ n: number }>('lanes.mail', { lane: 'mail' });
-/** Reports: fewer, longer. */
+/** The reports lane has fewer, longer jobs. */
 export const BuildReport = defineJob<{ n: number }>('lanes.report', { lane: 'reports' });
 
-/** Quick enough for a node to claim mail ahead of its free slots. Reports are not. */
+/** Mail jobs are short enough that a node claims them before it has a free slot. Report jobs are too long for that. */
 const MAIL_MS = 20;
 const REPORT_MS = 120;
 
-/** Stands for work that waits for something else, as most work does; it ends at once when its signal says so. */
+/** Simulates work that waits for I/O, as most jobs do. The work stops as soon as the job's signal is aborted. */
 @Injectable()
 export class LaneJobs {
   @Job(SendMail)

@@ -7,10 +7,10 @@ import { compileFolder } from '../../test/support/compile.mjs';
 import { createTestDatabase, type TestDatabase } from '../../test/support/database.js';
 
 const ROOT = join(import.meta.dirname, '..', '..');
-/** The library as a package, and the sample compiled, as users run them. */
+/** The folder for the compiled sample, with the library installed as a package, as users would run it. */
 const STAGE = join(ROOT, '.ratchet', 'sample-lanes-spec');
 
-/** Runs it to its end. */
+/** Runs the sample until it exits, and returns its exit code and output. */
 async function run(databaseUrl: string): Promise<{ code: number | null; lines: string[] }> {
   const lines: string[] = [];
   const child = spawn(process.execPath, [join(STAGE, 'sample', 'dist', 'lanes', 'main.js')], {
@@ -41,23 +41,23 @@ describe('the sample of lanes and priorities, as users run it', () => {
     rmSync(STAGE, { recursive: true, force: true });
   });
 
-  it('records each job once while a lane is paused, a node drained by hand and another killed; urgent ones wait less', async () => {
+  it('records one success per job and runs urgent jobs first, despite a lane pause, a drain and a kill', async () => {
     const { code, lines } = await run(database.url);
     const text = lines.join('\n');
     expect(text).toMatch(/PRIORITY_DISABLED: .*"lowest" of lane "mail"/);
     expect(text).toMatch(/node-1: active -> paused: mail\/critical, mail\/critical, mail\/high, /);
     expect(text).toMatch(/while it is paused: 0 mails sent, [1-9]\d* reports built/);
-    expect(text).toMatch(/node-2 has finished what ran, and its 7 buckets are gone/);
+    expect(text).toMatch(/node-2 has finished its running jobs, and its 7 buckets are gone/);
     expect(text).toMatch(/node-2: new -> active: .*reports\/all/);
+    expect(text).toMatch(/kill -9 node-3: it leaves 7 buckets with \d+ started jobs and [1-9]\d* jobs that/);
     expect(text).toMatch(
-      /kill -9 node-3: it leaves 7 buckets with \d+ jobs that had begun and [1-9]\d* that/,
+      /^(\d+) jobs enqueued, \1 in the database, \1 successes recorded\. Each job succeeded exactly once\.$/m,
     );
-    expect(text).toMatch(/^(\d+) jobs enqueued, \1 in the database, \1 successes recorded: each once\.$/m);
     expect(text).toMatch(
-      /^\d+ executions were cut off by the kill and charged; their jobs ran again elsewhere\.$/m,
+      /^\d+ executions were interrupted by the kill and counted as crashes\. Their jobs ran on other nodes\.$/m,
     );
-    expect(text).toMatch(/^mail: critical jobs waited \d+ ms, low ones \d+ ms\.$/m);
-    expect(text).toMatch(/^reports: critical jobs waited \d+ ms, lowest ones \d+ ms\.$/m);
+    expect(text).toMatch(/^mail: critical jobs waited \d+ ms, low jobs waited \d+ ms\.$/m);
+    expect(text).toMatch(/^reports: critical jobs waited \d+ ms, lowest jobs waited \d+ ms\.$/m);
     expect(code).toBe(0);
   }, 120_000);
 });

@@ -3,12 +3,14 @@ import { RatchetModule } from 'nestjs-ratchet';
 import { coordinatorByUrl } from '../coordinator/by-url.js';
 import { LaneJobs } from './lane.jobs.js';
 
-/** A schema of its own, dropped at each start. */
+/** The sample's own schema, which is dropped at the start of each run. */
 export const LANES_SCHEMA = 'sample_lanes';
 
 @Module({})
 export class LanesModule {
-  /** @param nodeId - undefined: this process runs nothing; it enqueues, looks and acts on the buckets. */
+  /**
+   * @param nodeId - If undefined, this process runs no jobs. It only enqueues jobs, and reads and controls the buckets.
+   */
   static for(databaseUrl: string, nodeId?: string): DynamicModule {
     return {
       module: LanesModule,
@@ -20,13 +22,15 @@ export class LanesModule {
           // All lanes of a node share these slots.
           concurrency: 8,
           lanes: {
-            // Buckets of their own for each priority: a crowd of low ones cannot take the slots of the critical ones. Those that are not
-            // named (high, low) have one each; lowest is switched off, and an enqueue of it is refused.
+            // Each priority gets its own buckets, so that many low-priority jobs cannot take the slots of critical
+            // jobs. The priorities that are not listed (high, low) get one bucket each. `lowest` is disabled, so
+            // enqueuing a job with that priority throws.
             mail: { buckets: { critical: 2, normal: 1, lowest: 0 } },
-            // One bucket for all priorities. Two slots are its own whatever the mail does, and it never has more than four.
+            // This lane has one bucket for all priorities. It uses at most four slots, and two slots are reserved for
+            // it.
             reports: { concurrency: 4, reserved: 2 },
           },
-          // Three seconds until the jobs of a killed process are taken back, so that nobody has to wait for it here.
+          // Rescue the jobs of a killed process after only three seconds, to keep the sample short.
           heartbeat: { interval: '1s', grace: '3s' },
           ...(nodeId === undefined ? { worker: false } : { nodeId }),
         }),

@@ -20,7 +20,7 @@ function bucket(change: Partial<BucketInfo>): BucketInfo {
   };
 }
 
-/** A view of what `list` says at each look, and all that it writes. */
+/** Creates a live view that polls `list`, and captures the view's output. */
 function viewOf(looks: readonly (readonly BucketInfo[])[], screen: Omit<ViewOutput, 'write'> = {}) {
   const written: string[] = [];
   let look = 0;
@@ -33,7 +33,7 @@ function viewOf(looks: readonly (readonly BucketInfo[])[], screen: Omit<ViewOutp
 }
 
 describe('the live view of the buckets', () => {
-  it('is painted over in place in a terminal, below the lines of the story', async () => {
+  it('redraws the table in place in a terminal, below the other output', async () => {
     const { view, written } = viewOf([[bucket({})], [bucket({ lanePaused: true, begun: 0 })]], {
       isTTY: true,
       columns: 80,
@@ -50,7 +50,7 @@ describe('the live view of the buckets', () => {
     expect([again, line, below]).toEqual([erased, 'a line\n', painted]);
   });
 
-  it('never paints what it could not paint over: lines that wrap, or more than the screen has', async () => {
+  it('cuts the table to the width and height of the terminal', async () => {
     const many = Array.from({ length: 30 }, (_, n) => bucket({ id: `b${n}` }));
     const { view, written } = viewOf([many], { isTTY: true, columns: 20, rows: 10 });
     await view.look();
@@ -59,7 +59,7 @@ describe('the live view of the buckets', () => {
     expect(Math.max(...lines.map((line) => line.length))).toBeLessThan(20);
   });
 
-  it('is lines elsewhere: what comes, changes and goes', async () => {
+  it('prints a line when buckets appear, change or disappear, if the output is not a terminal', async () => {
     const mine = bucket({ priority: 'high' });
     const { view, written } = viewOf([
       [mine],

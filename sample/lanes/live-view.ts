@@ -2,11 +2,11 @@ import { type BucketInfo, type JobScheduler, type RatchetBuckets } from 'nestjs-
 import { bucketTable, shown, statusOf } from './bucket-table.js';
 
 const EVERY_MS = 250;
-/** Without a terminal, where each look stays. */
+/** Without a terminal, output cannot be overwritten, so the job counts are printed only once in this many polls. */
 const FIGURES_EVERY = 8;
 const LANES = ['mail', 'reports'];
 
-/** What the view writes to. */
+/** The stream that the view writes to. */
 export type ViewOutput = Pick<NodeJS.WriteStream, 'write'> & {
   readonly isTTY?: boolean;
   readonly columns?: number;
@@ -20,8 +20,9 @@ export interface LiveViewParts {
 }
 
 /**
- * The buckets of the cluster, looked at four times a second. In a terminal a table below the lines of the story, painted over in place;
- * elsewhere (a pipe, a log) a line for the buckets of a node that come, go or change their status, and the figures every other second.
+ * Shows the cluster's buckets, polled four times a second. In a terminal, a table below the other output is redrawn in
+ * place. In a pipe or a log, a line is printed when buckets appear, disappear or change status, and the job counts are
+ * printed every two seconds.
  */
 export class LiveView {
   readonly #parts: LiveViewParts;
@@ -40,7 +41,7 @@ export class LiveView {
     this.#tick = setInterval(() => void this.look(), EVERY_MS);
   }
 
-  /** Leaves the last table where it is. */
+  /** Stops polling, and leaves the last table on the screen. */
   async stop(): Promise<void> {
     clearInterval(this.#tick);
     await this.look();
@@ -48,13 +49,13 @@ export class LiveView {
     this.#table = [];
   }
 
-  /** One look; never two at a time. A look that the database refuses is left out. */
+  /** Polls once, after any earlier poll has finished. A poll that fails is skipped. */
   look(): Promise<void> {
     this.#looking = this.#looking.then(() => this.#look()).catch(() => undefined);
     return this.#looking;
   }
 
-  /** A line of the story, above the table. */
+  /** Prints a line above the table. */
   say(line: string): void {
     this.#erase();
     this.#parts.out.write(`${line}\n`);
@@ -99,7 +100,10 @@ export class LiveView {
     this.#painted = 0;
   }
 
-  /** No line may wrap, and the first one must not leave the screen: neither could be painted over. */
+  /**
+   * Draws the table, cut to the size of the terminal. Lines that wrap or scroll off the screen could not be erased
+   * later.
+   */
   #paint(): void {
     const { out } = this.#parts;
     if (!out.isTTY || this.#table.length === 0) return;

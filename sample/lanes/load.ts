@@ -2,12 +2,12 @@ import { type INestApplicationContext } from '@nestjs/common';
 import { type JobPriority, JobScheduler } from 'nestjs-ratchet';
 import { BuildReport, SendMail } from './lane.jobs.js';
 
-/** Of ten jobs. */
+/** The priorities of every ten mail jobs. */
 const MAIL: readonly JobPriority[] = mix({ critical: 1, high: 2, normal: 3, low: 4 });
 const REPORTS: readonly JobPriority[] = mix({ critical: 1, high: 1, normal: 2, low: 3, lowest: 3 });
 const EVERY_MS = 250;
 
-/** Jobs of both lanes and of all priorities: a backlog, then some more four times a second. */
+/** Enqueues jobs of all priorities in both lanes: first a backlog, and then a few more jobs four times a second. */
 export class Load {
   readonly #scheduler: JobScheduler;
   #enqueued = 0;
@@ -18,7 +18,7 @@ export class Load {
     this.#scheduler = app.get(JobScheduler);
   }
 
-  /** Jobs so far. */
+  /** The number of jobs enqueued so far. */
   get enqueued(): number {
     return this.#enqueued;
   }
@@ -27,7 +27,7 @@ export class Load {
     await this.#enqueue(300, 60);
   }
 
-  /** More mail than the nodes can start at once. */
+  /** Enqueues more mail than the nodes can start at once. */
   async rush(): Promise<void> {
     await this.#enqueue(1_500, 10);
   }
@@ -38,17 +38,17 @@ export class Load {
     }, EVERY_MS);
   }
 
-  /** Resolves when nothing more is on its way. Rejects when some could not be enqueued. */
+  /** Stops enqueuing, and waits for the enqueues in progress. Rejects if an enqueue failed. */
   async stop(): Promise<void> {
     clearInterval(this.#tick);
     await this.#feeding;
   }
 
-  /** What comes of mail in a priority that every node has switched off. */
+  /** Tries to enqueue mail with a priority that every node has disabled, and returns the resulting error message. */
   async refusal(): Promise<string> {
     try {
       await this.#scheduler.enqueue(SendMail, { n: 0 }, { priority: 'lowest' });
-      return 'nothing: it was enqueued';
+      return 'no error: the job was enqueued';
     } catch (error) {
       return error instanceof Error ? error.message : String(error);
     }

@@ -12,7 +12,10 @@ import { Load } from './load.js';
 import { NodeProcess } from './node-process.js';
 import { PATIENCE_MS, Story } from './story.js';
 
-/** Three processes, two lanes, jobs of all priorities; people pause, drain and kill. It takes about twenty seconds. */
+/**
+ * This sample runs jobs of all priorities on three processes and two lanes. Meanwhile it pauses a lane, drains a node
+ * and kills another node. It takes about twenty seconds.
+ */
 const NODES = ['node-1', 'node-2', 'node-3'];
 
 Logger.overrideLogger(['fatal', 'error']);
@@ -42,28 +45,31 @@ async function run(databaseUrl: string): Promise<boolean> {
   }
 }
 
-/** Returns when all jobs have ended: how many there were, and how many executions the kill has cut off. */
+/**
+ * Runs the scenario until all jobs have ended. Returns the number of jobs, and the number of executions that the kill
+ * interrupted.
+ */
 async function underLoad(
   app: INestApplicationContext,
   nodes: readonly NodeProcess[],
 ): Promise<{ enqueued: number; crashed: number }> {
   const [buckets, scheduler] = [app.get(RatchetBuckets), app.get(JobScheduler)];
   console.log(`${NODES.join(', ')}: three processes with eight slots each, lanes "mail" and "reports".`);
-  console.log('Each serves the default lane too; nothing uses it here, and it is not shown.\n');
+  console.log('Each process also serves the default lane, which is unused and not shown here.\n');
   await Promise.all(nodes.map(({ ready }) => ready));
   const load = new Load(app);
   const view = new LiveView({ buckets, scheduler, out: process.stdout });
   view.start();
   try {
-    view.say(`mail of priority lowest is refused:\n  ${await load.refusal()}`);
+    view.say(`mail with priority "lowest" is rejected:\n  ${await load.refusal()}`);
     await load.backlog();
     load.start();
     const crashed = await new Story({ buckets, scheduler, view, nodes, load }).tell();
     await load.stop();
-    view.say('no more jobs; those that wait are finished');
+    view.say('no more new jobs: waiting for the remaining jobs to finish');
     for (const lastMs = performance.now() + PATIENCE_MS; ;) {
       if ((await scheduler.count({ status: ['pending', 'running'] })) === 0) break;
-      if (performance.now() > lastMs) throw new Error('waited in vain: all jobs have ended');
+      if (performance.now() > lastMs) throw new Error('Timed out while waiting for all jobs to end.');
       await sleep(100);
     }
     return { enqueued: load.enqueued, crashed };

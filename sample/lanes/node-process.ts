@@ -1,11 +1,11 @@
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 
-/** A process that runs {@link file://./node.ts}. */
+/** A child process that runs {@link file://./node.ts}. */
 export class NodeProcess {
-  /** Why it ended: an exit code or a signal. */
+  /** Resolves with the exit code or signal when the process exits. */
   readonly ended: Promise<number | NodeJS.Signals | null>;
-  /** It serves its lanes. Rejects when it ends before. */
+  /** Resolves when the node is serving its lanes. Rejects if the process exits before that. */
   readonly ready: Promise<void>;
   readonly #child: ChildProcess;
 
@@ -19,11 +19,11 @@ export class NodeProcess {
     });
     this.ready = new Promise((resolve, reject) => {
       this.#child.once('message', () => resolve());
-      void this.ended.then((why) => reject(new Error(`${nodeId} ended by itself: ${String(why)}`)));
+      void this.ended.then((why) => reject(new Error(`${nodeId} exited unexpectedly: ${String(why)}`)));
     });
   }
 
-  /** As a crash does it. */
+  /** Kills the process without a graceful shutdown, to simulate a crash. */
   kill(): void {
     this.#child.kill('SIGKILL');
   }

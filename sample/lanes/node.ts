@@ -4,7 +4,7 @@ import { NestFactory } from '@nestjs/core';
 import { RatchetRuntime } from 'nestjs-ratchet';
 import { LanesModule } from './lanes.module.js';
 
-/** One of the processes that run jobs, until it is told to stop, or whoever started it is gone. */
+/** A worker process. It runs jobs until it is asked to stop or its parent process exits. */
 const [, , databaseUrl = '', nodeId = ''] = process.argv;
 Logger.overrideLogger(['fatal', 'error']);
 const stopped = new Promise<void>((resolve) => {

@@ -12,13 +12,16 @@ export interface StoryParts {
   readonly nodes: readonly NodeProcess[];
 }
 
-/** No step takes longer, or something is wrong. */
+/** The sample fails if one of its steps takes longer than this. */
 export const PATIENCE_MS = 20_000;
 const WATCH_MS = 1_200;
-/** More than a node has slots, so that they do not all end before the signal arrives. */
+/** This is more than a node has slots, so that some claimed jobs have not started yet when the kill signal arrives. */
 const BUFFERED_AT_KILL = 10;
 
-/** What happens to the nodes under load. Each step waits until the buckets show its effect, and says by numbers what that is. */
+/**
+ * Pauses a lane, drains a node and kills a node, all under load. Each step waits until the buckets show its effect, and
+ * prints the numbers.
+ */
 export class Story {
   readonly #parts: StoryParts;
 
@@ -26,7 +29,7 @@ export class Story {
     this.#parts = parts;
   }
 
-  /** Returns how many executions the kill has cut off. */
+  /** Runs all steps, and returns the number of executions that the kill interrupted. */
   async tell(): Promise<number> {
     await sleep(WATCH_MS);
     await this.#pauseMail();
@@ -44,7 +47,8 @@ export class Story {
     const after = await this.#ended();
     const [mail, reports] = [after.mail - before.mail, after.reports - before.reports];
     view.say(`  while it is paused: ${String(mail)} mails sent, ${String(reports)} reports built`);
-    if (mail > 0 || reports === 0) throw new Error('a paused lane stands still, and no other');
+    if (mail > 0 || reports === 0)
+      throw new Error('Expected the paused lane to stop, and the other lane to keep running.');
     await buckets.resumeLane('mail');
     view.say('resumeLane("mail")');
     await this.#until('mail runs again', (list) => sum(list, 'mail') > 0);
@@ -55,7 +59,7 @@ export class Story {
     view.say(`drainNode("${nodeId}")`);
     const count = await buckets.drainNode(nodeId);
     await this.#until(`${nodeId} has no bucket`, (list) => of(list, nodeId).length === 0);
-    view.say(`  ${nodeId} has finished what ran, and its ${String(count)} buckets are gone`);
+    view.say(`  ${nodeId} has finished its running jobs, and its ${String(count)} buckets are gone`);
     await sleep(WATCH_MS / 2);
     await buckets.undrainNode(nodeId);
     view.say(`undrainNode("${nodeId}")`);
@@ -65,31 +69,31 @@ export class Story {
   async #kill(nodeId: string): Promise<number> {
     const { view, nodes, load } = this.#parts;
     const victim = nodes.find((node) => node.nodeId === nodeId);
-    view.say('a rush of mail: the nodes claim ahead');
+    view.say('a burst of mail: the nodes claim jobs before they have free slots');
     await load.rush();
-    // Not before it has something of both kinds to leave behind.
+    // Wait until the node has claimed jobs ahead, so that the kill leaves both started and not yet started jobs.
     await this.#until(
       `${nodeId} has buffered jobs`,
       (list) => total(of(list, nodeId), 'buffered') >= BUFFERED_AT_KILL,
     );
     victim?.kill();
     await victim?.ended;
-    // What it had sent before is worked off by the database.
+    // Give the database time to finish the queries that the node sent before it was killed.
     await sleep(300);
     const left = of(await this.#parts.buckets.list(), nodeId);
     const [begun, buffered] = [total(left, 'begun'), total(left, 'buffered')];
     view.say(
-      `kill -9 ${nodeId}: it leaves ${String(left.length)} buckets with ${String(begun)} jobs that had begun and ` +
-        `${String(buffered)} that were claimed ahead`,
+      `kill -9 ${nodeId}: it leaves ${String(left.length)} buckets with ${String(begun)} started jobs and ` +
+        `${String(buffered)} jobs that were claimed ahead`,
     );
     await this.#until(`${nodeId} is rescued`, (list) => of(list, nodeId).length === 0);
     view.say(
-      `  the others gave them back: ${String(begun)} are charged with a crash, ${String(buffered)} are not`,
+      `  the other nodes rescued these jobs: ${String(begun)} count as crashed, ${String(buffered)} do not`,
     );
     return begun;
   }
 
-  /** Jobs that have ended so far, by lane. */
+  /** Counts the jobs that have succeeded so far in each lane. */
   async #ended(): Promise<{ mail: number; reports: number }> {
     const { scheduler } = this.#parts;
     const [mail = 0, reports = 0] = await Promise.all(
@@ -101,7 +105,7 @@ export class Story {
   async #until(what: string, holds: (list: readonly BucketInfo[]) => boolean): Promise<void> {
     const lastMs = performance.now() + PATIENCE_MS;
     while (!holds(await this.#parts.buckets.list())) {
-      if (performance.now() > lastMs) throw new Error(`waited in vain: ${what}`);
+      if (performance.now() > lastMs) throw new Error(`Timed out while waiting until ${what}.`);
       await sleep(50);
     }
   }
@@ -115,7 +119,10 @@ function total(list: readonly BucketInfo[], what: 'begun' | 'buffered'): number 
   return list.reduce((sum, bucket) => sum + bucket[what], 0);
 }
 
-/** Jobs of a lane that run or may: the database is not told when one begins that was claimed ahead. */
+/**
+ * Counts the jobs of a lane that may be running. Jobs that were claimed ahead count too, because the database is not
+ * notified when such a job starts.
+ */
 function sum(list: readonly BucketInfo[], lane: string): number {
   const ofLane = list.filter((bucket) => bucket.lane === lane);
   return total(ofLane, 'begun') + total(ofLane, 'buffered');

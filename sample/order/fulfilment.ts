@@ -1,4 +1,4 @@
-/** An order that takes days, as one ordinary handler. */
+/** Fulfils an order over several days, in one ordinary handler. */
 import { Injectable } from '@nestjs/common';
 import { defineJob, defineSignal, Job, JobContext, type PayloadOf, UnrecoverableError } from 'nestjs-ratchet';
 import { type Order, Shop } from './shop.js';
@@ -12,14 +12,14 @@ export const Returned = defineSignal('shipment.returned');
 export class Fulfilment {
   constructor(private readonly shop: Shop) {}
 
-  /** After each wait it begins at the top again, and the steps that have ended answer from their records. */
+  /** After each wait, the handler starts again at its first line, and finished steps return their recorded results. */
   @Job(FulfilOrder)
   async fulfil(order: PayloadOf<typeof FulfilOrder>, ctx: JobContext): Promise<{ labels: number }> {
     const { shop } = this;
     await ctx.step('charge', ({ idempotencyKey }) => shop.charge(order, idempotencyKey), {
       compensate: ({ id }) => shop.refund(order, id),
     });
-    // The rows and the step's record are one commit.
+    // The stock update and the step's record are committed in one transaction.
     await ctx.step('reserve', ({ transaction }) => shop.reserve(order, transaction), {
       transactional: true,
       compensate: (_, { transaction }) => shop.putBack(order, transaction),
@@ -29,9 +29,9 @@ export class Fulfilment {
       returned: Returned.for(order.id),
       late: ctx.timer('3d'),
     });
-    // Undoes what was done, in reverse.
+    // Failing the job undoes the finished steps, in reverse order.
     if (end.key !== 'delivered') throw new UnrecoverableError(`order ${order.id}: ${end.key}`);
-    // From here on nothing is undone.
+    // After this commit, the earlier steps are never undone.
     await ctx.commit('delivered');
     await ctx.sleep('before the review', '7d');
     await ctx.step('review', () => shop.askForReview(order, end.value.signedBy));

@@ -1,4 +1,7 @@
-/** `npm run sample:order`: steps, waits and an undo, with time travel on an embedded PostgreSQL. */
+/**
+ * The entry point of `npm run sample:order`. It shows steps, waits and an undo, with a simulated clock on an embedded
+ * PostgreSQL.
+ */
 import 'reflect-metadata';
 import { startEmbeddedPostgres } from 'nestjs-ratchet/embedded';
 import { tellStory } from './story.js';

@@ -1,4 +1,7 @@
-/** What the steps call. The stock is a table; the bank, the mail and the printer only say what they would do. */
+/**
+ * The services that the steps call. The stock is a real table. The bank, the mailer and the printer only print what
+ * they would do.
+ */
 import { Inject, Injectable } from '@nestjs/common';
 import { type EntityManager } from 'typeorm';
 
@@ -14,7 +17,7 @@ export const SAY = Symbol('SAY');
 const APP_SCHEMA = 'ratchet_sample_stock';
 export const ENGINE_SCHEMA = 'ratchet_sample_order';
 
-/** Each start begins anew. */
+/** Recreates the tables on each run. */
 export async function resetTables(manager: EntityManager): Promise<void> {
   await manager.query(`
     drop schema if exists ${APP_SCHEMA}, ${ENGINE_SCHEMA} cascade;
@@ -32,7 +35,10 @@ export async function stockOf(manager: EntityManager): Promise<string> {
 
 @Injectable()
 export class Shop {
-  /** By idempotency key, as a bank keeps them: a step that is run again after a crash charges nothing more. */
+  /**
+   * The charges by idempotency key, as a real bank stores them. A step that runs again after a crash does not charge
+   * twice.
+   */
   readonly #charges = new Map<string, { id: string }>();
 
   constructor(@Inject(SAY) private readonly say: (line: string) => void) {}

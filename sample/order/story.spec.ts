@@ -2,7 +2,7 @@ import { expect, it } from '@jest/globals';
 import { createTestDatabase } from '../../test/support/database.js';
 import { tellStory } from './story.js';
 
-it('the sample of an order refunds the late one, and has the delivered one reviewed', async () => {
+it('the order sample refunds the late order, and asks for a review of the delivered order', async () => {
   const database = await createTestDatabase();
   const lines: string[] = [];
   await tellStory(database.url, (line) => lines.push(line)).finally(() => database.drop());
@@ -10,19 +10,19 @@ it('the sample of an order refunds the late one, and has the delivered one revie
   expect(story).toBe(`Day 0: two orders come in
   A-1: charged EUR 34.90 as ch_1
   A-1: reserved scale
-  A-1: waits, and holds no slot
+  A-1: is waiting, without using a slot
   B-2: charged EUR 129.00 as ch_2
   B-2: reserved grinder, kettle
-  B-2: waits, and holds no slot
+  B-2: is waiting, without using a slot
 Day 1: the carrier signals that B-2 is delivered
-  B-2: waits, and holds no slot
-Day 3: still no word of A-1
-  A-1: has failed, and is undone
+  B-2: is waiting, without using a slot
+Day 3: A-1 is still not delivered
+  A-1: has failed, so its steps are being undone
   A-1: put back scale
   A-1: refunded ch_1
 Day 8: a week after the delivery
   B-2: asked Ada for a review
-  B-2: waits, and holds no slot
+  B-2: is waiting, without using a slot
   printed the label of the grinder
   printed the label of the kettle`);
   expect(late).toMatch(
@@ -31,5 +31,5 @@ Day 8: a week after the delivery
   expect(punctual).toMatch(
     /^B-2 succeeded: {"labels":2}\n.*days 1-8 +wait +before the review.*batch +labels/s,
   );
-  expect(stock).toBe('In stock, of 5 each: grinder 4, kettle 4, scale 5');
+  expect(stock).toBe('In stock (5 of each at the start): grinder 4, kettle 4, scale 5');
 });

@@ -1,4 +1,7 @@
-/** Two orders, of which one never arrives. The test kit runs their jobs and moves the clock, so eight days take a moment. */
+/**
+ * Runs two orders, one of which is never delivered. The test kit runs the jobs and advances the clock, so eight days
+ * pass in a moment.
+ */
 import { Test } from '@nestjs/testing';
 import { JobScheduler, RatchetEvents, RatchetModule, type StepInfo } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
@@ -17,7 +20,7 @@ export async function tellStory(url: string, say: Say): Promise<void> {
   try {
     await resetTables(dataSource.manager);
     await playDays(dataSource, say);
-    say(`\nIn stock, of 5 each: ${await stockOf(dataSource.manager)}`);
+    say(`\nIn stock (5 of each at the start): ${await stockOf(dataSource.manager)}`);
   } finally {
     await dataSource.destroy();
   }
@@ -36,11 +39,15 @@ async function playDays(dataSource: DataSource, say: Say): Promise<void> {
     const scheduler = app.get(JobScheduler);
     const tester = RatchetTester.of(app);
     const began = await tester.now();
-    /** Their numbers, by the id of their job. */
+    /** Maps each job id to its order number. */
     const orders = new Map<string, string>();
     const events = app.get(RatchetEvents);
-    events.on('job.waiting', ({ jobId }) => tell(`${orders.get(jobId) ?? jobId}: waits, and holds no slot`));
-    events.on('job.undoing', ({ jobId }) => tell(`${orders.get(jobId) ?? jobId}: has failed, and is undone`));
+    events.on('job.waiting', ({ jobId }) =>
+      tell(`${orders.get(jobId) ?? jobId}: is waiting, without using a slot`),
+    );
+    events.on('job.undoing', ({ jobId }) =>
+      tell(`${orders.get(jobId) ?? jobId}: has failed, so its steps are being undone`),
+    );
 
     say('Day 0: two orders come in');
     for (const order of [LATE, PUNCTUAL]) {
@@ -53,7 +60,7 @@ async function playDays(dataSource: DataSource, say: Say): Promise<void> {
     await scheduler.signal(Delivered, { signedBy: 'Ada' }, { key: PUNCTUAL.id });
     await tester.drain();
 
-    say(`Day 3: still no word of ${LATE.id}`);
+    say(`Day 3: ${LATE.id} is still not delivered`);
     await tester.advance('2d');
     await tester.drain();
 

@@ -9,7 +9,7 @@ import { OrderDesk } from './order-desk.js';
 import { OrderImport } from './order-import.js';
 import { Order } from './order.entity.js';
 
-/** The story that the sample tells: import, invoice, mend what could not be read, redrive it. */
+/** The sample's main flow: import the orders, build the invoices, fix the invalid orders, and redrive their jobs. */
 @Injectable()
 export class OrderDay {
   constructor(
@@ -22,19 +22,19 @@ export class OrderDay {
     private readonly terminal: Terminal,
   ) {}
 
-  /** Each step finds out from the database what is left to do, so a start after a kill just goes on. */
+  /** Each step reads from the database what is left to do, so the sample continues where it stopped after a kill. */
   async run(stop: AbortSignal): Promise<void> {
     const done = (await this.reader.jobs()).filter((job) => job.status === 'succeeded').length;
     const { orders, created } = await this.orderImport.run();
     this.terminal.line(
-      `${orders} orders in the file, ${created} of them new. One job each builds its invoice.`,
+      `${orders} orders in the file, ${created} of them new. Each order has one job that builds its invoice.`,
     );
     const jobs = await this.reader.jobs();
     if (done === jobs.length) {
       this.terminal.line('Everything is already done. To start over: npm start -- --reset');
       return;
     }
-    if (done > 0) this.terminal.line(`${done} invoices are there from earlier starts.`);
+    if (done > 0) this.terminal.line(`${done} invoices were already built in earlier runs.`);
     await this.progress.watch(stop);
     if (!stop.aborted && (await this.#redriveDeadLetters()) > 0) await this.progress.watch(stop);
   }
@@ -45,7 +45,7 @@ export class OrderDay {
       const order = await this.orders.findOneByOrFail({ number: job.orderNumber });
       const mended = await this.desk.mend(order);
       await this.scheduler.redrive(job.id);
-      this.terminal.line(`  order ${order.number}: ${mended ? 'mended, ' : ''}redriven from the dead letter`);
+      this.terminal.line(`  order ${order.number}: ${mended ? 'fixed, ' : ''}redriven from the dead letter`);
     }
     return dead.length;
   }

@@ -3,15 +3,15 @@ import { InjectRepository } from '@nestjs/typeorm';
 import { Repository } from 'typeorm';
 import { Order } from './order.entity.js';
 
-/** Quantities that customers spell out. */
+/** The digits for quantities that customers write as words. */
 const WORDS: Record<string, string> = { one: '1', two: '2', three: '3', four: '4', five: '5', six: '6' };
 
-/** Stands for the person who corrects an order that the machine could not read. */
+/** Simulates an employee who corrects an order that could not be parsed. */
 @Injectable()
 export class OrderDesk {
   constructor(@InjectRepository(Order) private readonly orders: Repository<Order>) {}
 
-  /** Writes quantities as digits. True when there was something to correct. */
+  /** Replaces quantities that are written as words with digits. Returns true if the order was changed. */
   async mend(order: Order): Promise<boolean> {
     const items = order.items.replace(/(^|; *)([a-z]+) x /g, (line, start: string, word: string) => {
       const digits = WORDS[word];

@@ -6,7 +6,7 @@ import { SampleOptions } from '../sample-options.js';
 import { Order } from './order.entity.js';
 import { readOrders } from './orders-file.js';
 
-/** Takes the orders of the CSV file into the shop's database, and asks for an invoice for each. */
+/** Imports the orders from the CSV file into the shop's database, and enqueues an invoice job for each order. */
 @Injectable()
 export class OrderImport {
   constructor(
@@ -15,19 +15,20 @@ export class OrderImport {
     private readonly options: SampleOptions,
   ) {}
 
-  /** How many orders were new. Orders of an earlier start, killed or not, are left as they are. */
+  /** Imports the file, and counts the new orders. Orders that an earlier run imported are not changed. */
   async run(): Promise<{ orders: number; created: number }> {
     const rows = await readOrders(this.options.ordersFile);
     let created = 0;
     for (const row of rows) {
-      // The order and its job are committed together, or not at all: a kill between the two lines loses nothing.
+      // The order and its job are committed in one transaction, so a kill cannot leave an order without a job.
       await this.dataSource.transaction(async (tx) => {
         const job = await this.scheduler.enqueue(
           BuildInvoice,
           { orderNumber: row.number },
           {
             transaction: tx,
-            // A second import of the same order finds the first job, long after that has finished too.
+            // With this key, importing the same order again returns the first job, even long after that job has
+            // finished.
             idempotencyKey: { key: `invoice:${row.number}`, expiresIn: '365d' },
           },
         );

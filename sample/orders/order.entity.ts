@@ -1,7 +1,7 @@
 import { Column, Entity, PrimaryColumn } from 'typeorm';
 import { SHOP_SCHEMA } from '../schemas.js';
 
-/** An order as the shop keeps it. */
+/** An order in the shop's database. */
 @Entity({ schema: SHOP_SCHEMA, name: 'order' })
 export class Order {
   @PrimaryColumn('text')
@@ -10,14 +10,14 @@ export class Order {
   @Column('text')
   customer!: string;
 
-  /** Two letters: decides the tax. */
+  /** The two-letter country code, which determines the tax rate. */
   @Column('text')
   country!: string;
 
   @Column('date')
   orderedOn!: string;
 
-  /** As the customer's spreadsheet has it: `2 x Espresso beans 1 kg @ 18.90; 1 x Burr grinder @ 129.00`. */
+  /** The items as the customer wrote them: `2 x Espresso beans 1 kg @ 18.90; 1 x Burr grinder @ 129.00`. */
   @Column('text')
   items!: string;
 

@@ -3,7 +3,7 @@ import { parseItems } from './order-items.js';
 import { readOrders } from './orders-file.js';
 
 describe('the orders file', () => {
-  it('ships sixty orders, one of which nobody can read', async () => {
+  it('contains sixty orders, one of which is invalid', async () => {
     const orders = await readOrders('sample/data/orders.csv');
     expect(orders).toHaveLength(60);
     expect(new Set(orders.map((order) => order.number)).size).toBe(60);
@@ -30,16 +30,16 @@ describe('the orders file', () => {
 });
 
 describe('item lines', () => {
-  it('are quantity, article and price', () => {
+  it('are parsed into quantity, article and price', () => {
     expect(parseItems('2 x Espresso beans 1 kg @ 18.90; 1 x Burr grinder @ 129.00')).toEqual([
       { quantity: 2, article: 'Espresso beans 1 kg', unitCents: 1890 },
       { quantity: 1, article: 'Burr grinder', unitCents: 12900 },
     ]);
   });
 
-  it('are named when they cannot be read', () => {
+  it('are quoted in the error when they cannot be parsed', () => {
     expect(() => parseItems('2 x Tamper 58 mm @ 27.30; three x Paper filters @ 4.50')).toThrow(
-      '"three x Paper filters @ 4.50" is no item line',
+      '"three x Paper filters @ 4.50" is not a valid item',
     );
   });
 });

@@ -4,7 +4,7 @@ import { type Order } from './order.entity.js';
 /** A row of orders.csv. */
 export type OrderRow = Omit<Order, 'invoiceJobId'>;
 
-/** Reads the CSV file of orders. Fields may be quoted, and hold commas and doubled quotes then. */
+/** Reads the CSV file of orders. A quoted field may contain commas and doubled quotes. */
 export async function readOrders(file: string): Promise<OrderRow[]> {
   const [, ...lines] = (await readFile(file, 'utf8')).trim().split(/\r?\n/);
   return lines.map((line) => {

@@ -9,7 +9,10 @@ import { TICK } from './tick.jobs.js';
 import { TICK_SCHEMA, TickModule } from './tick.module.js';
 import { Worker } from './worker.js';
 
-/** Three processes, one schedule of each second. After some occurrences the process that ran the last one is killed. */
+/**
+ * Three processes share one schedule that is due every second. After a few occurrences, the process that ran the latest
+ * occurrence is killed.
+ */
 const NODES = ['node-1', 'node-2', 'node-3'];
 const KILL_AFTER = 6;
 const STOP_AFTER = 14;
@@ -33,7 +36,7 @@ async function run(databaseUrl: string): Promise<boolean> {
   });
   try {
     await tickAndKill(asking, databaseUrl);
-    console.log('\nWhat the database says:\n');
+    console.log('\nResults from the database:\n');
     return printTicks(await readTicks(asking));
   } finally {
     await asking.close();
@@ -45,11 +48,11 @@ async function tickAndKill(asking: INestApplicationContext, databaseUrl: string)
   let ticks = 0;
   let killed: Worker | undefined;
   const workers = NODES.map((nodeId) => new Worker(nodeId, databaseUrl, onTick));
-  console.log(`${NODES.join(', ')}: three processes, one schedule: each second.\n`);
+  console.log(`${NODES.join(', ')}: three processes share one schedule that is due every second.\n`);
   for (const worker of workers)
     void worker.ended.then((why) => {
       if (worker !== killed && ticks < STOP_AFTER) {
-        console.error(`${worker.nodeId} ended by itself: ${String(why)}`);
+        console.error(`${worker.nodeId} exited unexpectedly: ${String(why)}`);
         for (const other of workers) other.kill();
       }
     });
@@ -66,7 +69,8 @@ async function tickAndKill(asking: INestApplicationContext, databaseUrl: string)
     console.log(`${scheduledFor.slice(11, 19)}  ${worker.nodeId}`);
     if (ticks === KILL_AFTER) {
       killed = worker;
-      // Not at once, so that what it has just done is recorded: a job whose process dies in its midst runs again, as all jobs do.
+      // Delay the kill until the job's success is recorded. Otherwise the job would run again, like any job whose
+      // process crashes.
       setTimeout(() => {
         console.log(`          kill -9 ${worker.nodeId}`);
         worker.kill();

@@ -4,7 +4,7 @@ import { NestFactory } from '@nestjs/core';
 import { RatchetRuntime } from 'nestjs-ratchet';
 import { TickModule } from './tick.module.js';
 
-/** One of the three processes: a worker node until it is told to stop, or whoever started it is gone. */
+/** One of the three worker processes. It runs jobs until it is asked to stop or its parent process exits. */
 const [, , databaseUrl = '', nodeId = ''] = process.argv;
 Logger.overrideLogger(['fatal', 'error']);
 const stopped = new Promise<void>((resolve) => {

@@ -2,15 +2,15 @@ import { type INestApplicationContext } from '@nestjs/common';
 import { JobScheduler, RecurringScheduler } from 'nestjs-ratchet';
 import { TICK } from './tick.jobs.js';
 
-/** What the database says of one occurrence. */
+/** One occurrence, as it is recorded in the database. */
 export interface TickRow {
   readonly scheduledFor: Date;
   readonly outcome: string;
-  /** Of each execution; more than one when its process was killed just then. */
+  /** The node of each execution. There are several entries if a process was killed while it ran the job. */
   readonly nodes: readonly string[];
 }
 
-/** Oldest first. */
+/** Returns the occurrences, oldest first. */
 export async function readTicks(app: INestApplicationContext): Promise<TickRow[]> {
   const [recurring, scheduler] = [app.get(RecurringScheduler), app.get(JobScheduler)];
   const rows: TickRow[] = [];
@@ -29,7 +29,10 @@ export async function readTicks(app: INestApplicationContext): Promise<TickRow[]
   return rows;
 }
 
-/** Waits for the jobs of those that there are: one whose process was killed runs on another a few seconds later. */
+/**
+ * Waits until the jobs of all existing occurrences have ended. A job whose process was killed runs on another node a
+ * few seconds later.
+ */
 export async function allEnded(app: INestApplicationContext): Promise<void> {
   const [recurring, scheduler] = [app.get(RecurringScheduler), app.get(JobScheduler)];
   for (const { jobId } of await recurring.occurrences(TICK, { limit: 1_000 })) {
@@ -37,7 +40,7 @@ export async function allEnded(app: INestApplicationContext): Promise<void> {
   }
 }
 
-/** Prints them, and says whether each second has one run. */
+/** Prints the occurrences. Returns true if each second has exactly one successful job. */
 export function printTicks(rows: readonly TickRow[]): boolean {
   console.log('occurrence     node');
   for (const { scheduledFor, outcome, nodes } of rows) {
@@ -52,7 +55,7 @@ export function printTicks(rows: readonly TickRow[]): boolean {
   console.log(
     complete
       ? `\n${rows.length} occurrences, ${rows.length} jobs, none missing, none twice.`
-      : '\nNot every second has its run: see the table.',
+      : '\nERROR: not every second has a successful job. See the table.',
   );
   return complete && rows.length > 0;
 }

@@ -7,10 +7,10 @@ import { createTestDatabase, type TestDatabase } from '../../test/support/databa
 import { compileFolder } from '../../test/support/compile.mjs';
 
 const ROOT = join(import.meta.dirname, '..', '..');
-/** The library as a package, and the sample compiled, as users run them. */
+/** The folder for the compiled sample, with the library installed as a package, as users would run it. */
 const STAGE = join(ROOT, '.ratchet', 'sample-recurring-spec');
 
-/** Runs it to its end. */
+/** Runs the sample until it exits, and returns its exit code and output. */
 async function run(databaseUrl: string): Promise<{ code: number | null; lines: string[] }> {
   const lines: string[] = [];
   const child = spawn(process.execPath, [join(STAGE, 'sample', 'dist', 'recurring', 'main.js')], {

@@ -1,18 +1,21 @@
 import { Injectable } from '@nestjs/common';
 import { Recurring, RecurringContext } from 'nestjs-ratchet';
 
-/** Of the schedule that all processes of the sample have. */
+/** The id of the schedule that all processes of the sample share. */
 export const TICK = 'tick';
 
-/** What a process tells the one that started it. */
+/** The message that a worker process sends to its parent process. */
 export interface Ticked {
   readonly scheduledFor: string;
 }
 
-/** The schedule: an occurrence each second. Every process has it, and one of them runs each occurrence. */
+/**
+ * Declares a schedule that is due every second. Every process declares it, but only one process runs each occurrence.
+ */
 @Injectable()
 export class TickJobs {
-  // One that was killed may live on as running for a moment, and must not stop the others; and none is dropped for being late.
+  // `overlap: 'allow'` stops the job of a killed process, which still counts as running for a moment, from blocking
+  // later occurrences. `catchUp` makes sure that late occurrences are not dropped.
   @Recurring('* * * * * *', { id: TICK, overlap: 'allow', misfire: { catchUp: 100 } })
   tick(ctx: RecurringContext): void {
     process.send?.({ scheduledFor: ctx.scheduledFor.toISOString() } satisfies Ticked);

@@ -3,12 +3,12 @@ import { RatchetModule } from 'nestjs-ratchet';
 import { coordinatorByUrl } from '../coordinator/by-url.js';
 import { TickJobs } from './tick.jobs.js';
 
-/** A schema of its own, dropped at each start. */
+/** The sample's own schema, which is dropped at the start of each run. */
 export const TICK_SCHEMA = 'sample_recurring';
 
 @Module({})
 export class TickModule {
-  /** @param nodeId - undefined: this process runs nothing and only asks. */
+  /** @param nodeId - If undefined, this process runs no jobs and acts only as a client. */
   static for(databaseUrl: string, nodeId?: string): DynamicModule {
     return {
       module: TickModule,
@@ -17,7 +17,7 @@ export class TickModule {
           connection: databaseUrl,
           schema: TICK_SCHEMA,
           coordinator: coordinatorByUrl(),
-          // Three seconds until the jobs of a killed process are taken back, so that nobody has to wait for it here.
+          // Rescue the jobs of a killed process after only three seconds, to keep the sample short.
           heartbeat: { interval: '1s', grace: '3s' },
           ...(nodeId === undefined ? { worker: false } : { nodeId }),
         }),

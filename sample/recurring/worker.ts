@@ -2,9 +2,9 @@ import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { type Ticked } from './tick.jobs.js';
 
-/** A process that runs {@link file://./node.ts}. */
+/** A child process that runs {@link file://./node.ts}. */
 export class Worker {
-  /** Why it ended: an exit code or a signal. */
+  /** Resolves with the exit code or signal when the process exits. */
   readonly ended: Promise<number | NodeJS.Signals | null>;
   readonly #child: ChildProcess;
 
@@ -20,7 +20,7 @@ export class Worker {
     });
   }
 
-  /** As a crash does it. */
+  /** Kills the process without a graceful shutdown, to simulate a crash. */
   kill(): void {
     this.#child.kill('SIGKILL');
   }

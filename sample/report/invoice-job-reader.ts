@@ -3,7 +3,7 @@ import { DataSource } from 'typeorm';
 import { BuildInvoice, type BuiltInvoice } from '../invoices/invoice.jobs.js';
 import { ENGINE_SCHEMA } from '../schemas.js';
 
-/** An invoice job, wherever it is: waiting, running, done, in the dead letter. */
+/** An invoice job in any status, including finished jobs and jobs in the dead letter. */
 export interface InvoiceJob {
   readonly id: string;
   readonly orderNumber: string;
@@ -13,7 +13,7 @@ export interface InvoiceJob {
   readonly result: BuiltInvoice | null;
 }
 
-/** Reads Ratchet's views: plain SQL, in the database that the app uses anyway. */
+/** Reads Ratchet's views with plain SQL. The views are in the app's own database. */
 @Injectable()
 export class InvoiceJobReader {
   constructor(private readonly dataSource: DataSource) {}
@@ -26,7 +26,7 @@ export class InvoiceJobReader {
     );
   }
 
-  /** How many executions ended in which way: succeeded, retried, failed, crashed, released. */
+  /** Counts the executions by outcome: succeeded, retried, failed, crashed or released. */
   async executions(): Promise<ReadonlyMap<string, number>> {
     const rows = await this.dataSource.query<{ outcome: string; count: number }[]>(
       `select e.outcome, count(*)::int as count

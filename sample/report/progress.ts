@@ -3,7 +3,7 @@ import { Injectable } from '@nestjs/common';
 import { InvoiceJobReader, type InvoiceJob } from './invoice-job-reader.js';
 import { Terminal } from './terminal.js';
 
-/** Shows the invoice jobs moving, until none is left to run. */
+/** Prints the progress of the invoice jobs until all of them have ended. */
 @Injectable()
 export class Progress {
   readonly #failuresShown = new Map<string, number>();
@@ -27,7 +27,7 @@ export class Progress {
   #show(jobs: readonly InvoiceJob[]): void {
     for (const job of jobs) {
       if (job.failures > (this.#failuresShown.get(job.id) ?? 0)) {
-        const then = job.status === 'failed' ? 'dead letter' : 'again soon';
+        const then = job.status === 'failed' ? 'dead letter' : 'will be retried';
         this.terminal.line(
           `  order ${job.orderNumber}, failure ${job.failures}: ${firstLine(job.error)} (${then})`,
         );
@@ -47,7 +47,7 @@ function hasEnded(job: InvoiceJob): boolean {
   return job.status === 'succeeded' || job.status === 'failed' || job.status === 'canceled';
 }
 
-/** Errors are kept with their stack; here the message is enough. */
+/** Returns only the message of a stored error, without the class name and the stack trace. */
 function firstLine(error: string | null): string {
   return (error ?? '').split('\n', 1)[0]?.replace(/^(\[\w+\] )?\w*Error: /, '') ?? '';
 }

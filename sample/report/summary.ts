@@ -7,7 +7,10 @@ import { Order } from '../orders/order.entity.js';
 import { InvoiceJobReader } from './invoice-job-reader.js';
 import { Terminal } from './terminal.js';
 
-/** The table at the end. Every figure comes from the database or the folder, so it covers earlier, killed starts too. */
+/**
+ * The summary table at the end of a run. All numbers come from the database or the invoice folder, so they include
+ * earlier runs that were killed.
+ */
 @Injectable()
 export class Summary {
   constructor(
@@ -17,7 +20,7 @@ export class Summary {
     private readonly terminal: Terminal,
   ) {}
 
-  /** Prints it. True when every order has its invoice, in the database and in the folder. */
+  /** Prints the table. Returns true if every order has an invoice, both in the database and in the folder. */
   async print(): Promise<boolean> {
     const [orders, jobs, outcomes, files] = await Promise.all([
       this.orders.count(),
@@ -35,9 +38,9 @@ export class Summary {
     this.#row('executions', executions);
     this.#row('  succeeded', ended('succeeded'));
     this.#row('  failed and retried', ended('retried'));
-    this.#row('  failed for good', ended('failed'));
-    if (ended('crashed') > 0) this.#row('  cut off by a kill', ended('crashed'));
-    if (ended('released') > 0) this.#row('  given back, uncharged', ended('released'));
+    this.#row('  failed permanently', ended('failed'));
+    if (ended('crashed') > 0) this.#row('  interrupted by a kill', ended('crashed'));
+    if (ended('released') > 0) this.#row('  released to run again', ended('released'));
     this.#row('redriven', ended('failed') - stillFailed);
     this.#row('invoice files', files.length);
     this.#row('invoiced, EUR', euro(built.reduce((sum, invoice) => sum + invoice.totalCents, 0)));

@@ -1,6 +1,9 @@
 import { Injectable } from '@nestjs/common';
 
-/** Prints lines, and below them one line that changes in place. Where that is impossible (a pipe, a log), it becomes plain lines too. */
+/**
+ * Prints lines, with a status line below them that is updated in place. In a pipe or a log, the status is printed as
+ * ordinary lines.
+ */
 @Injectable()
 export class Terminal {
   #status = '';
@@ -11,7 +14,7 @@ export class Terminal {
     if (process.stdout.isTTY) process.stdout.write(this.#status);
   }
 
-  /** Replaces the changing line; an empty text takes it away. */
+  /** Replaces the status line. An empty string removes it. */
   status(text: string): void {
     if (text === this.#status) return;
     this.#erase();

@@ -20,12 +20,14 @@ const MailReceipt = defineJob<{ sale: number }>('receipt.mail', { lane: 'mail' }
 
 const SHELVES = 12;
 
-/** Made-up customers, so that the dashboard has something to show while the sample stays open: rushes, retries and failures. */
+/**
+ * Simulates customers while the sample stays open, so that the dashboard has load peaks, retries and failures to show.
+ */
 @Injectable()
 export class Trade {
   @Recurring({ every: '2s' }, { id: 'customers', priority: 'critical' })
   async customers(ctx: RecurringContext): Promise<void> {
-    // A rush every two minutes, of more than five slots can serve.
+    // Every two minutes, create more jobs than the five slots can keep up with.
     const rush = Math.sin((Math.PI * ctx.scheduledFor.getTime()) / 120_000) ** 4;
     for (let left = randomInt(4, 9) + Math.round(22 * rush); left > 0; left--) {
       const payload = {
