@@ -96,7 +96,7 @@ export class Waker extends Loop {
       this.#batches.clear();
       return this.store.checkBatches({ ids }).then((checked) => this.#checked(checked));
     }
-    this.#idle.tell();
+    this.#idle.notify();
     return waitMs;
   }
 

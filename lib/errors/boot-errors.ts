@@ -68,12 +68,12 @@ export class PortOutsideModuleError extends RatchetError {
 
   /** @param option - The option of `forRoot` that accepts the provider, or `undefined` if there is no such option. */
   constructor(port: string, moduleName: string, option: string | undefined) {
-    const mend = option
+    const fix = option
       ? `Pass it as \`RatchetModule.forRoot({ ${option}: … })\` instead, ` +
         `and list the modules that it needs in \`imports\`.`
       : 'Remove the provider, because RatchetModule already provides and exports it.';
     super(
-      `PORT_OUTSIDE_MODULE: ${moduleName} provides ${port}, but Ratchet would never use that provider. ${mend}`,
+      `PORT_OUTSIDE_MODULE: ${moduleName} provides ${port}, but Ratchet would never use that provider. ${fix}`,
     );
   }
 }
@@ -83,11 +83,11 @@ export class DataSourceNotFoundError extends RatchetError {
   override readonly code = 'DATA_SOURCE_NOT_FOUND';
 
   constructor(asked: string, tried: readonly string[], known: readonly string[]) {
-    const have =
+    const provided =
       known.length > 0 ? `The app provides ${known.join(', ')}.` : 'The app provides no DataSource.';
     super(
       `DATA_SOURCE_NOT_FOUND: RatchetModule: dataSource ${asked} is not provided by any module. ` +
-        `Ratchet looked for ${tried.join(', ')}. ${have} Import TypeOrmModule.forRoot(…), set \`dataSource\` to ` +
+        `Ratchet looked for ${tried.join(', ')}. ${provided} Import TypeOrmModule.forRoot(…), set \`dataSource\` to ` +
         'the name or injection token of your DataSource, or use the `connection` option instead.',
     );
   }

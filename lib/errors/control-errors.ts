@@ -187,18 +187,18 @@ export class PriorityDisabledError extends RatchetError {
   ) {
     super(
       `PRIORITY_DISABLED: ${showValue(what)}: Priority "${priority}" of lane ${showValue(lane)} is turned off on ` +
-        `${whom(nodes)}, so jobs with this priority would never run. Use another priority or lane, ` +
+        `${describeNodes(nodes)}, so jobs with this priority would never run. Use another priority or lane, ` +
         'or give this priority at least 1 bucket in the "buckets" option of the lane on one of those nodes.',
     );
   }
 }
 
-const MOST_NAMED = 5;
+const MAX_NAMED_NODES = 5;
 
-function whom(nodes: readonly string[]): string {
+function describeNodes(nodes: readonly string[]): string {
   if (nodes.length === 0) return 'every node that serves the lane';
-  const named = nodes.slice(0, MOST_NAMED).join(', ');
-  const more = nodes.length > MOST_NAMED ? `, and ${nodes.length - MOST_NAMED} more` : '';
+  const named = nodes.slice(0, MAX_NAMED_NODES).join(', ');
+  const more = nodes.length > MAX_NAMED_NODES ? `, and ${nodes.length - MAX_NAMED_NODES} more` : '';
   return `every node that serves the lane (${counted(nodes.length, 'node')}: ${named}${more})`;
 }
 

@@ -12,12 +12,12 @@ export const TOKEN_PREFIX = String.raw`(?:[sr]k_(?:live|test)_|sk-|whsec_|gh[pou
 /** Replaces the passwords and tokens in all URLs of a string with `[redacted]`. The rest of the string is unchanged. */
 export function withoutUrlCredentials(text: string): string {
   if (!/\/\/|\\\/|%2F/i.test(text)) return text;
-  const cleaned = SECRET_PLACES.reduce((rest, form) => rest.replace(form, `$1${REDACTED}`), text);
+  const cleaned = SECRET_URL_PARTS.reduce((rest, form) => rest.replace(form, `$1${REDACTED}`), text);
   return withoutUserInfo(cleaned).replace(URL_TEXT, withoutSecretParameters);
 }
 
 /** Patterns for secrets at known positions in a URL. The first group is kept, and the rest of the match is redacted. */
-const SECRET_PLACES = [
+const SECRET_URL_PARTS = [
   // Matches the password of a percent-encoded URL, such as a URL inside a query string.
   /(%3A%2F%2F[\w.~-]*%3A)(?!\d+%2F)[\w.~%!*-]{1,200}(?=%40)/gi,
   /(hooks\.slack\.com\/services\/|discord\.com\/api\/webhooks\/|api\.telegram\.org\/bot)[\w/:-]+/g,

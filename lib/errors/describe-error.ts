@@ -15,7 +15,7 @@ export interface ErrorDescription {
 }
 
 /** Messages and stacks are cut at this length. Longer ones usually contain dumped data, and are expensive to copy. */
-const LONGEST = 20_000;
+const MAX_TEXT_LENGTH = 20_000;
 
 /**
  * Describes any thrown value, and never throws. This also holds for `null`, getters that throw, revoked proxies and
@@ -90,6 +90,8 @@ function readText(from: unknown, key: string): string | undefined {
 
 function safeText(text: string): string {
   return withoutUrlCredentials(
-    text.length > LONGEST ? `${text.slice(0, LONGEST)} … (cut, ${text.length} characters)` : text,
+    text.length > MAX_TEXT_LENGTH
+      ? `${text.slice(0, MAX_TEXT_LENGTH)} … (cut, ${text.length} characters)`
+      : text,
   );
 }

@@ -51,7 +51,7 @@ export class BusinessKeyHeldError extends RatchetError {
   ) {
     super(
       `BUSINESS_KEY_HELD: businessKey ${showValue(businessKey, 200)} is ` +
-        (items ? twice(items) : heldBy(holder) + mendOf(holder, running, redriven)),
+        (items ? describeDuplicateItems(items) : heldBy(holder) + describeFix(holder, running, redriven)),
     );
   }
 }
@@ -60,7 +60,7 @@ function heldBy(holder: string | undefined): string {
   return `held by ${holder === undefined ? 'another live job' : `job ${holder}`}`;
 }
 
-function mendOf(holder: string | undefined, running: boolean, redriven: string | undefined): string {
+function describeFix(holder: string | undefined, running: boolean, redriven: string | undefined): string {
   if (redriven !== undefined) {
     const stop = holder === undefined ? 'Cancel the job that holds the key' : `Call cancel('${holder}')`;
     return (
@@ -74,10 +74,10 @@ function mendOf(holder: string | undefined, running: boolean, redriven: string |
     : ". Wait until that job has ended, or set onConflict to 'return' or 'replace'.";
 }
 
-function twice([one, other]: readonly [number, number]): string {
+function describeDuplicateItems([first, second]: readonly [number, number]): string {
   return (
-    `used by both items[${one}] and items[${other}] of the same call. Remove one of the two items, ` +
-    `or set onConflict of items[${other}] to 'return' to get the job of items[${one}] for both.`
+    `used by both items[${first}] and items[${second}] of the same call. Remove one of the two items, ` +
+    `or set onConflict of items[${second}] to 'return' to get the job of items[${first}] for both.`
   );
 }
 

@@ -41,7 +41,7 @@ export class JobTimeoutError extends RatchetError {
   }
 }
 
-const ABORT_WORDS: Record<AbortKind, string> = {
+const ABORT_EXPLANATIONS: Record<AbortKind, string> = {
   timeout: 'it ran longer than its timeout',
   canceled: 'the job was canceled',
   shutdown: 'the node is shutting down and has released the job',
@@ -61,7 +61,7 @@ export class RatchetAbort extends RatchetError {
     readonly jobId: string,
   ) {
     super(
-      `JOB_ABORTED: Job ${showValue(jobName)} (${jobId}) was aborted, because ${ABORT_WORDS[reason]}. ` +
+      `JOB_ABORTED: Job ${showValue(jobName)} (${jobId}) was aborted, because ${ABORT_EXPLANATIONS[reason]}. ` +
         'The outcome of this execution will be ignored.',
     );
     // Libraries recognize an abort by the name `AbortError`, which Node.js uses for its own abort errors.

@@ -38,13 +38,13 @@ export class DuplicateHandlerError extends RatchetError {
     second: string,
     { hint, ofFailure = false }: { readonly hint?: string | undefined; readonly ofFailure?: boolean } = {},
   ) {
-    const [what, one] = ofFailure
+    const [what, handlerKind] = ofFailure
       ? [`The failure of job "${job}"`, 'failure handler']
       : [`Job "${job}"`, 'handler'];
     super(
       `DUPLICATE_HANDLER: ${second}: ${what} is already handled by ` +
         `${withFullStop(hint ? `${first}, ${hint}` : first)} ` +
-        `A job can have only one ${one}.`,
+        `A job can have only one ${handlerKind}.`,
     );
   }
 }

@@ -5,7 +5,7 @@
 import { RatchetError } from './ratchet-error.js';
 import { nearest, showValue, withFullStop, wrongValue } from './wording.js';
 
-const MOST_NAMED = 20;
+const MAX_NAMED_LIMITS = 20;
 
 /** An argument of `defineLimit`, `RatchetLimits` or `ctx.limit` is invalid. Nothing was changed. */
 export class InvalidLimitError extends RatchetError {
@@ -72,8 +72,8 @@ export class LimitNotFoundError extends RatchetError {
     jobName?: string,
   ) {
     const near = nearest(limit, known);
-    const listed = known.slice(0, MOST_NAMED).map((name) => showValue(name));
-    const [what, mend] =
+    const listed = known.slice(0, MAX_NAMED_LIMITS).map((name) => showValue(name));
+    const [what, fix] =
       jobName === undefined
         ? [
             'No worker has declared a limit',
@@ -87,7 +87,7 @@ export class LimitNotFoundError extends RatchetError {
       `LIMIT_NOT_FOUND: ${what} named ${showValue(limit)}. ` +
         (near
           ? `Did you mean ${showValue(near)}?`
-          : `${listed.length > 0 ? `Known limits: ${listed.join(', ')}. ` : ''}${mend}`),
+          : `${listed.length > 0 ? `Known limits: ${listed.join(', ')}. ` : ''}${fix}`),
     );
   }
 }

@@ -128,13 +128,13 @@ export class RecurringScheduleNotFoundError extends RatchetError {
     readonly scheduleId: string,
     near: string | undefined,
   ) {
-    const mend =
+    const fix =
       near === undefined
         ? 'It was never created, it was deleted, or its decorator was removed.'
         : `Did you mean ${showValue(near, 200)}?`;
     super(
       `RECURRING_SCHEDULE_NOT_FOUND: ${call}: There is no recurring schedule with the id ` +
-        `${showValue(scheduleId, 200)}. ${mend}`,
+        `${showValue(scheduleId, 200)}. ${fix}`,
     );
   }
 }
@@ -152,7 +152,7 @@ export class AnnotatedScheduleError extends RatchetError {
     readonly scheduleId: string,
     owner: string,
   ) {
-    const mend = {
+    const fix = {
       update: 'Change the decorator and deploy. You can still call pause() and resume() for this schedule.',
       delete:
         'Remove the decorator, or set enabled: false in it, and deploy. ' +
@@ -160,7 +160,7 @@ export class AnnotatedScheduleError extends RatchetError {
     }[call];
     super(
       `RECURRING_SCHEDULE_ANNOTATED: ${call}: The schedule ${showValue(scheduleId, 200)} is declared by @Recurring ` +
-        `on ${owner}, so it can only be changed in the code. ${mend}`,
+        `on ${owner}, so it can only be changed in the code. ${fix}`,
     );
   }
 }

@@ -6,14 +6,17 @@
 import { inspect } from 'node:util';
 
 /** Matches the characters that move a terminal's cursor, start an escape sequence, or change the reading direction. */
-const STEERING = /[\p{Cc}\p{Cs}\p{Bidi_Control}\u2028\u2029]/gu;
+const CONTROL_CHARACTERS = /[\p{Cc}\p{Cs}\p{Bidi_Control}\u2028\u2029]/gu;
 
 /**
  * Replaces characters that could break a log line or control a terminal with their `\uXXXX` codes. Use this for text
  * that Ratchet did not write.
  */
 export function escapeControls(text: string): string {
-  return text.replace(STEERING, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`);
+  return text.replace(
+    CONTROL_CHARACTERS,
+    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
 }
 
 /**
@@ -24,7 +27,7 @@ export function shellWord(word: string): string {
   // zsh expands an argument that starts with an equals sign, so such an argument must be quoted.
   if (/^(?!=)[\w./:@,=-]+$/.test(word)) return word;
   const inBytes = (one: string): string => `'$'${Buffer.from(one).toString('hex').replace(/../g, '\\x$&')}''`;
-  return `'${word.replaceAll("'", "'\\''").replace(STEERING, inBytes).replaceAll('`', inBytes)}'`;
+  return `'${word.replaceAll("'", "'\\''").replace(CONTROL_CHARACTERS, inBytes).replaceAll('`', inBytes)}'`;
 }
 
 /** Formats any value for an error message: on one line, and cut after `maxLength` characters. Never throws. */
@@ -66,9 +69,9 @@ export function cleanText(text: string, maxBytes = Number.POSITIVE_INFINITY): st
     return clean;
   }
   const note = ` … (cut, ${text.length} characters)`;
-  const room = maxBytes - Buffer.byteLength(note);
-  if (room <= 0) return headOf(clean, maxBytes);
-  return headOf(clean, room) + note;
+  const headBytes = maxBytes - Buffer.byteLength(note);
+  if (headBytes <= 0) return headOf(clean, maxBytes);
+  return headOf(clean, headBytes) + note;
 }
 
 /** Returns the first `bytes` bytes of a string. A character that the cut would split is left out. */
@@ -78,12 +81,12 @@ function headOf(text: string, bytes: number): string {
 }
 
 /** Formats a count with its noun in the singular or plural: `1 job`, `2 jobs`. */
-export function counted(count: number, one: string, many = `${one}s`): string {
-  return `${count} ${count === 1 ? one : many}`;
+export function counted(count: number, singular: string, plural = `${singular}s`): string {
+  return `${count} ${count === 1 ? singular : plural}`;
 }
 
 /** Lists each name once with its count, the most frequent name first: `send (18), print (2)`. */
-export function tally(names: readonly string[]): string {
+export function listWithCounts(names: readonly string[]): string {
   const counts = new Map<string, number>();
   for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
   return [...counts]

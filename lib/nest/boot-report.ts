@@ -7,7 +7,7 @@ import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbea
 import { counted, escapeControls, showValue } from '../errors/wording.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { doubtedLanes, servedOnlyLine } from '../settings/lanes.js';
+import { laneNameWarnings, servedOnlyLine } from '../settings/lanes.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 import type { Services } from './services.js';
 
@@ -34,7 +34,7 @@ export class BootReport implements OnApplicationBootstrap {
     if (options.engine.worker === true) {
       const only = servedOnlyLine(options.engine, handlers.lanes());
       if (only) this.#logger.log(only);
-      for (const line of doubtedLanes(options.engine, handlers.lanes())) this.#logger.warn(line);
+      for (const line of laneNameWarnings(options.engine, handlers.lanes())) this.#logger.warn(line);
     }
     if (options.engine.worker !== false && options.engine.heartbeat.baseIsGiven) {
       const adjusted = new DynamicHeartbeatCalculator(options.engine.heartbeat).adjustment();

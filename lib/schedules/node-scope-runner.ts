@@ -109,7 +109,7 @@ export class NodeScopeRunner {
 
   #entry(annotated: AnnotatedSchedule): Entry {
     const onEnded = (): void => {
-      if (this.running === 0) this.#idle.tell();
+      if (this.running === 0) this.#idle.notify();
     };
     return { schedule: new NodeSchedule(annotated, { ...this.#parts, onEnded }), paused: false };
   }

@@ -11,9 +11,9 @@ import { JOB_PRIORITIES, type JobPriority, type PriorityRank, rankOf } from '../
 import { DEFAULTS } from './defaults.js';
 import type { LaneSettings, WorkerSettings } from './worker-settings.js';
 
-const MOST_SLOTS = 10_000;
-const MOST_BUCKETS = 50;
-const MOST_BUFFERED = 10_000;
+const MAX_SLOTS = 10_000;
+const MAX_BUCKETS = 50;
+const MAX_BUFFER_SIZE = 10_000;
 
 /**
  * Reads the options `serveLanes`, `lanes` and `buckets`, and checks that the lanes fit into the `concurrency` of the
@@ -28,7 +28,7 @@ export function readLanes(
   // Nodes of different sizes may share one `lanes` option, so only the lanes that this node serves must fit its slots.
   const serves = (name: string): boolean => serveLanes?.includes(name) ?? true;
   const read = new Map<string, LaneSettings>();
-  const shared = options.has('buckets');
+  const hasTopLevelBuckets = options.has('buckets');
   const addLane = (name: string, lane: OptionSection): void => {
     const fault = textFault(name, JOB_LIMITS.laneLength);
     if (fault)
@@ -36,15 +36,15 @@ export function readLanes(
         'lanes',
         `contains the invalid lane name ${showValue(name)}. A lane name must be ${fault}.`,
       );
-    const short = shared && name === 'default';
-    if (short && lane.has('buckets')) {
+    const usesTopLevelBuckets = hasTopLevelBuckets && name === 'default';
+    if (usesTopLevelBuckets && lane.has('buckets')) {
       lane.refuse('buckets', 'cannot be combined with the top-level option buckets. Set only one of them.');
     }
-    const slots = serves(name) ? concurrency : MOST_SLOTS;
-    read.set(name, readLane(lane, short ? options : lane, slots, bufferSize));
+    const slots = serves(name) ? concurrency : MAX_SLOTS;
+    read.set(name, readLane(lane, usesTopLevelBuckets ? options : lane, slots, bufferSize));
   };
   options.section('lanes', (lanes) => {
-    const names = shared ? new Set(['default', ...lanes.keys()]) : lanes.keys();
+    const names = hasTopLevelBuckets ? new Set(['default', ...lanes.keys()]) : lanes.keys();
     for (const name of names) lanes.section(name, (lane) => addLane(name, lane));
   });
   const reserving = [...read].filter(([name, lane]) => serves(name) && lane.reserved > 0);
@@ -94,10 +94,10 @@ function readLane(
 ): LaneSettings {
   const { reserved } = DEFAULTS.lane;
   const read = {
-    concurrency: lane.whole('concurrency', slots, 1, MOST_SLOTS),
-    reserved: lane.whole('reserved', reserved, 0, MOST_SLOTS),
+    concurrency: lane.whole('concurrency', slots, 1, MAX_SLOTS),
+    reserved: lane.whole('reserved', reserved, 0, MAX_SLOTS),
     buckets: readBuckets(buckets),
-    bufferSize: lane.whole('bufferSize', bufferSize, 0, MOST_BUFFERED),
+    bufferSize: lane.whole('bufferSize', bufferSize, 0, MAX_BUFFER_SIZE),
   };
   if (read.concurrency > slots) {
     lane.refuse(
@@ -120,17 +120,17 @@ function readBuckets(owner: OptionSection): LaneSettings['buckets'] {
   const value = owner.peek('buckets');
   if (!isPlainObject(value)) {
     if (value === undefined || typeof parseInteger(value) === 'number')
-      return owner.whole('buckets', DEFAULTS.lane.buckets, 1, MOST_BUCKETS);
+      return owner.whole('buckets', DEFAULTS.lane.buckets, 1, MAX_BUCKETS);
     owner.wrong(
       'buckets',
-      `a whole number from 1 to ${MOST_BUCKETS}, or an object with a number from 0 to ${MOST_BUCKETS} for ` +
+      `a whole number from 1 to ${MAX_BUCKETS}, or an object with a number from 0 to ${MAX_BUCKETS} for ` +
         'each priority',
     );
     return DEFAULTS.lane.buckets;
   }
   const each = {} as Record<JobPriority, number>;
   owner.section('buckets', (given) => {
-    for (const priority of JOB_PRIORITIES) each[priority] = given.whole(priority, 1, 0, MOST_BUCKETS);
+    for (const priority of JOB_PRIORITIES) each[priority] = given.whole(priority, 1, 0, MAX_BUCKETS);
   });
   if (Object.values(each).every((count) => count === 0)) {
     owner.refuse(
@@ -236,15 +236,15 @@ export function servedOnlyLine(
  * Returns a startup warning for each lane name that may be misspelled: a configured lane that no handler of this node
  * uses, or a handler's lane that is very similar to a configured lane.
  */
-export function doubtedLanes(
+export function laneNameWarnings(
   { lanes, serveLanes }: Settings,
   handlerLanes: readonly string[],
 ): readonly string[] {
   const named = [...new Set(handlerLanes)];
   if (named.length === 0) return [];
-  if (serveLanes) return unnamedLanes(serveLanes, named, () => 'serveLanes');
+  if (serveLanes) return unusedLaneWarnings(serveLanes, named, () => 'serveLanes');
   const configured = [...lanes.keys()];
-  const unlike = named
+  const handlerLaneWarnings = named
     .filter((lane) => lane !== 'default' && !lanes.has(lane))
     .flatMap((lane) => {
       const near = nearest(lane, configured);
@@ -256,10 +256,10 @@ export function doubtedLanes(
           `Did you mean ${showValue(near)}? The node still serves ${showValue(lane)}, with the default lane settings.`,
       ];
     });
-  return [...unlike, ...unnamedLanes(configured, named, (lane) => `lanes.${lane}`)];
+  return [...handlerLaneWarnings, ...unusedLaneWarnings(configured, named, (lane) => `lanes.${lane}`)];
 }
 
-function unnamedLanes(
+function unusedLaneWarnings(
   configured: readonly string[],
   named: readonly string[],
   optionOf: (lane: string) => string,

@@ -23,7 +23,7 @@ import type { StoreConnection } from '../store/store.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { PeriodicTask } from '../support/timing/periodic-task.js';
-import { Turns } from '../support/timing/turns.js';
+import { KeyedMutex } from '../support/timing/turns.js';
 import { type BucketOptions, WorkerBucket } from './bucket.js';
 import { FallbackBuckets } from './buckets/fallback-buckets.js';
 import { Rescuer } from './buckets/rescuer.js';
@@ -227,6 +227,6 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
  */
 function exchangerOf(queue: JobQueue): Pick<JobQueue, 'exchange'> {
   if (queue.features?.concurrentExchanges) return queue;
-  const turns = new Turns();
+  const turns = new KeyedMutex();
   return { exchange: (request) => turns.run(queue, () => queue.exchange(request)) };
 }

@@ -512,8 +512,8 @@ export class WorkerBucket {
     this.#toldIdle = false;
     this.parts.claimer.poke();
     if (!this.isRecorded) return;
-    this.#recordedWaiters.tell();
-    if (this.isIdle) this.#idleWaiters.tell();
+    this.#recordedWaiters.notify();
+    if (this.isIdle) this.#idleWaiters.notify();
   }
 
   #tellOthers(hint: WakeupHint): void {

@@ -25,7 +25,7 @@ export const SKIPS_BEFORE_WAITING = 5;
 /** After a request has waited for locked jobs without success, no request waits again for this long. */
 const WAIT_AGAIN_MS = 30_000;
 /** The backoff for outcomes of locked jobs while no request may wait for the locks. */
-const WHILE_HELD: RetryPace = { firstMs: 20, mostMs: 1_000, jitter: 0 };
+const WHILE_HELD: RetryPace = { firstMs: 20, maxMs: 1_000, jitter: 0 };
 /**
  * An outcome that fails alone with a possibly temporary error is tried this many times before it counts as
  * unrecordable.

@@ -186,7 +186,7 @@ export class RunningJobs implements ExecutionListener {
     if (Suspects.is(execution.job)) this.parts.suspects.ended();
     const nowMs = this.parts.clock.monotonicMs();
     this.listener.onSlotFree(nowMs - execution.beganMs, nowMs);
-    if (this.size === 0) this.#emptyWaiters.tell();
+    if (this.size === 0) this.#emptyWaiters.notify();
   }
 
   /**

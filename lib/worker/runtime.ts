@@ -368,7 +368,7 @@ export class RatchetRuntime
       this.#logger.error(`The drain failed, but the shutdown continues: ${redactedMessage(error)}`);
     } finally {
       this.#state = 'drained';
-      this.#drained.tell();
+      this.#drained.notify();
       signals?.end();
     }
   }

@@ -43,7 +43,7 @@ export class StoreRetries {
   /** Switches to background mode, in which every error is retried and only `NodeStopping` is thrown. */
   moveToBackground(): void {
     this.#inBackground = true;
-    this.#boot.tell();
+    this.#boot.notify();
   }
 
   /** Ends all waits for a retry. The waiting calls reject with `NodeStopping`. */

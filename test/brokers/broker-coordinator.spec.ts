@@ -82,7 +82,7 @@ describe('a coordinator over a broker', () => {
     const door = new Waiters();
     const broker = Object.assign(new MemoryBroker(), { admit: () => door.wait() });
     await parties.add(new Coordinator(broker, { timeout: '1h' })).coordinator.close();
-    door.tell();
+    door.notify();
     await new Promise(setImmediate);
     expect([broker.attempts, broker.links.size, parties.lines]).toEqual([1, 0, []]);
   });
@@ -115,7 +115,7 @@ it("asks the app's AMQP connection for no second channel while it does not answe
   parties.add(new AmqpCoordinator({ createConfirmChannel }, { pingInterval: 100, timeout: 100 }));
   await until(() => attempts.mock.calls.length > 2);
   expect(createConfirmChannel).toHaveBeenCalledTimes(1);
-  door.tell();
+  door.notify();
   await until(() => createConfirmChannel.mock.calls.length === 2);
 });
 

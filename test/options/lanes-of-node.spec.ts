@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { disabledPriorities, doubtedLanes, lanesOfNode } from '../../lib/settings/lanes.js';
+import { disabledPriorities, laneNameWarnings, lanesOfNode } from '../../lib/settings/lanes.js';
 import { resolveOptions } from '../../lib/nest/resolve-options.js';
 import { type LaneSettings } from '../../lib/settings/worker-settings.js';
 
@@ -57,7 +57,7 @@ describe('doubtedLanes', () => {
       concurrency: 10,
       lanes: new Map(['default', 'mial', 'zzz', 'video'].map((name) => [name, lane()])),
     };
-    expect(doubtedLanes(configured, ['mail', 'video'])).toEqual([
+    expect(laneNameWarnings(configured, ['mail', 'video'])).toEqual([
       'lanes.mial: no handler of this node names the lane "mial"; misspelt? did you mean "mail"? It is served all the same, for jobs whose ' +
         'enqueue names it',
       'lanes.zzz: no handler of this node names the lane "zzz"; misspelt? It is served all the same, for jobs whose enqueue names it',
@@ -66,14 +66,14 @@ describe('doubtedLanes', () => {
 
   it('doubts the lane of a handler that is nearly one that is configured', () => {
     const configured = { concurrency: 10, lanes: new Map([['mail', lane()]]) };
-    expect(doubtedLanes(configured, ['mail', 'mial', 'report', 'default'])).toEqual([
+    expect(laneNameWarnings(configured, ['mail', 'mial', 'report', 'default'])).toEqual([
       'a handler of this node names the lane "mial", which the option lanes does not; misspelt? did you mean "mail"? It is served all ' +
         'the same, with what lanes have by default',
     ]);
   });
 
   it('says nothing on a node without handlers, which serves none', () => {
-    expect(doubtedLanes(settings, [])).toEqual([]);
+    expect(laneNameWarnings(settings, [])).toEqual([]);
   });
 });
 

@@ -75,12 +75,12 @@ describe('waiters', () => {
     const waiters = new Waiters();
     const woke = jest.fn();
     await waiters.wait(true);
-    waiters.tell();
+    waiters.notify();
     void waiters.wait().then(woke);
     void waiters.wait().then(woke);
     await settled();
     expect(woke).not.toHaveBeenCalled();
-    waiters.tell();
+    waiters.notify();
     await settled();
     expect(woke).toHaveBeenCalledTimes(2);
   });

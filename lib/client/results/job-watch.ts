@@ -138,11 +138,11 @@ export class JobUpdates extends GuardedObservable<JobUpdate> {
     const subscription = this.subscribe({
       next: (update) => {
         unread.push(update);
-        news.tell();
+        news.notify();
       },
       error: (error) => errors.push(error),
     });
-    subscription.add(() => news.tell());
+    subscription.add(() => news.notify());
     try {
       while (unread.length > 0 || !subscription.closed) {
         await news.wait(unread.length > 0);

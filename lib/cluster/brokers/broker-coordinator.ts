@@ -139,7 +139,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   protected override async disconnect(): Promise<void> {
     this.#closed.abort();
     this.#link?.lose();
-    this.#nextLink.tell();
+    this.#nextLink.notify();
     this.#hearing.turn({ state: 'none', detail: 'closed' });
     await this.#running;
   }
@@ -189,7 +189,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   #up(doing: string): void {
     if (this.#hearing.health.state === 'connecting') this.#logger.log(asSentence(doing));
     this.#hearing.up(doing);
-    this.#nextLink.tell();
+    this.#nextLink.notify();
     this.caughtUp();
   }
 

@@ -252,7 +252,7 @@ export interface PublisherParts {
   readonly onMended: () => void;
 }
 
-const RETRIES: RetryPace = { firstMs: 200, mostMs: 10_000, jitter: 0.5 };
+const RETRIES: RetryPace = { firstMs: 200, maxMs: 10_000, jitter: 0.5 };
 
 /**
  * Sends pending messages in batches. The first message is sent at the end of the current tick, and after that at most

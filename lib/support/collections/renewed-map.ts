@@ -7,7 +7,7 @@
  * The map is copied once the number of deletions exceeds twice its size plus this number. The extra deletions keep a
  * small map from being copied too often.
  */
-const SPARED = 64;
+const EXTRA_DELETIONS = 64;
 
 /**
  * A map that replaces itself with a copy after many deletions, so that deleted entries can be garbage-collected early.
@@ -40,7 +40,7 @@ export class RenewedMap<K, V> {
   delete(key: K): boolean {
     if (!this.#map.delete(key)) return false;
     this.#deletions += 1;
-    if (this.#deletions > SPARED + 2 * this.#map.size) {
+    if (this.#deletions > EXTRA_DELETIONS + 2 * this.#map.size) {
       this.#map = new Map(this.#map);
       this.#deletions = 0;
     }

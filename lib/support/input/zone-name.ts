@@ -9,7 +9,7 @@ import { nearest } from '../../errors/wording.js';
  * The three-letter zone names that IANA defines. `Intl` accepts more, but reads them in surprising ways: BST as
  * Bangladesh, and IST as India.
  */
-const SHORT = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '));
+const THREE_LETTER_ZONES = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC WET'.split(' '));
 const known = new Set<string>();
 
 /**
@@ -43,7 +43,10 @@ export function zoneName(value: unknown, owner: string): string {
     );
   }
   if (/^(UTC|GMT)?[+-]\d/i.test(value) && !/^GMT[+-]0$/i.test(value)) throw offsetRefused(owner, value);
-  if ((/^[a-z]{3}$/i.test(value) && !SHORT.has(value.toUpperCase())) || /^SystemV\//i.test(value)) {
+  if (
+    (/^[a-z]{3}$/i.test(value) && !THREE_LETTER_ZONES.has(value.toUpperCase())) ||
+    /^SystemV\//i.test(value)
+  ) {
     throw new InvalidTimeZoneError(
       owner,
       value,

@@ -22,12 +22,12 @@ export interface LineLogger {
  * Wraps a callback that logs or reports something, and ignores its errors. A broken logger or listener must not stop a
  * bucket, a drain or the process.
  */
-export function neverThrowing<Told extends unknown[]>(
-  tell: (...told: Told) => void,
-): (...told: Told) => void {
-  return (...told) => {
+export function neverThrowing<Args extends unknown[]>(
+  callback: (...args: Args) => void,
+): (...args: Args) => void {
+  return (...args) => {
     try {
-      tell(...told);
+      callback(...args);
     } catch {
       // The error is dropped, because the callback that would report it is the one that failed.
     }
@@ -37,9 +37,14 @@ export function neverThrowing<Told extends unknown[]>(
 /** Wraps a logger so that it never throws. Calls to a level that the logger does not have are ignored. */
 export function guardedLogger(logger: Partial<LineLogger>): Required<LineLogger> {
   // Forward only the arguments that were passed, because Nest prints an `undefined` argument as an extra line.
-  const say = (level: keyof LineLogger) =>
+  const guardLevel = (level: keyof LineLogger) =>
     neverThrowing((...line: [message: string]) => logger[level]?.(...line));
-  return { debug: say('debug'), log: say('log'), warn: say('warn'), error: say('error') };
+  return {
+    debug: guardLevel('debug'),
+    log: guardLevel('log'),
+    warn: guardLevel('warn'),
+    error: guardLevel('error'),
+  };
 }
 
 /** Returns a Nest logger for `context` that cleans every message and never throws. */

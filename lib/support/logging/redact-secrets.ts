@@ -39,13 +39,13 @@ const MAX_DEPTH = 64;
 export function redactSecrets(value: string): string;
 export function redactSecrets(value: unknown): unknown;
 export function redactSecrets(value: unknown): unknown {
-  return redactValue(value, { above: new Set(), fields: new Map() });
+  return redactValue(value, { ancestors: new Set(), fields: new Map() });
 }
 
 /** The state of one call of `redactSecrets`. */
 interface Walk {
   /** The objects that contain the current value. They are tracked to detect cycles and to limit the depth. */
-  readonly above: Set<object>;
+  readonly ancestors: Set<object>;
   /** Caches the result for each field name, because the objects in an array usually repeat the same names. */
   readonly fields: Map<string, { readonly shown: string; readonly isSecret: boolean }>;
 }
@@ -53,11 +53,11 @@ interface Walk {
 function redactValue(value: unknown, walk: Walk): unknown {
   if (typeof value === 'string') return redactJson(value, walk) ?? redactText(value);
   if (typeof value !== 'object' || value === null) return value;
-  const { above } = walk;
-  if (above.size >= MAX_DEPTH || above.has(value)) return REDACTED;
-  above.add(value);
+  const { ancestors } = walk;
+  if (ancestors.size >= MAX_DEPTH || ancestors.has(value)) return REDACTED;
+  ancestors.add(value);
   const copy = Array.isArray(value) ? redactList(value, walk) : redactObject(value, walk);
-  above.delete(value);
+  ancestors.delete(value);
   return copy;
 }
 
@@ -176,7 +176,7 @@ const KEY_FORMS = [
 ];
 
 /** Matches error classes and file names. In a stack they are followed by a colon, but they are not keys. */
-const NO_KEY = /(?:Error|Exception|\.[cm]?[jt]sx?)$/;
+const NOT_A_KEY = /(?:Error|Exception|\.[cm]?[jt]sx?)$/;
 
 /**
  * All secret and key patterns, combined into one case-sensitive and one case-insensitive pattern. Most strings match
@@ -200,7 +200,7 @@ function redactAfterKeys(text: string, keys: RegExp): string {
   let copied = 0;
   for (let match = keys.exec(text); match; match = keys.exec(text)) {
     const [, key = ''] = match;
-    if (!isSecretKey(key) || NO_KEY.test(key)) continue;
+    if (!isSecretKey(key) || NOT_A_KEY.test(key)) continue;
     const [from, until] = valueAt(text, keys.lastIndex, key);
     if (from === until) continue;
     redacted += text.slice(copied, from) + REDACTED;

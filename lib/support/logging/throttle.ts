@@ -5,11 +5,11 @@
 import type { Clock } from '../timing/clock.js';
 
 /** The throttle forgets all keys when it has this many, so that keys that contain ids cannot fill the memory. */
-const MOST_KEYS = 10_000;
+const MAX_KEYS = 10_000;
 
 /** Limits how often a message is logged. Each key is allowed once every `gapMs`, or only once if no `rate` is given. */
 export class Throttle {
-  readonly #saidMs = new Map<string, number>();
+  readonly #loggedAtMs = new Map<string, number>();
   #heldBack = 0;
 
   constructor(
@@ -19,19 +19,19 @@ export class Throttle {
   /** True if the message for `key` may be logged now. The throttle then counts the message as logged. */
   allows(key = ''): boolean {
     const nowMs = this.rate?.clock.monotonicMs() ?? 0;
-    const saidMs = this.#saidMs.get(key);
-    if (saidMs !== undefined && nowMs - saidMs < (this.rate?.gapMs ?? Infinity)) {
+    const loggedAtMs = this.#loggedAtMs.get(key);
+    if (loggedAtMs !== undefined && nowMs - loggedAtMs < (this.rate?.gapMs ?? Infinity)) {
       this.#heldBack += 1;
       return false;
     }
-    if (this.#saidMs.size >= MOST_KEYS) this.#saidMs.clear();
-    this.#saidMs.set(key, nowMs);
+    if (this.#loggedAtMs.size >= MAX_KEYS) this.#loggedAtMs.clear();
+    this.#loggedAtMs.set(key, nowMs);
     return true;
   }
 
   /** Allows the next message for `key` at once. Returns true if a message for that key had been logged. */
   forget(key = ''): boolean {
-    return this.#saidMs.delete(key);
+    return this.#loggedAtMs.delete(key);
   }
 
   /** Returns the number of messages that were suppressed since the last call, and resets the count. */

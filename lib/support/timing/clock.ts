@@ -24,7 +24,7 @@ export abstract class Clock {
   abstract timer(ms: number, callback: () => void, background?: boolean): () => void;
 }
 
-const LONGEST_TIMEOUT_MS = 2 ** 31 - 1;
+const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
 /**
  * The default {@link Clock}, which uses the real timers of Node.js. Like the clock of the database, it keeps running
@@ -42,7 +42,7 @@ export class SystemClock extends Clock {
   override timer(ms: number, callback: () => void, background = false): () => void {
     let handle: NodeJS.Timeout;
     const arm = (left: number): void => {
-      const step = Math.min(left, LONGEST_TIMEOUT_MS);
+      const step = Math.min(left, MAX_TIMEOUT_MS);
       handle = setTimeout(() => (left > step ? arm(left - step) : callback()), step);
       if (background) handle.unref();
     };
@@ -169,11 +169,11 @@ export class Waiters {
   #resolves: (() => void)[] = [];
 
   /** Resolves at once if the argument is true, and otherwise at the next call of `notify`. */
-  wait(isSo = false): Promise<void> {
-    return isSo ? Promise.resolve() : new Promise((resolve) => this.#resolves.push(resolve));
+  wait(isMet = false): Promise<void> {
+    return isMet ? Promise.resolve() : new Promise((resolve) => this.#resolves.push(resolve));
   }
 
-  tell(): void {
+  notify(): void {
     if (this.#resolves.length > 0) for (const resolve of this.#resolves.splice(0)) resolve();
   }
 }

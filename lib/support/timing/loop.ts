@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers';
 import { Alarm, type Clock, inOwnContext } from './clock.js';
 
 /** The pause after a round that threw. The loop continues after an error, and the pause keeps it from spinning. */
-const BROKEN_ROUND_MS = 1_000;
+const PAUSE_AFTER_ERROR_MS = 1_000;
 
 /**
  * The state of a `Loop`.
@@ -67,7 +67,7 @@ export abstract class Loop {
       if (this.#move('busy', 'due')) void this.#run();
     } catch (error) {
       if (this.#state !== 'stopped') this.#state = 'resting';
-      this.#rest(BROKEN_ROUND_MS);
+      this.#rest(PAUSE_AFTER_ERROR_MS);
       this.onError(error);
     }
   }

@@ -9,7 +9,7 @@ import { type Clock, sleep } from './clock.js';
  */
 export interface RetryPace {
   readonly firstMs: number;
-  readonly mostMs: number;
+  readonly maxMs: number;
   /**
    * The largest fraction (0 to 1) that is randomly taken off a delay, so that nodes do not all retry at the same time.
    */
@@ -20,11 +20,11 @@ export interface RetryPace {
  * The backoff after database errors. Work must resume within five seconds after the database is back, so the maximum
  * delay leaves some of that time for connecting.
  */
-const AFTER_FAULTS: RetryPace = { firstMs: 100, mostMs: 3_500, jitter: 0.5 };
+const AFTER_FAULTS: RetryPace = { firstMs: 100, maxMs: 3_500, jitter: 0.5 };
 
 /** Returns the delay after `failures` failures in a row. The first failure is 1. */
 export function retryDelayMs(
-  { firstMs, mostMs, jitter }: RetryPace,
+  { firstMs, maxMs: mostMs, jitter }: RetryPace,
   failures: number,
   random: () => number = Math.random,
 ): number {

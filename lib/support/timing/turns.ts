@@ -4,18 +4,18 @@
  */
 
 /** Runs work with the same key one after another, in the order of the calls. */
-export class Turns {
+export class KeyedMutex {
   readonly #tails = new Map<unknown, Promise<void>>();
 
   /** Runs `work` after all earlier work for `key` has settled, and returns its result or error. */
   run<T>(key: unknown, work: () => Promise<T>): Promise<T> {
-    const turn = (this.#tails.get(key) ?? Promise.resolve()).then(work);
+    const result = (this.#tails.get(key) ?? Promise.resolve()).then(work);
     const leave = (): void => {
       if (this.#tails.get(key) === tail) this.#tails.delete(key);
     };
-    const tail = turn.then(leave, leave);
+    const tail = result.then(leave, leave);
     this.#tails.set(key, tail);
-    return turn;
+    return result;
   }
 
   /**

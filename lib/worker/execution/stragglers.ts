@@ -3,7 +3,7 @@
  * They are logged, and listed in the node's snapshot and stats.
  */
 import type { AbortKind } from '../../errors/execution-errors.js';
-import { tally } from '../../errors/wording.js';
+import { listWithCounts } from '../../errors/wording.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import type { HungHandlers } from '../../events/ratchet-monitor.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
@@ -108,7 +108,7 @@ function lineOf(
         'and still occupies a slot';
   const others =
     all.length > 1
-      ? ` In total, ${all.length} handlers are ignoring their signal: ${tally(all.map((one) => one.owner))}.`
+      ? ` In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((one) => one.owner))}.`
       : '';
   return (
     `Job "${job.name}" (${job.id}): ${owner} is still running ${when}. ` +

@@ -2,7 +2,7 @@
  * Detects blocked lanes: lanes whose due jobs cannot start, because long-running handlers occupy every slot.
  * `WorkerNode` starts the periodic check, and includes the result in its snapshot.
  */
-import { tally } from '../../errors/wording.js';
+import { listWithCounts } from '../../errors/wording.js';
 import type { LaneBlockedEvent } from '../../events/ratchet-event-map.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
@@ -107,7 +107,7 @@ export class BlockedLanes {
     logger.warn(
       `Lane "${lane.lane}" is blocked. Jobs are due, but no slot has become free ` +
         `for ${Math.floor(blocked.sinceMs / 60_000)} minutes. ` +
-        `The slots are occupied by ${tally(holders.map(({ job }) => job.name))}. ` +
+        `The slots are occupied by ${listWithCounts(holders.map(({ job }) => job.name))}. ` +
         'If these jobs hang, restart this process, give them a timeout, ' +
         'and make them stop when ctx.signal is aborted. ' +
         'If they are only slow, raise concurrency or move them to a separate lane.',

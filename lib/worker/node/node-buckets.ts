@@ -325,7 +325,7 @@ export class NodeBuckets implements FallbackHost {
     this.#unregister?.();
     this.#unregister = undefined;
     this.#askAlarm.clear();
-    this.#undrained.tell();
+    this.#undrained.notify();
   }
 
   #stopLoops(): void {

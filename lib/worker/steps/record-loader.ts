@@ -9,7 +9,7 @@ import type { StepRecord, StepStore } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
-import { Turns } from '../../support/timing/turns.js';
+import { KeyedMutex } from '../../support/timing/turns.js';
 import { StepsTooLargeError } from './errors.js';
 import { type Journal, LOST } from './journal.js';
 import { Halt, type Replay } from './replay.js';
@@ -34,7 +34,7 @@ export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} 
 export class LargeReplays {
   readonly #maxBytes = getHeapStatistics().heap_size_limit / 8;
   readonly #freed = new Waiters();
-  readonly #reads = new Turns();
+  readonly #reads = new KeyedMutex();
   #usedBytes = 0;
 
   /**
@@ -50,7 +50,7 @@ export class LargeReplays {
     this.#usedBytes += share;
     return () => {
       this.#usedBytes -= share;
-      this.#freed.tell();
+      this.#freed.notify();
     };
   }
 

@@ -272,7 +272,7 @@ export class Replay {
   /** Notes that the handler has reached the step or wait with this name, and returns its record if there is one. */
   meet(name: string): StepRecord | undefined {
     const record = this.records.meet(name);
-    this.#progress?.tell();
+    this.#progress?.notify();
     if (!record) return undefined;
     this.#stall?.clear();
     // Continue in a microtask, so that the caller can first queue the recorded answer or start the step.
@@ -311,7 +311,7 @@ export class Replay {
       this.#busyCount -= 1;
       if (this.#busyCount === 0) {
         busy.delete(this);
-        this.#idle?.tell();
+        this.#idle?.notify();
       }
       this.advance();
     }
@@ -381,7 +381,7 @@ export class Replay {
    * change of state.
    */
   advance(): void {
-    this.#progress?.tell();
+    this.#progress?.notify();
     if (this.#hasEnded) return;
     if (this.isEnding) return this.#finish();
     this.#watchForStall();
@@ -398,7 +398,7 @@ export class Replay {
   #met(): void {
     if (this.records.firstUnmet === undefined && !this.isEnding) {
       if (this.#returned) this.#endByHandler(this.#returned);
-      this.#caughtUp?.tell();
+      this.#caughtUp?.notify();
       for (const answer of this.#questions.splice(0)) answer(true);
     }
     this.advance();
@@ -420,7 +420,7 @@ export class Replay {
   #stopWaiting(): void {
     this.heldUp.set(false);
     this.#stall?.clear();
-    this.#caughtUp?.tell();
+    this.#caughtUp?.notify();
     for (const answer of this.#questions.splice(0)) answer(false);
     this.advance();
   }

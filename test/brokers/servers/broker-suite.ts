@@ -189,7 +189,7 @@ function describeApps({ server, parties, Coordinator }: Subject): void {
   class Jobs {
     @Job('start')
     start(): void {
-      started.tell();
+      started.notify();
     }
   }
 

@@ -294,7 +294,7 @@ export class EngineConnection {
         requests.shift();
       }
     }
-    this.#free.tell();
+    this.#free.notify();
   }
 
   /**
@@ -470,7 +470,7 @@ class LoopConnections {
       return await this.watched('claim', this.#claimer.send(calls, guardMs));
     } finally {
       this.#claims -= 1;
-      if (this.#claims === 0) this.#waiting.tell();
+      if (this.#claims === 0) this.#waiting.notify();
     }
   }
 
@@ -493,7 +493,7 @@ class LoopConnections {
     if (own && own.load > 0) this.#clashed();
     if (own) return this.watched('record', own.send(calls));
     return this.watched('record', this.#claimer.send(calls)).finally(() => {
-      if (this.#claims === 0) this.#waiting.tell();
+      if (this.#claims === 0) this.#waiting.notify();
     });
   }
 
@@ -578,7 +578,7 @@ class LoopConnections {
       await connection.query({ text: 'select' });
       this.#recorders.push(connection);
       this.#beginStretch();
-      this.#waiting.tell();
+      this.#waiting.notify();
     } catch (error) {
       void connection.close();
       this.#didNotCome(error);

@@ -232,7 +232,7 @@ export interface StartUpOptions {
   readonly timeoutMs: number;
 }
 
-const RETRIES: RetryPace = { firstMs: 100, mostMs: 2_000, jitter: 0.5 };
+const RETRIES: RetryPace = { firstMs: 100, maxMs: 2_000, jitter: 0.5 };
 
 /**
  * Runs the migrator at startup, and retries while the database is unavailable, for example because it is still

@@ -14,7 +14,7 @@ import type { JobStore } from '../../../store/job-store.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import type { CommitWatch } from './commit-watch.js';
-import { Turns } from '../../../support/timing/turns.js';
+import { KeyedMutex } from '../../../support/timing/turns.js';
 import type { JoinedCall } from '../../../store/transactions.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
@@ -43,7 +43,7 @@ export class ClientCalls {
   readonly #onItsWay = new Map<unknown, Marked>();
   readonly #idOfScope = new WeakMap<object, string | undefined>();
   readonly #reaching = new WeakSet();
-  readonly #turns = new Turns();
+  readonly #turns = new KeyedMutex();
   readonly #readOnly = new ReadOnlyConnections();
 
   constructor(

@@ -10,7 +10,7 @@ import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { TransactionBoundaries } from './after-commit.js';
-import { Turns } from '../../../support/timing/turns.js';
+import { KeyedMutex } from '../../../support/timing/turns.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
 /** Matches raw SQL that may begin or end a transaction or savepoint. A false match only costs one extra statement. */
@@ -35,7 +35,7 @@ const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|sta
 export class JoinedTransactions implements TransactionBoundaries {
   /** For each query runner, the transaction or savepoint that a new enqueue joins. */
   readonly #current = new WeakMap<object, JoinedTransaction>();
-  readonly #turns = new Turns();
+  readonly #turns = new KeyedMutex();
   readonly #rollingBack = new WeakSet();
   readonly #ends = new WeakMap<object, TransactionEnd>();
   /** For each query runner, the innermost transaction or savepoint that is open. */
