@@ -19,7 +19,7 @@ import {
   type BatchPayloads,
   type BatchResult,
   childId,
-  MOST_BATCH_JOBS,
+  MAX_BATCH_JOBS,
   newBatchId,
 } from '../jobs/batches.js';
 import type { BatchParent, ChildBatches } from '../jobs/handler-registry.js';
@@ -176,8 +176,8 @@ export class Batches implements ChildBatches {
       return !isOver() && (await this.#sendChunk(id, index - items.length, items, sending, parent));
     };
     for await (const payload of payloads) {
-      if (index === MOST_BATCH_JOBS) {
-        const allowed = `is too long. A batch can have at most ${MOST_BATCH_JOBS} jobs.`;
+      if (index === MAX_BATCH_JOBS) {
+        const allowed = `is too long. A batch can have at most ${MAX_BATCH_JOBS} jobs.`;
         throw new InvalidStepError(call, 'payloads', index + 1, allowed);
       }
       if (index++ < sent) continue;
@@ -294,7 +294,7 @@ export class Batches implements ChildBatches {
 
   async #page(id: string, options: unknown): Promise<BatchPage> {
     const { store, jobs } = this.parts;
-    const rules = { from: accept.integer(0, MOST_BATCH_JOBS), limit: accept.integer(1, MOST_PAGE) };
+    const rules = { from: accept.integer(0, MAX_BATCH_JOBS), limit: accept.integer(1, MOST_PAGE) };
     const { from = 0, limit = USUAL_PAGE } = readStepInput('batch.page', 'options', options, (input) =>
       input.orEmpty().fields(rules),
     );
@@ -341,7 +341,7 @@ function readSending(
   const read = (input: Input) => {
     const rules = {
       onFailure: accept.oneOf(['fail', 'failFast', 'continue']),
-      maxFailures: accept.integer(0, MOST_BATCH_JOBS),
+      maxFailures: accept.integer(0, MAX_BATCH_JOBS),
     };
     const { onFailure, maxFailures } = input.orEmpty().fields(rules, { also: [...SHARED_OPTIONS, ...also] });
     if (onFailure && maxFailures !== undefined)

@@ -357,21 +357,21 @@ export type DebugPoint =
  * callback is registered, so `reach` costs only one property read.
  */
 export class DebugPoints {
-  readonly #held = new Map<DebugPoint, (detail: string) => Promise<void> | undefined>();
+  readonly #callbacks = new Map<DebugPoint, (detail: string) => Promise<void> | undefined>();
 
   /**
    * The engine calls this at each debug point. `detail` identifies the bucket or the node. Await the result only if it
    * is defined.
    */
   reach(point: DebugPoint, detail: string): Promise<void> | undefined {
-    return this.#held.size === 0 ? undefined : this.#held.get(point)?.(detail);
+    return this.#callbacks.size === 0 ? undefined : this.#callbacks.get(point)?.(detail);
   }
 
   /**
    * Registers a test's callback, which runs each time the engine reaches `point`. Returns a function that removes it.
    */
   at(point: DebugPoint, visit: (detail: string) => Promise<void> | undefined): () => void {
-    this.#held.set(point, visit);
-    return () => void this.#held.delete(point);
+    this.#callbacks.set(point, visit);
+    return () => void this.#callbacks.delete(point);
   }
 }

@@ -33,9 +33,9 @@ interface Registration {
 }
 
 /** The listeners of one public event, which share one subscription to the engine. */
-interface Audience {
+interface ListenerGroup {
   readonly registrations: Set<Registration>;
-  readonly leave: () => void;
+  readonly unsubscribe: () => void;
 }
 
 /**
@@ -71,7 +71,7 @@ export class RatchetEvents {
   readonly events$: Observable<RatchetEvent>;
   readonly #engine: EngineEvents;
   readonly #onListenerError: (event: RatchetEventName, error: unknown) => void;
-  readonly #audiences = new Map<RatchetEventName, Audience>();
+  readonly #groups = new Map<RatchetEventName, ListenerGroup>();
   #closing = false;
 
   constructor(
@@ -106,27 +106,29 @@ export class RatchetEvents {
     }
     if (typeof listener !== 'function') throw new InvalidListenerError(name, listener);
     const registration: Registration = { listener };
-    const audience = this.#audiences.get(name) ?? this.#gather(name);
-    audience.registrations.add(registration);
-    return () => this.#off(name, audience, registration);
+    const group = this.#groups.get(name) ?? this.#createGroup(name);
+    group.registrations.add(registration);
+    return () => this.#off(name, group, registration);
   }
 
-  #gather<N extends RatchetEventName>(name: N): Audience {
+  #createGroup<N extends RatchetEventName>(name: N): ListenerGroup {
     const registrations = new Set<Registration>();
-    const leave = BRIDGES[name](this.#engine, (payload) => this.#tell(name, registrations, payload));
-    const audience = { registrations, leave };
-    this.#audiences.set(name, audience);
-    return audience;
+    const unsubscribe = BRIDGES[name](this.#engine, (payload) =>
+      this.#callListeners(name, registrations, payload),
+    );
+    const group = { registrations, leave: unsubscribe };
+    this.#groups.set(name, group);
+    return group;
   }
 
-  #off(name: RatchetEventName, audience: Audience, registration: Registration): void {
-    audience.registrations.delete(registration);
-    if (audience.registrations.size > 0 || this.#audiences.get(name) !== audience) return;
-    this.#audiences.delete(name);
-    audience.leave();
+  #off(name: RatchetEventName, group: ListenerGroup, registration: Registration): void {
+    group.registrations.delete(registration);
+    if (group.registrations.size > 0 || this.#groups.get(name) !== group) return;
+    this.#groups.delete(name);
+    group.unsubscribe();
   }
 
-  #tell<N extends RatchetEventName>(
+  #callListeners<N extends RatchetEventName>(
     name: N,
     registrations: ReadonlySet<Registration>,
     payload: RatchetEventMap[N],
@@ -162,7 +164,7 @@ type Source = Pick<EngineEvents, 'on'>;
  */
 type Bridge<N extends RatchetEventName> = (
   engine: Source,
-  tell: (payload: RatchetEventMap[N]) => void,
+  emit: (payload: RatchetEventMap[N]) => void,
 ) => () => void;
 
 /**
@@ -170,17 +172,17 @@ type Bridge<N extends RatchetEventName> = (
  * listener, so that the engine builds no unused events.
  */
 export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
-  'job.enqueued': (engine, tell) => engine.on('enqueued', tell),
-  'job.unsaved': (engine, tell) => engine.on('unsaved', tell),
-  'job.started': (engine, tell) =>
-    engine.on('claimed', (claimed) => tell({ ...executionOf(claimed), waitedMs: claimed.waitedMs })),
-  'job.succeeded': (engine, tell) =>
+  'job.enqueued': (engine, emit) => engine.on('enqueued', emit),
+  'job.unsaved': (engine, emit) => engine.on('unsaved', emit),
+  'job.started': (engine, emit) =>
+    engine.on('claimed', (claimed) => emit({ ...executionOf(claimed), waitedMs: claimed.waitedMs })),
+  'job.succeeded': (engine, emit) =>
     onOutcome(engine, 'succeeded', (settled) =>
-      tell({ ...executionOf(settled), durationMs: durationOf(settled) }),
+      emit({ ...executionOf(settled), durationMs: durationOf(settled) }),
     ),
-  'job.retrying': (engine, tell) =>
+  'job.retrying': (engine, emit) =>
     onOutcome(engine, 'retried', (settled) =>
-      tell({
+      emit({
         ...executionOf(settled),
         error: settled.error ?? '',
         failures: settled.failures,
@@ -188,10 +190,10 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
         durationMs: durationOf(settled),
       }),
     ),
-  'job.failed': (engine, tell) => {
-    const leave = [
+  'job.failed': (engine, emit) => {
+    const unsubscribe = [
       onOutcome(engine, 'failed', (settled) =>
-        tell({
+        emit({
           ...executionOf(settled),
           error: settled.error ?? '',
           failures: settled.failures,
@@ -199,47 +201,47 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
           durationMs: durationOf(settled),
         }),
       ),
-      engine.on('buried', (buried) => tell({ ...buried })),
+      engine.on('buried', (deadLettered) => emit({ ...deadLettered })),
     ];
     return () => {
-      for (const off of leave) off();
+      for (const off of unsubscribe) off();
     };
   },
-  'job.snoozed': (engine, tell) =>
+  'job.snoozed': (engine, emit) =>
     onOutcome(engine, 'snoozed', (settled) =>
-      tell({
+      emit({
         ...executionOf(settled),
         ...(settled.error !== undefined && { error: settled.error }),
         delayMs: settled.delayMs ?? 0,
         durationMs: durationOf(settled),
       }),
     ),
-  'job.waiting': (engine, tell) =>
+  'job.waiting': (engine, emit) =>
     onOutcome(engine, 'waited', (settled) =>
-      tell({ ...executionOf(settled), durationMs: durationOf(settled) }),
+      emit({ ...executionOf(settled), durationMs: durationOf(settled) }),
     ),
-  'job.undoing': (engine, tell) => engine.on('undoing', tell),
-  'job.released': (engine, tell) =>
+  'job.undoing': (engine, emit) => engine.on('undoing', emit),
+  'job.released': (engine, emit) =>
     onOutcome(engine, 'released', (settled) =>
-      tell({
+      emit({
         ...executionOf(settled),
         reason: releaseReason(settled),
       }),
     ),
-  'job.lost': (engine, tell) =>
-    engine.on('lost', (lost) => tell({ ...executionOf(lost), reason: lost.reason })),
-  'job.canceled': (engine, tell) => engine.on('withdrawn', tell),
-  'step.succeeded': (engine, tell) => onStep(engine, false, tell),
-  'step.failed': (engine, tell) => onStep(engine, true, tell),
-  'lane.blocked': (engine, tell) => engine.on('lane_blocked', tell),
-  'limit.changed': (engine, tell) => engine.on('limit_changed', tell),
-  'limit.held': (engine, tell) => engine.on('limit_held', tell),
-  'schedule.fired': (engine, tell) => engine.on('schedule_fired', tell),
-  'schedule.missed': (engine, tell) => engine.on('schedule_missed', tell),
-  'schedule.skipped': (engine, tell) => engine.on('schedule_skipped', tell),
-  'fallback.opened': (engine, tell) => onFallback(engine, 'opened', tell),
-  'fallback.retired': (engine, tell) => onFallback(engine, 'retired', tell),
-  'operator.acted': (engine, tell) => engine.on('operator_acted', tell),
+  'job.lost': (engine, emit) =>
+    engine.on('lost', (lost) => emit({ ...executionOf(lost), reason: lost.reason })),
+  'job.canceled': (engine, emit) => engine.on('withdrawn', emit),
+  'step.succeeded': (engine, emit) => onStep(engine, false, emit),
+  'step.failed': (engine, emit) => onStep(engine, true, emit),
+  'lane.blocked': (engine, emit) => engine.on('lane_blocked', emit),
+  'limit.changed': (engine, emit) => engine.on('limit_changed', emit),
+  'limit.held': (engine, emit) => engine.on('limit_held', emit),
+  'schedule.fired': (engine, emit) => engine.on('schedule_fired', emit),
+  'schedule.missed': (engine, emit) => engine.on('schedule_missed', emit),
+  'schedule.skipped': (engine, emit) => engine.on('schedule_skipped', emit),
+  'fallback.opened': (engine, emit) => onFallback(engine, 'opened', emit),
+  'fallback.retired': (engine, emit) => onFallback(engine, 'retired', emit),
+  'operator.acted': (engine, emit) => engine.on('operator_acted', emit),
 };
 
 const EVENT_NAMES = Object.keys(BRIDGES) as readonly RatchetEventName[];
@@ -252,38 +254,38 @@ const CHANNELS = new Map(EVENT_NAMES.map((name) => [name, channel(`nestjs-ratche
  * catches the error and raises it as an uncaught exception.
  */
 export function publishOnChannels(engine: EngineEvents): void {
-  for (const [name, outlet] of CHANNELS) {
-    const source: Source = { on: (event, listener) => engine.on(event, listener, outlet) };
-    BRIDGES[name](source, (event) => inOwnContext(() => outlet.publish(Object.freeze(event))));
+  for (const [name, eventChannel] of CHANNELS) {
+    const source: Source = { on: (event, listener) => engine.on(event, listener, eventChannel) };
+    BRIDGES[name](source, (event) => inOwnContext(() => eventChannel.publish(Object.freeze(event))));
   }
 }
 
 function onFallback(
   engine: Source,
   wanted: EngineEventMap['fallback']['change'],
-  tell: (event: FallbackEvent) => void,
+  emit: (event: FallbackEvent) => void,
 ): () => void {
   return engine.on('fallback', ({ bucket, lane, change }) => {
-    if (change === wanted) tell({ bucket, lane });
+    if (change === wanted) emit({ bucket, lane });
   });
 }
 
-function onStep(engine: Source, hasFailed: boolean, tell: (event: StepFailedEvent) => void): () => void {
+function onStep(engine: Source, hasFailed: boolean, emit: (event: StepFailedEvent) => void): () => void {
   return engine.on('step', ({ failed, error, tookMs, ...step }) => {
     // A step that succeeded still carries the error of an earlier attempt, so the error is passed on only for a
     // failure.
     if (failed === hasFailed)
-      tell({ ...step, durationMs: tookMs, ...(failed && error !== undefined && { error }) });
+      emit({ ...step, durationMs: tookMs, ...(failed && error !== undefined && { error }) });
   });
 }
 
 function onOutcome(
   engine: Source,
   outcome: SettledExecution['outcome'],
-  tell: (settled: EngineEventMap['settled']) => void,
+  emit: (settled: EngineEventMap['settled']) => void,
 ): () => void {
   return engine.on('settled', (settled) => {
-    if (settled.outcome === outcome) tell(settled);
+    if (settled.outcome === outcome) emit(settled);
   });
 }
 

@@ -53,7 +53,7 @@ export const DEFAULT_BACKOFF: Readonly<ResolvedBackoff> = Object.freeze({
   jitter: 0.2,
 });
 
-const USUAL_FACTOR = 2;
+const DEFAULT_FACTOR = 2;
 
 const BACKOFF_RULES = {
   type: accept.nullOr(accept.oneOf(['none', 'fixed', 'exponential'], "'none', 'fixed' or 'exponential'")),
@@ -79,7 +79,7 @@ export function readBackoff(input: Input): ResolvedBackoff {
   return {
     type: type ?? DEFAULT_BACKOFF.type,
     delayMs,
-    ...(factor && factor !== USUAL_FACTOR && { factor }),
+    ...(factor && factor !== DEFAULT_FACTOR && { factor }),
     maxDelayMs,
     jitter: jitter ?? DEFAULT_BACKOFF.jitter,
   };
@@ -99,7 +99,7 @@ function numberIn(min: number, max: number): InputRule<number> {
  */
 export function nextBackoffMs(backoff: ResolvedBackoff, failures: number, random = Math.random()): number {
   if (backoff.type === 'none') return 0;
-  const factor = backoff.type === 'fixed' ? 1 : (backoff.factor ?? USUAL_FACTOR);
+  const factor = backoff.type === 'fixed' ? 1 : (backoff.factor ?? DEFAULT_FACTOR);
   // Cap the growth, because 2 ** 1024 is Infinity, and a delay of 0 times Infinity would be NaN.
   const growth = Math.min(factor ** Math.max(0, failures - 1), Number.MAX_VALUE);
   const wait = Math.min(backoff.delayMs * growth, backoff.maxDelayMs);

@@ -12,23 +12,25 @@ import type { JobStatus } from './job-status.js';
  * The maximum number of jobs in a batch. Most random ids end in a larger number, so `batchIdOf` can rule them out
  * without a database query.
  */
-export const MOST_BATCH_JOBS = 2 ** 26 - 1;
+export const MAX_BATCH_JOBS = 2 ** 26 - 1;
 
 /**
  * The length of the part of a UUIDv7 that is unique by itself: the timestamp and the counter. The last 8 hex digits are
  * normally random. In a batch, they hold the number of the job instead.
  */
-const STEM = 28;
+const ID_PREFIX_LENGTH = 28;
 
 export const newBatchId = (): string => childId(uuidv7(), -1);
 
 /** Returns the id of the job at this index in the batch. The first job has the index 0. */
 export const childId = (batchId: string, index: number): string =>
-  batchId.slice(0, STEM) + (index + 1).toString(16).padStart(8, '0');
+  batchId.slice(0, ID_PREFIX_LENGTH) + (index + 1).toString(16).padStart(8, '0');
 
 /** Returns the id that the job's batch would have, or undefined if the job id cannot belong to a batch. */
 export function batchIdOf(jobId: string): string | undefined {
-  return Number.parseInt(jobId.slice(STEM), 16) <= MOST_BATCH_JOBS ? childId(jobId, -1) : undefined;
+  return Number.parseInt(jobId.slice(ID_PREFIX_LENGTH), 16) <= MAX_BATCH_JOBS
+    ? childId(jobId, -1)
+    : undefined;
 }
 
 /** The options that apply to all jobs of a batch. */

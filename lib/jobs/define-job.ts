@@ -20,7 +20,7 @@ import {
 import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
 import { readRetry } from './retry-option.js';
-import { inTurnOrder } from './turns.js';
+import { sortLimits } from './turns.js';
 
 /** The job that calls a failure handler has the name of the failed job, followed by this suffix. */
 export const FAILURE_SUFFIX = '#failed';
@@ -111,15 +111,15 @@ function limitsOf(
   if (own) LIMIT_RULES.name(policy.at('name', own.name));
   const limits = own ? [own, ...shared] : shared;
   const names = limits.map(({ name }) => name);
-  const twice = names.find((name, index) => names.indexOf(name) < index);
-  if (twice !== undefined)
+  const duplicate = names.find((name, index) => names.indexOf(name) < index);
+  if (duplicate !== undefined)
     policy
-      .at('limits', twice)
+      .at('limits', duplicate)
       .refuse(
         'cannot be the name of two different limits. ' +
           "The job's own concurrency and rateLimit count as a limit that is named after the job.",
       );
-  return inTurnOrder(limits);
+  return sortLimits(limits);
 }
 
 export function definitionRefusal(jobName: string): InputRefusal {
@@ -154,7 +154,7 @@ function isStandardSchema(value: unknown): value is StandardSchemaV1 {
  * Returns the first setting in which two definitions of the same name differ, or undefined if they are equal. The error
  * at boot names that setting.
  */
-export function differingKey(one: JobDefinition, other: JobDefinition): keyof JobDefinition | undefined {
+export function differingKey(first: JobDefinition, other: JobDefinition): keyof JobDefinition | undefined {
   const keys = [
     'name',
     'version',
@@ -167,12 +167,12 @@ export function differingKey(one: JobDefinition, other: JobDefinition): keyof Jo
     'schema',
     'upcast',
   ] as const;
-  const key = keys.find((candidate) => one[candidate] !== other[candidate]);
+  const key = keys.find((candidate) => first[candidate] !== other[candidate]);
   if (key) return key;
-  const [limits, others] = [one.limits ?? [], other.limits ?? []];
+  const [limits, others] = [first.limits ?? [], other.limits ?? []];
   const hasTwin = (limit: LimitDefinition): boolean =>
     others.some((twin) => twin.name === limit.name && areSameLimit(twin, limit));
   if (limits.length !== others.length || !limits.every(hasTwin)) return 'limits';
   const parts = ['type', 'delayMs', 'factor', 'maxDelayMs', 'jitter'] as const;
-  return parts.every((part) => one.backoff?.[part] === other.backoff?.[part]) ? undefined : 'backoff';
+  return parts.every((part) => first.backoff?.[part] === other.backoff?.[part]) ? undefined : 'backoff';
 }

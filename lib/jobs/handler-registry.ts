@@ -59,10 +59,10 @@ export abstract class HandlerRegistry {
    * create.
    */
   lanes(): readonly string[] {
-    const ofSchedules = this.schedules().filter(({ spec }) => spec.scope === 'cluster');
+    const clusterSchedules = this.schedules().filter(({ spec }) => spec.scope === 'cluster');
     return [
       ...this.all().map(({ definition }) => definition.lane),
-      ...ofSchedules.map(({ spec }) => spec.template.lane),
+      ...clusterSchedules.map(({ spec }) => spec.template.lane),
     ];
   }
 }

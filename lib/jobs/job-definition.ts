@@ -337,7 +337,7 @@ export abstract class JobContext<out P = unknown> {
   }
   /** Creates a timer to pass to {@link JobContext.waitForAny}. */
   timer(time: SleepTime): TimerWait {
-    throw new StepsUnsupportedError('ctx.timer', OWN_CONTEXT);
+    throw new StepsUnsupportedError('ctx.timer', NEEDS_RATCHET_CONTEXT);
   }
   /**
    * Marks a point of no return. The steps before this call are never undone, even if the job fails or is canceled
@@ -380,16 +380,16 @@ export abstract class JobContext<out P = unknown> {
    * ctx.defer(release);
    */
   defer(cleanup: () => unknown): void {
-    throw new StepsUnsupportedError('ctx.defer', OWN_CONTEXT);
+    throw new StepsUnsupportedError('ctx.defer', NEEDS_RATCHET_CONTEXT);
   }
   /* eslint-enable @typescript-eslint/no-unused-vars */
 }
 
-const OWN_CONTEXT =
+const NEEDS_RATCHET_CONTEXT =
   'needs the context that Ratchet passes to a handler. In a test, run the job with RatchetTestingModule.';
 
 function noSteps(method: string): Promise<never> {
-  return Promise.reject(new StepsUnsupportedError(`ctx.${method}`, OWN_CONTEXT));
+  return Promise.reject(new StepsUnsupportedError(`ctx.${method}`, NEEDS_RATCHET_CONTEXT));
 }
 
 /**

@@ -16,7 +16,7 @@ import type { JobContext, JobDefinition } from './job-definition.js';
 import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 import type { WithRetry } from './retry-option.js';
-import { ownVersion } from './steps.js';
+import { payloadVersion } from './steps.js';
 
 /** The settings of the job that calls an `@OnJobFailure` method. */
 export interface JobFailurePolicy extends WithRetry {
@@ -121,7 +121,7 @@ interface FailureCall {
    * The error message if the definition's upcast or schema could not read the payload. `payload` is then the stored
    * value.
    */
-  readonly unread: string | undefined;
+  readonly decodeError: string | undefined;
 }
 
 /**
@@ -132,23 +132,23 @@ interface FailureCall {
 export async function readFailure(
   definition: JobDefinition,
   failure: JobFailure,
-  patienceMs: number,
+  timeoutMs: number,
 ): Promise<FailureCall> {
   const { payload, error: text, job } = failure;
   const { id, name, executions, failures, crashes } = job;
   const error = new JobFailedError({ jobId: id, jobName: name, error: text, executions, failures, crashes });
-  const late = (): Error =>
+  const timeoutError = (): Error =>
     new Error(
-      `The upcast function or the schema did not finish within ${counted(patienceMs, 'millisecond')}.`,
+      `The upcast function or the schema did not finish within ${counted(timeoutMs, 'millisecond')}.`,
     );
   try {
     // If an older release moved the job to the dead letter, its version may still include a marker such as
     // `STEPS_MARK`.
-    const version = ownVersion(job.version, definition.version);
-    const read = await inTime(realTime, patienceMs, decodePayload(definition, payload, version), late);
-    return { payload: read, error, unread: undefined };
+    const version = payloadVersion(job.version, definition.version);
+    const read = await inTime(realTime, timeoutMs, decodePayload(definition, payload, version), timeoutError);
+    return { payload: read, error, decodeError: undefined };
   } catch (cause) {
-    return { payload, error, unread: describeError(cause).message };
+    return { payload, error, decodeError: describeError(cause).message };
   }
 }
 

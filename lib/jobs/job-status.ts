@@ -53,4 +53,4 @@ export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
  * Counting the live jobs of a schedule stops at this number. With `overlap: 'allow'` and no worker, such jobs pile up
  * without limit.
  */
-export const MOST_LIVE_COUNTED = 1_000;
+export const MAX_LIVE_COUNTED = 1_000;

@@ -101,9 +101,13 @@ export class JsonWriter {
       this.#value(value);
     } catch (error) {
       if (error instanceof JsonFault || error instanceof JsonTooLarge) throw error;
-      throw new JsonFault(this.#here(), `cannot be read: ${describeError(error).message.slice(0, 300)}`, {
-        cause: error,
-      });
+      throw new JsonFault(
+        this.#currentPath(),
+        `cannot be read: ${describeError(error).message.slice(0, 300)}`,
+        {
+          cause: error,
+        },
+      );
     }
     if (this.#out.length * 3 > this.maxBytes && Buffer.byteLength(this.#out) > this.maxBytes)
       throw new JsonTooLarge();
@@ -118,22 +122,25 @@ export class JsonWriter {
       case 'number':
         if (Number.isFinite(value)) return this.#emit(JSON.stringify(value));
         this.#report('number', value);
-        this.#odd(`is ${String(value)}, which JSON would turn into null.`, 'null');
+        this.#rejectOrReplace(`is ${String(value)}, which JSON would turn into null.`, 'null');
         return;
       case 'boolean':
         this.#emit(value ? 'true' : 'false');
         return;
       case 'bigint':
         this.#report('bigint', value);
-        this.#odd('is a bigint, which JSON cannot represent. Pass a string instead.', `"${String(value)}"`);
+        this.#rejectOrReplace(
+          'is a bigint, which JSON cannot represent. Pass a string instead.',
+          `"${String(value)}"`,
+        );
         return;
       case 'undefined':
-        this.#odd('is undefined, which JSON would turn into null.', 'null');
+        this.#rejectOrReplace('is undefined, which JSON would turn into null.', 'null');
         return;
       case 'function':
       case 'symbol':
         this.#report(typeof value === 'function' ? 'function' : 'symbol', value);
-        this.#odd(`is a ${typeof value}, which JSON would leave out.`, 'null');
+        this.#rejectOrReplace(`is a ${typeof value}, which JSON would leave out.`, 'null');
         return;
       default:
         if (value === null) this.#emit('null');
@@ -144,21 +151,22 @@ export class JsonWriter {
   #composite(value: object): void {
     const depth = this.#ancestors.length;
     if (depth >= MAX_DEPTH) {
-      if (this.onChange) throw new JsonFault(this.#here(5), `is nested deeper than ${MAX_DEPTH} levels`);
-      this.#odd(`is nested deeper than ${MAX_DEPTH} levels.`, '"[too deep]"');
+      if (this.onChange)
+        throw new JsonFault(this.#currentPath(5), `is nested deeper than ${MAX_DEPTH} levels`);
+      this.#rejectOrReplace(`is nested deeper than ${MAX_DEPTH} levels.`, '"[too deep]"');
       return;
     }
-    const again = this.#ancestors.indexOf(value);
-    if (again >= 0) {
+    const ancestorIndex = this.#ancestors.indexOf(value);
+    if (ancestorIndex >= 0) {
       this.#report('circular', value);
-      this.#odd(
-        `is a circular reference to ${this.#here(again)}, which JSON cannot represent.`,
+      this.#rejectOrReplace(
+        `is a circular reference to ${this.#currentPath(ancestorIndex)}, which JSON cannot represent.`,
         '"[circular]"',
       );
       return;
     }
     this.#ancestors.push(value);
-    if (Array.isArray(value)) this.#arrayItself(value);
+    if (Array.isArray(value)) this.#checkedArray(value);
     else this.#nonArray(value);
     this.#ancestors.pop();
   }
@@ -173,7 +181,7 @@ export class JsonWriter {
     else this.#instance(value);
   }
 
-  #arrayItself(value: readonly unknown[]): void {
+  #checkedArray(value: readonly unknown[]): void {
     if (this.mode === 'clean') {
       if (this.#toJsonOf(value)) this.#ownForm(value);
       else this.#array(value);
@@ -183,8 +191,8 @@ export class JsonWriter {
     // a key from this count, but an array with holes is rejected anyway.
     const own = Reflect.ownKeys(value);
     if (own.length > value.length + 1) {
-      const beside = own.slice(value.length).find((key) => key !== 'length');
-      this.#lost(value, beside);
+      const extraKey = own.slice(value.length).find((key) => key !== 'length');
+      this.#checkOmittedKey(value, extraKey);
     }
     this.#array(value);
   }
@@ -218,7 +226,7 @@ export class JsonWriter {
       }
       this.#path.pop();
     }
-    if (this.mode !== 'clean') this.#lost(value, leftOut(value, keys));
+    if (this.mode !== 'clean') this.#checkOmittedKey(value, firstOmittedKey(value, keys));
     this.#emit('}');
   }
 
@@ -226,7 +234,7 @@ export class JsonWriter {
    * Handles a property that JSON leaves out, which `strict` mode rejects. `key` is undefined if there is no such
    * property.
    */
-  #lost(value: object, key: PropertyKey | undefined): void {
+  #checkOmittedKey(value: object, key: PropertyKey | undefined): void {
     if (key === undefined) return;
     this.changed = true;
     if (this.mode !== 'strict') return;
@@ -237,7 +245,7 @@ export class JsonWriter {
         : Array.isArray(value)
           ? 'is not an array index'
           : 'is not enumerable';
-    this.#odd(`has the property ${shown}, which JSON would leave out because it ${why}.`, '');
+    this.#rejectOrReplace(`has the property ${shown}, which JSON would leave out because it ${why}.`, '');
   }
 
   /** Writes an object that is not plain data, such as a class instance or an object with a `toJSON` method. */
@@ -252,14 +260,14 @@ export class JsonWriter {
       types.isBoxedPrimitive(value) ||
       (types.isTypedArray(value) && kind !== 'Buffer')
     ) {
-      this.#odd(
-        `is an instance of ${kind}, which JSON would change. ${MENDS[kind] ?? 'Pass plain data instead.'}`,
+      this.#rejectOrReplace(
+        `is an instance of ${kind}, which JSON would change. ${FIXES[kind] ?? 'Pass plain data instead.'}`,
         'null',
       );
     }
     if (this.mode === 'strict') {
-      this.#odd(
-        `is an instance of ${kind}, not a plain object. ${MENDS[kind] ?? 'Pass a plain object, or use a schema.'}`,
+      this.#rejectOrReplace(
+        `is an instance of ${kind}, not a plain object. ${FIXES[kind] ?? 'Pass a plain object, or use a schema.'}`,
         'null',
       );
     }
@@ -316,7 +324,7 @@ export class JsonWriter {
     if (!plain || types.isNativeError(value) || types.isArgumentsObject(value)) return false;
     if (!this.#toJsonOf(value)) return true;
     if (this.mode === 'strict')
-      this.#odd('has a toJSON method, which would change the value when it is stored.', 'null');
+      this.#rejectOrReplace('has a toJSON method, which would change the value when it is stored.', 'null');
     return false;
   }
 
@@ -324,7 +332,7 @@ export class JsonWriter {
     if (isStorableText(text)) return JSON.stringify(text);
     if (this.mode !== 'clean') {
       const fault = text.includes('\0') ? 'a NUL character' : 'an unpaired surrogate';
-      this.#odd(`contains ${fault}, which databases cannot store.`, '');
+      this.#rejectOrReplace(`contains ${fault}, which databases cannot store.`, '');
     }
     this.#report('characters', text);
     return JSON.stringify(text.replaceAll('\0', '').replace(/\p{Cs}/gu, '\uFFFD'));
@@ -346,8 +354,8 @@ export class JsonWriter {
   /**
    * Handles a value that JSON cannot represent exactly. `clean` mode writes the replacement, and the other modes throw.
    */
-  #odd(problem: string, replacement: string): void {
-    if (this.mode !== 'clean') throw new JsonFault(this.#here(), problem);
+  #rejectOrReplace(problem: string, replacement: string): void {
+    if (this.mode !== 'clean') throw new JsonFault(this.#currentPath(), problem);
     this.#emit(replacement);
   }
 
@@ -360,7 +368,7 @@ export class JsonWriter {
     if (this.#out.length > this.maxBytes) throw new JsonTooLarge();
   }
 
-  #here(length = this.#path.length): string {
+  #currentPath(length = this.#path.length): string {
     return pathText(this.root, this.#path.slice(0, length));
   }
 }
@@ -426,7 +434,7 @@ const NO_JSON_FORM = new Set([
   'Arguments',
 ]);
 
-const MENDS: Readonly<Record<string, string>> = {
+const FIXES: Readonly<Record<string, string>> = {
   Date: 'Pass date.toISOString(), or use a schema that accepts the string, such as z.coerce.date().',
   Buffer: "Pass buffer.toString('base64'), or store the bytes elsewhere and pass a reference to them.",
   Map: 'Pass Object.fromEntries(map) or an array instead.',
@@ -447,7 +455,7 @@ function kindOf(value: object): string {
  * Returns the first own property that JSON would leave out. A non-enumerable symbol is ignored, because it is a
  * deliberately hidden marker and not data.
  */
-function leftOut(value: object, keys: readonly string[]): PropertyKey | undefined {
+function firstOmittedKey(value: object, keys: readonly string[]): PropertyKey | undefined {
   // These two calls are several times faster than `Reflect.ownKeys`, and this function runs for every object.
   const names = Object.getOwnPropertyNames(value);
   if (names.length > keys.length) return names.find((key) => !isEnumerable(value, key));

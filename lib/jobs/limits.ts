@@ -97,7 +97,7 @@ export interface LimitDefinition<Payload = unknown> {
     | undefined;
 }
 
-const MOST_LIMITS = 10;
+const MAX_LIMITS = 10;
 export const YEAR_MS = 366 * 86_400_000;
 
 const readKey = accept.when(
@@ -118,7 +118,7 @@ export const LIMIT_POLICY_RULES = {
   rateLimit: readRateLimit,
 } satisfies RulesFor<LimitPolicy>;
 
-const made = new WeakSet();
+const definedLimits = new WeakSet();
 
 /**
  * Defines a cluster-wide limit that several kinds of jobs can share. Add it to the `limits` option of each job.
@@ -157,18 +157,18 @@ export function limitOf(
 ): LimitDefinition | undefined {
   if (!concurrency && !rateLimit) return undefined;
   const limit = Object.freeze({ name, concurrency, rateLimit });
-  made.add(limit);
+  definedLimits.add(limit);
   return limit;
 }
 
 /** Validates the `limits` option of a job, and removes duplicates. */
 export function readLimits(input: Input): readonly LimitDefinition[] {
   const { value } = input;
-  if (!Array.isArray(value) || value.length > MOST_LIMITS)
-    input.refuse(`an array of at most ${MOST_LIMITS} limits from defineLimit()`);
+  if (!Array.isArray(value) || value.length > MAX_LIMITS)
+    input.refuse(`an array of at most ${MAX_LIMITS} limits from defineLimit()`);
   const allowed =
     'a limit from defineLimit(). The limit must be defined before the job, so check for a circular import.';
-  const read = accept.when((one): one is LimitDefinition => made.has(one as object), allowed);
+  const read = accept.when((one): one is LimitDefinition => definedLimits.has(one as object), allowed);
   return [...new Set(Array.from(value, (limit, index) => read(input.item(index, limit))))];
 }
 
@@ -176,13 +176,13 @@ export function readLimits(input: Input): readonly LimitDefinition[] {
  * True if two limits of the same name have the same settings. Their key functions may differ, because their jobs have
  * different payloads.
  */
-export function areSameLimit(one: LimitDefinition, other: LimitDefinition): boolean {
+export function areSameLimit(first: LimitDefinition, other: LimitDefinition): boolean {
   const text = ({ concurrency, rateLimit }: LimitDefinition): string =>
     [
       concurrency && [concurrency.limit, concurrency.order, !concurrency.key].join(),
       rateLimit && [rateLimit.max, rateLimit.durationMs, !rateLimit.key].join(),
     ].join(';');
-  return text(one) === text(other);
+  return text(first) === text(other);
 }
 
 /**
@@ -261,7 +261,7 @@ export interface JobLimit {
 
 /** Validates a limit key that a caller has passed, and returns it as a string. */
 export function readLimitKey(input: Input): string {
-  return keyText(input.value) ?? input.refuse(KEY_WORDS);
+  return keyText(input.value) ?? input.refuse(ALLOWED_KEYS);
 }
 
 /** Converts a limit key to a string. Returns undefined if the value is not a valid key. */
@@ -270,6 +270,6 @@ export function keyText(value: unknown): string | undefined {
   return textFault(text, JOB_LIMITS.keyLength) ? undefined : (text as string);
 }
 
-export const KEY_WORDS =
+export const ALLOWED_KEYS =
   `a number, or a string of 1 to ${JOB_LIMITS.keyLength} characters ` +
   'without NUL characters or unpaired surrogates';

@@ -19,11 +19,11 @@ export class LogTail<Line extends { readonly message: string; readonly gap: numb
    * Adds a line, and drops the oldest lines until the limits are met. The new line is always kept, even if it alone is
    * too large.
    */
-  add(line: Line, mostLines: number, mostBytes: number): void {
+  add(line: Line, maxLines: number, maxBytes: number): void {
     const lines = this.#lines;
     lines.push(line);
     this.#bytes += Buffer.byteLength(line.message);
-    while (lines.length > mostLines || this.#bytes > mostBytes) {
+    while (lines.length > maxLines || this.#bytes > maxBytes) {
       const [oldest, next] = lines;
       if (!oldest || !next) return;
       lines.shift();

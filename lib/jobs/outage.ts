@@ -8,7 +8,7 @@ import { nextBackoffMs, type ResolvedBackoff } from './backoff.js';
 import { isUnrecoverable } from './retry-policy.js';
 
 /** After a job has met only outage errors for this long, they count as ordinary failures. */
-export const LONGEST_OUTAGE_MS = 86_400_000;
+export const MAX_OUTAGE_MS = 86_400_000;
 
 /**
  * The prefix of the stored error of an execution that was snoozed because the database or the app's database client
@@ -19,8 +19,8 @@ export const DATABASE_FAULT = 'Database fault: ';
 /**
  * The shortest snooze. With a backoff of 0, a job would call a service that is down in a tight loop for a whole day.
  */
-const LEAST_BACKOFF_MS = 100;
-const MOST_STEPS = 100;
+const MIN_BACKOFF_MS = 100;
+const MAX_BACKOFF_STEPS = 100;
 const MAX_CAUSES = 5;
 const SECONDS = /^\d+(\.\d+)?$/;
 
@@ -122,7 +122,7 @@ export function outageDelayMs(
   sinceMs: number,
   backoff: ResolvedBackoff,
 ): number | undefined {
-  const leftMs = Math.ceil(LONGEST_OUTAGE_MS - sinceMs);
+  const leftMs = Math.ceil(MAX_OUTAGE_MS - sinceMs);
   if (leftMs <= 0) return undefined;
   if (retryAfterMs !== undefined && (!isBareNumber || sinceMs === 0)) return Math.min(leftMs, retryAfterMs);
 
@@ -130,11 +130,11 @@ export function outageDelayMs(
   // error.
   const namedMs = retryAfterMs ?? 0;
   let step = retryAfterMs === undefined ? 1 : 2;
-  for (let waitedMs = namedMs; step < MOST_STEPS; step += 1) {
+  for (let waitedMs = namedMs; step < MAX_BACKOFF_STEPS; step += 1) {
     waitedMs += Math.max(namedMs, nextBackoffMs(backoff, step, 0));
     if (waitedMs > sinceMs) break;
   }
-  return Math.min(leftMs, Math.max(namedMs, LEAST_BACKOFF_MS, nextBackoffMs(backoff, step)));
+  return Math.min(leftMs, Math.max(namedMs, MIN_BACKOFF_MS, nextBackoffMs(backoff, step)));
 }
 
 /**

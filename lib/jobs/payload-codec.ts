@@ -33,7 +33,7 @@ export async function encodePayload(
   root = 'payload',
 ): Promise<string> {
   const { name, schema } = definition;
-  if (schema) outputOf(name, await ask(name, schema, value, root), root);
+  if (schema) outputOf(name, await runSchema(name, schema, value, root), root);
   const { text, changed } = write(definition, value, maxBytes, root);
   // Each execution validates the stored JSON form. A schema that accepts only the original value would fail every
   // execution, so check that form here too.
@@ -128,9 +128,9 @@ async function validateStored(
   root: string,
   hint: string,
 ): Promise<unknown> {
-  const result = await ask(jobName, schema, stored, root);
+  const result = await runSchema(jobName, schema, stored, root);
   if (stored === null && result.issues !== undefined) {
-    const absent = await ask(jobName, schema, undefined, root);
+    const absent = await runSchema(jobName, schema, undefined, root);
     if (absent.issues === undefined) return absent.value;
   }
   return outputOf(jobName, result, root, hint);
@@ -152,7 +152,7 @@ function outputOf(
   throw new PayloadInvalidError(jobName, issues, hint);
 }
 
-async function ask(
+async function runSchema(
   jobName: string,
   schema: StandardSchemaV1,
   value: unknown,

@@ -67,12 +67,12 @@ export const RECURRING_SUFFIX = '#recurring';
 /** Reads the occurrence from a job's metadata. Returns undefined if no schedule created the job. */
 export function recurrenceOf(metadata: unknown): Recurrence | undefined {
   if (typeof metadata !== 'object' || metadata === null) return undefined;
-  const of = metadata as Record<string, unknown>;
-  const scheduleId = of[RECURRENCE_KEYS.schedule];
-  const scheduledFor = of[RECURRENCE_KEYS.scheduledFor];
+  const fields = metadata as Record<string, unknown>;
+  const scheduleId = fields[RECURRENCE_KEYS.schedule];
+  const scheduledFor = fields[RECURRENCE_KEYS.scheduledFor];
   if (typeof scheduleId !== 'string' || typeof scheduledFor !== 'string') return undefined;
-  const previous = of[RECURRENCE_KEYS.previous];
-  const missed = of[RECURRENCE_KEYS.missed];
+  const previous = fields[RECURRENCE_KEYS.previous];
+  const missed = fields[RECURRENCE_KEYS.missed];
   return {
     scheduleId,
     scheduledFor: new Date(scheduledFor),

@@ -36,13 +36,13 @@ interface Retries {
   backoff?: ResolvedBackoff;
 }
 
-const MOST_ATTEMPTS = JOB_LIMITS.maxRetries + 1;
+const MAX_ATTEMPTS = JOB_LIMITS.maxRetries + 1;
 
 const RETRY_RULES = {
   attempts: accept.integer(
     1,
-    MOST_ATTEMPTS,
-    `an integer from 1 to ${MOST_ATTEMPTS}. The number includes the first attempt.`,
+    MAX_ATTEMPTS,
+    `an integer from 1 to ${MAX_ATTEMPTS}. The number includes the first attempt.`,
   ),
   backoff: JOB_RULES.backoff,
 } satisfies RulesFor<RetryOptions>;
@@ -54,8 +54,8 @@ const RETRY_RULES = {
 export function readRetry(input: Input): Retries {
   const { attempts, backoff } = readAnyForm(input);
   const retries = defined({ maxRetries: attempts && attempts - 1, backoff });
-  const twice = Object.keys(retries).find((key) => input.beside(key) !== undefined);
-  return twice ? input.refuse(`cannot be combined with ${twice}. Pass only one of them.`) : retries;
+  const duplicate = Object.keys(retries).find((key) => input.beside(key) !== undefined);
+  return duplicate ? input.refuse(`cannot be combined with ${duplicate}. Pass only one of them.`) : retries;
 }
 
 function readAnyForm(input: Input): { attempts?: number; backoff?: ResolvedBackoff } {

@@ -31,19 +31,19 @@ export const HASHED_KEYS_MARK = 2_050_000_000;
 /**
  * The highest `version` of a job with steps. Adding `STEPS_MARK` to a higher version would overflow the integer column.
  */
-export const MOST_STEPS_VERSION = JOB_LIMITS.version - STEPS_MARK;
+export const MAX_STEPS_VERSION = JOB_LIMITS.version - STEPS_MARK;
 
 /**
  * Returns the version of a job's payload, by removing any marker from the stored version. `known` is the version of the
  * job's definition, if the caller has the definition.
  */
-export function ownVersion(stored: number, known = 0): number {
+export function payloadVersion(stored: number, known = 0): number {
   if (stored <= known) return stored;
   if (stored > STEPS_MARK) return stored - STEPS_MARK;
   // If the definition's version is too high for steps, the job cannot have a marker. The stored number is then simply a
   // newer version.
   const own = stored - HASHED_KEYS_MARK;
-  return own > 0 && Math.max(own, known) <= MOST_STEPS_VERSION ? own : stored;
+  return own > 0 && Math.max(own, known) <= MAX_STEPS_VERSION ? own : stored;
 }
 
 /** The context that the function of a step or of a compensation receives. */

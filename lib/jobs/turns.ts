@@ -6,7 +6,7 @@
 import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
 import type { JobDefinition } from './job-definition.js';
-import { KEY_WORDS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
+import { ALLOWED_KEYS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
 
 /** A permit that a job needs at one limit. A key is an empty string if all jobs share the limit. */
@@ -107,7 +107,7 @@ export async function turnsOfStored(
  */
 export function coversLimits(definition: JobDefinition, turns: readonly Turn[] = []): boolean {
   return (definition.limits ?? []).every((limit) => {
-    const turn = turns.find((one) => one.limit === limit.name);
+    const turn = turns.find((candidate) => candidate.limit === limit.name);
     if (!turn) return false;
     if (mayHaveOwnKey(definition, limit)) return true;
     const [by, rateBy] = keyFunctionsOf(limit);
@@ -132,7 +132,7 @@ export function sharedKeysOf(
  * Sorts a job's limits, because a job keeps its order only at the first limit. Ordered limits with a key come first,
  * then ordered limits without a key, and then the rest in their given order.
  */
-export function inTurnOrder(limits: readonly LimitDefinition[]): LimitDefinition[] {
+export function sortLimits(limits: readonly LimitDefinition[]): LimitDefinition[] {
   const rank = ({ concurrency }: LimitDefinition): number =>
     !concurrency || concurrency.order === 'none' ? 2 : concurrency.key ? 0 : 1;
   return limits.toSorted((a, b) => rank(a) - rank(b));
@@ -164,5 +164,5 @@ function callKey(jobName: string, limit: string, keyOf: LimitKey<unknown>, paylo
   if (key !== undefined) return key;
   // An async key function returns a promise. Catch its rejection, which would otherwise be unhandled.
   Promise.resolve(value).catch(() => undefined);
-  throw InvalidLimitKeyError.returned(jobName, limit, value, KEY_WORDS);
+  throw InvalidLimitKeyError.returned(jobName, limit, value, ALLOWED_KEYS);
 }

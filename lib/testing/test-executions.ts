@@ -8,7 +8,7 @@ import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
-import { ownVersion } from '../jobs/steps.js';
+import { payloadVersion } from '../jobs/steps.js';
 import { coversLimits, turnsOfStored } from '../jobs/turns.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { JobInfo } from '../client/job-info.js';
@@ -135,7 +135,7 @@ export class TestExecutions {
     const { id, claimSeq, name, lane, priority } = job;
     const definition = handlers.find(name)?.definition;
     if (!definition || coversLimits(definition, job.turns)) return 'run';
-    const version = ownVersion(job.version, definition.version);
+    const version = payloadVersion(job.version, definition.version);
     const found = await turnsOfStored(definition, { ...job, version }).catch((error: unknown) => ({ error }));
     if (!found) return 'run';
     if (!('error' in found)) {

@@ -10,7 +10,7 @@ import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { rankOf } from '../jobs/priority.js';
 import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
-import { ownVersion } from '../jobs/steps.js';
+import { payloadVersion } from '../jobs/steps.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../store/exchange.js';
 import {
@@ -174,7 +174,7 @@ export class NodeLimits {
     const definition = this.#limited.get(job.name);
     return (
       definition &&
-      (await turnsOfStored(definition, { ...job, version: ownVersion(job.version, definition.version) }))
+      (await turnsOfStored(definition, { ...job, version: payloadVersion(job.version, definition.version) }))
     );
   }
 

@@ -45,7 +45,7 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
               <small>
                 <bdi>{owner ?? job.name}</bdi>
                 {liveJobs > 0 &&
-                  ` · ${liveJobs >= MOST_LIVE_COUNTED ? 'at least ' : ''}${counted(liveJobs, 'live job')}`}
+                  ` · ${liveJobs >= MAX_LIVE_COUNTED ? 'at least ' : ''}${counted(liveJobs, 'live job')}`}
               </small>
               {fault && <p class="red toned">{headline(fault)}</p>}
             </>

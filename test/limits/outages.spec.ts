@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, JobStore, RatchetEvents, UnrecoverableError } from 'nestjs-ratchet';
 import { DEFAULT_BACKOFF } from '../../lib/jobs/backoff.js';
-import { LONGEST_OUTAGE_MS, outageDelayMs, outageOf } from '../../lib/jobs/outage.js';
+import { MAX_OUTAGE_MS, outageDelayMs, outageOf } from '../../lib/jobs/outage.js';
 import { HandlerApps } from '../support/handler-app.js';
 
 const NOW_MS = Date.parse('2030-01-01T00:00:00Z');
@@ -43,8 +43,8 @@ describe('an error that says when to come back', () => {
       outageDelayMs({ retryAfterMs: undefined }, sinceMs, backoff),
     );
     expect(delays).toEqual([1_000, 2_000, 4_000, 8_000]);
-    expect(outageDelayMs({ retryAfterMs: Infinity }, LONGEST_OUTAGE_MS - 5, backoff)).toBe(5);
-    expect(outageDelayMs({ retryAfterMs: 1 }, LONGEST_OUTAGE_MS, backoff)).toBeUndefined();
+    expect(outageDelayMs({ retryAfterMs: Infinity }, MAX_OUTAGE_MS - 5, backoff)).toBe(5);
+    expect(outageDelayMs({ retryAfterMs: 1 }, MAX_OUTAGE_MS, backoff)).toBeUndefined();
   });
 });
 

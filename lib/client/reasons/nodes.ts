@@ -3,7 +3,7 @@
  * `diagnose`.
  * These functions mirror how workers claim jobs and assign slots, but use only the facts in the store.
  */
-import { ownVersion } from '../../jobs/steps.js';
+import { payloadVersion } from '../../jobs/steps.js';
 import type { ClusterFacts, NodeFacts, Work } from '../../store/reason-store.js';
 import { msBetween, span } from '../../store/findings/words.js';
 
@@ -29,7 +29,7 @@ function canRun(node: NodeFacts, { name, version, hasSteps, hashedVersion }: Wor
   const known = versionOn(node, name);
   if (hasSteps && !node.profile?.steps) return false;
   if (hashedVersion === undefined) return version <= known;
-  return (node.profile?.hashedKeys ? ownVersion(hashedVersion, known) : hashedVersion) <= known;
+  return (node.profile?.hashedKeys ? payloadVersion(hashedVersion, known) : hashedVersion) <= known;
 }
 
 export const idsOf = (nodes: readonly NodeFacts[]): string[] => nodes.map(({ id }) => id);

@@ -8,7 +8,7 @@
 import { counted, nearest } from '../../errors/wording.js';
 import { listItem } from '../../support/input/list-text.js';
 import { isoText } from '../../jobs/json-writer.js';
-import { DATABASE_FAULT, LONGEST_OUTAGE_MS } from '../../jobs/outage.js';
+import { DATABASE_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { priorityOf } from '../../jobs/priority.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { ClusterFacts, JobFacts, Work } from '../../store/reason-store.js';
@@ -244,7 +244,7 @@ function delayed(one: JobCase): Because | undefined {
         sentence:
           `The job was snoozed, because a service is down or asked it to try again later${errorOf(job)}. ` +
           (outageAt ? `This started ${span(msBetween(outageAt, now))} ago. ` : '') +
-          `Such snoozes do not use a retry unless they continue for more than ${span(LONGEST_OUTAGE_MS)}. The job ${due}`,
+          `Such snoozes do not use a retry unless they continue for more than ${span(MAX_OUTAGE_MS)}. The job ${due}`,
         ...delay,
         error,
         since: outageAt,

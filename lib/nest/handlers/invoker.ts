@@ -206,7 +206,11 @@ export function failureInvoke(
   // Decoding the payload may use at most half of the timeout, so that the method has the other half.
   const patienceMs = timeoutMs === undefined ? PATIENCE_MS : Math.min(PATIENCE_MS, timeoutMs / 2);
   return async (failure, context) => {
-    const { payload, error, unread } = await readFailure(failureOf, failure as JobFailure, patienceMs);
+    const {
+      payload,
+      error,
+      decodeError: unread,
+    } = await readFailure(failureOf, failure as JobFailure, patienceMs);
     if (unread !== undefined) {
       warn(
         context,

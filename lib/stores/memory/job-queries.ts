@@ -3,7 +3,7 @@
  * `diagnose`. A query by ids, by batch or for live statuses uses an index instead of scanning all jobs.
  */
 import { createHash } from 'node:crypto';
-import { batchIdOf, childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
+import { batchIdOf, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
 import { ERROR_GROUP } from '../../jobs/error-group.js';
 import { type JobStatus, LIVE_STATUSES } from '../../jobs/job-status.js';
 import type { JobQuery, TimeRange } from '../../store/job-control.js';
@@ -22,7 +22,7 @@ export function* matchingJobs(
   before?: string,
 ): Generator<MemoryJob> {
   const { ids, batchId, statuses } = query;
-  const lastId = batchId && childId(batchId, MOST_BATCH_JOBS - 1);
+  const lastId = batchId && childId(batchId, MAX_BATCH_JOBS - 1);
   const isTooNew = ({ id }: MemoryJob): boolean =>
     (before !== undefined && id >= before) || (lastId !== undefined && id > lastId);
   const isLiveOnly = statuses?.every((status) => isOneOf<JobStatus>(status, LIVE_STATUSES));

@@ -3,7 +3,7 @@
  * actions such as cancel or redrive. Workers call the methods for job logs and retention.
  */
 import { TravelRefusedError } from '../../errors/store-errors.js';
-import { childId, MOST_BATCH_JOBS } from '../../jobs/batches.js';
+import { childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import type {
@@ -188,7 +188,7 @@ export class MemoryJobRecords implements JobRecords {
     const { batchId } = query;
     const { after, asOf } = place ?? {
       after: batchId ?? '',
-      asOf: batchId ? childId(batchId, MOST_BATCH_JOBS - 1) : (live.last?.id ?? ''),
+      asOf: batchId ? childId(batchId, MAX_BATCH_JOBS - 1) : (live.last?.id ?? ''),
     };
     const matched: MemoryJob[] = [];
     for (const job of live.from(({ id }) => id > after)) {

@@ -4,7 +4,7 @@
  */
 import { SchemaNameError } from '../../errors/store-errors.js';
 import { JOB_PRIORITIES, type PriorityRank } from '../../jobs/priority.js';
-import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
 import type { StoreTransaction } from '../../store/sql-transaction.js';
 import type { PoolLoad } from '../../store/node-vitals.js';
 import { isInHashedRange } from './version-marks.js';
@@ -119,7 +119,7 @@ export const columnsOf = (row: string, columns: string): string => columns.repla
  */
 export function runnable(row: string, names: string, versions: string): string {
   const known = `(${versions}::int[])[array_position(${names}::text[], ${row}.name)]`;
-  return `case when ${isInHashedRange(`${row}.version`)} and ${known} <= ${MOST_STEPS_VERSION}
+  return `case when ${isInHashedRange(`${row}.version`)} and ${known} <= ${MAX_STEPS_VERSION}
                then ${row}.version - ${HASHED_KEYS_MARK} else ${row}.version % ${STEPS_MARK} end <= ${known}`;
 }
 

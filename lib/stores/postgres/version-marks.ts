@@ -6,10 +6,10 @@
  * A job without steps may have a version that looks like `HASHED_KEYS_MARK`. A claim resolves this by the version of
  * its handler. A query without a handler checks whether the job has step records.
  */
-import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
 
 export const isInHashedRange = (version: string): string =>
-  `${version} between ${HASHED_KEYS_MARK + 1} and ${HASHED_KEYS_MARK + MOST_STEPS_VERSION}`;
+  `${version} between ${HASHED_KEYS_MARK + 1} and ${HASHED_KEYS_MARK + MAX_STEPS_VERSION}`;
 
 const hasHashedMark = (schema: string | undefined, row: string): string =>
   `(${isInHashedRange(`${row}.version`)} and (select true from ${schema ? `${schema}.step` : 'step'} mark where mark.job_id = ${row}.id limit 1) is true)`;

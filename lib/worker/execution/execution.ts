@@ -14,7 +14,7 @@ import { makeDefinition } from '../../jobs/define-job.js';
 import type { ChildIntake, HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
 import type { RetryPolicy } from '../../jobs/retry-policy.js';
-import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, ownVersion } from '../../jobs/steps.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, payloadVersion } from '../../jobs/steps.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { ExecutionTrace } from '../../events/instrumentation.js';
@@ -296,8 +296,8 @@ export class Execution {
     };
     if (handler.transactional) refuse(NOT_IN_TRANSACTION);
     if (handler.ofNode) refuse("needs a job, but a schedule with scope 'node' does not create jobs.");
-    if (ownVersion(job.version, handler.definition.version) > MOST_STEPS_VERSION)
-      refuse(`needs a job whose version is at most ${MOST_STEPS_VERSION}.`);
+    if (payloadVersion(job.version, handler.definition.version) > MAX_STEPS_VERSION)
+      refuse(`needs a job whose version is at most ${MAX_STEPS_VERSION}.`);
     if (handler.definition.history === 'drop') this.parts.logs.deleteAfterSuccess(job.name, 'steps');
     this.#steps = new JobSteps({
       node: node ?? refuse(),
@@ -407,7 +407,7 @@ export class Execution {
   #invoke(): Promise<unknown> {
     const { definition } = this.handler;
     const { payload } = this.job;
-    const version = this.#hasRecords() ? ownVersion(this.job.version) : this.job.version;
+    const version = this.#hasRecords() ? payloadVersion(this.job.version) : this.job.version;
     if (!definition.schema && version >= definition.version) return this.#call(payload);
     return decodePayload(definition, payload, version).then((decoded) => this.#call(decoded));
   }

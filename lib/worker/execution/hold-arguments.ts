@@ -8,7 +8,7 @@ import { showValue } from '../../errors/wording.js';
 import { accept, type InputRefusal, readInput, type RulesFor } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';
 import { type HoldOptions, YEAR_MS } from '../../jobs/limits.js';
-import { LONGEST_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
+import { MAX_OUTAGE_MS, waitMsOf } from '../../jobs/outage.js';
 import { holdKeyOf, type Turn } from '../../jobs/turns.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { ExecutionLog } from './outcome.js';
@@ -70,7 +70,7 @@ export function readHold(
   // be meant for a monthly quota. A header can look like '300d', but existing apps pass '7d' without a scope and rely
   // on the full duration.
   const mayBeHeader = typeof duration === 'string' && scope !== undefined;
-  const maxMs = mayBeHeader || durationMs(duration) === undefined ? LONGEST_OUTAGE_MS : YEAR_MS;
+  const maxMs = mayBeHeader || durationMs(duration) === undefined ? MAX_OUTAGE_MS : YEAR_MS;
   if (askedMs <= maxMs) return { ...target, call, forMs: Math.round(askedMs) };
   log.warn(
     `${call} received ${redactSecrets(showValue(duration))}, which is too long. ` +
@@ -80,7 +80,7 @@ export function readHold(
       `for ${showValue(target.limit)}${target.key ? ' with --key' : ''}. ` +
       'If this job was snoozed, also use run-now on the job.',
   );
-  return { ...target, call, forMs: LONGEST_OUTAGE_MS };
+  return { ...target, call, forMs: MAX_OUTAGE_MS };
 }
 
 /**

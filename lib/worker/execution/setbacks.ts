@@ -4,7 +4,7 @@
  * time, and the reason is logged. After a day of continuous setbacks, the next setback counts as a failure.
  */
 import { describeError } from '../../errors/describe-error.js';
-import { DATABASE_FAULT, LONGEST_OUTAGE_MS } from '../../jobs/outage.js';
+import { DATABASE_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { ClaimedJob, Settlement } from '../../store/exchange.js';
@@ -75,7 +75,7 @@ export class Setbacks {
 
   #pause(affected: Affected, why: string, pauseMs: number, cause: unknown): Settlement {
     const { job, outcome, log } = affected;
-    if (outageMsOf(affected) >= LONGEST_OUTAGE_MS) return { ...outcome.failed(cause), outage: true };
+    if (outageMsOf(affected) >= MAX_OUTAGE_MS) return { ...outcome.failed(cause), outage: true };
     if (this.#warnings.allows(`job ${job.name}`))
       log.warn(
         `The job will run again in ${pauseMs / 1_000} s. This does not use a retry. ` +

@@ -3,7 +3,7 @@
  * workers fire the due schedules. `store/rules/occurrences.ts` decides whether an occurrence becomes a job, waits or is
  * skipped.
  */
-import { MOST_LIVE_COUNTED } from '../../../jobs/job-status.js';
+import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import { recurrenceMetadata } from '../../../jobs/recurrence.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import {
@@ -370,7 +370,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       createdAt,
       updatedAt,
       removedAt,
-      liveJobs: Math.min(this.#table.liveJobs(schedule).size, MOST_LIVE_COUNTED),
+      liveJobs: Math.min(this.#table.liveJobs(schedule).size, MAX_LIVE_COUNTED),
       waiting,
       switchedOff,
       served: this.#nodes().some(({ schedules = [], handlers }) =>

@@ -11,7 +11,7 @@
  */
 import { LOOP_EXECUTIONS } from '../../../jobs/turns.js';
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
-import { HASHED_KEYS_MARK, MOST_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
+import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/steps.js';
 import { isInHashedRange } from '../version-marks.js';
 import { holdsLine, placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
@@ -58,7 +58,7 @@ export const heldByFailure = (j: string): string =>
  * `HASHED_KEYS_MARK`, a marked job counts as too new.
  */
 const fitsVersion = (stored: string, known: string): string =>
-  `case when knows_hashed_keys and ${isInHashedRange(stored)} and ${known} <= ${MOST_STEPS_VERSION}
+  `case when knows_hashed_keys and ${isInHashedRange(stored)} and ${known} <= ${MAX_STEPS_VERSION}
         then ${stored} - ${HASHED_KEYS_MARK} else ${stored} % ${STEPS_MARK} end <= ${known}`;
 
 export const canRun = (j: string): string =>

@@ -5,7 +5,7 @@
  */
 import { isUuid } from '../../../support/input/values.js';
 import { LIVE_STATUSES, type LiveJobStatus } from '../../../jobs/job-status.js';
-import { childId, MOST_BATCH_JOBS } from '../../../jobs/batches.js';
+import { childId, MAX_BATCH_JOBS } from '../../../jobs/batches.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { FoundJobs, JobQuery, PageRequest, TimeRange } from '../../../store/job-control.js';
 import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
@@ -116,7 +116,7 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
     );
   }
   if (query.batchId !== undefined) {
-    const last = childId(query.batchId, MOST_BATCH_JOBS - 1);
+    const last = childId(query.batchId, MAX_BATCH_JOBS - 1);
     conditions.push(
       `${column('id')} > ${parameters.add(query.batchId, 'uuid')} and ${column('id')} <= ${parameters.add(last, 'uuid')}`,
     );

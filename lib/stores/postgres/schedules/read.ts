@@ -4,7 +4,7 @@
  */
 import { showValue } from '../../../errors/wording.js';
 import type { ResolvedBackoff } from '../../../jobs/backoff.js';
-import { MOST_LIVE_COUNTED } from '../../../jobs/job-status.js';
+import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
 import { isoText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { type JobTemplate, type Misfire, RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
@@ -42,7 +42,7 @@ const shown = (schema: string, schedules: string): string => `
 select v.id, to_json(v)::text as row from (
   select ${SCHEDULE_COLUMNS},
          (select count(*) from (
-            select from ${schema}.job j where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = s.id limit ${MOST_LIVE_COUNTED}
+            select from ${schema}.job j where j.metadata ->> '${RECURRENCE_KEYS.schedule}' = s.id limit ${MAX_LIVE_COUNTED}
           ) l) as live_jobs,
          (select count(*) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting') as waiting,
          case s.scope when 'node' then exists (select from ${schema}.node n where s.id = any (n.schedules))
