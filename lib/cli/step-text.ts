@@ -5,7 +5,7 @@
 import { counted, showValue } from '../errors/wording.js';
 import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
 import type { Timeline, TimelineEntry } from '../admin/operator/timeline.js';
-import { msBetween, span } from '../store/findings/words.js';
+import { msBetween, roundedDuration } from '../store/findings/words.js';
 import type { StepWait } from '../store/job-control.js';
 import { headline, jsonCell, table, textOf } from './text.js';
 
@@ -15,7 +15,7 @@ export function timelineLines({ steps: entries, earlierSteps }: Timeline): strin
     kind: (entry) => entry.kind,
     name: (entry) => entry.step || undefined,
     state: shownState,
-    duration: ({ beganAt, endedAt }) => endedAt && span(msBetween(beganAt, endedAt)),
+    duration: ({ beganAt, endedAt }) => endedAt && roundedDuration(msBetween(beganAt, endedAt)),
     detail: detailOf,
   });
   return earlierSteps > 0 ? [`(${counted(earlierSteps, 'earlier step')} not shown)`, ...rows] : rows;

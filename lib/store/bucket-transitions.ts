@@ -51,7 +51,7 @@ export const BUCKET_TRANSITIONS: readonly BucketTransition[] = [
  * The statuses in which a bucket may be deleted, and who may delete it. Only an empty bucket is ever deleted. An owner
  * that shuts down marks its buckets as `lost`, and then deletes the empty ones.
  */
-export const BUCKET_ENDS: readonly Omit<BucketTransition, 'to'>[] = [
+export const BUCKET_DELETIONS: readonly Omit<BucketTransition, 'to'>[] = [
   { from: 'ready_to_delete', by: 'owner' },
   { from: 'draining', by: 'drainer' },
   { from: 'lost', by: 'owner' },
@@ -62,7 +62,7 @@ export function mayMove(from: BucketStatus, to: BucketStatus, by: BucketActor): 
 }
 
 /** The statuses, in order, through which an owner moves an idle bucket to remove it. */
-export const OWNER_LEAVES: readonly BucketStatus[] = [
+export const OWNER_REMOVAL_STATUSES: readonly BucketStatus[] = [
   'active',
   'completing',
   'ready_to_drain',

@@ -15,9 +15,9 @@ import { faultDelayMs } from '../support/timing/retry.js';
 import { meaningOfSqlState } from './sql-states.js';
 import { faultKindOf, faultReasonOf, type StoreFaultKind, type StoreFaultReason } from './store-fault.js';
 
-const LEAST_GAP_MS = 1_000;
+const MIN_GAP_MS = 1_000;
 /** The maximum number of different fatal errors that are logged within one `MIN_GAP_MS`. */
-const MOST_FATAL_LINES = 5;
+const MAX_FATAL_LINES = 5;
 
 /**
  * Logs the failed store requests of a node. It writes at most one line per second, however many buckets fail, and
@@ -25,21 +25,21 @@ const MOST_FATAL_LINES = 5;
  * same second. One more line is logged when all requests succeed again.
  */
 export class FaultLog {
-  readonly #lines: Throttle;
+  readonly #throttle: Throttle;
   #suppressed = 0;
   readonly #fatal = new Set<string>();
   /** The number of consecutive failures, by owner and then by operation. */
   readonly #failing = new Map<string, Map<string, number>>();
   #last: { readonly where: string; readonly kind: StoreFaultKind; readonly atMs: number } | undefined;
   /** True if an operation has failed and the recovery has not been logged yet. */
-  #down = false;
+  #isDown = false;
 
   constructor(
     private readonly clock: Clock,
     private readonly logger: LineLogger,
     private readonly events: EngineEvents,
   ) {
-    this.#lines = new Throttle({ clock, gapMs: LEAST_GAP_MS });
+    this.#throttle = new Throttle({ clock, gapMs: MIN_GAP_MS });
   }
 
   /**
@@ -49,23 +49,23 @@ export class FaultLog {
    * retries immediately or at its next interval, and need not report back. `owner` distinguishes callers that run the
    * same operation.
    */
-  failed(where: string, error: unknown, retryInMs = 0, who = ''): StoreFaultKind {
+  failed(where: string, error: unknown, retryInMs = 0, owner = ''): StoreFaultKind {
     const kind = faultKindOf(error);
     const { message } = describeError(error);
     this.#last = { where, kind, atMs: this.clock.monotonicMs() };
     this.events.emit('fault', { where, kind, message, retryInMs });
-    if (retryInMs > 0) this.#note(where, who);
+    if (retryInMs > 0) this.#countFailure(where, owner);
     // A rollback that is retried immediately, such as a deadlock, is not worth a log line.
     // The `fault` event is still emitted.
     if (kind !== 'rolled_back' || retryInMs > 0) {
       const text = redactedMessage(error);
-      this.#say(where, kind, `${text}${/[.?!]$/.test(text) ? '' : '.'} ${adviceFor(error)}`);
+      this.#log(where, kind, `${text}${/[.?!]$/.test(text) ? '' : '.'} ${adviceFor(error)}`);
     }
     return kind;
   }
 
   report(): RatchetSnapshot['faults'] {
-    const standing = new Set([...this.#failing.values()].flatMap((own) => [...own.keys()]));
+    const standing = new Set([...this.#failing.values()].flatMap((counts) => [...counts.keys()]));
     if (!this.#last) return { standing: [...standing] };
     const { where, kind, atMs } = this.#last;
     return {
@@ -75,17 +75,17 @@ export class FaultLog {
   }
 
   /** Records that an operation succeeded, and logs the recovery once no operation is failing any more. */
-  worked(where: string, who = ''): void {
-    if (!this.#down) return;
-    const own = this.#failing.get(who);
-    const failures = own?.get(where);
-    if (own && failures !== undefined) {
-      own.delete(where);
-      if (own.size === 0) this.#failing.delete(who);
+  worked(where: string, owner = ''): void {
+    if (!this.#isDown) return;
+    const counts = this.#failing.get(owner);
+    const failures = counts?.get(where);
+    if (counts && failures !== undefined) {
+      counts.delete(where);
+      if (counts.size === 0) this.#failing.delete(owner);
       this.events.emit('recovered', { where, failures });
     }
     if (this.#failing.size > 0) return;
-    this.#down = false;
+    this.#isDown = false;
     this.logger.log(
       failures === undefined
         ? `The database works again (${where} succeeded).`
@@ -94,20 +94,20 @@ export class FaultLog {
   }
 
   /** Drops the ongoing failures of an owner that has stopped, and so will never call `worked`. */
-  forget(who: string): void {
-    this.#failing.delete(who);
+  forget(owner: string): void {
+    this.#failing.delete(owner);
   }
 
-  #note(where: string, who: string): void {
-    const own = this.#failing.get(who) ?? new Map<string, number>();
-    own.set(where, (own.get(where) ?? 0) + 1);
-    this.#failing.set(who, own);
-    this.#down = true;
+  #countFailure(where: string, owner: string): void {
+    const counts = this.#failing.get(owner) ?? new Map<string, number>();
+    counts.set(where, (counts.get(where) ?? 0) + 1);
+    this.#failing.set(owner, counts);
+    this.#isDown = true;
   }
 
-  #say(where: string, kind: StoreFaultKind, message: string): void {
+  #log(where: string, kind: StoreFaultKind, message: string): void {
     const line = `${where} failed: ${message}`;
-    if (!this.#mayTell(kind, line)) {
+    if (!this.#mayLog(kind, line)) {
       this.#suppressed += 1;
       return;
     }
@@ -117,17 +117,17 @@ export class FaultLog {
     else this.logger.warn(line + more);
   }
 
-  #mayTell(kind: StoreFaultKind, line: string): boolean {
-    const quiet = this.#lines.allows();
-    if (quiet) this.#fatal.clear();
-    if (kind !== 'fatal') return quiet;
-    const news = !this.#fatal.has(line) && this.#fatal.size < MOST_FATAL_LINES;
-    if (news) this.#fatal.add(line);
-    return news;
+  #mayLog(kind: StoreFaultKind, line: string): boolean {
+    const isAllowed = this.#throttle.allows();
+    if (isAllowed) this.#fatal.clear();
+    if (kind !== 'fatal') return isAllowed;
+    const isNew = !this.#fatal.has(line) && this.#fatal.size < MAX_FATAL_LINES;
+    if (isNew) this.#fatal.add(line);
+    return isNew;
   }
 }
 
-const BY_KIND: Record<StoreFaultKind, string> = {
+const ADVICE_BY_KIND: Record<StoreFaultKind, string> = {
   rolled_back: 'The request was rolled back and will be sent again.',
   unknown: 'The reply was lost, so this node checks its claims against the database before it continues.',
   unavailable: 'The database is unavailable. Ratchet will try again.',
@@ -139,7 +139,7 @@ const BY_KIND: Record<StoreFaultKind, string> = {
 /**
  * Names the cause of a temporary failure. If an operator must fix something, the store's error message already says so.
  */
-const BY_REASON: Partial<Record<StoreFaultReason, string>> = {
+const CAUSE_BY_REASON: Partial<Record<StoreFaultReason, string>> = {
   locked: 'Another session holds a lock that the request needs',
   timed_out: 'The request exceeded its time limit',
   read_only: 'The database does not accept writes',
@@ -149,14 +149,14 @@ const BY_REASON: Partial<Record<StoreFaultReason, string>> = {
 /** Returns the end of a log line, which says why the request failed and what Ratchet does next. */
 function adviceFor(error: unknown): string {
   const reason = faultReasonOf(error);
-  const cause = reason && BY_REASON[reason];
+  const cause = reason && CAUSE_BY_REASON[reason];
   return cause
     ? `${cause}${meaningOfSqlState(error)?.hint ?? ''}. Ratchet will try again.`
-    : BY_KIND[faultKindOf(error)];
+    : ADVICE_BY_KIND[faultKindOf(error)];
 }
 
 /** A request that was certainly rolled back is retried without a delay, up to this many times in a row. */
-const ROLLBACKS_AT_ONCE = 10;
+const MAX_IMMEDIATE_RETRIES = 10;
 
 /**
  * Counts the consecutive failures of one sender of exchanges, and computes when the sender may retry. The node's health
@@ -169,7 +169,7 @@ export class FailureStreak {
   /** @param owner - Distinguishes this sender from other senders in the fault log. */
   constructor(
     private readonly faults: FaultLog,
-    private readonly who: string,
+    private readonly owner: string,
   ) {}
 
   get count(): number {
@@ -183,9 +183,9 @@ export class FailureStreak {
   /** @param atOnce - True to retry without a delay, because the sender knows how to handle this error. */
   failed(where: 'exchange' | 'reconcile', error: unknown, nowMs: number, atOnce = false): void {
     this.#count += 1;
-    const delayMs = atOnce || this.#passesAtOnce(faultKindOf(error)) ? 0 : faultDelayMs(this.#count);
+    const delayMs = atOnce || this.#canRetryAtOnce(faultKindOf(error)) ? 0 : faultDelayMs(this.#count);
     this.#untilMs = nowMs + delayMs;
-    this.faults.failed(where, error, delayMs, this.who);
+    this.faults.failed(where, error, delayMs, this.owner);
   }
 
   endWait(): void {
@@ -194,20 +194,20 @@ export class FailureStreak {
 
   worked(where: 'exchange' | 'reconcile'): void {
     if (where === 'exchange') this.#count = 0;
-    this.faults.worked(where, this.who);
+    this.faults.worked(where, this.owner);
   }
 
   /** Removes this sender's failures from the node's health, because the sender has stopped. */
   forget(): void {
-    this.faults.forget(this.who);
+    this.faults.forget(this.owner);
   }
 
   /**
    * True if a retry needs no delay. The next request reopens a broken connection, and a missing partition is created
    * before the retry.
    */
-  #passesAtOnce(kind: StoreFaultKind): boolean {
-    if (kind === 'rolled_back') return this.#count <= ROLLBACKS_AT_ONCE;
+  #canRetryAtOnce(kind: StoreFaultKind): boolean {
+    if (kind === 'rolled_back') return this.#count <= MAX_IMMEDIATE_RETRIES;
     return this.#count === 1 && (kind === 'unknown' || kind === 'missing_partition');
   }
 }

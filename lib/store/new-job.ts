@@ -89,8 +89,8 @@ export type Inserted =
  */
 export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
   if (!answers.some(({ outcome }) => outcome === 'held')) return answers;
-  const unborn = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));
+  const createdIds = new Set(answers.flatMap((answer) => (answer.outcome === 'created' ? [answer.id] : [])));
   return answers.map((answer) =>
-    'id' in answer && unborn.has(answer.id) ? { outcome: 'left_out' } : answer,
+    'id' in answer && createdIds.has(answer.id) ? { outcome: 'left_out' } : answer,
   );
 }

@@ -15,7 +15,7 @@ export const TALLY_SLOTS = 200;
 /** While jobs are running, one node of the cluster counts the backlog at this interval. */
 export const BACKLOG_SAMPLE_MS = 30_000;
 /** The maximum number of error groups in the summary of the dead letter. */
-export const MOST_ERROR_GROUPS = 100;
+export const MAX_ERROR_GROUPS = 100;
 
 /**
  * Reads the numbers and lists for `RatchetStatistics`, the metrics and the dashboard. Each call must do a bounded

@@ -75,23 +75,23 @@ export async function findCycles(
   const visited = new Set<string>();
   const inCycles = new Set<string>();
   const path: WaitLink[] = [];
-  const placesOnPath = new Map<string, number>();
+  const positionsOnPath = new Map<string, number>();
   const visit = (id: string): void => {
-    const place = placesOnPath.get(id);
-    const cycle = place === undefined ? undefined : path.slice(place);
+    const position = positionsOnPath.get(id);
+    const cycle = position === undefined ? undefined : path.slice(position);
     if (cycle?.every(({ jobId }) => !inCycles.has(jobId))) {
       cycles.push(cycle);
       for (const { jobId } of cycle) inCycles.add(jobId);
     }
     if (visited.has(id)) return;
     visited.add(id);
-    placesOnPath.set(id, path.length);
+    positionsOnPath.set(id, path.length);
     for (const link of links.get(id) ?? []) {
       path.push(link);
       visit(link.waitsFor);
       path.pop();
     }
-    placesOnPath.delete(id);
+    positionsOnPath.delete(id);
   };
   for (const id of jobIds) visit(id);
   return cycles;

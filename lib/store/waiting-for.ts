@@ -8,7 +8,7 @@ import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js'
 import { BATCH_END, type WaitBranch } from './step-store.js';
 
 /** The maximum number of job ids in `behind` and `keptBy`. */
-export const MOST_BEHIND = 5;
+export const MAX_BEHIND = 5;
 
 /**
  * The state of one limit for one job. If no node has declared the limit, only the fields of `Turn` are set, and the
@@ -89,7 +89,7 @@ export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
 }
 
 function keptOf({ keptBy = [] }: TurnFacts): Pick<WaitingForLimit, 'keptBy'> {
-  return keptBy.length > 0 ? { keptBy: keptBy.slice(0, MOST_BEHIND) } : {};
+  return keptBy.length > 0 ? { keptBy: keptBy.slice(0, MAX_BEHIND) } : {};
 }
 
 function because(
@@ -104,16 +104,16 @@ function because(
     limit,
     key: key || undefined,
     cause,
-    behind: behind.slice(0, MOST_BEHIND),
+    behind: behind.slice(0, MAX_BEHIND),
     until,
   };
 }
 
 /** The maximum number of entries in `waits`. */
-export const MOST_WAITS = 100;
+export const MAX_WAITS = 100;
 
 /** Matches the prefix of Ratchet's internal waits. The rest of the name is the step to which the wait belongs. */
-const OWN_WAIT = /^@(?:(retry) \d+|end) /;
+const INTERNAL_WAIT_PREFIX = /^@(?:(retry) \d+|end) /;
 
 /**
  * Describes the open waits of a suspended job.
@@ -124,11 +124,11 @@ const OWN_WAIT = /^@(?:(retry) \d+|end) /;
 export function waitingAtStep(
   branches: readonly Pick<WaitBranch, 'step' | 'signal' | 'key' | 'until'>[],
 ): WaitingAtStep {
-  const waits = branches.slice(0, MOST_WAITS).map(({ step: name, signal, key, until }): StepWait => {
-    const step = name.replace(OWN_WAIT, '');
+  const waits = branches.slice(0, MAX_WAITS).map(({ step: name, signal, key, until }): StepWait => {
+    const step = name.replace(INTERNAL_WAIT_PREFIX, '');
     if (signal === BATCH_END) return { step, batchId: key };
     if (signal !== undefined) return { step, signal, ...(key && { key }) };
-    return { step, until, ...(OWN_WAIT.exec(name)?.[1] && { retry: true }) };
+    return { step, until, ...(INTERNAL_WAIT_PREFIX.exec(name)?.[1] && { retry: true }) };
   });
   return { reason: 'step', waits };
 }

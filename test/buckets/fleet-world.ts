@@ -1,6 +1,6 @@
 import { expect } from '@jest/globals';
 import { describeError } from '../../lib/errors/describe-error.js';
-import { OWNER_LEAVES } from '../../lib/store/bucket-transitions.js';
+import { OWNER_REMOVAL_STATUSES } from '../../lib/store/bucket-transitions.js';
 import {
   type BucketStatus,
   type LostReport,
@@ -307,7 +307,7 @@ export class FleetWorld {
       for (const { ref, believed, owned } of node.buckets) {
         if (!owned) continue;
         let from: BucketStatus = believed;
-        for (const to of OWNER_LEAVES.slice(OWNER_LEAVES.indexOf(believed) + 1)) {
+        for (const to of OWNER_REMOVAL_STATUSES.slice(OWNER_REMOVAL_STATUSES.indexOf(believed) + 1)) {
           expect(await this.fleet.store.setBucketStatus(ref, from, to)).toBe(true);
           from = to;
         }
@@ -331,7 +331,7 @@ export class FleetWorld {
 
   async #step(bucket: ModelBucket): Promise<void> {
     const from = bucket.believed;
-    const to = OWNER_LEAVES[OWNER_LEAVES.indexOf(from) + 1];
+    const to = OWNER_REMOVAL_STATUSES[OWNER_REMOVAL_STATUSES.indexOf(from) + 1];
     if (!to) return;
     const moved = await this.fleet.store.setBucketStatus(bucket.ref, from, to);
     // A step may be repeated: a bucket that is there already has moved.

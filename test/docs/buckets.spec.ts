@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { BUCKET_ENDS, BUCKET_TRANSITIONS } from '../../lib/store/bucket-transitions.js';
+import { BUCKET_DELETIONS, BUCKET_TRANSITIONS } from '../../lib/store/bucket-transitions.js';
 import { readPage } from './markdown.js';
 
 const PAGE = 'docs/buckets.md';
@@ -10,7 +10,7 @@ describe('docs/buckets.md', () => {
       ([, from, to, actors]) => actors!.split(', ').map((by) => `${from} to ${to} by ${by}`),
     );
     const steps = BUCKET_TRANSITIONS.map(({ from, to, by }) => `${from} to ${to} by ${by}`);
-    const ends = BUCKET_ENDS.map(({ from, by }) => `${from} to [*] by ${by}`);
+    const ends = BUCKET_DELETIONS.map(({ from, by }) => `${from} to [*] by ${by}`);
     expect(drawn.toSorted()).toEqual([...steps, ...ends].toSorted());
   });
 

@@ -1,4 +1,4 @@
-import { BUCKET_ENDS, BUCKET_TRANSITIONS } from '../../lib/store/bucket-transitions.js';
+import { BUCKET_DELETIONS, BUCKET_TRANSITIONS } from '../../lib/store/bucket-transitions.js';
 import { type TestDatabase } from './database.js';
 
 /** A change of a bucket's row that must not be. */
@@ -18,7 +18,7 @@ export interface BucketViolation {
  */
 export async function auditBuckets(database: TestDatabase): Promise<void> {
   const moves = BUCKET_TRANSITIONS.map(({ from, to, by }) => `('${from}', '${to}', '${by}')`).join(', ');
-  const ends = BUCKET_ENDS.map(({ from, by }) => `('${from}', '${by}')`).join(', ');
+  const ends = BUCKET_DELETIONS.map(({ from, by }) => `('${from}', '${by}')`).join(', ');
   await database.query(`
     create table side_bucket_move (before text, after text, actor text);
     insert into side_bucket_move values ${moves};

@@ -16,7 +16,7 @@ import {
   readAction,
 } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { asWord } from '../../store/findings/mends.js';
+import { asPositional } from '../../store/findings/mends.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import type { Answer, Call, Command } from '../command.js';
@@ -140,7 +140,7 @@ function wholeLaneHints({ session }: Call, { kind, filter: { lane = [], ...rest 
     .map(
       (name) =>
         '--lane selects only the jobs that are in the lane now. ' +
-        `To ${kind} the lane itself, run: ${session.suggest(kind, 'lane', ...asWord(name))}`,
+        `To ${kind} the lane itself, run: ${session.suggest(kind, 'lane', ...asPositional(name))}`,
     );
 }
 
@@ -155,7 +155,7 @@ async function onThing(call: Call, thing: Thing, kind: Action['kind']): Promise<
   const lasts = /^(pause|drain)_/.test(kind) && thing !== 'bucket';
   return {
     ...answer,
-    hints: lasts ? [`To undo this, run: ${session.suggest('resume', thing, ...asWord(name))}`] : [],
+    hints: lasts ? [`To undo this, run: ${session.suggest('resume', thing, ...asPositional(name))}`] : [],
   };
 }
 

@@ -8,7 +8,7 @@ import { accept } from '../../support/input/reader.js';
 import { type NodeInfo, RatchetMonitor } from '../../events/ratchet-monitor.js';
 import { statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { span } from '../../store/findings/words.js';
+import { roundedDuration } from '../../store/findings/words.js';
 import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type BacklogInfo, RatchetStatistics } from '../../admin/statistics/ratchet-statistics.js';
 import type { Command } from '../command.js';
@@ -106,7 +106,7 @@ function bucketTable(buckets: readonly BucketInfo[]): string[] {
 }
 
 function age(ms: number | undefined): string | undefined {
-  return ms === undefined ? undefined : span(ms);
+  return ms === undefined ? undefined : roundedDuration(ms);
 }
 
 export const diagnose: Command = {

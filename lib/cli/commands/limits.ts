@@ -7,7 +7,7 @@ import { readAction } from '../../admin/operator/action.js';
 import type { LimitActionText } from '../../admin/operator/limit-action.js';
 import { numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { asWord } from '../../store/findings/mends.js';
+import { asPositional } from '../../store/findings/mends.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limit-store.js';
 import type { Answer, Call, Command } from '../command.js';
 import { type Cell, facts, onlyAlike, paragraphs, section, table } from '../text.js';
@@ -172,7 +172,9 @@ async function onLimit(call: Call, wish: LimitActionText, undo?: string): Promis
   return inAnyCase(typed, async (limit) => {
     const action = readAction({ ...wish, limit });
     const ofKey = wish.key === undefined ? [] : [`--key=${wish.key}`];
-    const hints = undo ? [`To undo this, run: ${session.suggest(undo, ...ofKey, ...asWord(limit))}`] : [];
+    const hints = undo
+      ? [`To undo this, run: ${session.suggest(undo, ...ofKey, ...asPositional(limit))}`]
+      : [];
     if (action.kind === 'set_limit') {
       const { concurrency, keyed } = (await app.get(Operator).limit(limit, { limit: 1 })).limit;
       const { numbers } = action;
@@ -184,7 +186,7 @@ async function onLimit(call: Call, wish: LimitActionText, undo?: string): Promis
       if ((numbers.concurrency && keyed.concurrency) ?? (numbers.rateLimit && keyed.rateLimit))
         hints.unshift(
           'This limit applies to each key separately. ' +
-            `To see its keys, run: ${session.suggest('limits', ...asWord(limit))}`,
+            `To see its keys, run: ${session.suggest('limits', ...asPositional(limit))}`,
         );
     }
     return { ...(await act(call, app, action)), hints };

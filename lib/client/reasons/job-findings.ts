@@ -8,10 +8,17 @@ import type { BacklogView } from '../../store/statistics-store.js';
 import { cycleFindings } from './cycle-reasons.js';
 import type { Finding } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
-import { asWord, command, START_A_WORKER } from '../../store/findings/mends.js';
+import { asPositional, command, START_A_WORKER } from '../../store/findings/mends.js';
 import { candidatesFor, isFull, sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
-import { firstLine, jobsCounted, listed, msBetween, quoted, span } from '../../store/findings/words.js';
+import {
+  firstLine,
+  jobsCounted,
+  listed,
+  msBetween,
+  quoted,
+  roundedDuration,
+} from '../../store/findings/words.js';
 
 const OLD_BACKLOG_MS = 15 * 60_000;
 
@@ -39,7 +46,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
       sentence: `Schedule ${quoted(id)} is not creating jobs because of an error (${firstLine(fault)}).`,
       mend:
         'Correct the schedule with a deploy or with `RecurringScheduler.update`. ' +
-        `To try it again without a change, run ${command('resume', 'schedule', ...asWord(id))}.`,
+        `To try it again without a change, run ${command('resume', 'schedule', ...asPositional(id))}.`,
       data: { schedule: id, fault },
     };
   }
@@ -61,7 +68,7 @@ function noNode({ waiting, now }: JobsFacts): Finding {
     code: 'no_node',
     severity: due ? 'critical' : 'warning',
     sentence: due
-      ? `No node is alive, and jobs have been due for up to ${span(msBetween(due.dueAt, now))}.`
+      ? `No node is alive, and jobs have been due for up to ${roundedDuration(msBetween(due.dueAt, now))}.`
       : 'No node is alive, so no jobs or schedules can run.',
     mend: START_A_WORKER,
     data: due ? { exampleId: due.exampleId, dueAt: due.dueAt } : {},
@@ -110,7 +117,7 @@ function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterab
     yield {
       code: 'backlog_old',
       severity: waitedMs < OLD_BACKLOG_MS ? 'info' : 'warning',
-      sentence: `The oldest job in lane ${quoted(lane)} has been due for ${span(waitedMs)}${hasNoSlot ? ', and all slots for this lane are in use' : ''}.${others}`,
+      sentence: `The oldest job in lane ${quoted(lane)} has been due for ${roundedDuration(waitedMs)}${hasNoSlot ? ', and all slots for this lane are in use' : ''}.${others}`,
       mend: hasNoSlot
         ? `Run ${command('jobs', '--status=running')} to see which jobs use the slots. ` +
           'If those jobs hang, restart their process. Otherwise wait, raise `concurrency` or add a node.'

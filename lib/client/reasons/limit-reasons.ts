@@ -9,7 +9,7 @@ import type { WaitingForLimit } from '../../store/job-control.js';
 import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
 import type { Because, Finding } from './explanation.js';
 import { command, commandOn } from '../../store/findings/mends.js';
-import { msBetween, quoted, span } from '../../store/findings/words.js';
+import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
 
 type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
 
@@ -34,7 +34,7 @@ function keptWords(
       : `Jobs ${keptBy.join(', ')} have timed out or were canceled, but their handlers are still running and keep their permits`;
   const latest =
     cause === 'concurrency' && until
-      ? ` A permit will be free in ${span(msBetween(now, until))} at the latest.`
+      ? ` A permit will be free in ${roundedDuration(msBetween(now, until))} at the latest.`
       : '';
   return {
     sentence: `${sentence} ${who}.${latest}`,
@@ -48,7 +48,7 @@ function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'senten
   const { limit, cause, behind, until } = waitingFor;
   const [first = 'ID'] = behind;
   const where = limitNamed(waitingFor);
-  const time = until && `${span(msBetween(now, until))}, at ${isoText(until)}`;
+  const time = until && `${roundedDuration(msBetween(now, until))}, at ${isoText(until)}`;
   const others =
     behind.length > 0
       ? ` The job is behind ${behind.length === 1 ? 'job' : 'jobs'} ${behind.join(', ')}.`
@@ -100,7 +100,7 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
     yield {
       code: 'limit_paused',
       severity: 'info',
-      sentence: `Limit ${quoted(limit)} has been paused for ${span(msBetween(pausedAt, now))}, and ${approximate ? 'about ' : ''}${counted(count, 'job is', 'jobs are')} waiting for it.`,
+      sentence: `Limit ${quoted(limit)} has been paused for ${roundedDuration(msBetween(pausedAt, now))}, and ${approximate ? 'about ' : ''}${counted(count, 'job is', 'jobs are')} waiting for it.`,
       mend: resume(limit),
       data: { limit, pausedAt, count },
     };
@@ -109,7 +109,7 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
     yield {
       code: 'line_blocked',
       severity: 'warning',
-      sentence: `The queue for ${limitNamed(line)} is blocked by job ${line.jobId}, which failed ${span(msBetween(line.failedAt, now))} ago. Later jobs in this queue cannot start.`,
+      sentence: `The queue for ${limitNamed(line)} is blocked by job ${line.jobId}, which failed ${roundedDuration(msBetween(line.failedAt, now))} ago. Later jobs in this queue cannot start.`,
       mend: `To unblock the queue, ${unblock(line, line.jobId)}`,
       data: { ...line },
     };

@@ -14,10 +14,17 @@ import {
   ENLARGE_POOL,
   STOP_AT_SIGNAL,
   undrain,
-  UNSTALL,
+  UNBLOCK_EVENT_LOOP,
 } from '../../store/findings/mends.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
-import { firstLine, listed, msBetween, nodesNamed, quoted, span } from '../../store/findings/words.js';
+import {
+  firstLine,
+  listed,
+  msBetween,
+  nodesNamed,
+  quoted,
+  roundedDuration,
+} from '../../store/findings/words.js';
 
 /** Checks one aspect of a node. `who` names the node at the start of a sentence, such as `Node "a"`. */
 type Check = (who: string, vitals: NodeVitals, node: NodeFacts) => Iterable<Finding>;
@@ -83,7 +90,7 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
     yield {
       code: 'node_silent',
       severity: 'critical',
-      sentence: `${who} has not sent a heartbeat for ${span(silentMs)}.`,
+      sentence: `${who} has not sent a heartbeat for ${roundedDuration(silentMs)}.`,
       mend: `Check that the node's process is running and can reach the database. ${AWAIT_RESCUE}`,
       data: { silentMs },
     };
@@ -93,7 +100,7 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
     yield {
       code: 'node_drained',
       severity: 'info',
-      sentence: `${who} was drained ${span(msBetween(drainedAt, now))} ago and is not claiming jobs.`,
+      sentence: `${who} was drained ${roundedDuration(msBetween(drainedAt, now))} ago and is not claiming jobs.`,
       mend: undrain(id),
       data: { drainedAt },
     };
@@ -121,7 +128,7 @@ function* heldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts)
       severity: holdAll || one.count >= slots ? 'critical' : 'warning',
       sentence:
         `${who} has ${one.count} of ${counted(slots, 'slot')} in lane ${quoted(one.lane)} held by handlers that are ` +
-        `still running up to ${span(one.sinceMs)} after a timeout or cancel: ${listed(one.handlers)}.`,
+        `still running up to ${roundedDuration(one.sinceMs)} after a timeout or cancel: ${listed(one.handlers)}.`,
       mend: STOP_AT_SIGNAL,
       data: { ...one, slots },
     };
@@ -130,7 +137,7 @@ function* heldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts)
     yield {
       code: 'lane_blocked',
       severity: 'critical',
-      sentence: `${who} has had no free slot for the due jobs of lane ${quoted(one.lane)} for ${span(one.sinceMs)}. All slots are held by jobs named ${listed(one.handlers)}.`,
+      sentence: `${who} has had no free slot for the due jobs of lane ${quoted(one.lane)} for ${roundedDuration(one.sinceMs)}. All slots are held by jobs named ${listed(one.handlers)}.`,
       // The advice does not suggest a cancel, because a cancel gives up the work and does not free the slot of a hung
       // handler.
       mend:
@@ -149,8 +156,8 @@ function* progress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts):
       severity: stall ? 'critical' : 'warning',
       sentence: stall
         ? `${who} is not starting jobs, because ${stall}.`
-        : `${who} had its event loop blocked for ${span(lagMs)} in the last minute.`,
-      mend: UNSTALL,
+        : `${who} had its event loop blocked for ${roundedDuration(lagMs)} in the last minute.`,
+      mend: UNBLOCK_EVENT_LOOP,
       data: stall ? {} : { lagMs },
     };
   }

@@ -5,7 +5,7 @@
  */
 import { payloadVersion } from '../../jobs/steps.js';
 import type { ClusterFacts, NodeFacts, Work } from '../../store/reason-store.js';
-import { msBetween, span } from '../../store/findings/words.js';
+import { msBetween, roundedDuration } from '../../store/findings/words.js';
 
 /** A node counts as stalled when its event loop has been blocked for this long. */
 export const STALLED_MS = 5_000;
@@ -66,9 +66,9 @@ export function disables({ disabled = {} }: NodeFacts, { lane, priority }: Work)
 export function stallOf({ vitals, vitalsAt, heartbeatAt }: NodeFacts): string | undefined {
   if (!vitals || !vitalsAt) return undefined;
   const blockedMs = msBetween(vitalsAt, heartbeatAt);
-  if (blockedMs >= STALLED_MS) return `the event loop has been blocked for ${span(blockedMs)}`;
+  if (blockedMs >= STALLED_MS) return `the event loop has been blocked for ${roundedDuration(blockedMs)}`;
   const { bootingMs } = vitals;
-  return bootingMs === undefined ? undefined : `the app is still booting after ${span(bootingMs)}`;
+  return bootingMs === undefined ? undefined : `the app is still booting after ${roundedDuration(bootingMs)}`;
 }
 
 /** Returns the number of slots held by handlers that still run after they were aborted, on the node or in one lane. */

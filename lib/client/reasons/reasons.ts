@@ -16,7 +16,7 @@ import { withCycle } from './cycle-reasons.js';
 import type { Because, ObstacleData, ReasonData } from './explanation.js';
 import { heldByLimit } from './limit-reasons.js';
 import {
-  asWord,
+  asPositional,
   AWAIT_RESCUE,
   CHECK_TRANSACTIONS,
   command,
@@ -24,7 +24,7 @@ import {
   START_A_WORKER,
   STOP_AT_SIGNAL,
   undrain,
-  UNSTALL,
+  UNBLOCK_EVENT_LOOP,
 } from '../../store/findings/mends.js';
 import {
   abortedOn,
@@ -41,13 +41,13 @@ import {
 } from './nodes.js';
 import { beingUndone, hasFailedUndo, heldAtStep } from './step-reasons.js';
 import {
-  errorOf,
+  errorSuffix,
   firstLine,
   jobsCounted,
   msBetween,
   nodesNamed,
   quoted,
-  span,
+  roundedDuration,
 } from '../../store/findings/words.js';
 
 type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFacts; readonly now: Date };
@@ -107,7 +107,7 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
   const { id, status, endedAt, node, executions, error, failures, crashes } = job;
   if (!endedAt) return undefined;
   const end = { endedAt, node, executions };
-  const when = `${span(msBetween(endedAt, now))} ago${node === undefined ? '' : ` on node ${quoted(node)}`}`;
+  const when = `${roundedDuration(msBetween(endedAt, now))} ago${node === undefined ? '' : ` on node ${quoted(node)}`}`;
   const undone = isUndone ? ' Its steps were undone.' : '';
   if (status === 'succeeded') return { reason: status, sentence: `The job succeeded ${when}.`, ...end };
   if (status === 'canceled')
@@ -116,7 +116,7 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
   if (hasFailedUndo(job)) {
     return {
       reason: 'failed',
-      sentence: `The undo of this job failed ${when}${errorOf(job)}. Some of its steps have not been undone.`,
+      sentence: `The undo of this job failed ${when}${errorSuffix(job)}. Some of its steps have not been undone.`,
       mend: `Fix the cause, then run ${command('redrive', id)} to continue the undo.`,
       ...failure,
       undoFailed: true,
@@ -124,7 +124,7 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
   }
   return {
     reason: 'failed',
-    sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorOf(job)}.${undone}`,
+    sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${undone}`,
     mend: `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,
     ...failure,
   };
@@ -155,7 +155,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   const where = `node ${quoted(owner.id)}`;
   if (owner.silent) {
     const silentMs = msBetween(owner.heartbeatAt, now);
-    const sentence = `The job was running on ${where}, which has not sent a heartbeat for ${span(silentMs)}.`;
+    const sentence = `The job was running on ${where}, which has not sent a heartbeat for ${roundedDuration(silentMs)}.`;
     return { reason: 'node_silent', sentence, mend: AWAIT_RESCUE, node: owner.id, silentMs };
   }
   const claim = `${job.id}/${job.claimSeq}`;
@@ -171,8 +171,8 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
     runningMs === undefined
       ? `The job is running or about to start on ${where}. The node claimed the job in advance and has not reported a start yet.`
       : awaitsTransaction
-        ? `The job has been waiting on ${where} for ${span(runningMs)} to get a database connection for its transaction.`
-        : `The job has been running on ${where} for ${span(runningMs)}.`,
+        ? `The job has been waiting on ${where} for ${roundedDuration(runningMs)} to get a database connection for its transaction.`
+        : `The job has been running on ${where} for ${roundedDuration(runningMs)}.`,
     stall && `The node is stalled, because ${stall}.`,
     owner.state === 'draining' && 'The node is shutting down.',
     pauseRequested && 'A pause was requested, so the job will be paused unless it ends in this execution.',
@@ -180,7 +180,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   return {
     reason: 'running',
     sentence: clauses.filter(Boolean).join(' '),
-    mend: stall ? UNSTALL : awaitsTransaction ? ENLARGE_POOL : undefined,
+    mend: stall ? UNBLOCK_EVENT_LOOP : awaitsTransaction ? ENLARGE_POOL : undefined,
     node: owner.id,
     runningMs,
     execution: executions + (begunAt ? 0 : 1),
@@ -207,13 +207,13 @@ function delayed(one: JobCase): Because | undefined {
   if (dueInMs <= 0 || job.status === 'waiting') return undefined;
   const obstacle = firstOf(OBSTACLES, one);
   const but = obstacle ? `, but ${obstacle.sentence.replace(/^./, (first) => first.toLowerCase())}` : '.';
-  const due = `is due in ${span(dueInMs)}, at ${isoText(dueAt)}${but}`;
+  const due = `is due in ${roundedDuration(dueInMs)}, at ${isoText(dueAt)}${but}`;
   const delay = { mend: obstacle?.mend, dueAt, dueInMs, obstacle: obstacle?.reason };
   switch (lastExecution?.outcome) {
     case 'retried':
       return {
         reason: 'backoff',
-        sentence: `The job has failed ${counted(failures, 'time')}${errorOf(job)} and is waiting for a retry. It ${due}`,
+        sentence: `The job has failed ${counted(failures, 'time')}${errorSuffix(job)} and is waiting for a retry. It ${due}`,
         ...delay,
         error,
         failures,
@@ -242,9 +242,9 @@ function delayed(one: JobCase): Because | undefined {
       return {
         reason: 'service_down',
         sentence:
-          `The job was snoozed, because a service is down or asked it to try again later${errorOf(job)}. ` +
-          (outageAt ? `This started ${span(msBetween(outageAt, now))} ago. ` : '') +
-          `Such snoozes do not use a retry unless they continue for more than ${span(MAX_OUTAGE_MS)}. The job ${due}`,
+          `The job was snoozed, because a service is down or asked it to try again later${errorSuffix(job)}. ` +
+          (outageAt ? `This started ${roundedDuration(msBetween(outageAt, now))} ago. ` : '') +
+          `Such snoozes do not use a retry unless they continue for more than ${roundedDuration(MAX_OUTAGE_MS)}. The job ${due}`,
         ...delay,
         error,
         since: outageAt,
@@ -262,8 +262,8 @@ function lanePaused({ job, cluster, now }: WorkCase): Obstacle | undefined {
 export function pauseOf({ lane, pausedAt }: ReasonData['lane_paused'], now: Date): Obstacle {
   return {
     reason: 'lane_paused',
-    sentence: `Lane ${quoted(lane)} has been paused for ${span(msBetween(pausedAt, now))}.`,
-    mend: `To resume the lane, run ${command('resume', 'lane', ...asWord(lane))}.`,
+    sentence: `Lane ${quoted(lane)} has been paused for ${roundedDuration(msBetween(pausedAt, now))}.`,
+    mend: `To resume the lane, run ${command('resume', 'lane', ...asPositional(lane))}.`,
     lane,
     pausedAt,
   };
@@ -310,7 +310,7 @@ function lastHandler({ job, cluster, now }: WorkCase): ReasonData['no_node'] & {
       .map(({ id, heartbeatAt }) => ({ node: id, seenAt: heartbeatAt })),
   ].sort((a, b) => msBetween(a.seenAt, b.seenAt));
   if (!last) return { clause: '' };
-  const clause = ` The last node with this handler was ${quoted(last.node)}, last seen ${span(msBetween(last.seenAt, now))} ago.`;
+  const clause = ` The last node with this handler was ${quoted(last.node)}, last seen ${roundedDuration(msBetween(last.seenAt, now))} ago.`;
   return { clause, lastNode: last.node, lastSeenAt: last.seenAt };
 }
 
@@ -477,7 +477,7 @@ function queued({ job, now, claiming, ahead }: JobCase): Because {
   const polls = claiming.every(({ vitals }) => vitals?.coordinatorFault !== undefined);
   return {
     reason: 'queued',
-    sentence: `The job has been due for ${span(waitedMs)} and is waiting for ${nodesNamed(nodes)} to ${polls ? 'poll for new jobs' : 'claim it'}.${behind(ahead)}`,
+    sentence: `The job has been due for ${roundedDuration(waitedMs)} and is waiting for ${nodesNamed(nodes)} to ${polls ? 'poll for new jobs' : 'claim it'}.${behind(ahead)}`,
     mend: polls
       ? `Wakeups are not arriving, so jobs may start late. Run ${command('diagnose')} to see why.`
       : undefined,

@@ -11,7 +11,7 @@ import { type JobFacts, MOST_COUNTED } from '../../store/reason-store.js';
 import { NOTES } from '../../store/step-store.js';
 import type { Because } from './explanation.js';
 import { command, commandOn } from '../../store/findings/mends.js';
-import { errorOf, msBetween, quoted, span } from '../../store/findings/words.js';
+import { errorSuffix, msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
 
 type Held = Because<'signal' | 'sleeping' | 'step_retry' | 'batch'>;
 
@@ -48,11 +48,11 @@ const recordOf = ({ steps }: JobFacts, { step }: StepWait) =>
 /** Returns when the job will continue. That is later than the timer if the job was rescheduled to a later time. */
 function timeOf({ job, now }: JobFacts, timer: Timer): { until: Date; words: string } {
   const until = timer.until > job.scheduledAt ? timer.until : job.scheduledAt;
-  return { until, words: `in ${span(msBetween(now, until))}, at ${isoText(until)}` };
+  return { until, words: `in ${roundedDuration(msBetween(now, until))}, at ${isoText(until)}` };
 }
 
 const hasWaited = (since: Date | undefined, now: Date): string =>
-  since ? `The job has waited ${span(msBetween(since, now))}` : 'The job is waiting';
+  since ? `The job has waited ${roundedDuration(msBetween(since, now))}` : 'The job is waiting';
 
 function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Timer[]): Held | undefined {
   const timer = timers.find((one) => one.retry);
@@ -66,7 +66,7 @@ function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Tim
     facts.job.undoing && !undone
       ? ' The step may already have had an effect, so it must return a result before its compensation can run.'
       : '';
-  const sentence = `${what} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorOf({ error })} and will be retried ${words}.${why}`;
+  const sentence = `${what} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorSuffix({ error })} and will be retried ${words}.${why}`;
   const mend = `Wait, or run ${command('run-now', facts.job.id)} to retry immediately.`;
   return { reason: 'step_retry', sentence, mend, step, since, waits, until, error, failures };
 }
@@ -110,7 +110,7 @@ function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Ti
     others > 0 && `, or for ${others > 1 ? 'any of ' : ''}${counted(others, 'other signal')}`,
     timeout && `. If no signal arrives, the wait ends ${timeout.words}`,
     removedBefore &&
-      `. Signals are deleted after ${span(SIGNAL_RETENTION_MS)}, so a signal that was sent before ${isoText(removedBefore)} may be gone`,
+      `. Signals are deleted after ${roundedDuration(SIGNAL_RETENTION_MS)}, so a signal that was sent before ${isoText(removedBefore)} may be gone`,
   ];
   return {
     reason: 'signal',
@@ -142,7 +142,7 @@ export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): 
   const { beganAt: since, error } = steps?.undo ?? {};
   const after = since && (error === undefined ? 'cancel' : 'failure');
   const what = since
-    ? `The job ${after === 'cancel' ? 'was canceled' : 'failed permanently'} ${span(msBetween(since, now))} ago${errorOf({ error })}. It will end`
+    ? `The job ${after === 'cancel' ? 'was canceled' : 'failed permanently'} ${roundedDuration(msBetween(since, now))} ago${errorSuffix({ error })}. It will end`
     : 'The job will end';
   return {
     reason: 'undoing',

@@ -2,7 +2,7 @@
  * Declares the findings that `diagnose` returns. `client/reasons/` checks nodes and jobs, and each store checks its own
  * schema and server. The check for clock skew is here because both use it.
  */
-import { span } from './words.js';
+import { roundedDuration } from './words.js';
 
 /**
  * The codes of all findings. Each code has a runbook in docs/operations.md. Findings of equal severity are listed in
@@ -69,14 +69,14 @@ export interface Finding {
 }
 
 /** Smaller clock differences are not reported, because the network delay of a heartbeat could explain them. */
-const SKEW_MS = 5_000;
+const MAX_SKEW_MS = 5_000;
 
-export function* clockSkew(who: string, skewMs: number): Iterable<Finding> {
-  if (Math.abs(skewMs) <= SKEW_MS) return;
+export function* clockSkew(subject: string, skewMs: number): Iterable<Finding> {
+  if (Math.abs(skewMs) <= MAX_SKEW_MS) return;
   yield {
     code: 'clock_skew',
     severity: 'warning',
-    sentence: `${who} has a clock that is ${span(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the database's clock. This shifts every \`runAt\` that is computed from the local time.`,
+    sentence: `${subject} has a clock that is ${roundedDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the database's clock. This shifts every \`runAt\` that is computed from the local time.`,
     mend: 'Synchronize the clocks of both hosts with NTP.',
     data: { skewMs },
   };

@@ -15,7 +15,7 @@ export function command(...words: readonly string[]): string {
  * Returns the arguments for a name. A name that starts with a dash gets `--` before it, so that it is not parsed as a
  * flag.
  */
-export function asWord(name: string): string[] {
+export function asPositional(name: string): string[] {
   return name.startsWith('-') ? ['--', name] : [name];
 }
 
@@ -24,7 +24,7 @@ export function asWord(name: string): string[] {
  * parsed after `--`.
  */
 export function commandOn(verb: string, name: string, ...flags: string[]): string {
-  const words = asWord(name);
+  const words = asPositional(name);
   return words.length > 1 ? command(verb, ...flags, ...words) : command(verb, ...words, ...flags);
 }
 
@@ -37,10 +37,10 @@ export const STOP_AT_SIGNAL =
 export const AWAIT_RESCUE = "Any live node will recover this node's jobs. Start a node if none is running.";
 
 export const ENLARGE_POOL = "Increase the size of your app's connection pool, or lower `concurrency`.";
-export const UNSTALL =
+export const UNBLOCK_EVENT_LOOP =
   'Move CPU-heavy work to a worker thread, and keep bootstrap hooks short. Restart the process if it does not recover.';
 
-export const undrain = (node: string): string => `Run ${command('resume', 'node', ...asWord(node))}.`;
+export const undrain = (node: string): string => `Run ${command('resume', 'node', ...asPositional(node))}.`;
 
 export const CHECK_TRANSACTIONS =
   'Check that the database server has enough disk space and memory. Check that the client in `dataSource` or ' +

@@ -7,26 +7,26 @@ import { TIME_UNITS } from '../../support/input/values.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
 
 /** `explain` and `diagnose` stop counting jobs at this number, so that their queries stay cheap. */
-export const MOST_COUNTED = 1_000;
-const MOST_LISTED = 5;
-const LINE_LENGTH = 200;
+export const MAX_COUNTED = 1_000;
+const MAX_LISTED = 5;
+const MAX_LINE_LENGTH = 200;
 
 /** Formats a duration in the largest unit that fits into it at least twice, such as `90 seconds` or `3 minutes`. */
-export function span(ms: number): string {
+export function roundedDuration(ms: number): string {
   const unit = TIME_UNITS.find(([, length]) => ms >= 2 * length);
   return unit ? counted(Math.round(ms / unit[1]), unit[2]) : `${Math.max(0, Math.round(ms))} ms`;
 }
 
 export const msBetween = (from: Date, to: Date): number => to.getTime() - from.getTime();
 
-export const errorOf = ({ error }: { readonly error?: string | undefined }): string =>
+export const errorSuffix = ({ error }: { readonly error?: string | undefined }): string =>
   error ? ` (${firstLine(error)})` : '';
 
-export const quoted = (name: string): string => showValue(name, LINE_LENGTH);
+export const quoted = (name: string): string => showValue(name, MAX_LINE_LENGTH);
 
 export function listed(names: readonly string[]): string {
-  const more = names.length - MOST_LISTED;
-  return names.slice(0, MOST_LISTED).map(quoted).join(', ') + (more > 0 ? ` and ${more} more` : '');
+  const more = names.length - MAX_LISTED;
+  return names.slice(0, MAX_LISTED).map(quoted).join(', ') + (more > 0 ? ` and ${more} more` : '');
 }
 
 export const nodesNamed = (ids: readonly string[]): string =>
@@ -34,7 +34,7 @@ export const nodesNamed = (ids: readonly string[]): string =>
 
 /** Formats a number of jobs. A count that has reached `MAX_COUNTED` is shown with "at least". */
 export const jobsCounted = (count: number): string =>
-  `${count >= MOST_COUNTED ? 'at least ' : ''}${counted(count, 'job')}`;
+  `${count >= MAX_COUNTED ? 'at least ' : ''}${counted(count, 'job')}`;
 
 /**
  * Returns the first line of an error text, with secrets redacted because the result may be logged. A long line is cut
@@ -45,6 +45,6 @@ export function firstLine(text: string): string {
     .trim()
     .split(/[\r\n]/, 1);
   return escapeControls(
-    line.length > LINE_LENGTH ? `${line.slice(0, LINE_LENGTH).replace(/\S*$/, '')}…` : line,
+    line.length > MAX_LINE_LENGTH ? `${line.slice(0, MAX_LINE_LENGTH).replace(/\S*$/, '')}…` : line,
   );
 }

@@ -26,7 +26,7 @@ export interface Permit {
   /** All jobs that compete for this permit use the same id. */
   readonly id: string;
   /** The number of jobs that can get this permit now. */
-  readonly room: number;
+  readonly capacity: number;
   /** When the permit becomes available again, if that depends only on time. */
   readonly freeAtMs?: number | undefined;
   /** True if a job that takes this permit must start immediately, and so cannot be claimed ahead. */
@@ -43,7 +43,7 @@ export interface Start {
 /**
  * The current state of a limit for one concurrency key and one rate key, with the concurrency and rate that apply now.
  */
-export interface TurnStanding extends LimitNumbers {
+export interface LimitKeyState extends LimitNumbers {
   readonly isPaused: boolean;
   /** The number of jobs and hung handlers that hold a permit for the key. */
   readonly running: number;
@@ -58,23 +58,23 @@ export interface TurnStanding extends LimitNumbers {
 }
 
 /** Lists the permits that a job needs from one limit. */
-export function permitsOf(turn: Turn, standing: TurnStanding, nowMs: number): Permit[] {
+export function permitsOf(turn: Turn, state: LimitKeyState, nowMs: number): Permit[] {
   const { limit, key, rateKey } = turn;
-  const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs } = standing;
+  const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs } = state;
   const permits: Permit[] = [];
-  const add = (kind: Permit['kind'], of: string, fields: Omit<Permit, 'kind' | 'id'>): void =>
-    void permits.push({ kind, id: `${kind} ${limit}\t${of}`, isShared: of === '', ...fields });
-  if (standing.isPaused) add('pause', '', { room: 0 });
-  if (allHeldUntilMs > nowMs) add('hold', '', { room: 0, freeAtMs: allHeldUntilMs });
-  if (keyHeldUntilMs > nowMs) add('hold', holdKeyOf(turn), { room: 0, freeAtMs: keyHeldUntilMs });
-  if (rateLimit) add('rate', rateKey, { ...rateRoom(starts, rateLimit, nowMs), needsSlot: true });
+  const add = (kind: Permit['kind'], permitKey: string, fields: Omit<Permit, 'kind' | 'id'>): void =>
+    void permits.push({ kind, id: `${kind} ${limit}\t${permitKey}`, isShared: permitKey === '', ...fields });
+  if (state.isPaused) add('pause', '', { capacity: 0 });
+  if (allHeldUntilMs > nowMs) add('hold', '', { capacity: 0, freeAtMs: allHeldUntilMs });
+  if (keyHeldUntilMs > nowMs) add('hold', holdKeyOf(turn), { capacity: 0, freeAtMs: keyHeldUntilMs });
+  if (rateLimit) add('rate', rateKey, { ...rateCapacity(starts, rateLimit, nowMs), needsSlot: true });
   if (concurrency)
-    add('concurrency', key, { room: Math.max(0, concurrency - running), needsSlot: key === '' });
+    add('concurrency', key, { capacity: Math.max(0, concurrency - running), needsSlot: key === '' });
   return permits;
 }
 
 /** Returns how many starts a rate allows now. If it allows none, the result also says when to try again. */
-export function rateRoom(
+export function rateCapacity(
   starts: readonly Start[],
   { max, durationMs }: NonNullable<LimitNumbers['rateLimit']>,
   nowMs: number,
@@ -82,22 +82,22 @@ export function rateRoom(
   for (let index = Math.max(0, starts.length - max); index < starts.length; index += 1) {
     const { atMs, isConfirmed } = starts[index] as Start;
     if (atMs + durationMs + (isConfirmed ? 0 : UNCONFIRMED_MS) <= nowMs) continue;
-    const room = max - (starts.length - index);
-    return room > 0
-      ? { room }
-      : { room, freeAtMs: Math.max(atMs + durationMs, isConfirmed ? 0 : nowMs + CONFIRMATION_MS) };
+    const capacity = max - (starts.length - index);
+    return capacity > 0
+      ? { capacity }
+      : { capacity, freeAtMs: Math.max(atMs + durationMs, isConfirmed ? 0 : nowMs + CONFIRMATION_MS) };
   }
-  return { room: max };
+  return { capacity: max };
 }
 
 /** A sort position: a time, with an id to break ties. */
-export interface Place {
+export interface Position {
   readonly atMs: number;
   readonly id: string;
 }
 
 /** A job that is due. Its sort position is its due time and its id. */
-export interface DueJob extends Place {
+export interface DueJob extends Position {
   readonly priority: PriorityRank;
   /** The number of executions that the job has started. */
   readonly executions: number;
@@ -108,7 +108,7 @@ export interface Candidate extends DueJob {
    * The later of the job's own position and the last start from its key queue. Sorting by this value keeps the backlog
    * of one key from delaying other keys.
    */
-  readonly since: Place;
+  readonly since: Position;
   /** True if the job was woken from a wait and goes before the backlog. The function `goesFirst` decides this. */
   readonly goesFirst: boolean;
   /** True if the job was running in two or more crashes. */
@@ -164,27 +164,27 @@ export function chooseAdmissions<Job extends Candidate>(
   const limited = [...heads, ...rivals].map(({ priority, since }) => ({ priority, atMs: since.atMs }));
   for (const { priority, atMs } of [...limited, ...unlimited])
     firstMs.set(priority, Math.min(atMs - WOKEN_HEAD_START_MS, firstMs.get(priority) ?? Infinity));
-  const from = (job: Job, place: Place): DueJob => ({
+  const positioned = (job: Job, position: Position): DueJob => ({
     ...job,
     ...(job.goesFirst
-      ? { atMs: firstMs.get(job.priority) ?? place.atMs, id: '' }
-      : { atMs: place.atMs, id: place.id }),
+      ? { atMs: firstMs.get(job.priority) ?? position.atMs, id: '' }
+      : { atMs: position.atMs, id: position.id }),
   });
   const level = ({ priority, atMs }: DueJob): number =>
     claimOrder(priority, nowMs - atMs, request.priorityBoostMs);
-  const inClaimOrder = (a: DueJob, b: DueJob): number => level(b) - level(a) || byPlace(a, b);
+  const inClaimOrder = (a: DueJob, b: DueJob): number => level(b) - level(a) || byPosition(a, b);
   const inFairOrder = (jobs: readonly Job[]): Job[] =>
     jobs
-      .map((job) => ({ job, place: from(job, job.since) }))
+      .map((job) => ({ job, place: positioned(job, job.since) }))
       .sort(
         (a, b) =>
-          inClaimOrder(a.place, b.place) || byPlace(a.job.since, b.job.since) || byPlace(a.job, b.job),
+          inClaimOrder(a.place, b.place) || byPosition(a.job.since, b.job.since) || byPosition(a.job, b.job),
       )
       .map(({ job }) => job);
 
   const firstHeads = new Set(inFairOrder(heads).slice(0, max));
   const candidates = inFairOrder(queues.filter(([head]) => head && firstHeads.has(head)).flat());
-  const suspects: Permit[] = [{ kind: 'suspect', id: 'suspect', room: Number(request.suspect) }];
+  const suspects: Permit[] = [{ kind: 'suspect', id: 'suspect', capacity: Number(request.suspect) }];
   const crowded = findLosers(candidates, (job) =>
     job.isSuspect ? [...job.permits, ...suspects] : job.permits,
   );
@@ -198,17 +198,20 @@ export function chooseAdmissions<Job extends Candidate>(
 
   // The jobs that got permits compete for slots with jobs without limits, in claim order. The slots that they win are
   // then assigned among them in fair order.
-  const places = winners.map((job) => from(job, job)).sort(inClaimOrder);
+  const positions = winners.map((job) => positioned(job, job)).sort(inClaimOrder);
   const slots = [
-    ...places.map((place, index) => ({ place, job: winners[index] })),
-    ...(request.alone || winners.length === 0 ? [] : unlimited).map((place) => ({ place, job: undefined })),
+    ...positions.map((position, index) => ({ place: position, job: winners[index] })),
+    ...(request.alone || winners.length === 0 ? [] : unlimited).map((position) => ({
+      place: position,
+      job: undefined,
+    })),
   ]
     .sort((a, b) => inClaimOrder(a.place, b.place))
     .slice(0, max);
   const cut = slots.findIndex(
-    ({ place, job }, index) =>
+    ({ place: position, job }, index) =>
       index >= request.want &&
-      ((job ?? place).executions > 0 || job?.permits.some(({ needsSlot }) => needsSlot)),
+      ((job ?? position).executions > 0 || job?.permits.some(({ needsSlot }) => needsSlot)),
   );
   return {
     chosen: slots
@@ -226,19 +229,19 @@ export function chooseAdmissions<Job extends Candidate>(
  * of the missing permits.
  */
 function findLosers<Job>(jobs: readonly Job[], needs: (job: Job) => readonly Permit[]): Map<Job, string[]> {
-  const asked = new Map<string, number>();
+  const demand = new Map<string, number>();
   const losers = new Map<Job, string[]>();
   for (const job of jobs) {
-    for (const { id, room } of needs(job)) {
-      const count = (asked.get(id) ?? 0) + 1;
-      asked.set(id, count);
-      if (count > room) losers.set(job, [...(losers.get(job) ?? []), id]);
+    for (const { id, capacity } of needs(job)) {
+      const count = (demand.get(id) ?? 0) + 1;
+      demand.set(id, count);
+      if (count > capacity) losers.set(job, [...(losers.get(job) ?? []), id]);
     }
   }
   return losers;
 }
 
-export function byPlace(a: Place, b: Place): number {
+export function byPosition(a: Position, b: Position): number {
   return a.atMs - b.atMs || Number(a.id > b.id) - Number(a.id < b.id);
 }
 
@@ -246,6 +249,6 @@ export function byPlace(a: Place, b: Place): number {
  * Returns a job's position in an ordered queue. A job that has already run keeps the position from its enqueue, and a
  * delayed job joins the queue when it is due.
  */
-export function orderedPlaceMs(executions: number, createdAt: Date, scheduledAt: Date): number {
+export function orderedPositionMs(executions: number, createdAt: Date, scheduledAt: Date): number {
   return executions > 0 ? createdAt.getTime() : Math.max(createdAt.getTime(), scheduledAt.getTime());
 }

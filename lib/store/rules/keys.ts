@@ -17,20 +17,20 @@ export interface KnownKeys {
  * Returns the result for each job of one insert, as if the earlier jobs of the same call were already stored. If any
  * result is `held`, the store must insert none of the jobs.
  */
-export function judgeKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
+export function checkKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
   const holders = new Map<string, string>();
   const owners = new Map<string, string>();
   return jobs.map((job) => {
     const key = job.idempotencyKey?.key;
     const owner = key === undefined ? undefined : (owners.get(key) ?? known.ownerOf(key));
     if (owner !== undefined) return { outcome: 'existing', id: owner };
-    const inserted = judgeBusinessKey(job, holders, known);
+    const inserted = checkBusinessKey(job, holders, known);
     if (key !== undefined && 'id' in inserted) owners.set(key, inserted.id);
     return inserted;
   });
 }
 
-function judgeBusinessKey(job: NewJob, holders: Map<string, string>, known: KnownKeys): Inserted {
+function checkBusinessKey(job: NewJob, holders: Map<string, string>, known: KnownKeys): Inserted {
   const { id, businessKey, onConflict } = job;
   if (businessKey === undefined) return { outcome: 'created', id };
   const stored = holders.has(businessKey) ? undefined : known.holderOf(businessKey);

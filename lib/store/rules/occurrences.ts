@@ -6,7 +6,7 @@
 import type { ScheduleSpec } from '../../jobs/recurrence.js';
 import { MOST_WAITING, type PlannedRun } from '../schedule-store.js';
 
-export interface ScheduleStanding {
+export interface ScheduleState {
   readonly hasLiveJob: boolean;
   /** The number of the schedule's occurrences that are waiting for an earlier job to end. */
   readonly waiting: number;
@@ -20,7 +20,7 @@ export interface ScheduleStanding {
  * The decision for one occurrence. `held` means that the business key is taken, and `refused` means that the priority
  * is disabled. Both are stored as `skipped`.
  */
-export type OccurrenceFate = 'enqueued' | 'waiting' | 'skipped' | 'held' | 'refused';
+export type OccurrenceDecision = 'enqueued' | 'waiting' | 'skipped' | 'held' | 'refused';
 
 /** The default `ifBusy` of a manual trigger, for each `overlap` setting of the schedule. */
 export const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
@@ -31,17 +31,17 @@ export const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
  */
 export function decideOccurrences<Run extends Pick<PlannedRun, 'ifBusy'>>(
   runs: readonly Run[],
-  { hasLiveJob, waiting, isKeyHeld, isSwitchedOff }: ScheduleStanding,
-): [Run, OccurrenceFate][] {
+  { hasLiveJob, waiting, isKeyHeld, isSwitchedOff }: ScheduleState,
+): [Run, OccurrenceDecision][] {
   const wasFree = !hasLiveJob && waiting === 0;
-  let place = waiting;
+  let position = waiting;
   return runs.map((run, index) => {
     const { ifBusy } = run;
-    if (ifBusy === 'wait') place += 1;
+    if (ifBusy === 'wait') position += 1;
     if (isSwitchedOff) return [run, 'refused'];
     if (isKeyHeld && ifBusy !== 'run') return [run, 'held'];
     if (ifBusy === 'run' || (wasFree && index === 0)) return [run, 'enqueued'];
-    const waits = ifBusy === 'wait' ? place <= MOST_WAITING : ifBusy === 'follow' && wasFree;
+    const waits = ifBusy === 'wait' ? position <= MOST_WAITING : ifBusy === 'follow' && wasFree;
     return [run, waits ? 'waiting' : 'skipped'];
   });
 }
@@ -50,9 +50,9 @@ export function decideOccurrences<Run extends Pick<PlannedRun, 'ifBusy'>>(
  * Decides what happens to a schedule's waiting occurrences. With `enqueued`, the oldest one becomes a job. With `held`,
  * all are skipped because the business key is taken. With `undefined`, they keep waiting.
  */
-export function decidePromotion(standing: ScheduleStanding): 'enqueued' | 'held' | undefined {
-  if (standing.waiting === 0 || standing.hasLiveJob) return undefined;
-  return standing.isKeyHeld ? 'held' : 'enqueued';
+export function decidePromotion(state: ScheduleState): 'enqueued' | 'held' | undefined {
+  if (state.waiting === 0 || state.hasLiveJob) return undefined;
+  return state.isKeyHeld ? 'held' : 'enqueued';
 }
 
 /**

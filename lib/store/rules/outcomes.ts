@@ -51,7 +51,7 @@ export function afterOutcome(
     const state = { ...ended(job, outcome, now), result, error: undefined };
     return { state, execution: executionOf(job, outcome, now) };
   }
-  return outcome === 'failed' ? afterFailure(job, settlement, now) : afterSetback(job, settlement, now);
+  return outcome === 'failed' ? afterFailure(job, settlement, now) : afterRequeue(job, settlement, now);
 }
 
 function afterFailure(job: JobState, { steps, error: given = '' }: Settlement, now: Date): JobChange {
@@ -68,7 +68,7 @@ function afterFailure(job: JobState, { steps, error: given = '' }: Settlement, n
 }
 
 /** Handles a retry, a snooze and a release, after which the job runs again. */
-function afterSetback(job: JobState, { outcome, error, delayMs, outage }: Settlement, now: Date): JobChange {
+function afterRequeue(job: JobState, { outcome, error, delayMs, outage }: Settlement, now: Date): JobChange {
   // A release says nothing about whether the failing service is back, so it does not end an outage.
   const outageSoFar = outage || outcome === 'released' ? job.outageSince : undefined;
   const state = {

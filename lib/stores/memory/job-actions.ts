@@ -6,7 +6,7 @@
 import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
-import { afterReplacement, judgeKeys } from '../../store/rules/keys.js';
+import { afterReplacement, checkKeys } from '../../store/rules/keys.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
@@ -20,7 +20,7 @@ export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date
     const known = jobs.idempotencyKeys.get(key);
     return known && known.expiresAtMs > now.getTime() ? known.id : undefined;
   };
-  const answers = judgeKeys(given, { holderOf: (key) => jobs.holderOf(key), ownerOf });
+  const answers = checkKeys(given, { holderOf: (key) => jobs.holderOf(key), ownerOf });
   const refusals = given.map(({ lane, priority }, index): Inserted => {
     const nodes = answers[index]?.outcome === 'created' ? cluster.disabledBy(lane, priority) : [];
     return nodes.length > 0 ? { outcome: 'disabled', nodes } : { outcome: 'left_out' };

@@ -14,7 +14,7 @@ import {
   type DeadLetterSummary,
   type JobCount,
   type LaneTally,
-  MOST_ERROR_GROUPS,
+  MAX_ERROR_GROUPS,
   type SearchedJobs,
   type SeriesPoint,
   type SeriesRequest,
@@ -96,7 +96,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
       }
       const all = [...groups.values()].sort((one, other) => other.count - one.count);
       const total = all.reduce((sum, { count }) => sum + count, 0);
-      return { total, estimated: false, groups: all.slice(0, MOST_ERROR_GROUPS) };
+      return { total, estimated: false, groups: all.slice(0, MAX_ERROR_GROUPS) };
     });
   }
 

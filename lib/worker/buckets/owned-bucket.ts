@@ -4,7 +4,7 @@
  * database, and emits a `bucket` event.
  */
 import type { EngineEvents } from '../../events/engine-events.js';
-import { mayMove, OWNER_LEAVES } from '../../store/bucket-transitions.js';
+import { mayMove, OWNER_REMOVAL_STATUSES } from '../../store/bucket-transitions.js';
 import type { BucketRef, BucketStatus } from '../../store/membership.js';
 import type { NodeRegistry } from '../../store/node-registry.js';
 
@@ -55,7 +55,7 @@ export class Bucket {
   }
 
   async #remove(): Promise<boolean> {
-    for (const to of OWNER_LEAVES.slice(OWNER_LEAVES.indexOf(this.#status) + 1)) {
+    for (const to of OWNER_REMOVAL_STATUSES.slice(OWNER_REMOVAL_STATUSES.indexOf(this.#status) + 1)) {
       if (!(await this.moveTo(to))) return false;
     }
     return true;

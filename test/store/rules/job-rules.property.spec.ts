@@ -32,7 +32,7 @@ import {
   newJobState,
   statusAt,
 } from '../../../lib/store/rules/job-state.js';
-import { afterReplacement, judgeKeys } from '../../../lib/store/rules/keys.js';
+import { afterReplacement, checkKeys } from '../../../lib/store/rules/keys.js';
 import { afterOutcome } from '../../../lib/store/rules/outcomes.js';
 import { NOTES } from '../../../lib/store/step-store.js';
 import { type StoreConnection } from '../../../lib/store/store.js';
@@ -176,7 +176,7 @@ class Run {
   async insert({ businessKey, ...given }: Partial<NewJob>): Promise<void> {
     const name = this.#name;
     const job = newJob({ ...given, name, lane: name, businessKey: businessKey && name + businessKey });
-    const [answer] = judgeKeys([job], { holderOf: (key) => this.#holderOf(key), ownerOf: () => undefined });
+    const [answer] = checkKeys([job], { holderOf: (key) => this.#holderOf(key), ownerOf: () => undefined });
     expect(await store.jobs.insert([job])).toEqual([answer]);
     if (answer?.outcome !== 'created') return;
     const replaced = this.#jobs.find(({ id }) => id === answer.replaced);

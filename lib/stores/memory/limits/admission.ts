@@ -190,14 +190,17 @@ class Search {
         if (listed.atMs > nowMs || found.length >= enough) break;
         this.hasDueQueues = true;
         const permits = this.#permitsOf(listed.head);
-        const lacking = permits.find(({ room }) => room === 0);
+        const lacking = permits.find(({ capacity: room }) => room === 0);
         if (lacking) toPark.push([listed, lacking]);
         const jobs = lacking ? [] : this.#firstJobs(listed, permits, found.length + 1);
         if (jobs.length > 0) found.push(jobs);
         if (!lacking) this.nextMs = Math.min(this.nextMs, nowMs + POLL_MS);
         // If all queues need the same permit, the capacity of that permit caps how many queues are worth reading.
         if (jobs.length > 0)
-          enough = Math.min(enough, ...permits.map(({ room, isShared }) => (isShared ? room : Infinity)));
+          enough = Math.min(
+            enough,
+            ...permits.map(({ capacity: room, isShared }) => (isShared ? room : Infinity)),
+          );
       }
       for (const [listed, permit] of toPark) stream.put(listed, permit);
       // An unparked queue may have been parked again because it lacks a different permit. Search again, so that the
@@ -229,7 +232,7 @@ class Search {
       const permit = head && this.#permitsOf(head).find(({ id }) => id === gate.id);
       if (permit && (permit.freeAtMs ?? 0) !== gate.atMs) stream.rest(gate, permit);
       for (
-        let room = Math.min(permit?.room ?? Infinity, this.#max);
+        let room = Math.min(permit?.capacity ?? Infinity, this.#max);
         room > 0 && gate.queues.first;
         room -= 1
       ) {
@@ -254,7 +257,7 @@ class Search {
     const count = Math.min(
       this.#max,
       Math.floor((3 * this.#max) / rank) + 1,
-      ...permits.map(({ room }) => room),
+      ...permits.map(({ capacity: room }) => room),
     );
     const isFairRound = turns.some(
       ({ limit }) => (data.limits.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1,
@@ -282,7 +285,7 @@ class Search {
   #permitsOf({ state }: MemoryJob): Permit[] {
     return (state.limits?.turns ?? [])
       .flatMap((turn) => this.data.limits.permits(turn, this.declared(turn.limit), this.now))
-      .map((permit) => (this.leftPermits.has(permit.id) ? { ...permit, room: 0 } : permit));
+      .map((permit) => (this.leftPermits.has(permit.id) ? { ...permit, capacity: 0 } : permit));
   }
 }
 

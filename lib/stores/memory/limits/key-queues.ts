@@ -7,13 +7,13 @@
  * admission then checks each missing permit only once, however many queues are waiting.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
-import { byPlace, orderedPlaceMs, type Permit, type Place } from '../../../store/rules/admission.js';
+import { byPosition, orderedPositionMs, type Permit, type Position } from '../../../store/rules/admission.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import { SortedList } from '../../../support/collections/sorted-list.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
 
-interface Entry extends Place {
+interface Entry extends Position {
   readonly job: MemoryJob;
   readonly queue: KeyQueue;
 }
@@ -27,13 +27,13 @@ export interface KeyQueue {
    * When this queue last started a job. Only set if the jobs have a key, so that the queue goes behind other keys'
    * queues.
    */
-  served?: Place | undefined;
+  served?: Position | undefined;
   /** The queue's entry in its stream. A queue that is empty, or blocked by a failed or paused job, has no entry. */
   listed?: Listed | undefined;
 }
 
 /** The entry of a key queue in its stream. `atMs` is the earliest time at which the queue could start a job. */
-export interface Listed extends Place {
+export interface Listed extends Position {
   readonly queue: KeyQueue;
   readonly head: MemoryJob;
   readonly stream: QueueStream;
@@ -56,7 +56,7 @@ interface Gate {
  */
 export class QueueStream {
   readonly ready = new SortedList<Listed>(compareListed);
-  readonly gates = new SortedList<Gate>(byPlace);
+  readonly gates = new SortedList<Gate>(byPosition);
   readonly #gatesById = new Map<string, Gate>();
 
   constructor(
@@ -143,7 +143,7 @@ export class KeyQueues {
       listed &&
       before?.head === listed.head &&
       before.stream === listed.stream &&
-      byPlace(before, listed) === 0;
+      byPosition(before, listed) === 0;
     if (isSame && !always) return;
     before?.stream.remove(before);
     listed?.stream.put(listed);
@@ -154,7 +154,7 @@ export class KeyQueues {
     if (queue.jobs.size + queue.failed.size === 0) this.byId.delete(queue.id);
   }
 
-  #listed({ job: head, queue, atMs: placeMs }: Entry, served: Place | undefined): Listed {
+  #listed({ job: head, queue, atMs: placeMs }: Entry, served: Position | undefined): Listed {
     const { name, version, priority } = head.job;
     const { lane, limits, scheduledAt } = head.state;
     const key = JSON.stringify([name, version, lane, priority, isResumed(head)]);
@@ -189,8 +189,10 @@ export class KeyQueues {
           limits.turns,
           isResumed(job),
         ]);
-    const queue = this.byId.get(id) ?? { id, jobs: new SortedList<Entry>(byPlace), failed: new Set() };
-    const atMs = isOrdered ? orderedPlaceMs(executions, job.createdAt, scheduledAt) : scheduledAt.getTime();
+    const queue = this.byId.get(id) ?? { id, jobs: new SortedList<Entry>(byPosition), failed: new Set() };
+    const atMs = isOrdered
+      ? orderedPositionMs(executions, job.createdAt, scheduledAt)
+      : scheduledAt.getTime();
     const entry = { atMs, id: job.id, job, queue };
     if (status === 'failed') queue.failed.add(job);
     else queue.jobs.add(entry);
@@ -217,10 +219,10 @@ export function isResumed({ steps, state }: MemoryJob): boolean {
   return !!steps?.hasWaited || state.undo === 'begun';
 }
 
-export function later(place: Place, other: Place | undefined): Place {
-  return other && byPlace(other, place) > 0 ? other : place;
+export function later(place: Position, other: Position | undefined): Position {
+  return other && byPosition(other, place) > 0 ? other : place;
 }
 
 function compareListed(one: Listed, other: Listed): number {
-  return byPlace(one, other) || compareIds(one.head, other.head);
+  return byPosition(one, other) || compareIds(one.head, other.head);
 }

@@ -10,7 +10,7 @@ import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limit
 import { type Permit, permitsOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { startableJobs } from '../../../store/startable-jobs.js';
-import { MOST_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
+import { MAX_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
 import { ageMs, type ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
@@ -155,7 +155,7 @@ export class LimitTable {
     if (!limits || !queue) return undefined;
     const ahead: MemoryJob[] = [];
     for (const entry of queue.jobs) {
-      if (entry.job === job || ahead.length === MOST_BEHIND) break;
+      if (entry.job === job || ahead.length === MAX_BEHIND) break;
       ahead.push(entry.job);
     }
     const headDueAt = ahead[0]?.scheduledAt;
@@ -208,7 +208,7 @@ export class LimitTable {
           const permits = (limits?.turns ?? []).flatMap((turn) =>
             this.permits(turn, declaredOf(turn.limit), now),
           );
-          for (const { id, room } of permits) free.set(id, room);
+          for (const { id, capacity: room } of permits) free.set(id, room);
           const isLanePaused = this.cluster.pausedLanes.has(lane);
           const needs = { count: 1, permits: permits.map(({ id }) => id) };
           return { job, ...needs, priority: job.priority, dueMs: ageMs(scheduledAt, now), isLanePaused };

@@ -11,7 +11,7 @@ import {
   decidePromotion,
   IF_BUSY,
   jobKeyOf,
-  type OccurrenceFate,
+  type OccurrenceDecision,
   triggerTimeMs,
 } from '../../../store/rules/occurrences.js';
 import {
@@ -383,7 +383,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
 function note(
   { occurrences }: MemorySchedule,
   run: Run,
-  fate: OccurrenceFate,
+  fate: OccurrenceDecision,
   decidedAt: Date,
   heldBy = '',
 ): void {

@@ -5,7 +5,7 @@
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isLive } from '../../../store/rules/job-state.js';
-import { decidePromotion, jobKeyOf, type ScheduleStanding } from '../../../store/rules/occurrences.js';
+import { decidePromotion, jobKeyOf, type ScheduleState } from '../../../store/rules/occurrences.js';
 import type { OccurrenceRow, PlannedRun, ScheduleSpec } from '../../../store/schedule-store.js';
 import type { ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
@@ -64,7 +64,7 @@ export class ScheduleTable {
    * Returns the facts that decide what happens to the schedule's next occurrence. `heldBy` is the id of the job that
    * holds the schedule's business key, if that job does not belong to the schedule.
    */
-  standingOf(schedule: MemorySchedule): ScheduleStanding & { readonly heldBy: string | undefined } {
+  standingOf(schedule: MemorySchedule): ScheduleState & { readonly heldBy: string | undefined } {
     const { spec, waiting } = schedule;
     const live = this.liveJobs(schedule);
     const key = jobKeyOf(spec);

@@ -6,8 +6,8 @@
 import type { JobView, WaitingFor } from '../../../store/job-control.js';
 import type { WaitBranch } from '../../../store/step-store.js';
 import {
-  MOST_BEHIND,
-  MOST_WAITS,
+  MAX_BEHIND,
+  MAX_WAITS,
   type TurnFacts,
   waitingAtStep,
   type WaitingFacts,
@@ -42,8 +42,8 @@ with asked as materialized (
 ),
 held as materialized (
   select jsonb_object_agg(turn, holding) as turns from (
-    select turn, jsonb_build_object('running', count(*), 'holders', (array_agg(id order by id))[1:${MOST_BEHIND}],
-             'keptBy', (array_agg(id order by id) filter (where kept_until is not null))[1:${MOST_BEHIND}], 'keptUntil', min(kept_until)) as holding
+    select turn, jsonb_build_object('running', count(*), 'holders', (array_agg(id order by id))[1:${MAX_BEHIND}],
+             'keptBy', (array_agg(id order by id) filter (where kept_until is not null))[1:${MAX_BEHIND}], 'keptUntil', min(kept_until)) as holding
       from (${turnHolders(schema, NOW)}) j, unnest(j.turns) as turn
      where j.kept_until is not null or j.id not in (select id from asked) group by turn) t
 )
@@ -59,14 +59,14 @@ select json_strip_nulls(to_json(f))::text as facts from (
       select coalesce(array_agg(q.id order by q.place, q.id), '{}') as ahead,
              (array_agg(case when q.scheduled_at > ${NOW} and q.scheduled_at <> ${NEVER_DUE} then q.scheduled_at end
                         order by q.place, q.id))[1] as "headDueAt"
-        from (${frontOf(schema, 'a.line', MOST_BEHIND)}) q where (q.place, q.id) < (a.place, a.id)
+        from (${frontOf(schema, 'a.line', MAX_BEHIND)}) q where (q.place, q.id) < (a.place, a.id)
     ) front
 ) f
 union all
 select json_strip_nulls(json_build_object('id', j.id, 'branches', (select coalesce(json_agg(b), '[]') from (
          select w.step, w.signal, w.key, w.until
            from ${schema}.step_wait w left join ${schema}.step s on s.job_id = j.id and s.name = w.step
-          where w.job_id = j.id order by s.no, w.step, w.until nulls first, w.branch limit ${MOST_WAITS}) b)))::text
+          where w.job_id = j.id order by s.no, w.step, w.until nulls first, w.branch limit ${MAX_WAITS}) b)))::text
   from ${schema}.job j where j.id = any ($2::uuid[]) and j.waits and (j.line is null or ${isAtWait('j', NOW)})`;
 
 interface StoredWaits {

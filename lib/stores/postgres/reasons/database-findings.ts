@@ -8,7 +8,7 @@ import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { quoteLiteral } from '../sql.js';
 import { clockSkew, type Finding } from '../../../store/findings/finding.js';
 import { command } from '../../../store/findings/mends.js';
-import { firstLine, quoted, span } from '../../../store/findings/words.js';
+import { firstLine, quoted, roundedDuration } from '../../../store/findings/words.js';
 
 export interface SchemaFacts {
   readonly schema: string;
@@ -126,7 +126,8 @@ function isOld({ ageMs, transactions }: Pin): boolean {
 
 function longTransaction(pin: Pin): Finding {
   const finding = { code: 'long_transaction', severity: 'warning', data: pin } as const;
-  const age = pin.ageMs === undefined ? `the last ${pin.transactions} transactions` : span(pin.ageMs);
+  const age =
+    pin.ageMs === undefined ? `the last ${pin.transactions} transactions` : roundedDuration(pin.ageMs);
   const effect = `has prevented vacuum from removing dead rows for ${age}`;
   if (pin.kind === 'session') {
     const query =
@@ -167,7 +168,9 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
   const overdue = !running && (lastAgoMs ?? Infinity) >= VACUUM_OVERDUE_MS;
   if (overdue && deadRows >= Math.max(MANY_DEAD.rows, liveRows * MANY_DEAD.part)) {
     const last =
-      lastAgoMs === undefined ? 'has never been vacuumed' : `was last vacuumed ${span(lastAgoMs)} ago`;
+      lastAgoMs === undefined
+        ? 'has never been vacuumed'
+        : `was last vacuumed ${roundedDuration(lastAgoMs)} ago`;
     yield {
       code: 'autovacuum_lagging',
       severity: 'warning',

@@ -2,7 +2,7 @@
  * Summarizes the failed jobs by job name and error, for the PostgreSQL statistics store. A large dead letter is
  * sampled, so the cost stays bounded.
  */
-import { type DeadLetterSummary, MOST_ERROR_GROUPS } from '../../../store/statistics-store.js';
+import { type DeadLetterSummary, MAX_ERROR_GROUPS } from '../../../store/statistics-store.js';
 import { errorGroup, groupedLine, headline } from '../query/error-text.js';
 import type { MakeStatement } from '../sql.js';
 import { ERROR_REACH, IS_ESTIMATED, survey } from './sample.js';
@@ -25,7 +25,7 @@ groups as materialized (
 ),
 largest as (
   select g.*, (select coalesce(${headline('d.error')}, '') from ${schema}.dead_letter d where d.id = g."exampleId"::uuid) as error
-    from (select * from groups order by count desc, "exampleId" desc limit ${MOST_ERROR_GROUPS}) g
+    from (select * from groups order by count desc, "exampleId" desc limit ${MAX_ERROR_GROUPS}) g
 )
 select json_build_object('total', (select coalesce(sum(count), 0) from groups), 'estimated', ${IS_ESTIMATED},
          'groups', (select coalesce(json_agg(l order by l.count desc, l."exampleId" desc), '[]') from largest l))::text as row`,
