@@ -39,11 +39,11 @@ import type { Waker } from './waker.js';
 /** The maximum number of jobs that one insert of a batch carries. `CHUNK_BYTES` roughly caps their payloads. */
 const CHUNK_JOBS = 1_000;
 const CHUNK_BYTES = 8_000_000;
-const USUAL_PAGE = 100;
-const MOST_PAGE = 1_000;
+const DEFAULT_PAGE_SIZE = 100;
+const MAX_PAGE_SIZE = 1_000;
 /** `result()` polls for the end of the batch. The delay starts at this value and grows to `MAX_POLL_MS`. */
 const FIRST_POLL_MS = 10;
-const LONGEST_POLL_MS = 500;
+const MAX_POLL_MS = 500;
 
 const JOB_NOT_KEPT = "The job is no longer stored. It has history: 'drop', or retention has deleted it.";
 
@@ -70,7 +70,7 @@ export interface BatchesParts {
 }
 
 /** The validated arguments of one call to `enqueueBatch` or `ctx.all`. */
-interface Sending extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
+interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
   readonly call: string;
   readonly calledAtMs: number;
   readonly definition: JobDefinition;
@@ -80,7 +80,7 @@ interface Sending extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
 }
 
 export class Batches implements ChildBatches {
-  readonly #read = new WeakSet<object>();
+  readonly #usedIterators = new WeakSet<object>();
 
   constructor(
     private readonly parts: BatchesParts,
@@ -92,13 +92,13 @@ export class Batches implements ChildBatches {
    * open.
    */
   async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
-    const given = readSending('enqueueBatch', definition, payloads, options, ['transaction']);
-    const sending = { ...given, transaction: this.parts.intake.pin(given.transaction) ?? given.transaction };
+    const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
+    const request = { ...given, transaction: this.parts.intake.pin(given.transaction) ?? given.transaction };
     const id = newBatchId();
     try {
-      await this.#send(id, sending, undefined, () => false);
+      await this.#send(id, request, undefined, () => false);
     } catch (error) {
-      await this.#close(id, 'stopped', sending.transaction).catch(() => undefined);
+      await this.#close(id, 'stopped', request.transaction).catch(() => undefined);
       throw error;
     }
     return this.handle(id);
@@ -110,9 +110,9 @@ export class Batches implements ChildBatches {
     payloads: unknown,
     options: unknown,
   ): ReturnType<ChildBatches['prepare']> {
-    const sending = readSending(call, definition, payloads, options, []);
+    const request = readBatchRequest(call, definition, payloads, options, []);
     return (id, parent, isOver) =>
-      this.#send(id, sending, parent, isOver).catch((error: unknown) => {
+      this.#send(id, request, parent, isOver).catch((error: unknown) => {
         // Unwrap these errors, so that the parent job treats them like any other database outage. The parent's next
         // execution reads how many jobs were saved, and continues from there.
         throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
@@ -156,24 +156,24 @@ export class Batches implements ChildBatches {
    */
   async #send(
     id: string,
-    sending: Sending,
+    request: BatchRequest,
     parent: BatchParent | undefined,
     isOver: () => boolean,
   ): Promise<boolean> {
     const { store, intake } = this.parts;
-    const { call, definition, payloads, maxFailures, failsFast, transaction } = sending;
+    const { call, definition, payloads, maxFailures, failsFast, transaction } = request;
     // Validate the options with an empty list first, so that invalid options do not leave an empty batch behind.
-    await this.parts.maker.makeMany(definition, [], sending.options);
+    await this.parts.maker.makeMany(definition, [], request.options);
     const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast };
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
     if (status !== 'sending') return true;
-    this.#requireUnread(sending);
+    this.#requireUnread(request);
     let index = 0;
     let chunk: { payload: unknown }[] = [];
     const flush = async (): Promise<boolean> => {
       const items = chunk;
       chunk = [];
-      return !isOver() && (await this.#sendChunk(id, index - items.length, items, sending, parent));
+      return !isOver() && (await this.#sendChunk(id, index - items.length, items, request, parent));
     };
     for await (const payload of payloads) {
       if (index === MAX_BATCH_JOBS) {
@@ -201,38 +201,38 @@ export class Batches implements ChildBatches {
    * Rejects an iterator that an earlier batch or execution has read. Such an iterator would silently yield too few
    * payloads.
    */
-  #requireUnread({ call, payloads }: Sending): void {
+  #requireUnread({ call, payloads }: BatchRequest): void {
     if (!('next' in payloads)) return;
-    if (this.#read.has(payloads)) {
+    if (this.#usedIterators.has(payloads)) {
       const allowed =
         'is an iterator that was already read. Each batch and each execution needs a new iterator, ' +
         'so call the generator function inside the handler.';
       throw new InvalidStepError(call, 'payloads', 'an iterator that was read before', allowed);
     }
-    this.#read.add(payloads);
+    this.#usedIterators.add(payloads);
   }
 
   async #sendChunk(
     id: string,
     from: number,
     items: readonly { payload: unknown }[],
-    sending: Sending,
+    request: BatchRequest,
     parent: BatchParent | undefined,
   ): Promise<boolean> {
     const { maker, intake, events } = this.parts;
-    const made = await maker.makeMany(sending.definition, items, sending.options, {
+    const made = await maker.makeMany(request.definition, items, request.options, {
       first: from,
-      calledAtMs: sending.calledAtMs,
+      calledAtMs: request.calledAtMs,
       idOf: (index) => childId(id, index),
     });
-    if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, sending.call);
+    if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, request.call);
     const claim = parent && { id: parent.id, claimSeq: parent.claimSeq };
     const jobs = made.map((job, at): NewJob =>
       Object.assign(job, { parent: claim, batch: { id, index: from + at } }),
     );
-    for (const part of bySize(jobs)) {
+    for (const part of splitBySize(jobs)) {
       const inserted = await submitTraced(events, Promise.resolve(part), (all) =>
-        intake.submitMany(all, sending.transaction),
+        intake.submitMany(all, request.transaction),
       );
       if (inserted.some(({ outcome }) => outcome !== 'created')) return false;
     }
@@ -262,7 +262,7 @@ export class Batches implements ChildBatches {
       input.orEmpty().fields(rules),
     );
     const untilMs = realTime.monotonicMs() + timeout;
-    for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, LONGEST_POLL_MS)) {
+    for (let waitMs = FIRST_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {
       signal?.throwIfAborted();
       const end = await this.endOf(id);
       if (end?.isGood) return this.result(id, end.counts);
@@ -284,7 +284,7 @@ export class Batches implements ChildBatches {
       page,
       async *[Symbol.asyncIterator]() {
         for (let from: number | undefined = 0; from !== undefined;) {
-          const { items, next }: BatchPage = await page({ from, limit: MOST_PAGE });
+          const { items, next }: BatchPage = await page({ from, limit: MAX_PAGE_SIZE });
           yield* items;
           from = next;
         }
@@ -294,8 +294,8 @@ export class Batches implements ChildBatches {
 
   async #page(id: string, options: unknown): Promise<BatchPage> {
     const { store, jobs } = this.parts;
-    const rules = { from: accept.integer(0, MAX_BATCH_JOBS), limit: accept.integer(1, MOST_PAGE) };
-    const { from = 0, limit = USUAL_PAGE } = readStepInput('batch.page', 'options', options, (input) =>
+    const rules = { from: accept.integer(0, MAX_BATCH_JOBS), limit: accept.integer(1, MAX_PAGE_SIZE) };
+    const { from = 0, limit = DEFAULT_PAGE_SIZE } = readStepInput('batch.page', 'options', options, (input) =>
       input.orEmpty().fields(rules),
     );
     const batch = await store.batch(id);
@@ -327,13 +327,13 @@ export class Batches implements ChildBatches {
   }
 }
 
-function readSending(
+function readBatchRequest(
   call: string,
   definition: JobDefinition,
   payloads: unknown,
   given: unknown,
   also: readonly string[],
-): Sending {
+): BatchRequest {
   const isIterable = (value: unknown): value is BatchPayloads<unknown> =>
     typeof value === 'object' &&
     value !== null &&
@@ -355,7 +355,7 @@ function readSending(
       failsFast: onFailure === 'failFast' || maxFailures !== undefined,
     };
   };
-  const ending = readStepInput(call, 'options', given, read);
+  const failurePolicy = readStepInput(call, 'options', given, read);
   const all = (given ?? {}) as Record<string, unknown>;
   return {
     call,
@@ -369,11 +369,11 @@ function readSending(
     ),
     options: Object.fromEntries(SHARED_OPTIONS.map((key) => [key, all[key]])),
     transaction: all['transaction'],
-    ...ending,
+    ...failurePolicy,
   };
 }
 
-function bySize(jobs: readonly NewJob[]): NewJob[][] {
+function splitBySize(jobs: readonly NewJob[]): NewJob[][] {
   const parts: NewJob[][] = [];
   let bytes = Infinity;
   for (const job of jobs) {

@@ -39,10 +39,12 @@ export class SchedulerChildIntake extends ChildIntake {
     const { id: parentId, claimSeq } = parent;
     requireSaved(definition, options);
     const transaction = transactionOf(definition, options) ?? parent.transaction;
-    const making = this.maker
+    const validating = this.maker
       .make(id, definition, payload, options, ['transaction', 'durability'])
       .then((job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }));
-    const inserted = await submitTraced(this.events, making, (job) => this.intake.submit(job, transaction));
-    return handleOf(this.results, await making, inserted);
+    const inserted = await submitTraced(this.events, validating, (job) =>
+      this.intake.submit(job, transaction),
+    );
+    return handleOf(this.results, await validating, inserted);
   }
 }

@@ -24,10 +24,10 @@ export async function refuseHeldQueues(
 ): Promise<void> {
   const queues = children.flatMap(({ limits }) => (limits?.order === 'none' ? [] : (limits?.turns[0] ?? [])));
   if (queues.length === 0) return;
-  const refuse = (held: { readonly limit: string; readonly key: string }, whose: string): void => {
+  const refuse = (held: { readonly limit: string; readonly key: string }, relative: string): void => {
     if (!queues.some(({ limit, key }) => limit === held.limit && key === held.key)) return;
     const allowed =
-      `different from the key of ${whose} at the limit "${held.limit}". ` +
+      `different from the key of ${relative} at the limit "${held.limit}". ` +
       'The two jobs would wait for each other in the same ordered queue. ' +
       'Change the key, or set ordered: false on the limit.';
     throw new InvalidStepError(call, 'limit key of a child', held.key, allowed);

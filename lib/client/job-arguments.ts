@@ -82,7 +82,11 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
  *
  * @throws InvalidJobFilterError
  */
-export function knownTo(store: Pick<JobRecords, 'features'>, call: string, query: JobQuery): JobQuery {
+export function requireSupported(
+  store: Pick<JobRecords, 'features'>,
+  call: string,
+  query: JobQuery,
+): JobQuery {
   const { errorGroups, limit, batchId } = query;
   const refuse = (path: string, value: unknown, lack: string): never => {
     throw new InvalidJobFilterError(call, path, value, `cannot be used, because this job store ${lack}.`);
@@ -158,8 +162,8 @@ export function readBatchId(input: Input): string {
 function readName(input: Input): string {
   const { value } = input;
   const isDefinition = isPlainObject(value) && 'name' in value && 'version' in value;
-  const longest = JOB_LIMITS.nameLength + Math.max(FAILURE_SUFFIX.length, RECURRING_SUFFIX.length);
-  return accept.text(longest)(isDefinition ? input.at('name') : input);
+  const maxLength = JOB_LIMITS.nameLength + Math.max(FAILURE_SUFFIX.length, RECURRING_SUFFIX.length);
+  return accept.text(maxLength)(isDefinition ? input.at('name') : input);
 }
 
 function readTimeRange(input: Input, forAction: boolean): TimeRange | undefined {
@@ -203,7 +207,7 @@ export function readLast(call: string, options: unknown): number | undefined {
  */
 export function readBulkOptions(call: string, options: unknown): { preview?: boolean; signal?: AbortSignal } {
   return readArgument(call, 'options', options, (input) => {
-    if (isJoining(options))
+    if (hasTransactionOption(options))
       input.refuse(`cannot contain transaction, only preview and signal. ${NO_TRANSACTION}`);
     return input.orEmpty().fields({
       preview: accept.flag,
@@ -220,7 +224,7 @@ export function readBulkOptions(call: string, options: unknown): { preview?: boo
  * @throws InvalidJobFilterError if an id comes with options. Only filters take options, and ignoring `preview: true`
  * would run the action for real.
  */
-export function isOne(call: string, target: unknown, options: unknown): target is string {
+export function isSingleJob(call: string, target: unknown, options: unknown): target is string {
   if (typeof target === 'object') {
     if (isHandle(target)) throw new InvalidJobIdError(call, target);
     return false;
@@ -230,7 +234,7 @@ export function isOne(call: string, target: unknown, options: unknown): target i
     call,
     'options',
     options,
-    isJoining(options)
+    hasTransactionOption(options)
       ? `cannot be combined with a job id. ${NO_TRANSACTION}`
       : 'cannot be combined with a job id. For a preview, pass the filter { id } instead of the id.',
   );
@@ -240,7 +244,7 @@ const NO_TRANSACTION =
   'An action commits immediately and cannot join a transaction. Call it after your transaction has committed.';
 
 /** True if the caller passed a `transaction` option, which actions do not support. */
-function isJoining(options: unknown): boolean {
+function hasTransactionOption(options: unknown): boolean {
   return typeof options === 'object' && options !== null && 'transaction' in options;
 }
 
@@ -288,7 +292,7 @@ function isHandle(target: object | null): boolean {
  *
  * @throws InvalidJobIdError, InvalidEnqueueOptionError
  */
-export function handleTarget(args: readonly unknown[]): { id: string; about: AboutJob | undefined } {
+export function readHandleTarget(args: readonly unknown[]): { id: string; about: AboutJob | undefined } {
   const [first, second] = args;
   if (args.length < 2) return { id: readJobId('handle', first), about: undefined };
   const { name, lane } = (first ?? {}) as Partial<JobDefinition>;
@@ -303,12 +307,12 @@ export function handleTarget(args: readonly unknown[]): { id: string; about: Abo
 }
 
 /** The first byte of a cursor is its format version, so that the format can change later. */
-const CURSOR_FORM = 1;
+const CURSOR_VERSION = 1;
 const CURSOR_LENGTH = 17;
 
 /** Returns the cursor for the page that follows this job. The cursor is an opaque string that is safe in a URL. */
-export function cursorBehind(id: string): string {
-  return Buffer.from([CURSOR_FORM, ...Buffer.from(id.replaceAll('-', ''), 'hex')]).toString('base64url');
+export function cursorAfter(id: string): string {
+  return Buffer.from([CURSOR_VERSION, ...Buffer.from(id.replaceAll('-', ''), 'hex')]).toString('base64url');
 }
 
 /** Returns the job id that a cursor contains, or `undefined` if the value is not a valid cursor. */
@@ -316,7 +320,7 @@ export function idOfCursor(cursor: unknown): string | undefined {
   if (typeof cursor !== 'string') return undefined;
   const bytes = Buffer.from(cursor, 'base64url');
   // `Buffer.from` skips invalid characters, so encode the bytes again and compare them with the input.
-  if (bytes.length !== CURSOR_LENGTH || bytes[0] !== CURSOR_FORM || bytes.toString('base64url') !== cursor)
+  if (bytes.length !== CURSOR_LENGTH || bytes[0] !== CURSOR_VERSION || bytes.toString('base64url') !== cursor)
     return undefined;
   return bytes
     .subarray(1)

@@ -29,7 +29,7 @@ import type {
 import type { JobRecords } from '../store/job-records.js';
 import { LIMITS_LANE } from '../store/limit-store.js';
 import { isLockTimeout } from '../store/store-fault.js';
-import { knownTo, readActionFilter, readBulkOptions } from './job-arguments.js';
+import { requireSupported, readActionFilter, readBulkOptions } from './job-arguments.js';
 
 export type ControlStore = Pick<
   JobRecords,
@@ -45,7 +45,7 @@ type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing'> & { r
  * How often an action tries to change a locked job. Each try waits briefly for the lock. A row that is still locked
  * after all tries is held by a long transaction, so the action throws `JobRowHeldError`.
  */
-const TRIES = 5;
+const MAX_TRIES = 5;
 
 /**
  * Applies an action to one job, or to all jobs that match a filter. After the commit, this class notifies this process
@@ -62,10 +62,16 @@ export class JobControl {
   ) {}
 
   async cancel(id: string): Promise<boolean> {
-    const canceled = await this.#named('cancel', id, () => this.store.cancel(id));
+    const canceled = await this.#withRowHeldError('cancel', id, () => this.store.cancel(id));
     if (canceled.outcome !== 'canceled' && canceled.outcome !== 'canceled_running') return false;
     const claimSeq = canceled.outcome === 'canceled_running' ? canceled.claimSeq : undefined;
-    this.#tellCanceled({ id, name: canceled.name, lane: canceled.lane, claimSeq, undoing: canceled.undoing });
+    this.#notifyCanceled({
+      id,
+      name: canceled.name,
+      lane: canceled.lane,
+      claimSeq,
+      undoing: canceled.undoing,
+    });
     this.#wakeLimits([canceled]);
     return true;
   }
@@ -76,7 +82,7 @@ export class JobControl {
   }
 
   async redrive(id: string): Promise<void> {
-    const redriven = await this.#named('redrive', id, () => this.store.redrive(id));
+    const redriven = await this.#withRowHeldError('redrive', id, () => this.store.redrive(id));
     switch (redriven.outcome) {
       case 'redriven':
         this.messages.newWork(redriven.lane, redriven.priority, { behind: true });
@@ -92,8 +98,8 @@ export class JobControl {
 
   /** Returns true if the job is paused, or will be paused after its current execution. */
   async pause(id: string): Promise<boolean> {
-    const canBe = (job: JobView): boolean => ACTS_ON.pause.includes(job.status);
-    const left = await this.#changeOne({ kind: 'pause' }, id, (job) => !isPaused(job) && canBe(job));
+    const canPause = (job: JobView): boolean => ACTS_ON.pause.includes(job.status);
+    const left = await this.#changeOne({ kind: 'pause' }, id, (job) => !isPaused(job) && canPause(job));
     return left === 'changed' || (left !== undefined && isPaused(left));
   }
 
@@ -104,8 +110,8 @@ export class JobControl {
 
   /** Returns true if the job's due time was changed. */
   async reschedule(id: string, when: { readonly delayMs: number; readonly runAt?: Date }): Promise<boolean> {
-    const waits = (job: JobView): boolean => ACTS_ON.reschedule.includes(job.status);
-    return (await this.#changeOne({ kind: 'reschedule', ...when }, id, waits)) === 'changed';
+    const canReschedule = (job: JobView): boolean => ACTS_ON.reschedule.includes(job.status);
+    return (await this.#changeOne({ kind: 'reschedule', ...when }, id, canReschedule)) === 'changed';
   }
 
   /** Applies the action to all jobs that match the filter. With `preview: true`, only counts those jobs. */
@@ -115,7 +121,7 @@ export class JobControl {
     filter: unknown,
     options: unknown,
   ): Promise<BulkOutcome | BulkPreview> {
-    const query = knownTo(this.store, call, readActionFilter(call, action.kind, filter));
+    const query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter));
     const { preview, signal } = readBulkOptions(call, options);
     return await (preview ? this.#preview(action, query) : this.#changeAll(action, query, signal));
   }
@@ -133,7 +139,7 @@ export class JobControl {
     let matched = 0;
     let changed = 0;
     let leftOut = 0;
-    let place: ControlPlace | undefined;
+    let cursor: ControlPlace | undefined;
     const outcome = (aborted: boolean): BulkOutcome => ({
       matched,
       changed,
@@ -144,20 +150,20 @@ export class JobControl {
       if (isAborted(signal)) return outcome(true);
       let step: ControlStep;
       try {
-        step = await this.store.control(action, query, place);
+        step = await this.store.control(action, query, cursor);
       } catch (error) {
         // If the first request fails, there is no progress to report, so throw the original error.
-        throw place ? new BulkInterruptedError(action.kind, matched, changed, { cause: error }) : error;
+        throw cursor ? new BulkInterruptedError(action.kind, matched, changed, { cause: error }) : error;
       }
-      this.#tell(action, step.changed);
+      this.#notify(action, step.changed);
       matched += step.matched;
       changed += step.changed.length;
       leftOut += step.leftOut ?? 0;
-      place = step.next;
+      cursor = step.next;
       if (step.failure) throw new BulkInterruptedError(action.kind, matched, changed, step.failure);
       // Yield to the event loop between requests, so that a large action does not block the process.
-      if (place) await new Promise(setImmediate);
-    } while (place);
+      if (cursor) await new Promise(setImmediate);
+    } while (cursor);
     return outcome(false);
   }
 
@@ -172,40 +178,40 @@ export class JobControl {
   async #changeOne(
     action: ControlAction,
     id: string,
-    isLeft: (job: JobView) => boolean,
+    shouldRetry: (job: JobView) => boolean,
   ): Promise<JobView | 'changed' | undefined> {
     const query: JobQuery = { ids: [id] };
-    for (let tries = 0; tries < TRIES; tries += 1) {
+    for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { changed, failure } = await this.store.control(action, query);
-      this.#tell(action, changed);
+      this.#notify(action, changed);
       if (changed.length > 0) return 'changed';
       if (failure) throw failure.cause;
       const job = await this.store.get(id);
-      if (!job || !isLeft(job)) return job;
+      if (!job || !shouldRetry(job)) return job;
     }
-    throw await this.#rowHeld(action.kind, id);
+    throw await this.#rowHeldError(action.kind, id);
   }
 
   /** Runs `work`, and converts a lock timeout into a `JobRowHeldError`, which names the session that holds the lock. */
-  async #named<T>(action: ControlAction['kind'], id: string, work: () => Promise<T>): Promise<T> {
+  async #withRowHeldError<T>(action: ControlAction['kind'], id: string, work: () => Promise<T>): Promise<T> {
     try {
       return await work();
     } catch (error) {
-      throw isLockTimeout(error) ? await this.#rowHeld(action, id, error) : error;
+      throw isLockTimeout(error) ? await this.#rowHeldError(action, id, error) : error;
     }
   }
 
-  async #rowHeld(action: ControlAction['kind'], id: string, cause?: unknown): Promise<JobRowHeldError> {
+  async #rowHeldError(action: ControlAction['kind'], id: string, cause?: unknown): Promise<JobRowHeldError> {
     // The lock holder is only extra detail for the error. The lock may be gone by now, and a failed lookup is ignored.
     const holder = await this.store.holderOf?.(id).catch(() => undefined);
     return new JobRowHeldError(action, id, holder, cause === undefined ? undefined : { cause });
   }
 
-  #tell(action: ControlAction, changed: readonly ControlledJob[]): void {
+  #notify(action: ControlAction, changed: readonly ControlledJob[]): void {
     this.#wakeLimits(changed);
     switch (action.kind) {
       case 'cancel':
-        for (const job of changed) this.#tellCanceled(job);
+        for (const job of changed) this.#notifyCanceled(job);
         return;
       case 'pause':
         // A claimed job may not have started yet, and only sit in a node's buffer. This wakeup makes the node compare
@@ -233,7 +239,7 @@ export class JobControl {
     for (const { lane, priority } of streams.values()) this.messages.newWork(lane, priority, hint);
   }
 
-  #tellCanceled({ id: jobId, name, lane, claimSeq, undoing }: CanceledJob): void {
+  #notifyCanceled({ id: jobId, name, lane, claimSeq, undoing }: CanceledJob): void {
     const { messages, events } = this;
     // A handler in this process is aborted immediately. Other nodes learn of the cancel through the coordinator, or
     // from a notice that the store has saved.

@@ -91,8 +91,9 @@ export function handlesOf(
     if (answer?.outcome !== 'held') continue;
     // The holder may be another job of this same call. That job was not saved either, so the error names the indexes of
     // the two items instead of a job id.
-    const rival = jobs.findIndex(({ id }) => id === answer.holder);
-    if (rival >= 0) throw new BusinessKeyHeldError(job.businessKey ?? '', undefined, false, [rival, index]);
+    const holderIndex = jobs.findIndex(({ id }) => id === answer.holder);
+    if (holderIndex >= 0)
+      throw new BusinessKeyHeldError(job.businessKey ?? '', undefined, false, [holderIndex, index]);
     throw heldError(job, answer);
   }
   return jobs.map((job, index) => handleOf(results, job, inserted[index]));

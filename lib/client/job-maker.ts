@@ -43,7 +43,7 @@ export interface JobMakerOptions {
 
 /** The fields of a new job that come from the enqueue options and the definition. */
 type EnqueueSettings = Omit<NewJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
-type Unfinished<T> = { -readonly [Key in keyof T]: T[Key] };
+type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 
 /**
  * The validation rule for each option of a job. An option that has the same name in `NewJob` is copied there
@@ -67,7 +67,7 @@ const ENQUEUE_RULES = {
 } satisfies RulesFor<EnqueueItemOptions>;
 
 /** The number of jobs that `makeMany` validates before yielding to the event loop. */
-const AT_A_TIME = 1_000;
+const JOBS_PER_TICK = 1_000;
 
 /**
  * Builds a new job from a definition, a payload and options, and throws if any argument is invalid.
@@ -76,13 +76,13 @@ const AT_A_TIME = 1_000;
  */
 export class JobMaker {
   /** Caches, for each definition, the settings of a job that is enqueued without options. */
-  readonly #usual = new WeakMap<JobDefinition, EnqueueSettings>();
+  readonly #defaults = new WeakMap<JobDefinition, EnqueueSettings>();
 
   /**
    * The placeholder definitions that `definitionByName` created. The limits of such a job are unknown here, because
    * only the node that runs the job has the real definition.
    */
-  readonly #bare = new WeakSet<JobDefinition>();
+  readonly #placeholders = new WeakSet<JobDefinition>();
 
   constructor(private readonly options: JobMakerOptions) {}
 
@@ -113,7 +113,7 @@ export class JobMaker {
       calledAtMs,
       ...settings,
     };
-    return isLimited(definition, job) ? await this.#withTurns(definition, job) : job;
+    return isLimited(definition, job) ? await this.#withPermits(definition, job) : job;
   }
 
   /**
@@ -145,22 +145,22 @@ export class JobMaker {
     // Retries can be given as `retry`, or as `maxRetries` and `backoff`. An item inherits the parsed values, and can
     // therefore override either form. All other shared options are inherited unparsed.
     const { maxRetries, backoff } = common;
-    const inherited = { ...this.#usualSettings(definition), ...defined({ maxRetries, backoff }) };
+    const inherited = { ...this.#defaultSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];
     const ids = given.map((_, index) => batch?.idOf(batch.first + index) ?? uuidv7());
     for (const [index, id] of ids.entries()) {
-      const place = `items[${index}]`;
-      const item = itemOf(name, given[index], place, shared);
+      const itemPath = `items[${index}]`;
+      const item = itemOf(name, given[index], itemPath, shared);
       const settings = item.options
-        ? this.#settings(definition, item.options, [], `${place}.options`, inherited)
+        ? this.#settings(definition, item.options, [], `${itemPath}.options`, inherited)
         : common;
-      const root = batch ? `payloads[${batch.first + index}]` : `${place}.payload`;
+      const root = batch ? `payloads[${batch.first + index}]` : `${itemPath}.payload`;
       const payload = definition.schema
         ? await encodePayload(definition, item.payload, payloadBytes, root)
         : payloadText(definition, item.payload, payloadBytes, root);
       const job = { id, name, version, payload, calledAtMs, ...settings };
-      jobs.push(isLimited(definition, job) ? await this.#withTurns(definition, job) : job);
-      if (index % AT_A_TIME === AT_A_TIME - 1) await new Promise(setImmediate);
+      jobs.push(isLimited(definition, job) ? await this.#withPermits(definition, job) : job);
+      if (index % JOBS_PER_TICK === JOBS_PER_TICK - 1) await new Promise(setImmediate);
     }
     return jobs;
   }
@@ -169,16 +169,16 @@ export class JobMaker {
    * Returns the definition with this name and version if this process has its handler. Otherwise returns a
    * placeholder definition with default settings.
    */
-  named(name: string, version: unknown): JobDefinition {
+  definitionByName(name: string, version: unknown): JobDefinition {
     const handler = this.options.handlers?.find(name);
     // Apps must not enqueue the jobs of failure handlers or schedules. `makeDefinition` below rejects such names.
     const isReserved = handler?.failureOf || handler?.definition.name.endsWith(RECURRING_SUFFIX);
     const known = isReserved ? undefined : handler?.definition;
     if (known && (version === undefined || version === known.version)) return known;
     try {
-      const bare = makeDefinition(name, { version });
-      this.#bare.add(bare);
-      return bare;
+      const placeholder = makeDefinition(name, { version });
+      this.#placeholders.add(placeholder);
+      return placeholder;
     } catch (error) {
       if (!(error instanceof InvalidJobDefinitionError)) throw error;
       // The name and the version came from `enqueueNamed`, not from `defineJob`, so report an invalid enqueue option.
@@ -191,10 +191,10 @@ export class JobMaker {
    * Adds the permits that the job needs (`turns`). The payload is decoded first, so that the key functions of the
    * limits see the same value as the handler.
    */
-  async #withTurns(definition: JobDefinition, job: NewJob): Promise<NewJob> {
+  async #withPermits(definition: JobDefinition, job: NewJob): Promise<NewJob> {
     const { name, version, limitKey } = job;
     if (this.options.refusesLimits) throw new LimitsUnsupportedError(name);
-    if (this.#bare.has(definition)) return job;
+    if (this.#placeholders.has(definition)) return job;
     if (limitKey !== undefined && !takesLimitKey(definition)) {
       const allowed =
         'cannot be used for this job. The job needs its own concurrency or rateLimit, or a limit with a key function.';
@@ -229,9 +229,9 @@ export class JobMaker {
     options: unknown,
     allow: readonly string[],
     path?: string,
-    usual = this.#usualSettings(definition),
+    defaults = this.#defaultSettings(definition),
   ): EnqueueSettings {
-    if (options === undefined) return usual;
+    if (options === undefined) return defaults;
     const prefix = path ? `${path}.` : '';
     const read = (input: Input): EnqueueSettings => {
       const given = input.fields(ENQUEUE_RULES, { also: allow });
@@ -241,7 +241,7 @@ export class JobMaker {
       if (given.onConflict && !given.businessKey) input.at('onConflict').refuse('needs a businessKey.');
       // `Object.assign` is faster than a spread here, because V8 is slow to add keys to an object that a spread has
       // cloned.
-      const settings: Unfinished<EnqueueSettings> = Object.assign({}, usual, sameName, retry);
+      const settings: Mutable<EnqueueSettings> = Object.assign({}, defaults, sameName, retry);
       if (delay) settings.delayMs = delay;
       if (timeout) settings.timeoutMs = timeout;
       if (metadata !== undefined)
@@ -255,14 +255,14 @@ export class JobMaker {
     return readInput(options, path ?? 'options', enqueueRefusal(definition.name), read, prefix);
   }
 
-  #usualSettings(definition: JobDefinition): EnqueueSettings {
-    let settings = this.#usual.get(definition);
+  #defaultSettings(definition: JobDefinition): EnqueueSettings {
+    let settings = this.#defaults.get(definition);
     if (!settings) {
       settings = { lane: definition.lane, priority: rankOf(definition.priority), tags: [], delayMs: 0 };
       // With a placeholder definition, the real definition is unknown and may have `history: 'drop'`.
-      if (definition.history === 'drop' || this.#bare.has(definition))
+      if (definition.history === 'drop' || this.#placeholders.has(definition))
         settings = { ...settings, mayDropHistory: true };
-      this.#usual.set(definition, settings);
+      this.#defaults.set(definition, settings);
     }
     return settings;
   }
@@ -302,18 +302,20 @@ const ITEM_RULES = { payload: accept.anything, options: accept.when(isPlainObjec
 function itemOf(
   jobName: string,
   item: unknown,
-  place: string,
+  itemPath: string,
   shared: object = {},
 ): { payload: unknown; options?: object } {
   const read = (input: Input) => {
     const { payload, options } = input.fields(ITEM_RULES, {
       allowed: `an object ${ITEM_SHAPE}`,
-      onUnknown: (stray) =>
-        stray.refuse(`is not a known key. An item is ${ITEM_SHAPE}. Put the job's options inside options.`),
+      onUnknown: (unknownKey) =>
+        unknownKey.refuse(
+          `is not a known key. An item is ${ITEM_SHAPE}. Put the job's options inside options.`,
+        ),
     });
     return { payload, options: options && overlay(shared, options) };
   };
-  return readInput(item, place, enqueueRefusal(jobName), read, `${place}.`);
+  return readInput(item, itemPath, enqueueRefusal(jobName), read, `${itemPath}.`);
 }
 
 /**
@@ -428,10 +430,10 @@ export function transactionOf(definition: JobDefinition, options: unknown): unkn
 /** Submits the jobs of one call. If tracing is enabled, the jobs are linked to the caller's trace. */
 export function submitTraced<Made extends NewJob | readonly NewJob[], Answer>(
   events: EngineEvents,
-  making: Promise<Made>,
-  submit: (making: Promise<Made>) => Promise<Answer>,
+  validating: Promise<Made>,
+  submit: (validating: Promise<Made>) => Promise<Answer>,
 ): Promise<Answer> {
-  return events.tracer ? events.tracer.enqueue(making, submit) : submit(making);
+  return events.tracer ? events.tracer.enqueue(validating, submit) : submit(validating);
 }
 
 /**

@@ -44,10 +44,10 @@ import type { JobRecords } from '../store/job-records.js';
 import type { ReasonStore } from '../store/reason-store.js';
 import { NOTES } from '../store/step-store.js';
 import {
-  cursorBehind,
-  handleTarget,
-  isOne,
-  knownTo,
+  cursorAfter,
+  readHandleTarget,
+  isSingleJob,
+  requireSupported,
   readBatchId,
   readFilter,
   readJobId,
@@ -86,7 +86,7 @@ export interface JobSchedulerParts {
 }
 
 /** The page size of `findAll`. Pages are small, because every job is loaded with its payload. */
-const ITERATED_AT_A_TIME = 100;
+const FIND_ALL_PAGE_SIZE = 100;
 
 /**
  * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives and reschedules
@@ -165,7 +165,7 @@ export class JobScheduler {
     payload?: unknown,
     options?: EnqueueNamedOptions<AnyTransaction>,
   ): Promise<JobHandle<Result>> {
-    const definition = this.#parts.maker.named(name, optionOf(name, options, 'version'));
+    const definition = this.#parts.maker.definitionByName(name, optionOf(name, options, 'version'));
     return await this.#enqueue(definition, payload, options, ['transaction', 'durability', 'version']);
   }
 
@@ -189,10 +189,10 @@ export class JobScheduler {
     const { maker, intake, events } = this.#parts;
     const transaction = transactionOf(definition, options);
     const buffered = isBuffered(definition, options, () => intake.inTransaction());
-    const making = maker.makeMany(definition, items, options);
-    if (buffered) return await this.#buffer(making);
-    const inserted = await submitTraced(events, making, (jobs) => intake.submitMany(jobs, transaction));
-    return handlesOf(this.#parts.results, await making, inserted);
+    const validating = maker.makeMany(definition, items, options);
+    if (buffered) return await this.#buffer(validating);
+    const inserted = await submitTraced(events, validating, (jobs) => intake.submitMany(jobs, transaction));
+    return handlesOf(this.#parts.results, await validating, inserted);
   }
 
   /**
@@ -278,7 +278,7 @@ export class JobScheduler {
   ): JobHandle<Result>;
   handle<Result = unknown>(...args: [id: string]): JobHandle<Result>;
   handle(...args: readonly unknown[]): JobHandle {
-    const { id, about } = handleTarget(args);
+    const { id, about } = readHandleTarget(args);
     return handleTo(this.#parts.results, id, about);
   }
 
@@ -391,7 +391,7 @@ export class JobScheduler {
     const query = this.#query('find', filter);
     const { jobs, more } = await this.#parts.store.find(query, defined(readPage('find', options)));
     const last = jobs.at(-1);
-    return { jobs: jobs.map(jobInfo), cursor: more && last ? cursorBehind(last.id) : undefined };
+    return { jobs: jobs.map(jobInfo), cursor: more && last ? cursorAfter(last.id) : undefined };
   }
 
   /**
@@ -404,7 +404,7 @@ export class JobScheduler {
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
    */
   findAll(filter?: JobFilter): AsyncIterableIterator<JobInfo> {
-    return this.#each(this.#query('findAll', filter));
+    return this.#iterate(this.#query('findAll', filter));
   }
 
   /**
@@ -446,7 +446,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isOne('cancel', target, options)
+    return isSingleJob('cancel', target, options)
       ? await this.#control.cancel(readJobId('cancel', target))
       : await this.#control.bulk('cancel', { kind: 'cancel' }, target, options);
   }
@@ -469,7 +469,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isOne('abandon', target, options)
+    return isSingleJob('abandon', target, options)
       ? await this.#control.abandon(readJobId('abandon', target))
       : await this.#control.bulk('abandon', { kind: 'cancel', abandon: true }, target, options);
   }
@@ -517,7 +517,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isOne('pause', target, options)
+    return isSingleJob('pause', target, options)
       ? await this.#control.pause(readJobId('pause', target))
       : await this.#control.bulk('pause', { kind: 'pause' }, target, options);
   }
@@ -541,7 +541,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
-    return isOne('resume', target, options)
+    return isSingleJob('resume', target, options)
       ? await this.#control.resume(readJobId('resume', target))
       : await this.#control.bulk('resume', { kind: 'resume' }, target, options);
   }
@@ -572,7 +572,7 @@ export class JobScheduler {
     target: string | JobFilter,
     options?: MaybePreviewOptions,
   ): Promise<void | BulkOutcome | BulkPreview> {
-    return isOne('redrive', target, options)
+    return isSingleJob('redrive', target, options)
       ? await this.#control.redrive(readJobId('redrive', target))
       : await this.#control.bulk('redrive', { kind: 'redrive' }, target, options);
   }
@@ -603,7 +603,7 @@ export class JobScheduler {
     options?: MaybePreviewOptions,
   ): Promise<boolean | BulkOutcome | BulkPreview> {
     const due = readWhen('reschedule', when);
-    return isOne('reschedule', target, options)
+    return isSingleJob('reschedule', target, options)
       ? await this.#control.reschedule(readJobId('reschedule', target), due)
       : await this.#control.bulk('reschedule', { kind: 'reschedule', ...due }, target, options);
   }
@@ -619,29 +619,29 @@ export class JobScheduler {
     const transaction = transactionOf(definition, options);
     const { maker, intake, results, events } = this.#parts;
     const buffered = isBuffered(definition, options, () => intake.inTransaction());
-    const making = maker.make(id, definition, payload, options, allow);
+    const validating = maker.make(id, definition, payload, options, allow);
     if (buffered) {
-      const [handle] = await this.#buffer(making.then((job) => [job]));
+      const [handle] = await this.#buffer(validating.then((job) => [job]));
       return handle as JobHandle<never>;
     }
-    const inserted = await submitTraced(events, making, (job) => intake.submit(job, transaction));
-    return handleOf(results, await making, inserted);
+    const inserted = await submitTraced(events, validating, (job) => intake.submit(job, transaction));
+    return handleOf(results, await validating, inserted);
   }
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {
-    return knownTo(this.#parts.store, call, readFilter(call, filter));
+    return requireSupported(this.#parts.store, call, readFilter(call, filter));
   }
 
   /**
    * Yields all matching jobs, page by page. Paging goes by job id, so a job that ends meanwhile is not skipped or
    * repeated.
    */
-  async *#each(query: JobQuery): AsyncGenerator<JobInfo, undefined> {
+  async *#iterate(query: JobQuery): AsyncGenerator<JobInfo, undefined> {
     let before: string | undefined;
     for (;;) {
       const { jobs, more } = await this.#parts.store.find(
         query,
-        defined({ limit: ITERATED_AT_A_TIME, before }),
+        defined({ limit: FIND_ALL_PAGE_SIZE, before }),
       );
       for (const job of jobs) yield jobInfo(job);
       if (!more) return undefined;
@@ -654,8 +654,8 @@ export class JobScheduler {
     return this.#parts.steps;
   }
 
-  async #buffer(making: Promise<readonly NewJob[]>): Promise<JobHandle<never>[]> {
-    const keyless = making.then((jobs) =>
+  async #buffer(validating: Promise<readonly NewJob[]>): Promise<JobHandle<never>[]> {
+    const keyless = validating.then((jobs) =>
       requireKeyless(jobs).map((job) => Object.assign(job, { isBuffered: true } as const)),
     );
     const { intake, events } = this.#parts;

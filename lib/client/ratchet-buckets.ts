@@ -120,7 +120,7 @@ export class RatchetBuckets {
       `Lane ${showValue(lane)} ` +
         (changed ? 'is paused. No node claims its jobs until it is resumed.' : 'was already paused.'),
     );
-    await this.#mindSpelling(lane);
+    await this.#warnIfUnserved(lane);
     this.#wake([lane]);
     return changed;
   }
@@ -141,7 +141,7 @@ export class RatchetBuckets {
       `Lane ${showValue(lane)} ` +
         (changed ? 'was resumed. Nodes claim its jobs again.' : 'was not paused, so nothing changed.'),
     );
-    if (!changed) await this.#mindSpelling(lane);
+    if (!changed) await this.#warnIfUnserved(lane);
     this.#wake([lane]);
     return changed;
   }
@@ -161,7 +161,7 @@ export class RatchetBuckets {
     const drained = await this.#store.drainBucket(id);
     if (!drained) throw new BucketNotFoundError(id);
     if (drained.moved.length === 0) this.#logger.log(`Bucket ${id} is already closing.`);
-    this.#drained(
+    this.#reportDrained(
       drained.moved,
       (where) =>
         `Bucket ${id}${where} is draining. It claims no more jobs, and closes when its running jobs end.`,
@@ -188,8 +188,8 @@ export class RatchetBuckets {
       `Lane ${showValue(lane)} is paused, and ${counted(moved.length, 'active bucket')} ` +
         `${moved.length === 1 ? 'is' : 'are'} draining.`,
     );
-    await this.#mindSpelling(lane);
-    this.#drained(moved);
+    await this.#warnIfUnserved(lane);
+    this.#reportDrained(moved);
     this.#wake([lane]);
     return moved.length;
   }
@@ -213,7 +213,7 @@ export class RatchetBuckets {
       `Node ${showValue(id)} ${changed ? 'is drained and opens no new buckets' : 'was already drained'}. ` +
         `${counted(moved.length, 'active bucket')} ${moved.length === 1 ? 'is' : 'are'} draining.`,
     );
-    this.#drained(moved);
+    this.#reportDrained(moved);
     this.#wake(lanes);
     return moved.length;
   }
@@ -272,7 +272,7 @@ export class RatchetBuckets {
       `Moved ${counted(moved, 'job')}${priority === undefined ? '' : ` with priority "${priorityOf(priority)}"`} ` +
         `from lane ${showValue(from)} to lane ${showValue(to)}.`,
     );
-    await this.#mindSpelling(to);
+    await this.#warnIfUnserved(to);
     return moved;
   }
 
@@ -295,7 +295,7 @@ export class RatchetBuckets {
    * Emits an event for each bucket that started to drain, and also logs a line if `line` is given. Then wakes the
    * lanes, so that the nodes notice the drain immediately.
    */
-  #drained(moved: readonly DrainedByHand[], line?: (where: string) => string): void {
+  #reportDrained(moved: readonly DrainedByHand[], line?: (where: string) => string): void {
     for (const { id, lane, node } of moved) {
       this.#events.emit('bucket', { bucket: id, lane, from: 'active', to: 'completing' });
       if (line) this.#logger.log(line(` of lane ${showValue(lane)} on node ${showValue(node.id)}`));
@@ -309,7 +309,7 @@ export class RatchetBuckets {
   }
 
   /** Warns if no node serves the lane, because the name may be misspelt. The action is carried out regardless. */
-  async #mindSpelling(lane: string): Promise<void> {
+  async #warnIfUnserved(lane: string): Promise<void> {
     const lanes = await this.#store.lanes().catch(() => undefined);
     const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name);
     const line = misspeltLane(lane, served ?? []);

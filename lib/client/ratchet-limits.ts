@@ -55,8 +55,8 @@ export interface RatchetLimitsParts {
 
 const readKeyOption = (input: Input) => input.orEmpty().fields({ key: readLimitKey });
 
-const USUAL_KEYS = 20;
-const MOST_KEYS = 1_000;
+const DEFAULT_KEY_COUNT = 20;
+const MAX_KEY_COUNT = 1_000;
 
 /**
  * Shows the limits of the cluster, and changes them for all nodes at once. A change is stored in the database, and
@@ -82,7 +82,7 @@ export class RatchetLimits {
 
   /** Returns the settings and the current usage of one limit, summed over all of its keys. */
   async get(limit: LimitName): Promise<LimitInfo> {
-    const name = await this.#known('get', limit);
+    const name = await this.#requireKnown('get', limit);
     const [info] = await this.#parts.store.list(name);
     if (!info) throw new LimitNotFoundError(name, []);
     return info;
@@ -97,10 +97,10 @@ export class RatchetLimits {
     limit: LimitName,
     options?: { key?: string | number | undefined; limit?: number | undefined },
   ): Promise<readonly LimitKeyInfo[]> {
-    const { key, limit: most = USUAL_KEYS } = read('keys', 'options', options, (input) =>
-      input.orEmpty().fields({ key: readLimitKey, limit: accept.integer(1, MOST_KEYS) }),
+    const { key, limit: most = DEFAULT_KEY_COUNT } = read('keys', 'options', options, (input) =>
+      input.orEmpty().fields({ key: readLimitKey, limit: accept.integer(1, MAX_KEY_COUNT) }),
     );
-    return await this.#parts.store.keys(await this.#known('keys', limit), { most, key });
+    return await this.#parts.store.keys(await this.#requireKnown('keys', limit), { most, key });
   }
 
   /**
@@ -135,7 +135,7 @@ export class RatchetLimits {
   ): Promise<void> {
     const forMs = read('hold', 'duration', duration, LIMIT_RULES.hold);
     const { key = '' } = read('hold', 'options', options, readKeyOption);
-    const name = await this.#known('hold', limit);
+    const name = await this.#requireKnown('hold', limit);
     if (key && !holdsByKey(await this.get(name))) {
       const why =
         `cannot be used, because the limit ${showValue(name)} has no keys for its rate or its concurrency. ` +
@@ -143,7 +143,7 @@ export class RatchetLimits {
       throw new InvalidLimitError('RatchetLimits.hold', 'options.key', key, why);
     }
     await this.#parts.store.hold(name, key, forMs);
-    this.#tell();
+    this.#wakeNodes();
     this.#parts.events?.emit('limit_held', { limit: name, ...(key && { key }), forMs });
   }
 
@@ -181,19 +181,19 @@ export class RatchetLimits {
   }
 
   async #change(call: string, limit: LimitName, change: LimitChange): Promise<boolean> {
-    const name = await this.#known(call, limit);
+    const name = await this.#requireKnown(call, limit);
     if (!(await this.#parts.store.change(name, change))) return false;
-    this.#tell();
+    this.#wakeNodes();
     const key = 'key' in change ? change.key : '';
     this.#parts.events?.emit('limit_changed', { limit: name, change: change.kind, ...(key && { key }) });
     return true;
   }
 
-  #tell(): void {
+  #wakeNodes(): void {
     this.#parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
   }
 
-  async #known(call: string, limit: LimitName): Promise<string> {
+  async #requireKnown(call: string, limit: LimitName): Promise<string> {
     const name = read(call, 'limit', limit, (input) =>
       LIMIT_RULES.name(isPlainObject(input.value) ? input.at('name') : input),
     );

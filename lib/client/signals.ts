@@ -16,7 +16,7 @@ const RULES = {
     input.refuse('cannot be null. To send the signal outside a transaction, leave the option out.'),
 } satisfies RulesFor<SignalOptions<unknown>>;
 
-const BARE = makeDefinition('signal');
+const PLACEHOLDER_DEFINITION = makeDefinition('signal');
 
 export function sendSignal(
   { store, intake, maker, waker }: StepParts,
@@ -42,7 +42,7 @@ export function sendSignal(
     return input.orEmpty().fields(RULES);
   });
   // A signal's payload gets the same validation and size limit as a job's payload.
-  const checking = maker.payload({ ...BARE, name, schema }, payload);
+  const checking = maker.payload({ ...PLACEHOLDER_DEFINITION, name, schema }, payload);
   checking.catch(() => undefined);
   return intake.within(
     transaction,

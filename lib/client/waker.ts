@@ -17,9 +17,9 @@ import type { JobControl } from './job-control.js';
 /** The interval of the sweep that wakes waiting jobs and ends finished batches. */
 const SWEEP_MS = 1_000;
 /** How often the sweep checks whether any job waits or any batch is open. If not, the sweep does nothing else. */
-const UNUSED_MS = 30_000;
+const USAGE_CHECK_MS = 30_000;
 /** The delays between attempts to wake a job whose row is locked. After the last attempt, the sweep takes over. */
-const WHILE_HELD_MS = [1, 2, 5, 10, 20, 50, 100, 200];
+const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 10, 20, 50, 100, 200];
 const CLOSE_MS = 1_000;
 
 export class Waker extends Loop {
@@ -29,11 +29,11 @@ export class Waker extends Loop {
   readonly #batches = new Set<string>();
   readonly #stopping = new Map<string, Promise<void>>();
   readonly #idle = new Waiters();
-  readonly #said = new Throttle();
+  readonly #warnings = new Throttle();
   #wakeAtMs = Infinity;
-  #held = 0;
+  #lockedRetries = 0;
   #isInUse = false;
-  #lookedMs = -Infinity;
+  #usageCheckedAtMs = -Infinity;
   #sweptUpTo: string | undefined;
 
   constructor(
@@ -54,7 +54,7 @@ export class Waker extends Loop {
   /** Call this after a signal was committed, to wake the waiting jobs as soon as possible. */
   readonly signaled = (): void => {
     this.#wakeAtMs = 0;
-    this.#held = 0;
+    this.#lockedRetries = 0;
     this.poke();
   };
 
@@ -103,10 +103,10 @@ export class Waker extends Loop {
   async #wake(): Promise<void> {
     this.#wakeAtMs = Infinity;
     const { streams, again } = await this.store.wake();
-    this.#said.forget();
+    this.#warnings.forget();
     for (const { lane, priority, behind } of streams)
       this.messages.newWork(lane, priority, behind ? { behind } : {});
-    const inMs = again === 'now' ? 0 : again && WHILE_HELD_MS[this.#held++];
+    const inMs = again === 'now' ? 0 : again && LOCKED_RETRY_DELAYS_MS[this.#lockedRetries++];
     if (inMs !== undefined) this.#wakeAtMs = Math.min(this.#wakeAtMs, realTime.monotonicMs() + inMs);
   }
 
@@ -128,8 +128,8 @@ export class Waker extends Loop {
 
   async #sweep(): Promise<void> {
     const nowMs = realTime.monotonicMs();
-    if (nowMs - this.#lookedMs >= UNUSED_MS) {
-      this.#lookedMs = nowMs;
+    if (nowMs - this.#usageCheckedAtMs >= USAGE_CHECK_MS) {
+      this.#usageCheckedAtMs = nowMs;
       this.#isInUse = await this.store.isInUse();
     }
     if (!this.#isInUse) return;
@@ -140,7 +140,7 @@ export class Waker extends Loop {
   }
 
   #failed(error: unknown): void {
-    if (this.state === 'stopped' || !this.#said.allows()) return;
+    if (this.state === 'stopped' || !this.#warnings.allows()) return;
     Waker.#logger.warn(
       'Jobs that wait for a signal or a batch could not be woken. A worker tries again every second. ' +
         `Error: ${redactedMessage(error)}`,

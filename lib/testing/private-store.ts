@@ -3,8 +3,8 @@
  * test may call `compile()` without `init()`, and may pass a mock as `transaction`. Nothing here may start a timer or
  * depend on real time.
  */
-import { accepted } from '../client/intake/gathering.js';
-import { announce, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
+import { requireAccepted } from '../client/intake/gathering.js';
+import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
@@ -107,8 +107,8 @@ export class ImmediateIntake extends Intake {
     const { store, events, clock } = this.parts;
     const jobs = await making;
     const inserted = await store.insert(jobs);
-    announce(events, jobs, inserted, clock.now().getTime());
-    return accepted(jobs, inserted);
+    emitEnqueued(events, jobs, inserted, clock.now().getTime());
+    return requireAccepted(jobs, inserted);
   }
 
   override async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { Backlog, Gathering } from '../../lib/client/intake/gathering.js';
+import { Backlog, InsertBatcher } from '../../lib/client/intake/gathering.js';
 import { InsertRetry } from '../../lib/client/intake/insert-retry.js';
 import { type NewJob } from '../../lib/store/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
@@ -8,12 +8,12 @@ import { fault, HeldStore, newJob } from './support.js';
 describe('Gathering', () => {
   let store: HeldStore;
   let committed: NewJob[][];
-  let gathering: Gathering;
+  let gathering: InsertBatcher;
 
   beforeEach(() => {
     store = new HeldStore();
     committed = [];
-    gathering = new Gathering(new InsertRetry(store), (jobs) => committed.push([...jobs]));
+    gathering = new InsertBatcher(new InsertRetry(store), (jobs) => committed.push([...jobs]));
   });
 
   const add = (
@@ -112,7 +112,7 @@ describe('Gathering', () => {
   });
 
   it('refuses more than it may hold', async () => {
-    gathering = new Gathering(new InsertRetry(store), () => undefined, {
+    gathering = new InsertBatcher(new InsertRetry(store), () => undefined, {
       waiting: new Backlog({ jobs: 10, bytes: 1_000 }),
     });
     const { answers } = add(11);

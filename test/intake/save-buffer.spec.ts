@@ -32,7 +32,7 @@ describe('SaveBuffer', () => {
     process.on('unhandledRejection', hear);
   });
   afterEach(() => {
-    report.tell();
+    report.logNow();
     process.off('unhandledRejection', hear);
   });
 
@@ -179,7 +179,7 @@ describe('SaveBuffer', () => {
     const jobs = [...several(3), ...several(2, { name: 'other' })];
     await addAll(jobs);
     await buffer.flush();
-    report.tell();
+    report.logNow();
     await new Promise(setImmediate);
     expect(told.map(({ jobId }) => jobId).sort()).toEqual(jobs.map(({ id }) => id).sort());
     expect(lines).toEqual([
@@ -189,7 +189,7 @@ describe('SaveBuffer', () => {
     await addAll(several(1));
     await buffer.flush();
     expect(lines).toHaveLength(1);
-    report.tell();
+    report.logNow();
     expect(lines).toHaveLength(2);
     expect(unhandled).toEqual([]);
   });
@@ -209,7 +209,7 @@ describe('SaveBuffer', () => {
       ids: inFlight.map(({ id }) => id),
     });
     expect(buffer.jobs).toBe(0);
-    report.tell();
+    report.logNow();
     expect(lines).toEqual([expect.stringMatching(/^3 buffered jobs could not be saved: test\.job \(3\); /)]);
     // It goes on.
     store.judge = () => undefined;

@@ -7,7 +7,7 @@ import {
   JobStore,
   RatchetLimits,
 } from 'nestjs-ratchet';
-import { knownTo } from '../../lib/client/job-arguments.js';
+import { requireSupported } from '../../lib/client/job-arguments.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { until } from '../support/until.js';
 import { byKey, Witness, type Work, work } from './support.js';
@@ -152,7 +152,7 @@ describe('the filters limit and limitKey', () => {
     await expect(scheduler.cancel({ limitKey: 'a' })).rejects.toThrow(/limitKey: "a".*only beside limit/);
     await expect(scheduler.cancel({ limit: 'api', limitKey: undefined })).rejects.toThrow('limitKey');
     await expect(scheduler.find({ limit: 'api', status: 'succeeded' })).rejects.toThrow('history keeps no');
-    expect(() => knownTo({}, 'find', { limit: 'api' })).toThrow('this jobStore knows no limits');
+    expect(() => requireSupported({}, 'find', { limit: 'api' })).toThrow('this jobStore knows no limits');
   });
 });
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { uuidv7 } from 'uuidv7';
-import { cursorBehind, idOfCursor } from '../../lib/client/job-arguments.js';
+import { cursorAfter, idOfCursor } from '../../lib/client/job-arguments.js';
 import { type JobView } from '../../lib/store/job-control.js';
 import { listScheduler } from './support.js';
 
@@ -80,7 +80,7 @@ describe('a cursor', () => {
   it('is text for a URL, and comes back as the id', () => {
     fc.assert(
       fc.property(fc.uuid(), (id) => {
-        const cursor = cursorBehind(id);
+        const cursor = cursorAfter(id);
         expect(encodeURIComponent(cursor)).toBe(cursor);
         expect(idOfCursor(cursor)).toBe(id);
       }),
@@ -91,10 +91,10 @@ describe('a cursor', () => {
     fc.assert(
       fc.property(fc.string(), (text) => {
         const id = idOfCursor(text);
-        if (id !== undefined) expect(cursorBehind(id)).toBe(text);
+        if (id !== undefined) expect(cursorAfter(id)).toBe(text);
       }),
     );
-    const cursor = cursorBehind(uuidv7());
+    const cursor = cursorAfter(uuidv7());
     for (const broken of [cursor.slice(1), `${cursor}A`, ` ${cursor}`, `${cursor}=`]) {
       expect(idOfCursor(broken)).toBeUndefined();
     }

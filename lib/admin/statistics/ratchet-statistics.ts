@@ -9,7 +9,7 @@ import { JOB_RULES } from '../../jobs/job-rules.js';
 import { ACTS_ON, type JobAction } from '../../jobs/job-status.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import {
-  cursorBehind,
+  cursorAfter,
   readActionFilter,
   readArgument,
   readFilter,
@@ -141,7 +141,7 @@ export class RatchetStatistics {
       readFilter('search', filter),
       readPage('search', options),
     );
-    return { jobs: jobs.map(jobInfo), cursor: before && cursorBehind(before), partial };
+    return { jobs: jobs.map(jobInfo), cursor: before && cursorAfter(before), partial };
   }
 
   /**

@@ -14,22 +14,22 @@ import { inOwnContext } from '../../support/timing/clock.js';
 import type { InsertRetry } from './insert-retry.js';
 
 /** The maximum number of jobs in a combined insert. A single call that is larger is still sent whole. */
-const GROUP_JOBS = 1_000;
-const GROUP_BYTES = 1_000_000;
+const MAX_GROUP_JOBS = 1_000;
+const MAX_GROUP_BYTES = 1_000_000;
 /**
  * The number of inserts that may run at once. With two, the next insert can be built while the current insert commits.
  * More would only make each insert smaller.
  */
-const IN_FLIGHT = 2;
+const DEFAULT_IN_FLIGHT = 2;
 
 /** An enqueue call that waits for its insert. The jobs of a call are never split across statements. */
-interface Waiting {
+interface WaitingCall {
   readonly jobs: readonly NewJob[];
   readonly resolve: (inserted: readonly Accepted[]) => void;
   readonly reject: (error: unknown) => void;
 }
 
-export interface GatheringSettings {
+export interface InsertBatcherSettings {
   /** Caps the jobs that may wait for an insert. */
   readonly waiting?: Backlog;
   /** The number of inserts that may run at once. With 1, jobs are committed in call order. @defaultValue `2` */
@@ -40,7 +40,7 @@ export interface GatheringSettings {
  * Calls that may share an insert: either all calls without a parent, or all children of one claim. Children of
  * different claims are kept apart, because a lost claim rejects the whole insert.
  */
-type Queue = Waiting[];
+type Queue = WaitingCall[];
 
 /**
  * Saves jobs that are enqueued at the same moment with a single insert. There is no batching timer. The first insert is
@@ -50,10 +50,10 @@ type Queue = Waiting[];
  * block all other jobs of the insert. If a single row makes an insert fail, the group is split until that row's call is
  * alone, so that the other calls still succeed.
  */
-export class Gathering {
+export class InsertBatcher {
   readonly #queues = new Map<string, Queue>();
   readonly #waiting: Backlog;
-  readonly #most: number;
+  readonly #maxInFlight: number;
   #inFlight = 0;
   #scheduled = false;
 
@@ -61,10 +61,10 @@ export class Gathering {
     private readonly inserts: Pick<InsertRetry, 'insert'>,
     /** Called after each commit. Must not throw. */
     private readonly committed: (jobs: readonly NewJob[], inserted: readonly Inserted[]) => void,
-    { waiting = new Backlog(), inFlight = IN_FLIGHT }: GatheringSettings = {},
+    { waiting = new Backlog(), inFlight = DEFAULT_IN_FLIGHT }: InsertBatcherSettings = {},
   ) {
     this.#waiting = waiting;
-    this.#most = inFlight;
+    this.#maxInFlight = inFlight;
   }
 
   /**
@@ -78,10 +78,10 @@ export class Gathering {
     this.#waiting.enter(jobs);
     return await new Promise((resolve, reject) => {
       const parent = jobs[0]?.parent;
-      const fate = parent ? `${parent.id}/${parent.claimSeq}` : '';
-      const queue = this.#queues.get(fate);
+      const queueKey = parent ? `${parent.id}/${parent.claimSeq}` : '';
+      const queue = this.#queues.get(queueKey);
       if (queue) queue.push({ jobs, resolve, reject });
-      else this.#queues.set(fate, [{ jobs, resolve, reject }]);
+      else this.#queues.set(queueKey, [{ jobs, resolve, reject }]);
       this.#schedule();
     });
   }
@@ -97,17 +97,17 @@ export class Gathering {
   }
 
   #schedule(): void {
-    if (this.#scheduled || this.#inFlight >= this.#most || this.#queues.size === 0) return;
+    if (this.#scheduled || this.#inFlight >= this.#maxInFlight || this.#queues.size === 0) return;
     this.#scheduled = true;
     // `setImmediate` runs after the pending microtasks, so all calls of one `Promise.all` join the same insert.
     setImmediate(() => {
       this.#scheduled = false;
       // The insert serves many callers, and must not run in the async context of any single caller.
-      void inOwnContext(() => this.#turn());
+      void inOwnContext(() => this.#sendNextGroup());
     });
   }
 
-  async #turn(): Promise<void> {
+  async #sendNextGroup(): Promise<void> {
     const group = this.#take();
     this.#inFlight += 1;
     this.#schedule();
@@ -120,21 +120,21 @@ export class Gathering {
    * Takes the calls for the next insert from the first queue. If calls remain in that queue, the queue moves to the
    * back, so that the other queues are not starved.
    */
-  #take(): Waiting[] {
-    for (const [fate, queue] of this.#queues) {
+  #take(): WaitingCall[] {
+    for (const [queueKey, queue] of this.#queues) {
       let count = 0;
       let bytes = 0;
       let calls = 0;
       for (const { jobs } of queue) {
         const more = jobs.reduce((sum, { payload }) => sum + payload.length, 0);
-        if (calls > 0 && (count + jobs.length > GROUP_JOBS || bytes + more > GROUP_BYTES)) break;
+        if (calls > 0 && (count + jobs.length > MAX_GROUP_JOBS || bytes + more > MAX_GROUP_BYTES)) break;
         calls += 1;
         count += jobs.length;
         bytes += more;
       }
       const group = queue.splice(0, calls);
-      this.#queues.delete(fate);
-      if (queue.length > 0) this.#queues.set(fate, queue);
+      this.#queues.delete(queueKey);
+      if (queue.length > 0) this.#queues.set(queueKey, queue);
       for (const { jobs } of group) this.#waiting.leave(jobs);
       return group;
     }
@@ -145,39 +145,39 @@ export class Gathering {
    * Inserts a group and resolves or rejects each call. Never rejects.
    * Returns the insert error if the whole group was rejected with that error, and otherwise `undefined`.
    */
-  async #save(group: readonly Waiting[]): Promise<unknown> {
+  async #save(group: readonly WaitingCall[]): Promise<unknown> {
     if (group.length === 0) return undefined;
     const jobs = group.flatMap((waiting) => waiting.jobs);
     let inserted: readonly Inserted[];
     try {
       inserted = await this.inserts.insert(jobs);
     } catch (error) {
-      return await this.#divide(group, error);
+      return await this.#retryInParts(group, error);
     }
     // The insert has committed, so these jobs must not be sent again. The exception is a call that the store skipped
     // (`left_out`) only because another call of the group was rejected.
-    const again: Waiting[] = [];
+    const again: WaitingCall[] = [];
     let at = 0;
     for (const waiting of group) {
       const { jobs: own, resolve, reject } = waiting;
-      const answers = inserted.slice(at, (at += own.length));
-      const refusal = refusalOf(own, answers);
+      const results = inserted.slice(at, (at += own.length));
+      const refusal = refusalOf(own, results);
       if (refusal) reject(refusal);
-      else if (answers.some(({ outcome }) => outcome === 'left_out')) again.push(waiting);
-      else if (answers.length === own.length) resolve(accepted(own, answers));
+      else if (results.some(({ outcome }) => outcome === 'left_out')) again.push(waiting);
+      else if (results.length === own.length) resolve(requireAccepted(own, results));
       else reject(new TypeError('The job store returned fewer results than the number of jobs to insert.'));
     }
     this.committed(jobs, inserted);
     return again.length === group.length ? this.#fail(again) : await this.#save(again);
   }
 
-  #fail(group: readonly Waiting[]): undefined {
+  #fail(group: readonly WaitingCall[]): undefined {
     const error = new TypeError('The job store skipped jobs of an insert, although it rejected no job.');
     for (const { reject } of group) reject(error);
   }
 
   /** Handles a failed insert. If a single row may be the cause, retries the group in smaller parts. */
-  async #divide(group: readonly Waiting[], error: unknown): Promise<unknown> {
+  async #retryInParts(group: readonly WaitingCall[], error: unknown): Promise<unknown> {
     const kind = faultKindOf(error);
     const rest = group.slice(1);
     if (rest.length === 0 || (kind !== 'bad_row' && kind !== 'fatal')) {
@@ -205,14 +205,14 @@ export class Gathering {
  * The number of inserts with keys that may run at once. Such an insert can block on a key that another transaction has
  * locked, and blocked inserts must not use up the app's connection pool.
  */
-const AT_ONCE = 5;
+const MAX_KEYED_INSERTS = 5;
 
 /**
  * Runs work for the same key one call at a time, in call order, within this process. Only a few calls run at once in
  * total. Without this class, a thousand enqueues with the same key would wait for each other inside the database, and
  * each would hold a connection from the app's pool.
  */
-export class KeyedTurns {
+export class KeyedMutex {
   readonly #tails = new Map<string, Promise<void>>();
   readonly #queue: (() => void)[] = [];
   #running = 0;
@@ -222,24 +222,24 @@ export class KeyedTurns {
     // The call queues up for all of its keys in one synchronous step, so two calls can never deadlock.
     const before = keys.map((key) => this.#tails.get(key) ?? Promise.resolve());
     let done = (): void => undefined;
-    const turn = new Promise<void>((resolve) => (done = resolve));
-    for (const key of keys) this.#tails.set(key, turn);
+    const finished = new Promise<void>((resolve) => (done = resolve));
+    for (const key of keys) this.#tails.set(key, finished);
     try {
       await Promise.all(before);
-      await this.#slot();
+      await this.#acquireSlot();
       try {
         return await work();
       } finally {
-        this.#pass();
+        this.#releaseSlot();
       }
     } finally {
-      for (const key of keys) if (this.#tails.get(key) === turn) this.#tails.delete(key);
+      for (const key of keys) if (this.#tails.get(key) === finished) this.#tails.delete(key);
       done();
     }
   }
 
-  async #slot(): Promise<void> {
-    if (this.#running < AT_ONCE) this.#running += 1;
+  async #acquireSlot(): Promise<void> {
+    if (this.#running < MAX_KEYED_INSERTS) this.#running += 1;
     else await new Promise<void>((resolve) => this.#queue.push(resolve));
   }
 
@@ -247,7 +247,7 @@ export class KeyedTurns {
    * Hands the slot directly to the next waiting call. If the counter were lowered first, a new call could take the slot
    * in between, and too many calls would run.
    */
-  #pass(): void {
+  #releaseSlot(): void {
     const next = this.#queue.shift();
     if (next) next();
     else this.#running -= 1;
@@ -284,12 +284,12 @@ export class Backlog {
    * @throws IntakeFullError if the jobs do not fit.
    */
   enter(jobs: readonly NewJob[]): void {
-    if (!this.hasRoomFor(jobs)) throw new IntakeFullError(this.#jobs);
+    if (!this.hasCapacityFor(jobs)) throw new IntakeFullError(this.#jobs);
     this.#jobs += jobs.length;
     this.#bytes += bytesOf(jobs);
   }
 
-  hasRoomFor(jobs: readonly NewJob[]): boolean {
+  hasCapacityFor(jobs: readonly NewJob[]): boolean {
     const { limits } = this;
     if (this.#jobs === 0) return true;
     return this.#jobs + jobs.length <= limits.jobs && this.#bytes + bytesOf(jobs) <= limits.bytes;
@@ -316,10 +316,10 @@ function refusalOf(
   jobs: readonly NewJob[],
   inserted: readonly Inserted[],
 ): PriorityDisabledError | undefined {
-  for (const [index, answer] of inserted.entries()) {
+  for (const [index, result] of inserted.entries()) {
     const job = jobs[index];
-    if (job && answer.outcome === 'disabled') {
-      return new PriorityDisabledError(job.name, job.lane, priorityOf(job.priority), answer.nodes);
+    if (job && result.outcome === 'disabled') {
+      return new PriorityDisabledError(job.name, job.lane, priorityOf(job.priority), result.nodes);
     }
   }
   return undefined;
@@ -330,8 +330,8 @@ function refusalOf(
  *
  * @throws PriorityDisabledError if a job's priority is disabled. None of the jobs was saved in that case.
  */
-export function accepted(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
+export function requireAccepted(jobs: readonly NewJob[], inserted: readonly Inserted[]): readonly Accepted[] {
   const refusal = refusalOf(jobs, inserted);
   if (refusal) throw refusal;
-  return inserted.filter((answer): answer is Accepted => answer.outcome !== 'disabled');
+  return inserted.filter((result): result is Accepted => result.outcome !== 'disabled');
 }

@@ -24,7 +24,7 @@ const JITTER = 0.2;
  * An insert is not retried after taking this long, for example because of a lock or connect timeout. The caller
  * has already waited long enough.
  */
-const PATIENCE_MS = 1_500;
+const MAX_RETRY_TIME_MS = 1_500;
 
 /**
  * The time after which an attempt without a reply counts as in doubt: the jobs may or may not be saved. This is longer
@@ -33,12 +33,12 @@ const PATIENCE_MS = 1_500;
 const DEADLINE_MS = 60_000;
 
 /** The number of job ids that are looked up in parallel after a lost reply. */
-const LOOKUPS_AT_ONCE = 4;
+const PARALLEL_LOOKUPS = 4;
 /** Above this number, jobs with idempotency keys are inserted again instead of being looked up individually. */
-const LOOKUPS_AT_MOST = 100;
+const MAX_LOOKUPS = 100;
 
 /** Makes an insert retry until the database is available again, however long the outage lasts. */
-export interface Persistence {
+export interface UnlimitedRetry {
   /** Aborting this signal ends the retries. Jobs that are not confirmed by then are either unsaved or in doubt. */
   readonly signal: AbortSignal;
   /** Called for each failed attempt that will be retried. Must not throw. */
@@ -66,7 +66,7 @@ export class InsertRetry {
    */
   async insert(
     jobs: readonly NewJob[],
-    persistence?: Persistence,
+    unlimited?: UnlimitedRetry,
     lost?: { readonly error: unknown },
   ): Promise<readonly Inserted[]> {
     const startedAt = performance.now();
@@ -76,29 +76,29 @@ export class InsertRetry {
     for (let attempt = 0; ; attempt += 1) {
       try {
         const work = doubt ? this.#insertMissing(jobs, clash) : this.store.insert(jobs);
-        return await this.#inTime(work, persistence?.signal);
+        return await this.#withDeadline(work, unlimited?.signal);
       } catch (error) {
         const kind = faultKindOf(error);
         if (kind === 'unknown') doubt ??= { error };
         // After a lost reply, `bad_row` may mean a duplicate id: the lost attempt committed just after our lookup.
         // Retry in that case. If `bad_row` comes again after a second lookup, the row really is invalid.
-        const passes =
+        const isTemporary =
           kind === 'rolled_back' ||
           kind === 'unavailable' ||
           kind === 'unknown' ||
-          (doubt !== undefined && kind === 'bad_row' && !(persistence && clash));
+          (doubt !== undefined && kind === 'bad_row' && !(unlimited && clash));
         clash = kind === 'bad_row' || (clash && kind !== 'unknown');
-        const told = doubt && kind !== 'bad_row' ? doubt.error : error;
-        const delay = passes ? delayAfter(attempt, performance.now() - startedAt, persistence) : undefined;
-        if (delay === undefined) throw told;
-        persistence?.failed(error);
-        if (delay > 0) await sleep(realTime, delay, persistence?.signal);
-        if (persistence?.signal.aborted) throw told;
+        const errorToThrow = doubt && kind !== 'bad_row' ? doubt.error : error;
+        const delay = isTemporary ? delayAfter(attempt, performance.now() - startedAt, unlimited) : undefined;
+        if (delay === undefined) throw errorToThrow;
+        unlimited?.failed(error);
+        if (delay > 0) await sleep(realTime, delay, unlimited?.signal);
+        if (unlimited?.signal.aborted) throw errorToThrow;
       }
     }
   }
 
-  #inTime<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  #withDeadline<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
     const late = (): StoreError => {
       const when = signal?.aborted ? 'before the application stopped' : `within ${this.deadlineMs} ms`;
       return new StoreError('unknown', `STORE_FAULT: The database did not reply ${when}.`, 'ETIMEDOUT');
@@ -107,13 +107,13 @@ export class InsertRetry {
   }
 
   async #insertMissing(jobs: readonly NewJob[], clash: boolean): Promise<readonly Inserted[]> {
-    const missing = await this.#missing(jobs, clash);
+    const missing = await this.#findMissing(jobs, clash);
     if (missing.length === 0) return jobs.map(({ id }) => ({ outcome: 'created', id }));
     // Two kinds of jobs can look missing although the lost attempt committed. A repeat of an idempotency key has no row
     // of its own, and sending the repeat again is harmless. A job with `history: 'drop'` may already have run and been
     // deleted. That job is inserted again, which at-least-once delivery allows.
     const answers = await this.store.insert(missing);
-    const inserted = new Map(missing.map(({ id }, index) => [id, own(id, answers[index])]));
+    const inserted = new Map(missing.map(({ id }, index) => [id, recognizeOwnJob(id, answers[index])]));
     // A job can be skipped (`left_out`) only because another job of the call found its own key taken by the lost
     // attempt. Both jobs were committed by that attempt, so `left_out` counts only if a job was really rejected.
     const refused = [...inserted.values()].some(
@@ -130,23 +130,23 @@ export class InsertRetry {
    * that a commit would certainly have created. The last such job is used, because it is the least likely to have run
    * and been deleted already. After a duplicate id (`clash`), every job is looked up.
    */
-  async #missing(jobs: readonly NewJob[], clash: boolean): Promise<readonly NewJob[]> {
-    if (clash) return await this.#eachMissing(jobs);
-    const witness = jobs.filter(isCertain).at(-1);
-    if (witness && !(await this.store.get(witness.id))) return jobs;
-    const doubtful = jobs.filter((job) => !isCertain(job));
+  async #findMissing(jobs: readonly NewJob[], clash: boolean): Promise<readonly NewJob[]> {
+    if (clash) return await this.#lookUpEach(jobs);
+    const sample = jobs.filter(isAlwaysCreated).at(-1);
+    if (sample && !(await this.store.get(sample.id))) return jobs;
+    const doubtful = jobs.filter((job) => !isAlwaysCreated(job));
     // Idempotency keys prevent duplicates, so sending these jobs again is safe, and cheaper than one lookup per job.
-    if (doubtful.length > LOOKUPS_AT_MOST && doubtful.every(hasMemory)) return doubtful;
-    return await this.#eachMissing(doubtful);
+    if (doubtful.length > MAX_LOOKUPS && doubtful.every(hasIdempotencyKey)) return doubtful;
+    return await this.#lookUpEach(doubtful);
   }
 
-  async #eachMissing(jobs: readonly NewJob[]): Promise<NewJob[]> {
+  async #lookUpEach(jobs: readonly NewJob[]): Promise<NewJob[]> {
     const missing = new Set<NewJob>();
     const left = jobs.values();
-    const look = async (): Promise<void> => {
+    const lookUp = async (): Promise<void> => {
       for (const job of left) if (!(await this.store.get(job.id))) missing.add(job);
     };
-    await Promise.all(Array.from({ length: LOOKUPS_AT_ONCE }, look));
+    await Promise.all(Array.from({ length: PARALLEL_LOOKUPS }, lookUp));
     return jobs.filter((job) => missing.has(job));
   }
 }
@@ -155,11 +155,11 @@ export class InsertRetry {
 function delayAfter(
   attempt: number,
   sinceMs: number,
-  persistence: Persistence | undefined,
+  unlimited: UnlimitedRetry | undefined,
 ): number | undefined {
   const delay = RETRY_DELAYS_MS[attempt];
-  if (!persistence) return sinceMs > PATIENCE_MS ? undefined : delay;
-  if (persistence.signal.aborted) return undefined;
+  if (!unlimited) return sinceMs > MAX_RETRY_TIME_MS ? undefined : delay;
+  if (unlimited.signal.aborted) return undefined;
   return spread(delay ?? LONG_DELAY_MS, JITTER);
 }
 
@@ -167,11 +167,11 @@ function delayAfter(
  * True if a committed insert always creates this job. With an idempotency key or `onConflict: 'return'`, the store may
  * return an existing job instead.
  */
-function isCertain({ idempotencyKey, onConflict }: NewJob): boolean {
+function isAlwaysCreated({ idempotencyKey, onConflict }: NewJob): boolean {
   return idempotencyKey === undefined && onConflict !== 'return';
 }
 
-function hasMemory({ idempotencyKey }: NewJob): boolean {
+function hasIdempotencyKey({ idempotencyKey }: NewJob): boolean {
   return idempotencyKey !== undefined;
 }
 
@@ -179,11 +179,11 @@ function hasMemory({ idempotencyKey }: NewJob): boolean {
  * Converts the result to `created` if the job's key is held by that same job. This shows that the attempt whose reply
  * was lost did commit.
  */
-function own(id: string, answer: Inserted | undefined): Inserted {
-  const mine =
+function recognizeOwnJob(id: string, answer: Inserted | undefined): Inserted {
+  const isOwnJob =
     (answer?.outcome === 'existing' && answer.id === id) ||
     (answer?.outcome === 'held' && answer.holder === id);
-  return answer && !mine ? answer : { outcome: 'created', id };
+  return answer && !isOwnJob ? answer : { outcome: 'created', id };
 }
 
 /**

@@ -16,7 +16,14 @@ import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { JobRecords } from '../../store/job-records.js';
-import { accepted, type Accepted, Backlog, type BacklogLimits, Gathering, KeyedTurns } from './gathering.js';
+import {
+  requireAccepted,
+  type Accepted,
+  Backlog,
+  type BacklogLimits,
+  InsertBatcher,
+  KeyedMutex,
+} from './gathering.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
 import type { JoinedCall, Transactions } from '../../store/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
@@ -78,10 +85,10 @@ export class Intake {
   readonly #lanes: IntakeOptions['lanes'];
   readonly #ambient: IntakeOptions['ambient'];
   readonly #inserts: InsertRetry;
-  readonly #gathering: Gathering;
+  readonly #batcher: InsertBatcher;
   readonly #report: UnsavedReport;
   readonly #buffer: SaveBuffer;
-  readonly #keyed = new KeyedTurns();
+  readonly #keyed = new KeyedMutex();
   /** The jobs with keys that are queued or running in `#keyed`. */
   readonly #waiting: Backlog;
   readonly #outstanding = new Outstanding();
@@ -94,8 +101,8 @@ export class Intake {
     this.#lanes = options.lanes;
     this.#waiting = new Backlog(limits);
     this.#inserts = new InsertRetry(store);
-    const committed = this.#committed.bind(this);
-    this.#gathering = new Gathering({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
+    const committed = this.#afterCommit.bind(this);
+    this.#batcher = new InsertBatcher({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
     this.#report = new UnsavedReport(options.logger ?? SILENT, events);
     this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report);
     this.#ambient = ambient;
@@ -110,19 +117,22 @@ export class Intake {
    * @param transaction - A transaction of any supported client. Defaults to the transaction from the module option
    * `transaction`.
    */
-  async submit(making: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
-    const joined = this.#find(transaction, making);
+  async submit(validating: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
+    const joined = this.#joinTransaction(transaction, validating);
     const [inserted] = joined
-      ? await this.#join(joined, async () => [await making])
-      : await this.#commit([await making], true);
+      ? await this.#join(joined, async () => [await validating])
+      : await this.#commit([await validating], true);
     if (!inserted) throw new TypeError('The job store returned no result for an inserted job.');
     return inserted;
   }
 
   /** Saves all of the jobs or none. The results are in the same order as the jobs. */
-  async submitMany(making: Promise<readonly NewJob[]>, transaction?: unknown): Promise<readonly Submitted[]> {
-    const joined = this.#find(transaction, making);
-    return joined ? await this.#join(joined, () => making) : await this.#commit(await making, false);
+  async submitMany(
+    validating: Promise<readonly NewJob[]>,
+    transaction?: unknown,
+  ): Promise<readonly Submitted[]> {
+    const joined = this.#joinTransaction(transaction, validating);
+    return joined ? await this.#join(joined, () => validating) : await this.#commit(await validating, false);
   }
 
   /**
@@ -131,8 +141,8 @@ export class Intake {
    *
    * @throws IntakeFullError, EnqueueAbandonedError
    */
-  async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {
-    return await this.#buffer.add(this.#noted(await making));
+  async submitBuffered(validating: Promise<readonly NewJob[]>): Promise<Buffered> {
+    return await this.#buffer.add(this.#noteUnservedLanes(await validating));
   }
 
   /**
@@ -146,7 +156,7 @@ export class Intake {
     work: (inside: unknown) => Promise<T>,
     afterCommit?: () => void,
   ): Promise<T> {
-    const joined = this.#find(transaction, Promise.resolve());
+    const joined = this.#joinTransaction(transaction, Promise.resolve());
     if (!joined) return await this.#outstanding.add(work(undefined)).finally(afterCommit);
     return await joined.inTurn(async () => {
       try {
@@ -203,7 +213,7 @@ export class Intake {
   abandon(): void {
     this.#buffer.abandon();
     // The rejections are handled in microtasks, so `setImmediate` runs late enough to log all rejected jobs.
-    setImmediate(() => this.#report.tell());
+    setImmediate(() => this.#report.logNow());
   }
 
   /**
@@ -213,7 +223,7 @@ export class Intake {
    */
   async close(): Promise<void> {
     await Promise.all([Promise.allSettled(this.#outstanding), this.#closeBuffer()]);
-    this.#report.tell();
+    this.#report.logNow();
     await this.transactions.close();
   }
 
@@ -228,16 +238,16 @@ export class Intake {
    * Joins the caller's transaction, if any. Call this before the first `await`, while that transaction is
    * still current.
    */
-  #find(given: unknown, making: Promise<unknown>): JoinedCall | undefined {
+  #joinTransaction(given: unknown, validating: Promise<unknown>): JoinedCall | undefined {
     // Prevent an unhandled rejection. The promise is awaited later, or never if this method throws.
-    making.catch(() => undefined);
+    validating.catch(() => undefined);
     const handle = given ?? this.ambientTransaction();
     return handle === undefined ? undefined : this.transactions.join(handle);
   }
 
-  async #commit(jobs: readonly NewJob[], gathered: boolean): Promise<readonly Accepted[]> {
+  async #commit(jobs: readonly NewJob[], canBatch: boolean): Promise<readonly Accepted[]> {
     try {
-      return await this.#outstanding.add(this.#insert(this.#noted(jobs), gathered));
+      return await this.#outstanding.add(this.#insert(this.#noteUnservedLanes(jobs), canBatch));
     } catch (error) {
       throw enqueueError(
         error,
@@ -246,14 +256,16 @@ export class Intake {
     }
   }
 
-  async #insert(jobs: readonly NewJob[], gathered: boolean): Promise<readonly Accepted[]> {
+  async #insert(jobs: readonly NewJob[], canBatch: boolean): Promise<readonly Accepted[]> {
     const [first] = jobs;
     const keys = keysOf(jobs);
-    if (gathered && first && keys.length === 0) return await this.#gathering.add([first]);
+    if (canBatch && first && keys.length === 0) return await this.#batcher.add([first]);
     const insert = (): Promise<readonly Inserted[]> => this.#inserts.insert(jobs);
-    const inserted = await (keys.length > 0 ? this.#inTurn(keys, jobs, insert) : this.#insertUnkeyed(jobs));
-    this.#committed(jobs, inserted);
-    return accepted(jobs, inserted);
+    const inserted = await (keys.length > 0
+      ? this.#withKeysLocked(keys, jobs, insert)
+      : this.#insertUnkeyed(jobs));
+    this.#afterCommit(jobs, inserted);
+    return requireAccepted(jobs, inserted);
   }
 
   async #insertUnkeyed(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
@@ -266,7 +278,11 @@ export class Intake {
     return this.#inserts.insert(jobs);
   }
 
-  async #inTurn<T>(keys: readonly string[], jobs: readonly NewJob[], work: () => Promise<T>): Promise<T> {
+  async #withKeysLocked<T>(
+    keys: readonly string[],
+    jobs: readonly NewJob[],
+    work: () => Promise<T>,
+  ): Promise<T> {
     this.#waiting.enter(jobs);
     try {
       return await this.#keyed.run(keys, work);
@@ -275,9 +291,9 @@ export class Intake {
     }
   }
 
-  #join(joined: JoinedCall, making: () => Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
+  #join(joined: JoinedCall, validating: () => Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
     return joined.inTurn(async () => {
-      const jobs = this.#noted(await making());
+      const jobs = this.#noteUnservedLanes(await validating());
       let inserted: readonly Inserted[];
       try {
         await joined.requireOpen();
@@ -287,7 +303,7 @@ export class Intake {
         throw enqueueError(error, []);
       }
       // If a job is rejected here, nothing was written, and the caller's transaction remains usable.
-      return accepted(jobs, inserted).map((one) => ({ ...one, within: joined.end }));
+      return requireAccepted(jobs, inserted).map((result) => ({ ...result, within: joined.end }));
     });
   }
 
@@ -297,22 +313,24 @@ export class Intake {
     // Register the listener before the insert. A caller that sends a raw COMMIT can finish before the insert returns.
     joined.afterCommit(() => committed());
     const inserted = await this.#store.insert(jobs, joined.transaction);
-    committed = () => this.#committed(jobs, inserted, performance.now() - startedAt);
+    committed = () => this.#afterCommit(jobs, inserted, performance.now() - startedAt);
     // `follow` detects a rollback to a savepoint, but costs a query. Call `follow` only if events or metrics would
     // otherwise report a job that does not exist. A needless wakeup is harmless, and costs only one empty poll.
     const [created] =
-      joined.follow && (this.#events.meter || isHeard(this.#events)) ? pending(jobs, inserted) : [];
+      joined.follow && (this.#events.meter || hasEnqueueListeners(this.#events))
+        ? unclaimedJobs(jobs, inserted)
+        : [];
     if (created) await joined.follow?.(created.id);
     return inserted;
   }
 
   /** Wakes the lanes and emits the events for jobs that were just committed. Never throws. */
-  #committed(jobs: readonly NewJob[], inserted: readonly Inserted[], sinceInsertMs = 0): void {
-    wakeLanes(this.#messages, pending(jobs, inserted), sinceInsertMs);
-    announce(this.#events, jobs, inserted);
+  #afterCommit(jobs: readonly NewJob[], inserted: readonly Inserted[], sinceInsertMs = 0): void {
+    wakeLanes(this.#messages, unclaimedJobs(jobs, inserted), sinceInsertMs);
+    emitEnqueued(this.#events, jobs, inserted);
   }
 
-  #noted(jobs: readonly NewJob[]): readonly NewJob[] {
+  #noteUnservedLanes(jobs: readonly NewJob[]): readonly NewJob[] {
     const lanes = this.#lanes;
     if (lanes) for (const { lane } of jobs) if (!lanes.served.has(lane)) lanes.note(lane);
     return jobs;
@@ -329,7 +347,7 @@ function keysOf(jobs: readonly NewJob[]): string[] {
 }
 
 /** Returns the jobs that were created and still need a claim. Jobs that were inserted as claimed are excluded. */
-function pending(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
+function unclaimedJobs(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
   return jobs.filter((_, index) => inserted[index]?.outcome === 'created' && !('claimed' in inserted[index]));
 }
 
@@ -337,21 +355,21 @@ function pending(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob
  * Emits the events and metrics for the jobs that a commit created or replaced. Call this
  * after the commit. Never throws.
  */
-export function announce(
+export function emitEnqueued(
   events: EngineEvents,
   jobs: readonly NewJob[],
   inserted: readonly Inserted[],
   nowMs = Date.now(),
 ): void {
-  const heard = isHeard(events);
-  if (!heard && !events.meter) return;
+  const hasListeners = hasEnqueueListeners(events);
+  if (!hasListeners && !events.meter) return;
   // A store may report `created` for a job although another job of the same insert was rejected, so that nothing was
   // saved. `allOrNothing` corrects such results.
   allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
     if (!job || answer.outcome !== 'created') return;
     events.meter?.enqueued(job);
-    if (!heard) return;
+    if (!hasListeners) return;
     if (answer.replaced !== undefined) {
       events.emit('withdrawn', { jobId: answer.replaced, running: false });
     }
@@ -359,7 +377,7 @@ export function announce(
   });
 }
 
-function isHeard(events: EngineEvents): boolean {
+function hasEnqueueListeners(events: EngineEvents): boolean {
   return events.heard('enqueued') || events.heard('withdrawn');
 }
 
@@ -379,14 +397,14 @@ const LATE_COMMIT_MS = 100;
  * `runAt` is compared with this process's clock, which may be wrong. If a job is due within this time, the wakeup
  * carries no due time, and the woken node queries the database instead.
  */
-const CLOCK_DOUBT_MS = 3_600_000;
+const MAX_CLOCK_SKEW_MS = 3_600_000;
 
 /** Sends the wakeups for a commit: one for each lane and priority that got a job, with the earliest due time. */
 export function wakeLanes(messages: ClusterMessages, jobs: readonly NewJob[], sinceInsertMs = 0): void {
   const streams = new Map<string, { readonly job: NewJob; dueInMs: number; behind: boolean }>();
   for (const job of jobs) {
     const distance = job.runAt ? job.runAt.getTime() - Date.now() : job.delayMs - sinceInsertMs;
-    const dueInMs = distance > (job.runAt ? CLOCK_DOUBT_MS : 0) ? distance : 0;
+    const dueInMs = distance > (job.runAt ? MAX_CLOCK_SKEW_MS : 0) ? distance : 0;
     const key = `${job.priority}${job.lane}`;
     const stream = streams.get(key) ?? { job, dueInMs, behind: false };
     stream.dueInMs = Math.min(stream.dueInMs, dueInMs);

@@ -13,7 +13,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import { faultKindOf } from '../../store/store-fault.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
-import { Backlog, type BacklogLimits, Gathering } from './gathering.js';
+import { Backlog, type BacklogLimits, InsertBatcher } from './gathering.js';
 import { enqueueError, type InsertRetry } from './insert-retry.js';
 
 const UNBOUNDED: BacklogLimits = { jobs: Infinity, bytes: Infinity };
@@ -27,7 +27,7 @@ export interface Buffered {
 interface Caller {
   readonly jobs: readonly NewJob[];
   readonly enter: () => void;
-  readonly turnAway: (error: unknown) => void;
+  readonly rejectCall: (error: unknown) => void;
 }
 
 /**
@@ -39,9 +39,9 @@ interface Caller {
  * immediately.
  */
 export class SaveBuffer {
-  readonly #gathering: Gathering;
+  readonly #batcher: InsertBatcher;
   readonly #taken: Backlog;
-  readonly #before: Backlog;
+  readonly #waiting: Backlog;
   readonly #callers: Caller[] = [];
   readonly #outstanding = new Outstanding();
   #stop = new AbortController();
@@ -55,11 +55,11 @@ export class SaveBuffer {
     private readonly report: UnsavedReport,
   ) {
     this.#taken = new Backlog(limits);
-    this.#before = new Backlog(limits);
-    this.#gathering = new Gathering(
+    this.#waiting = new Backlog(limits);
+    this.#batcher = new InsertBatcher(
       { insert: (jobs) => this.#insert(jobs) },
       (jobs, inserted) => {
-        report.worked();
+        report.noteSuccess();
         committed(jobs, inserted);
       },
       { waiting: new Backlog(UNBOUNDED), inFlight: 1 },
@@ -68,7 +68,7 @@ export class SaveBuffer {
 
   /** The number of jobs that are not saved yet, including the jobs of calls that wait for space in the buffer. */
   get jobs(): number {
-    return this.#taken.jobs + this.#before.jobs;
+    return this.#taken.jobs + this.#waiting.jobs;
   }
 
   /**
@@ -80,12 +80,12 @@ export class SaveBuffer {
   async add(jobs: readonly NewJob[]): Promise<Buffered> {
     if (jobs.length === 0) return { saved: Promise.resolve() };
     if (this.#isClosed) throw new EnqueueAbandonedError();
-    if (this.#callers.length === 0 && this.#taken.hasRoomFor(jobs)) return this.#take(jobs);
-    this.#before.enter(jobs);
-    const room = new Promise<Buffered>((resolve, reject) => {
-      this.#callers.push({ jobs, enter: () => resolve(this.#take(jobs)), turnAway: reject });
+    if (this.#callers.length === 0 && this.#taken.hasCapacityFor(jobs)) return this.#take(jobs);
+    this.#waiting.enter(jobs);
+    const admitted = new Promise<Buffered>((resolve, reject) => {
+      this.#callers.push({ jobs, enter: () => resolve(this.#take(jobs)), rejectCall: reject });
     });
-    return await this.#outstanding.add(room);
+    return await this.#outstanding.add(admitted);
   }
 
   /** Resolves when every job that was added so far is saved or rejected. Never rejects. */
@@ -96,13 +96,13 @@ export class SaveBuffer {
 
   /** Rejects and reports all jobs that are not saved yet. The buffer still accepts new jobs afterwards. */
   abandon(): void {
-    for (const { jobs, turnAway } of this.#callers.splice(0)) {
+    for (const { jobs, rejectCall } of this.#callers.splice(0)) {
       const error = new EnqueueAbandonedError();
-      this.#before.leave(jobs);
+      this.#waiting.leave(jobs);
       this.report.unsaved(jobs, error);
-      turnAway(error);
+      rejectCall(error);
     }
-    this.#gathering.abandon(() => new EnqueueAbandonedError());
+    this.#batcher.abandon(() => new EnqueueAbandonedError());
     this.#stop.abort();
     this.#stop = new AbortController();
   }
@@ -120,7 +120,7 @@ export class SaveBuffer {
 
   async #save(jobs: readonly NewJob[]): Promise<void> {
     try {
-      await this.#gathering.add(jobs);
+      await this.#batcher.add(jobs);
     } catch (cause) {
       const error = enqueueError(
         cause,
@@ -137,9 +137,9 @@ export class SaveBuffer {
   #admit(): void {
     for (;;) {
       const [next] = this.#callers;
-      if (!next || !this.#taken.hasRoomFor(next.jobs)) return;
+      if (!next || !this.#taken.hasCapacityFor(next.jobs)) return;
       this.#callers.shift();
-      this.#before.leave(next.jobs);
+      this.#waiting.leave(next.jobs);
       next.enter();
     }
   }
@@ -151,7 +151,7 @@ export class SaveBuffer {
     const { signal } = this.#stop;
     const failed = (error: unknown): void => {
       // Do not log a deadlock or a serialization failure. The insert is retried immediately.
-      if (faultKindOf(error) !== 'rolled_back') report.waiting(this.jobs, error);
+      if (faultKindOf(error) !== 'rolled_back') report.warnRetrying(this.jobs, error);
     };
     try {
       return await inserts.insert(jobs, { signal, failed });
@@ -169,9 +169,9 @@ function savedOf(answer: unknown): unknown {
 }
 
 /** The minimum time between two log lines about unsaved jobs. */
-const LINE_EVERY_MS = 1_000;
-const OUTAGE_LINE_EVERY_MS = 30_000;
-const MOST_NAMES = 5;
+const LOG_INTERVAL_MS = 1_000;
+const OUTAGE_LOG_INTERVAL_MS = 30_000;
+const MAX_NAMES = 5;
 
 /**
  * Reports buffered jobs that could not be saved, because the caller may never check `saved`. Each job gets an event,
@@ -181,10 +181,10 @@ const MOST_NAMES = 5;
 export class UnsavedReport {
   /** The number of unsaved jobs for each job name, since the last log line. */
   readonly #counts = new Map<string, number>();
-  #last: unknown;
-  #toldAtMs = Number.NEGATIVE_INFINITY;
+  #lastError: unknown;
+  #loggedAtMs = Number.NEGATIVE_INFINITY;
   readonly #nextLine = new Alarm(realTime, { background: true });
-  readonly #outageLines = new Throttle({ clock: realTime, gapMs: OUTAGE_LINE_EVERY_MS });
+  readonly #outageLines = new Throttle({ clock: realTime, gapMs: OUTAGE_LOG_INTERVAL_MS });
 
   constructor(
     private readonly logger: LineLogger,
@@ -193,7 +193,7 @@ export class UnsavedReport {
 
   /** Reports jobs that were not saved, or whose insert is in doubt. */
   unsaved(jobs: readonly NewJob[], error: unknown): void {
-    this.#last = error;
+    this.#lastError = error;
     for (const { name } of jobs) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
     if (this.events.heard('unsaved')) {
       const text = describeError(error).message;
@@ -201,29 +201,29 @@ export class UnsavedReport {
         this.events.emit('unsaved', { jobId: id, name, lane, error: text });
     }
     if (this.#nextLine.isSet) return;
-    const waitMs = this.#toldAtMs + LINE_EVERY_MS - realTime.monotonicMs();
+    const waitMs = this.#loggedAtMs + LOG_INTERVAL_MS - realTime.monotonicMs();
     // Always log from a timer, so that the other calls of the same failed insert appear in the same log line.
-    this.#nextLine.set(waitMs, () => this.tell());
+    this.#nextLine.set(waitMs, () => this.logNow());
   }
 
   /** Immediately logs the unsaved jobs that have not been logged yet. */
-  tell(): void {
+  logNow(): void {
     this.#nextLine.clear();
     if (this.#counts.size === 0) return;
     const names = [...this.#counts].sort(([, one], [, other]) => other - one);
     const count = names.reduce((sum, [, more]) => sum + more, 0);
-    const list = names.slice(0, MOST_NAMES).map(([name, more]) => `${name} (${more})`);
-    const rest = names.length > MOST_NAMES ? `, and ${counted(names.length - MOST_NAMES, 'other name')}` : '';
+    const list = names.slice(0, MAX_NAMES).map(([name, more]) => `${name} (${more})`);
+    const rest = names.length > MAX_NAMES ? `, and ${counted(names.length - MAX_NAMES, 'other name')}` : '';
     this.#counts.clear();
-    this.#toldAtMs = realTime.monotonicMs();
+    this.#loggedAtMs = realTime.monotonicMs();
     this.logger.error(
       `${counted(count, 'buffered job')} could not be saved: ${list.join(', ')}${rest}. ` +
-        `Ratchet will not try again. ${count > 1 ? 'Last error' : 'Error'}: ${redactedMessage(this.#last)}`,
+        `Ratchet will not try again. ${count > 1 ? 'Last error' : 'Error'}: ${redactedMessage(this.#lastError)}`,
     );
   }
 
   /** Warns that an insert failed and will be retried. The warning is throttled. */
-  waiting(jobs: number, error: unknown): void {
+  warnRetrying(jobs: number, error: unknown): void {
     if (!this.#outageLines.allows()) return;
     this.logger.warn(
       `${counted(jobs, 'buffered job')} cannot be saved at the moment. ` +
@@ -232,7 +232,7 @@ export class UnsavedReport {
   }
 
   /** Called after each committed insert. Logs the recovery if an outage was logged before. */
-  worked(): void {
+  noteSuccess(): void {
     if (this.#outageLines.forget()) this.logger.log('Buffered jobs are being saved again.');
   }
 }
