@@ -3,7 +3,7 @@
  * `explain` and `jobs`.
  */
 import { counted, showValue } from '../errors/wording.js';
-import { countsText, MOST_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
+import { countsText, MAX_LISTED_WAITS, remarkOn, shownState, stepOf } from '../admin/operator/step-words.js';
 import type { Timeline, TimelineEntry } from '../admin/operator/timeline.js';
 import { msBetween, roundedDuration } from '../store/findings/words.js';
 import type { StepWait } from '../store/job-control.js';
@@ -34,8 +34,8 @@ function detailOf(entry: TimelineEntry): string | undefined {
 }
 
 export function waitsText(waits: readonly StepWait[]): string {
-  const more = waits.length - MOST_LISTED_WAITS;
-  return [...waits.slice(0, MOST_LISTED_WAITS).map(waitText), ...(more > 0 ? [`${more} more`] : [])].join(
+  const more = waits.length - MAX_LISTED_WAITS;
+  return [...waits.slice(0, MAX_LISTED_WAITS).map(waitText), ...(more > 0 ? [`${more} more`] : [])].join(
     ' or ',
   );
 }

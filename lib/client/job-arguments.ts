@@ -30,7 +30,7 @@ import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import type { JobQuery, PageRequest, TimeRange } from '../store/job-control.js';
 import type { JobRecords } from '../store/job-records.js';
-import type { AboutJob } from './results/lane-waits.js';
+import type { KnownJob } from './results/lane-waits.js';
 
 const STATUSES = [...LIVE_STATUSES, ...TERMINAL_STATUSES] as const;
 const DEFAULT_LIMIT = 50;
@@ -292,7 +292,7 @@ function isHandle(target: object | null): boolean {
  *
  * @throws InvalidJobIdError, InvalidEnqueueOptionError
  */
-export function readHandleTarget(args: readonly unknown[]): { id: string; about: AboutJob | undefined } {
+export function readHandleTarget(args: readonly unknown[]): { id: string; about: KnownJob | undefined } {
   const [first, second] = args;
   if (args.length < 2) return { id: readJobId('handle', first), about: undefined };
   const { name, lane } = (first ?? {}) as Partial<JobDefinition>;

@@ -9,7 +9,7 @@ import type { Buffered } from './intake/save-buffer.js';
 import type { JobArrival } from '../store/transaction-end.js';
 import type { JobHandle, ResultOptions } from '../jobs/enqueue-options.js';
 import type { NewJob } from '../store/new-job.js';
-import type { AboutJob } from './results/lane-waits.js';
+import type { KnownJob } from './results/lane-waits.js';
 import type { AwaitedJob, Results } from './results/result-waiter.js';
 
 /**
@@ -26,7 +26,7 @@ class AwaitableHandle implements JobHandle<never> {
   constructor(
     results: Results,
     { id, created }: { readonly id: string; readonly created: boolean },
-    about: AboutJob | undefined,
+    about: KnownJob | undefined,
     within: JobArrival | undefined,
     saved?: Promise<void>,
   ) {
@@ -72,7 +72,7 @@ export function bufferedHandles(
 }
 
 /** Returns a handle for a job id. Pass `created: true` if the current call created the job. */
-export function handleTo(results: Results, id: string, about?: AboutJob, created = false): JobHandle<never> {
+export function handleTo(results: Results, id: string, about?: KnownJob, created = false): JobHandle<never> {
   return new AwaitableHandle(results, { id, created }, about, undefined);
 }
 

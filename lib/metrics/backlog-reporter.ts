@@ -10,7 +10,7 @@ import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
-import { SharedAnswers } from '../admin/statistics/shared-answers.js';
+import { QueryCache } from '../admin/statistics/shared-answers.js';
 import type { NodeRef } from '../store/membership.js';
 import type { LimitInfo, LimitStore } from '../store/limit-store.js';
 import type { LockStore } from '../store/lock-store.js';
@@ -48,7 +48,7 @@ export class BacklogReporter {
   readonly #looks = new Throttle({ clock: realTime, gapMs: LEAST_GAP_MS });
   readonly #once = new Throttle();
   #looking: Promise<void> | undefined;
-  readonly #shared = new SharedAnswers(realTime);
+  readonly #shared = new QueryCache(realTime);
   #figures: ClusterFigures = {};
   /**
    * The time at which this process's lease expires, on the monotonic clock. It is never later than the expiry in the

@@ -1,6 +1,6 @@
 /** The provider overrides that `manualRatchet` and `RatchetTestingModule` share, and the factory for their tester. */
 import type { FactoryProvider } from '@nestjs/common';
-import { loneNode } from '../client/reasons/port-reason-store.js';
+import { singleNode } from '../client/reasons/port-reason-store.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { made } from '../nest/ports.js';
 import { portReasons, RESULT_SERVICES } from '../nest/providers.js';
@@ -34,7 +34,7 @@ export function manualProviders(baseMs: () => number): FactoryProvider[] {
         new ResultWaiter({ ...rest, store: store.jobs, settings: options.engine, pacing: realTime }),
     ),
     madeOf(ReasonStore, ['store', 'buckets', 'nodeId', 'handlers'], (given) =>
-      portReasons(given, loneNode(given.nodeId, given.handlers)),
+      portReasons(given, singleNode(given.nodeId, given.handlers)),
     ),
   ];
 }

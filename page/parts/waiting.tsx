@@ -16,8 +16,8 @@ function Limit({ reason: { limit, key, cause, keptBy, until } }: { reason: Json<
       <a class="link" href={linkTo('limit', { name: limit, key })}>
         <Name text={key === undefined ? limit : `${limit} · ${key}`} />
       </a>{' '}
-      ({CAUSE_WORDS[cause]}
-      {keptBy && `, ${KEPT_WORDS}`}
+      ({CAUSE_LABELS[cause]}
+      {keptBy && `, ${KEPT_PERMIT_LABEL}`}
       {until && (
         <>
           , earliest start <Time at={until} />
@@ -31,13 +31,13 @@ function Limit({ reason: { limit, key, cause, keptBy, until } }: { reason: Json<
 function Waits({ waits }: Json<Pick<WaitingAtStep, 'waits'>>) {
   return (
     <>
-      {waits.slice(0, MOST_LISTED_WAITS).map((wait, index) => (
+      {waits.slice(0, MAX_LISTED_WAITS).map((wait, index) => (
         <>
           {index > 0 && ' or '}
           <Wait for={wait} />
         </>
       ))}
-      {waits.length > MOST_LISTED_WAITS && ` or ${waits.length - MOST_LISTED_WAITS} more`}
+      {waits.length > MAX_LISTED_WAITS && ` or ${waits.length - MAX_LISTED_WAITS} more`}
     </>
   );
 }

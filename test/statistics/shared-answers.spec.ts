@@ -1,12 +1,12 @@
 import { describe, expect, it } from '@jest/globals';
-import { SharedAnswers } from '../../lib/admin/statistics/shared-answers.js';
+import { QueryCache } from '../../lib/admin/statistics/shared-answers.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 describe('SharedAnswers', () => {
   /** How often the database is asked while ten viewers poll 120 times, every 5 s. */
   async function questions(costMs: (number: number) => number): Promise<number> {
     const clock = new FakeClock();
-    const shared = new SharedAnswers(clock);
+    const shared = new QueryCache(clock);
     let asked = 0;
     const ask = () => Promise.resolve(clock.advance(costMs((asked += 1))));
     for (let poll = 0; poll < 120; poll += 1) {
@@ -26,7 +26,7 @@ describe('SharedAnswers', () => {
   });
 
   it('keeps no failure', async () => {
-    const shared = new SharedAnswers(new FakeClock());
+    const shared = new QueryCache(new FakeClock());
     await expect(shared.get('backlog', () => Promise.reject(new Error('away')))).rejects.toThrow('away');
     expect(await shared.get('backlog', () => Promise.resolve(1))).toBe(1);
   });

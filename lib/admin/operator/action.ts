@@ -11,8 +11,8 @@ import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
 import { readActionFilter, readJobId } from '../../client/job-arguments.js';
 import { readFilterText, timeAt } from './filter-text.js';
-import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, limitActionOf } from './limit-action.js';
-import { type SignalAction, signalActionOf } from './signal-action.js';
+import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, parseLimitAction } from './limit-action.js';
+import { type SignalAction, parseSignalAction } from './signal-action.js';
 
 const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now'] as const;
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
@@ -75,30 +75,30 @@ export function readAction(given: unknown, asOf?: Date): Action {
     given,
     'action',
     (...fault) => new InvalidActionError(...fault),
-    (input) => actionOf(input, asOf),
+    (input) => parseAction(input, asOf),
   );
 }
 
-function actionOf(input: Input, usualAsOf: Date | undefined): Action {
+function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
   const given = input.object(['kind', 'id', 'filter', 'lane', 'asOf', 'signal', 'payload', ...LIMIT_FIELDS]);
   const kind = accept.oneOf([...JOB_KINDS, ...LANE_KINDS, ...ID_KINDS, ...LIMIT_KINDS, 'signal'])(
     input.at('kind'),
   );
-  if (kind === 'signal') return signalActionOf(input);
-  if (isAmong(LIMIT_KINDS, kind)) return limitActionOf(kind, input);
+  if (kind === 'signal') return parseSignalAction(input);
+  if (isOneOf(LIMIT_KINDS, kind)) return parseLimitAction(kind, input);
   const only = (key: string): Input => {
     input.object(['kind', key]);
     return input.at(key);
   };
-  if (isAmong(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
-  if (isAmong(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
+  if (isOneOf(LANE_KINDS, kind)) return { kind, lane: JOB_RULES.lane(only('lane')) };
+  if (isOneOf(ID_KINDS, kind)) return { kind, id: accept.text(SCHEDULE_LIMITS.idLength)(only('id')) };
   if (given['filter'] === undefined) return { kind, id: readJobId(kind, only('id').value) };
   input.object(['kind', 'filter', 'asOf']);
-  const asOf = given['asOf'] === undefined ? usualAsOf : timeAt(Date.now())(input.at('asOf'));
+  const asOf = given['asOf'] === undefined ? defaultAsOf : timeAt(Date.now())(input.at('asOf'));
   const filter = readFilterText(given['filter'], asOf?.getTime());
   // Validate the filter before the cutoff time is added. With that extra condition, an empty filter would be accepted.
   readActionFilter(kind, jobActionOf(kind), filter);
-  return asOf ? { kind, filter: withoutLater(kind, filter, asOf), asOf } : { kind, filter };
+  return asOf ? { kind, filter: excludeNewerJobs(kind, filter, asOf), asOf } : { kind, filter };
 }
 
 export function jobActionOf(kind: JobActionKind): JobAction {
@@ -109,13 +109,13 @@ export function jobActionOf(kind: JobActionKind): JobAction {
 /**
  * Narrows the filter to jobs that were enqueued before `asOf`. For a redrive, the time of the failure counts instead.
  */
-function withoutLater(kind: JobActionKind, filter: JobFilter, asOf: Date): JobFilter {
+function excludeNewerJobs(kind: JobActionKind, filter: JobFilter, asOf: Date): JobFilter {
   const key = kind === 'redrive' ? 'ended' : 'created';
   const until = filter[key]?.until;
   if (filter.id || (until && until <= asOf)) return filter;
   return { ...filter, [key]: { ...filter[key], until: asOf } };
 }
 
-function isAmong<T extends string>(kinds: readonly T[], kind: string): kind is T {
+function isOneOf<T extends string>(kinds: readonly T[], kind: string): kind is T {
   return kinds.includes(kind as T);
 }

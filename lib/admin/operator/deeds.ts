@@ -151,36 +151,40 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
 };
 
 /** Why a bulk action can leave a matching job unchanged. Each text follows a count, as in "Left out 2 jobs". */
-const LEFT_OUT: Partial<Record<JobActionKind, string>> = {
+const LEFT_OUT_REASONS: Partial<Record<JobActionKind, string>> = {
   redrive: 'whose business key is held by a live job',
   cancel: 'whose status changed in the meantime or whose steps are being undone',
 };
 
 const NOW = { delay: 0 } as const;
 /** The maximum number of values that a sentence lists for one filter condition. */
-const MOST_NAMED = 5;
+const MAX_LISTED_VALUES = 5;
 /**
  * If a cancel or abandon is estimated to affect fewer jobs than this, the preview counts exactly. A sample can miss
  * that many jobs, and "about 0 jobs" would be misleading before an irreversible action.
  */
-const FEW_JOBS = 10_000;
+const MIN_ESTIMATED_JOBS = 10_000;
 
-export async function previewOf(services: Services, action: Action, exact: boolean): Promise<ActionOutcome> {
+export async function previewAction(
+  services: Services,
+  action: Action,
+  exact: boolean,
+): Promise<ActionOutcome> {
   const would = `Would ${WORDING[action.kind].verb}`;
   if (!('filter' in action))
-    return { sentence: sentenceOf(would, action) + (await stepsNote(services, action)) };
+    return { sentence: buildSentence(would, action) + (await stepsNote(services, action)) };
   const { count, estimated } = exact
     ? { count: 0, estimated: false }
     : await services.statistics.count(action.filter, jobActionOf(action.kind));
-  if (estimated && count < FEW_JOBS && jobActionOf(action.kind) === 'cancel')
-    return previewOf(services, action, true);
+  if (estimated && count < MIN_ESTIMATED_JOBS && jobActionOf(action.kind) === 'cancel')
+    return previewAction(services, action, true);
   const found: BulkPreview = exact
-    ? await onMany(services, action, { preview: true })
+    ? await actOnFilter(services, action, { preview: true })
     : { matched: count, ...(await countWorkflows(services, action)) };
   const jobs = Math.max(0, found.matched - (found.leftOut ?? 0));
   return {
     sentence:
-      sentenceOf(estimated ? `${would} about` : would, action, jobs) + workflowNotes(action.kind, found),
+      buildSentence(estimated ? `${would} about` : would, action, jobs) + workflowNotes(action.kind, found),
     ...found,
     estimated,
     ...(action.asOf && { asOf: action.asOf.toISOString() }),
@@ -204,7 +208,7 @@ async function countWorkflows(
  *
  * @param signal - Stops a bulk action between two chunks of jobs.
  */
-export async function perform(
+export async function performAction(
   services: Services,
   action: Action,
   signal?: AbortSignal,
@@ -215,13 +219,13 @@ export async function perform(
       changed,
       aborted,
       leftOut = 0,
-    } = (await onMany(services, action, { signal })) as BulkOutcome;
-    const why = LEFT_OUT[action.kind] ?? 'whose status changed in the meantime';
+    } = (await actOnFilter(services, action, { signal })) as BulkOutcome;
+    const why = LEFT_OUT_REASONS[action.kind] ?? 'whose status changed in the meantime';
     const others = matched - changed - leftOut;
     const left =
       (others > 0 ? ` Left out ${counted(others, 'job')} ${why}.` : '') + leftOutNote('Left out', leftOut);
     return {
-      sentence: (aborted ? interrupted(action, changed) : done(action, changed)) + left,
+      sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + left,
       matched,
       changed,
       ...(leftOut > 0 && { leftOut }),
@@ -229,23 +233,23 @@ export async function perform(
   }
   // Build the note first. If its query failed after the action, a completed action would be reported as failed.
   const note = await stepsNote(services, action);
-  const answer = await onOne(services, action);
-  if (answer === true) return { sentence: done(action) + note, changed: 1 };
+  const result = await actOnTarget(services, action);
+  if (result === true) return { sentence: doneSentence(action) + note, changed: 1 };
   const { verb } = WORDING[action.kind];
-  return { sentence: `Nothing to ${verb}: ${targetOf(action)} ${answer}.`, changed: 0 };
+  return { sentence: `Nothing to ${verb}: ${describeTarget(action)} ${result}.`, changed: 0 };
 }
 
 /**
  * Returns the sentence that the action log shows while a bulk action runs. The sentence stays there if the process
  * dies.
  */
-export function begun({ kind, filter }: BulkAction): string {
-  return `Started to ${WORDING[kind].verb} jobs (${conditionsOf(filter)}). The action is still running, or was interrupted.`;
+export function startedSentence({ kind, filter }: BulkAction): string {
+  return `Started to ${WORDING[kind].verb} jobs (${describeFilter(filter)}). The action is still running, or was interrupted.`;
 }
 
 /** Returns the sentence for a bulk action that stopped before it had processed all jobs. */
-export function interrupted(action: Action, changed: number): string {
-  return `${done(action, changed)} The action was interrupted. Run it again to process the remaining jobs.`;
+export function interruptedSentence(action: Action, changed: number): string {
+  return `${doneSentence(action, changed)} The action was interrupted. Run it again to process the remaining jobs.`;
 }
 
 /**
@@ -304,12 +308,12 @@ async function stepsNote(
     }
     case 'signal': {
       const isAwaited = await steps?.isAwaited({ name: action.signal, key: action.key ?? '' });
-      const nobody =
+      const notAwaitedNote =
         ' No job is waiting for this signal now. If you expected a job to be waiting, ' +
         'run "explain ID" to see which signal name and key that job waits for.';
       return (
         (action.payload === undefined ? ' The signal has no payload.' : '') +
-        (isAwaited === false ? nobody : '')
+        (isAwaited === false ? notAwaitedNote : '')
       );
     }
     default:
@@ -317,7 +321,7 @@ async function stepsNote(
   }
 }
 
-function onMany(
+function actOnFilter(
   { scheduler }: Services,
   { kind, filter }: BulkAction,
   options: MaybePreviewOptions,
@@ -330,11 +334,11 @@ function onMany(
  *
  * @returns true, or the reason why nothing changed, as a phrase that follows the target's name ("is already paused").
  */
-async function onOne(
+async function actOnTarget(
   { scheduler, buckets, recurring, limits }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<true | string> {
-  if ('limit' in action) return onLimit(limits, action);
+  if ('limit' in action) return actOnLimit(limits, action);
   switch (action.kind) {
     case 'signal': {
       const { signal, payload, key, id } = action;
@@ -365,11 +369,11 @@ async function onOne(
       return outcome !== 'skipped' || 'has an earlier job that has not ended yet';
     }
     default:
-      return onJob(scheduler, action.kind, action.id);
+      return actOnJob(scheduler, action.kind, action.id);
   }
 }
 
-async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true | string> {
+async function actOnLimit(limits: RatchetLimits, action: LimitAction): Promise<true | string> {
   const { limit } = action;
   switch (action.kind) {
     case 'pause_limit':
@@ -399,32 +403,32 @@ async function onLimit(limits: RatchetLimits, action: LimitAction): Promise<true
   }
 }
 
-async function onJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {
-  const answer: unknown = await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
-  if (answer !== false) return true;
+async function actOnJob(scheduler: JobScheduler, kind: JobActionKind, id: string): Promise<true | string> {
+  const result: unknown = await (kind === 'run_now' ? scheduler.reschedule(id, NOW) : scheduler[kind](id));
+  if (result !== false) return true;
   const job = await scheduler.get(id);
   if (!job) throw new JobNotFoundError(id);
   if (kind === 'cancel' && job.undoing) return 'is being undone, and will end when the undo is complete';
   return `has the status ${job.status}`;
 }
 
-function done(action: Action, jobs?: number): string {
-  return sentenceOf(WORDING[action.kind].past, action, jobs);
+function doneSentence(action: Action, jobs?: number): string {
+  return buildSentence(WORDING[action.kind].past, action, jobs);
 }
 
-function sentenceOf(verb: string, action: Action, jobs?: number): string {
+function buildSentence(verb: string, action: Action, jobs?: number): string {
   const isOneKey = action.kind === 'resume_limit' && action.key !== undefined;
   const effect = isOneKey ? 'This ends only the hold of that key.' : WORDING[action.kind].effect;
-  return `${verb} ${targetOf(action, jobs)}${amountOf(action)}.${effect ? ` ${effect}` : ''}`;
+  return `${verb} ${describeTarget(action, jobs)}${describeAmount(action)}.${effect ? ` ${effect}` : ''}`;
 }
 
-function amountOf(action: Action): string {
+function describeAmount(action: Action): string {
   if (action.kind === 'hold_limit') return ` for ${durationText(action.durationMs)}`;
   return action.kind === 'set_limit' ? ` to ${numbersText(action.numbers)}` : '';
 }
 
-function targetOf(action: Action, jobs = 0): string {
-  if ('filter' in action) return `${counted(jobs, 'job')} (${conditionsOf(action.filter)})`;
+function describeTarget(action: Action, jobs = 0): string {
+  if ('filter' in action) return `${counted(jobs, 'job')} (${describeFilter(action.filter)})`;
   const { thing } = WORDING[action.kind];
   // The signal's payload is left out, because these sentences are logged.
   if (action.kind === 'signal') {
@@ -439,11 +443,11 @@ function targetOf(action: Action, jobs = 0): string {
   return `${thing} ${thing === 'job' ? name : showValue(name)}`;
 }
 
-function conditionsOf({ created, scheduled, ended, ...lists }: JobFilter): string {
+function describeFilter({ created, scheduled, ended, ...lists }: JobFilter): string {
   const named = Object.entries(lists).map(([key, value]) => {
     const values = [value].flat();
-    const shown = values.slice(0, MOST_NAMED).map((one) => showValue(one));
-    if (values.length > MOST_NAMED) shown.push(`${values.length - MOST_NAMED} more`);
+    const shown = values.slice(0, MAX_LISTED_VALUES).map((one) => showValue(one));
+    if (values.length > MAX_LISTED_VALUES) shown.push(`${values.length - MAX_LISTED_VALUES} more`);
     return `${key} ${shown.join(key === 'tag' ? ' and ' : ' or ')}`;
   });
   const times = Object.entries<TimeWindow | undefined>({ created, scheduled, ended }).flatMap(

@@ -62,7 +62,7 @@ export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
     scheduledUntil,
     endedFrom,
     endedUntil,
-    ...same
+    ...unchanged
   } = readInput(
     given,
     'filter',
@@ -72,7 +72,7 @@ export function readFilterText(given: unknown, nowMs = Date.now()): JobFilter {
   const filter = defined({
     limit: under,
     batchId: batch,
-    ...same,
+    ...unchanged,
     created: windowOf(createdFrom, createdUntil),
     scheduled: windowOf(scheduledFrom, scheduledUntil),
     ended: windowOf(endedFrom, endedUntil),

@@ -35,9 +35,9 @@ export type LimitActionText = { readonly kind: LimitActionKind } & Partial<
 
 const RATE = /^(\d+)\s*(?:\/|per\s)(.+)$/i;
 /** The hint for durations. `1M` is rejected, because a user who means a month would get a minute. */
-const MINUTE_WORDS = 'For minutes, write m or min, not M.';
+const MINUTE_HINT = 'For minutes, write m or min, not M.';
 
-export function limitActionOf(kind: LimitActionKind, input: Input): LimitAction {
+export function parseLimitAction(kind: LimitActionKind, input: Input): LimitAction {
   const limit = LIMIT_RULES.name(input.at('limit'));
   const form = { also: ['kind', 'limit'] };
   switch (kind) {
@@ -70,7 +70,7 @@ function readCount(input: Input): number {
 
 function readHold(input: Input): number {
   const ms = typeof input.value === 'string' ? durationMs(input.value) : input.value;
-  if (!ms) input.refuse(`a duration above 0 with a unit, such as 30s, 5m or 2h. ${MINUTE_WORDS}`);
+  if (!ms) input.refuse(`a duration above 0 with a unit, such as 30s, 5m or 2h. ${MINUTE_HINT}`);
   return LIMIT_RULES.hold(input.with(ms));
 }
 
@@ -81,7 +81,7 @@ function readRate(input: Input): NonNullable<LimitNumbers['rateLimit']> {
   const ms = durationMs(/^\s*[a-z]+$/i.test(period) ? `1${period}` : period);
   if (!ms || !Number(max))
     return input.refuse(
-      `a number of starts per duration, such as 100/1m or 25/s. Both parts must be above 0. ${MINUTE_WORDS}`,
+      `a number of starts per duration, such as 100/1m or 25/s. Both parts must be above 0. ${MINUTE_HINT}`,
     );
   return { max: readCount(input.with(max)), durationMs: LIMIT_RULES.duration(input.with(ms)) };
 }

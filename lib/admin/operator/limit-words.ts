@@ -13,7 +13,7 @@ const UNITS = [
 ] as const;
 
 /** Short labels that say why a limit holds a job back. Each label is shown after the name of the limit. */
-export const CAUSE_WORDS: Readonly<Record<WaitingForLimit['cause'], string>> = {
+export const CAUSE_LABELS: Readonly<Record<WaitingForLimit['cause'], string>> = {
   paused: 'paused',
   hold: 'on hold',
   blocked: 'blocked by an earlier job',
@@ -24,7 +24,7 @@ export const CAUSE_WORDS: Readonly<Record<WaitingForLimit['cause'], string>> = {
 };
 
 /** The text that follows the label from `CAUSE_WORDS` if the job's `waitingFor` has `keptBy`. */
-export const KEPT_WORDS = 'a handler is still running after its timeout or cancel';
+export const KEPT_PERMIT_LABEL = 'a handler is still running after its timeout or cancel';
 
 /** Formats a duration without rounding, in the form that a user would type, such as `90s`. */
 export function durationText(ms: number): string {

@@ -34,7 +34,13 @@ import type { LimitInfo, LimitKeyInfo } from '../../store/limit-store.js';
 import type { DeadLetterSummary } from '../../store/statistics-store.js';
 import { mapInSlices } from '../../support/timing/slices.js';
 import type { Action, ActionOutcome, Actor } from './action.js';
-import { begun, interrupted, perform, previewOf, type Services } from './deeds.js';
+import {
+  startedSentence,
+  interruptedSentence,
+  performAction,
+  previewAction,
+  type Services,
+} from './deeds.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
 
@@ -66,9 +72,9 @@ export interface LimitDetails {
   readonly keys: readonly LimitKeyInfo[];
 }
 
-const ACTOR_BYTES = 200;
-const MOST_EXECUTIONS = 100;
-const USUAL_STEPS = 200;
+const MAX_ACTOR_BYTES = 200;
+const MAX_EXECUTIONS = 100;
+const DEFAULT_MAX_STEPS = 200;
 
 export class Operator {
   readonly #logger = loggerOf('RatchetOperator');
@@ -85,7 +91,7 @@ export class Operator {
    * is set.
    */
   preview(action: Action, { exact = false } = {}): Promise<ActionOutcome> {
-    return previewOf(this.#parts, action, exact);
+    return previewAction(this.#parts, action, exact);
   }
 
   /**
@@ -96,22 +102,23 @@ export class Operator {
    */
   async act(action: Action, by: Actor, signal?: AbortSignal): Promise<ActionOutcome> {
     const id = uuidv7();
-    const told = (sentence: string): OperatorActedEvent => ({
-      actor: cleanText(by.actor, ACTOR_BYTES),
+    const toEvent = (sentence: string): OperatorActedEvent => ({
+      actor: cleanText(by.actor, MAX_ACTOR_BYTES),
       via: by.via,
       kind: action.kind,
       sentence: cleanText(sentence),
     });
     // A failure to record the start is ignored here. `#record` writes the entry again afterwards, and logs a warning if
     // that fails.
-    if ('filter' in action) await this.#parts.log?.record(id, told(begun(action))).catch(() => undefined);
+    if ('filter' in action)
+      await this.#parts.log?.record(id, toEvent(startedSentence(action))).catch(() => undefined);
     try {
-      const outcome = await perform(this.#parts, action, signal);
-      await this.#record(id, told(outcome.sentence));
+      const outcome = await performAction(this.#parts, action, signal);
+      await this.#record(id, toEvent(outcome.sentence));
       return outcome;
     } catch (error) {
       if (error instanceof BulkInterruptedError)
-        await this.#record(id, told(interrupted(action, error.changed)));
+        await this.#record(id, toEvent(interruptedSentence(action, error.changed)));
       throw error;
     }
   }
@@ -133,34 +140,34 @@ export class Operator {
     throw new InvalidOptionError([{ option: 'store or jobStore', problem }]);
   }
 
-  async job(id: string, mostSteps = USUAL_STEPS): Promise<JobDetails> {
+  async job(id: string, maxSteps = DEFAULT_MAX_STEPS): Promise<JobDetails> {
     const { scheduler } = this.#parts;
     const [job, explanation] = await Promise.all([scheduler.get(id), scheduler.explain(id)]);
     const [executions, logs, records] = job
       ? await Promise.all([
-          scheduler.executions(id, { last: MOST_EXECUTIONS }),
+          scheduler.executions(id, { last: MAX_EXECUTIONS }),
           scheduler.logs(id),
-          scheduler.steps(id, { results: mostSteps }),
+          scheduler.steps(id, { results: maxSteps }),
         ])
       : [[], [], []];
     // The explanation of an undo can quote two errors: the error that caused the undo, and the error that is being
     // retried.
     const retried = job?.undoing ? [job.error, ...records.map(({ error }) => error)] : [];
     const quoted = ['error' in explanation ? explanation.error : undefined, ...retried];
-    const sentence = await this.#requoted(explanation.sentence, quoted, job?.name);
+    const sentence = await this.#redactQuotedErrors(explanation.sentence, quoted, job?.name);
     return {
       ...this.#redaction.of({ job, explanation: { ...explanation, sentence } }, job?.name),
       executions: await this.#redaction.ofEach(executions, job?.name),
       logs: await this.#redaction.ofEach(logs, job?.name),
-      ...(job ? await this.#timeline(job, records, mostSteps) : { steps: [], earlierSteps: 0 }),
+      ...(job ? await this.#timeline(job, records, maxSteps) : { steps: [], earlierSteps: 0 }),
     };
   }
 
   /** @throws JobNotFoundError */
-  async steps(id: string, most = USUAL_STEPS): Promise<Timeline> {
+  async steps(id: string, maxSteps = DEFAULT_MAX_STEPS): Promise<Timeline> {
     const job = await this.#parts.scheduler.get(id);
     if (!job) throw new JobNotFoundError(id);
-    return this.#timeline(job, await this.#parts.scheduler.steps(id, { results: most }), most);
+    return this.#timeline(job, await this.#parts.scheduler.steps(id, { results: maxSteps }), maxSteps);
   }
 
   /** @throws BatchNotFoundError */
@@ -168,21 +175,21 @@ export class Operator {
     return await this.#parts.scheduler.batch(id).progress();
   }
 
-  #timeline(job: JobInfo, records: readonly StepInfo[], most: number): Promise<Timeline> {
+  #timeline(job: JobInfo, records: readonly StepInfo[], maxSteps: number): Promise<Timeline> {
     // The batch may not exist yet, because its step is recorded before the batch is created.
     const progressOf = (id: string) =>
       this.batch(id).catch((error: unknown) => {
         if (error instanceof BatchNotFoundError) return undefined;
         throw error;
       });
-    return timelineOf({ job, records, redaction: this.#redaction, progressOf }, most);
+    return timelineOf({ job, records, redaction: this.#redaction, progressOf }, maxSteps);
   }
 
   /**
    * Replaces each error that a sentence quotes with its redacted form, so that the sentence cannot reveal what the hook
    * hides.
    */
-  async #requoted(
+  async #redactQuotedErrors(
     given: string,
     errors: readonly (string | undefined)[],
     name: string | undefined,
@@ -216,14 +223,14 @@ export class Operator {
 
   async findings(): Promise<readonly Finding[]> {
     const findings = await this.#parts.scheduler.diagnose();
-    return Promise.all(findings.map((finding) => this.#finding(finding)));
+    return Promise.all(findings.map((finding) => this.#redactFinding(finding)));
   }
 
-  async #finding(finding: Finding): Promise<Finding> {
+  async #redactFinding(finding: Finding): Promise<Finding> {
     const { fault, schedule: id } = finding.data;
     if (typeof fault !== 'string') return this.#redaction.of(finding);
     const name = typeof id === 'string' ? (await this.#parts.recurring.get(id))?.job.name : undefined;
-    const sentence = await this.#requoted(finding.sentence, [fault], name);
+    const sentence = await this.#redactQuotedErrors(finding.sentence, [fault], name);
     return this.#redaction.of({ ...finding, sentence }, name);
   }
 
@@ -265,7 +272,7 @@ export class Operator {
    * action.
    */
   async #record(id: string, act: OperatorActedEvent): Promise<void> {
-    this.#logger.log(`${showValue(act.actor, ACTOR_BYTES)} (${act.via}): ${act.sentence}`);
+    this.#logger.log(`${showValue(act.actor, MAX_ACTOR_BYTES)} (${act.via}): ${act.sentence}`);
     this.#parts.statistics.refresh();
     this.#parts.events.emit('operator_acted', act);
     await this.#parts.log?.record(id, act).catch((error: unknown) => {

@@ -37,7 +37,7 @@ const QUOTED_FAILURE = /JOB_FAILED: (.{1,250}?): job [\da-f-]{36} /g;
 const MAX_QUOTED_JOBS = 10;
 
 export class Redaction {
-  readonly #once = new Throttle();
+  readonly #warnOnce = new Throttle();
 
   constructor(private readonly hook: Redact) {}
 
@@ -51,11 +51,11 @@ export class Redaction {
     if (!isPlainObject(record) || isDate(record)) return record;
     // For a schedule, the hook needs the job name (`job.name`), not the schedule's own `name`.
     const named = isPlainObject(record['job']) ? record['job'] : record;
-    const about = typeof named['name'] === 'string' ? named['name'] : name;
+    const jobName = typeof named['name'] === 'string' ? named['name'] : name;
     return Object.fromEntries(
       Object.entries(record).map(([key, value]) => {
         const field = FIELD_OF_KEY.get(key);
-        return [key, field ? this.#field(value, field, about) : this.of(value, about)];
+        return [key, field ? this.#redactField(value, field, jobName) : this.of(value, jobName)];
       }),
     ) as T;
   }
@@ -69,23 +69,23 @@ export class Redaction {
    * Redacts one field. Data that Ratchet copied from another job passes the hook twice: first with the name of that
    * job, and then with `name`.
    */
-  #field(value: unknown, field: RedactContext['field'], name: string | undefined): unknown {
+  #redactField(value: unknown, field: RedactContext['field'], name: string | undefined): unknown {
     const failedJob = name?.endsWith(FAILURE_SUFFIX) ? name.slice(0, -FAILURE_SUFFIX.length) : undefined;
-    if (failedJob !== undefined && field === 'payload') return this.#failurePayload(value, failedJob);
+    if (failedJob !== undefined && field === 'payload') return this.#redactFailurePayload(value, failedJob);
     const sources = new Set(field === 'error' || field === 'log' ? jobsQuotedIn(value) : []);
     if (failedJob !== undefined && field !== 'result' && field !== 'progress') sources.add(failedJob);
     const names = [...new Set([...sources, name])];
-    return names.reduce((rest, one) => this.#shown(rest, { field, name: one }), value);
+    return names.reduce((rest, one) => this.#redactValue(rest, { field, name: one }), value);
   }
 
   /**
    * Redacts the payload of a failure handler's job (`<name>#failed`), which contains the payload, error and metadata of
    * the failed job.
    */
-  #failurePayload(stored: unknown, failedJob: string): unknown {
+  #redactFailurePayload(stored: unknown, failedJob: string): unknown {
     const context = { field: 'payload', name: failedJob + FAILURE_SUFFIX } as const;
-    if (!isPlainObject(stored) || !isPlainObject(stored['job'])) return this.#shown(stored, context);
-    const shown = this.#shown(this.of(stored, failedJob), context);
+    if (!isPlainObject(stored) || !isPlainObject(stored['job'])) return this.#redactValue(stored, context);
+    const shown = this.#redactValue(this.of(stored, failedJob), context);
     if (!isPlainObject(shown) || !isPlainObject(shown['job'])) return shown;
     // The default hook mistakes a name such as `password:reset` for a secret, so values that were changed exactly as
     // the default would change them are restored. Any other change by the app's hook is kept.
@@ -97,9 +97,9 @@ export class Redaction {
     return shown;
   }
 
-  #shown(value: unknown, context: RedactContext): unknown {
+  #redactValue(value: unknown, context: RedactContext): unknown {
     if (value === undefined || value === null) return value;
-    const shown = this.#ask(value, context);
+    const shown = this.#callHook(value, context);
     if (typeof value !== 'string' || DATA_FIELDS.includes(context.field)) return shown;
     // If the hook changed the string exactly as the default would, a more precise redaction is used instead. It keeps
     // the names that the default mistakes for secrets.
@@ -109,12 +109,12 @@ export class Redaction {
     return context.field === 'sentence' ? withoutUrlCredentials(value) : redactErrorText(value);
   }
 
-  #ask(value: unknown, context: RedactContext): unknown {
+  #callHook(value: unknown, context: RedactContext): unknown {
     try {
       const shown = this.hook(value, context);
       if (isPlainObject(shown) && typeof shown['then'] === 'function') {
         Promise.resolve(shown).catch(() => undefined);
-        return this.#failed(context, 'returned a promise');
+        return this.#reportHookFailure(context, 'returned a promise');
       }
       if (shown === undefined || shown === null) return REDACTED;
       if (DATA_FIELDS.includes(context.field)) return JSON.parse(JSON.stringify(shown));
@@ -123,12 +123,12 @@ export class Redaction {
       return typeof shown === 'string' ? shown : redactSecrets(value);
     } catch (error) {
       // Only the error's name is logged, because its message may quote the secret value.
-      return this.#failed(context, `threw an error (${describeError(error).name})`);
+      return this.#reportHookFailure(context, `threw an error (${describeError(error).name})`);
     }
   }
 
-  #failed({ field }: RedactContext, how: string): string {
-    if (this.#once.allows()) {
+  #reportHookFailure({ field }: RedactContext, how: string): string {
+    if (this.#warnOnce.allows()) {
       loggerOf('RatchetOperator').warn(
         `The redact hook ${how} for the field "${field}", so the whole field is hidden. ` +
           'The hook must return a JSON value synchronously for any input. This warning is logged only once.',

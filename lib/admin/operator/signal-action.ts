@@ -11,7 +11,7 @@ export interface SignalAction {
   readonly payload?: unknown;
 }
 
-export function signalActionOf(input: Input): SignalAction {
+export function parseSignalAction(input: Input): SignalAction {
   const rules = { signal: readStepName, key: SIGNAL_RULES.key, id: SIGNAL_RULES.key, payload: readPayload };
   return { kind: 'signal', ...input.fields(rules, { also: ['kind'], required: ['signal'] }) };
 }

@@ -10,7 +10,7 @@ export function stepOf(name: string): string {
 }
 
 /** The maximum number of waits that a list shows for one job. */
-export const MOST_LISTED_WAITS = 3;
+export const MAX_LISTED_WAITS = 3;
 
 /**
  * Returns the job's due time, or `undefined` if the job waits without a timer. Such a job is stored as due in the year 9999.

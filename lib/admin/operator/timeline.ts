@@ -56,22 +56,22 @@ interface Sources {
   readonly progressOf: (batchId: string) => Promise<BatchProgress | undefined>;
 }
 
-const VALUE_LENGTH = 4_000;
+const MAX_VALUE_LENGTH = 4_000;
 /**
  * The maximum number of open batches that are counted for one timeline. Counting an open batch reads all of its live
  * jobs.
  */
-const MOST_COUNTED_BATCHES = 5;
+const MAX_COUNTED_BATCHES = 5;
 
-export async function timelineOf(sources: Sources, most: number): Promise<Timeline> {
+export async function timelineOf(sources: Sources, maxEntries: number): Promise<Timeline> {
   const shown = sources.records.filter(
     ({ name }) => !name.startsWith('@') || name === NOTES.undo || stepOf(name) !== name,
   );
   const steps: TimelineEntry[] = [];
   let counted = 0;
-  for (const entry of await mapInSlices(shown.slice(-most), (record) => entryOf(record, sources))) {
+  for (const entry of await mapInSlices(shown.slice(-maxEntries), (record) => entryOf(record, sources))) {
     const { batch } = entry;
-    if (batch && !batch.counts && (counted += 1) <= MOST_COUNTED_BATCHES)
+    if (batch && !batch.counts && (counted += 1) <= MAX_COUNTED_BATCHES)
       steps.push({ ...entry, batch: { ...batch, counts: await sources.progressOf(batch.id) } });
     else steps.push(entry);
   }
@@ -83,10 +83,10 @@ export async function timelineOf(sources: Sources, most: number): Promise<Timeli
  * last `ctx.commit` has a compensation.
  */
 export function owesUndo(records: readonly StepInfo[]): boolean {
-  const line = records.findLastIndex(({ kind }) => kind === 'commit');
+  const lastCommitIndex = records.findLastIndex(({ kind }) => kind === 'commit');
   return records.some(
     ({ kind, state, compensates }, at) =>
-      (kind === 'batch' && state === 'open') || (at > line && compensates && state !== 'failed'),
+      (kind === 'batch' && state === 'open') || (at > lastCommitIndex && compensates && state !== 'failed'),
   );
 }
 
@@ -117,9 +117,9 @@ function entryOf(record: StepInfo, sources: Sources): TimelineEntry {
   // Until a step has succeeded, its `value` holds only internal data, which is not shown.
   if (entry.state !== 'succeeded') return entry;
   if (kind === 'changed') return { ...entry, value };
-  if (kind !== 'wait') return { ...entry, value: cut(redaction.of({ result: value }, job.name).result) };
+  if (kind !== 'wait') return { ...entry, value: truncate(redaction.of({ result: value }, job.name).result) };
   const { key, value: payload } = value as { key: string; value: unknown };
-  return { ...entry, endedBy: key, value: cut(redaction.of({ payload }, job.name).payload) };
+  return { ...entry, endedBy: key, value: truncate(redaction.of({ payload }, job.name).payload) };
 }
 
 function stateOf({ name, kind, state, error, compensates }: StepInfo, job: JobInfo): TimelineEntry['state'] {
@@ -163,8 +163,8 @@ function branchesOf({ name: step, value, beganAt }: StepInfo): StepWait[] {
 /**
  * Shortens a long value. Call this after `redact`, because the hook would not recognize a secret that was cut in half.
  */
-function cut(value: unknown): unknown {
+function truncate(value: unknown): unknown {
   if (value === undefined || value === null) return undefined;
   const text = JSON.stringify(value);
-  return text.length > VALUE_LENGTH ? `${text.slice(0, VALUE_LENGTH)}…` : value;
+  return text.length > MAX_VALUE_LENGTH ? `${text.slice(0, MAX_VALUE_LENGTH)}…` : value;
 }

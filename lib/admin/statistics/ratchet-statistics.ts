@@ -27,7 +27,7 @@ import {
   TALLY_STEPS_MS,
 } from '../../store/statistics-store.js';
 import type { Clock } from '../../support/timing/clock.js';
-import { SharedAnswers } from './shared-answers.js';
+import { QueryCache } from './shared-answers.js';
 
 /** The counts of live jobs for one lane and priority. */
 export interface BacklogInfo extends Omit<BacklogView, 'priority'> {
@@ -72,7 +72,7 @@ export interface SearchPage {
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-const MOST_POINTS = 120;
+const MAX_POINTS = 120;
 const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
 
 /**
@@ -88,11 +88,11 @@ const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
  */
 export class RatchetStatistics {
   readonly #store: StatisticsStore;
-  readonly #shared: SharedAnswers;
+  readonly #cache: QueryCache;
 
   constructor(store: StatisticsStore, clock: Clock) {
     this.#store = store;
-    this.#shared = new SharedAnswers(clock);
+    this.#cache = new QueryCache(clock);
   }
 
   /**
@@ -100,7 +100,7 @@ export class RatchetStatistics {
    * priority first.
    */
   async backlog(): Promise<readonly BacklogInfo[]> {
-    const backlog = await this.#shared.get('backlog', () => this.#store.backlog());
+    const backlog = await this.#cache.get('backlog', () => this.#store.backlog());
     return backlog.map((each) => ({ ...each, priority: priorityOf(each.priority) }));
   }
 
@@ -118,8 +118,8 @@ export class RatchetStatistics {
       }),
     );
     const tallyStepMs = Math.min(...TALLY_STEPS_MS.filter((step) => step * TALLY_SLOTS >= windowMs));
-    const stepMs = tallyStepMs * Math.ceil(windowMs / tallyStepMs / MOST_POINTS);
-    const points = await this.#shared.get(`series ${windowMs} ${lane ?? ''}`, () =>
+    const stepMs = tallyStepMs * Math.ceil(windowMs / tallyStepMs / MAX_POINTS);
+    const points = await this.#cache.get(`series ${windowMs} ${lane ?? ''}`, () =>
       this.#store.series({ tallyStepMs, stepMs, points: Math.ceil(windowMs / stepMs), lane }),
     );
     return { stepMs, points: withBacklogBetweenSamples(points, stepMs) };
@@ -127,7 +127,7 @@ export class RatchetStatistics {
 
   /** Returns a summary of the failed jobs, grouped by job name and error. */
   async deadLetter(): Promise<DeadLetterSummary> {
-    return await this.#shared.get('dead letter', () => this.#store.deadLetter());
+    return await this.#cache.get('dead letter', () => this.#store.deadLetter());
   }
 
   /**
@@ -158,7 +158,7 @@ export class RatchetStatistics {
 
   /** Clears the cached results, so that the next calls show a change that you have just made. */
   refresh(): void {
-    this.#shared.clear();
+    this.#cache.clear();
   }
 }
 

@@ -10,19 +10,19 @@ import type { Clock } from '../../support/timing/clock.js';
  * time.
  */
 const COST_FACTOR = 500;
-const LONGEST_MS = 30_000;
+const MAX_CACHE_MS = 30_000;
 /** The first run of a query counts as taking at most this long, because it also includes connecting and cold caches. */
 const FIRST_COST_MS = 2;
-const MOST_QUESTIONS = 100;
+const MAX_ENTRIES = 100;
 
-interface Shared {
-  readonly answer: Promise<unknown>;
+interface CacheEntry {
+  readonly result: Promise<unknown>;
   untilMs: number;
   costMs: number;
 }
 
-export class SharedAnswers {
-  readonly #shared = new Map<string, Shared>();
+export class QueryCache {
+  readonly #entries = new Map<string, CacheEntry>();
 
   constructor(private readonly clock: Pick<Clock, 'monotonicMs'>) {}
 
@@ -30,29 +30,33 @@ export class SharedAnswers {
    * Returns the cached result for a key, or runs the query. A failure is not cached, and reaches only the callers that
    * are already waiting.
    */
-  get<T>(question: string, ask: () => Promise<T>): Promise<T> {
-    const askedMs = this.clock.monotonicMs();
-    const last = this.#shared.get(question);
-    if (last && askedMs < last.untilMs) return last.answer as Promise<T>;
-    if (!last && this.#shared.size >= MOST_QUESTIONS) this.clear();
-    const answer = ask();
-    const shared = { answer, untilMs: askedMs + LONGEST_MS, costMs: last?.costMs ?? FIRST_COST_MS };
-    this.#shared.set(question, shared);
-    answer.then(
+  get<T>(key: string, query: () => Promise<T>): Promise<T> {
+    const startedMs = this.clock.monotonicMs();
+    const last = this.#entries.get(key);
+    if (last && startedMs < last.untilMs) return last.result as Promise<T>;
+    if (!last && this.#entries.size >= MAX_ENTRIES) this.clear();
+    const result = query();
+    const entry = {
+      answer: result,
+      untilMs: startedMs + MAX_CACHE_MS,
+      costMs: last?.costMs ?? FIRST_COST_MS,
+    };
+    this.#entries.set(key, entry);
+    result.then(
       () => {
         const nowMs = this.clock.monotonicMs();
         // Use the shorter of the last two durations, so that one slow query does not keep old data on a page for a long
         // time.
-        const costMs = Math.min(shared.costMs, nowMs - askedMs);
-        shared.untilMs = nowMs + Math.min(costMs * COST_FACTOR, LONGEST_MS);
-        shared.costMs = nowMs - askedMs;
+        const costMs = Math.min(entry.costMs, nowMs - startedMs);
+        entry.untilMs = nowMs + Math.min(costMs * COST_FACTOR, MAX_CACHE_MS);
+        entry.costMs = nowMs - startedMs;
       },
-      () => (shared.untilMs = -Infinity),
+      () => (entry.untilMs = -Infinity),
     );
-    return answer;
+    return result;
   }
 
   clear(): void {
-    this.#shared.clear();
+    this.#entries.clear();
   }
 }

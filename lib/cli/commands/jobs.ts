@@ -6,7 +6,7 @@ import type { INestApplicationContext } from '@nestjs/common';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
-import { CAUSE_WORDS, KEPT_WORDS } from '../../admin/operator/limit-words.js';
+import { CAUSE_LABELS, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { readPage } from '../../client/job-arguments.js';
@@ -190,7 +190,7 @@ function waitsFor({ waitingFor }: JobInfo): string | undefined {
   if (!waitingFor) return undefined;
   if (waitingFor.reason === 'step') return waitsText(waitingFor.waits);
   const { limit, key, cause, keptBy } = waitingFor;
-  const why = `${CAUSE_WORDS[cause]}${keptBy ? `, ${KEPT_WORDS}` : ''}`;
+  const why = `${CAUSE_LABELS[cause]}${keptBy ? `, ${KEPT_PERMIT_LABEL}` : ''}`;
   return `limit ${showValue(limit)}${key === undefined ? '' : `, key ${showValue(key)}`}: ${why}`;
 }
 

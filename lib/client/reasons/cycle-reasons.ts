@@ -10,7 +10,7 @@ import type { Because, Finding } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
 import { command } from '../../store/findings/mends.js';
 
-const MAX_LINKS_TOLD = 6;
+const MAX_DESCRIBED_LINKS = 6;
 
 export function withCycle(because: Because, { job, cycle }: JobFacts): Because {
   if (!cycle || (because.reason !== 'batch' && because.reason !== 'limit')) return because;
@@ -40,7 +40,7 @@ export function* cycleFindings({ cycles = [] }: JobsFacts): Iterable<Finding> {
 
 function describe(cycle: WaitCycle): string {
   const clauses = cycle
-    .slice(0, MAX_LINKS_TOLD)
+    .slice(0, MAX_DESCRIBED_LINKS)
     .map(({ waitsFor, limit, key }) =>
       limit === undefined
         ? `waits for its child ${waitsFor}`
@@ -63,9 +63,9 @@ function linkToBreak(cycle: WaitCycle): WaitLink | undefined {
 function howToBreak(cycle: WaitCycle): string {
   const { jobId: child = 'ID', waitsFor: first = 'ID', holdsWhenPaused } = linkToBreak(cycle) ?? {};
   const cancel = `${command('cancel', first)}, which also cancels the children of that job and undoes its steps`;
-  const now = holdsWhenPaused
+  const fix = holdsWhenPaused
     ? `To break the cycle, run ${cancel}.`
     : `To break the cycle, run ${command('pause', first)}, which lets the later jobs in its queue go first. ` +
       `When job ${child} has ended, run ${command('resume', first)}. If the order must be kept, run ${cancel}.`;
-  return `${now} To prevent such cycles, give the children a separate limit, or set \`ordered: false\`.`;
+  return `${fix} To prevent such cycles, give the children a separate limit, or set \`ordered: false\`.`;
 }

@@ -19,7 +19,7 @@ const SEVERITIES = ['critical', 'warning', 'info'];
  * The maximum number of findings with the same code and severity, so that one problem on 100 nodes does not hide other
  * findings.
  */
-const MOST_OF_A_CODE = 10;
+const MAX_FINDINGS_PER_CODE = 10;
 
 const NOT_EXAMINABLE: Finding = {
   code: 'check_failed',
@@ -61,7 +61,7 @@ export async function diagnose({ examination }: ReasonStore): Promise<readonly F
     await check('nodes', () => examination.nodes().then(nodeFindings));
     await check('jobs', () => examination.jobs().then(jobFindings));
   }
-  return worstFirst(findings);
+  return sortBySeverity(findings);
 }
 
 function failureOf(check: keyof Examination, error: unknown): Finding {
@@ -100,15 +100,18 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
  * Sorts the findings by severity and code. If a code has too many findings, the last one shown says how many were left
  * out.
  */
-function worstFirst(findings: readonly Finding[]): Finding[] {
+function sortBySeverity(findings: readonly Finding[]): Finding[] {
   return SEVERITIES.flatMap((severity) =>
     FINDING_CODES.flatMap((code) => {
-      const alike = findings.filter((one) => one.severity === severity && one.code === code);
-      const more = alike.length - MOST_OF_A_CODE;
-      const last = alike[MOST_OF_A_CODE - 1];
+      const alike = findings.filter((finding) => finding.severity === severity && finding.code === code);
+      const more = alike.length - MAX_FINDINGS_PER_CODE;
+      const last = alike[MAX_FINDINGS_PER_CODE - 1];
       if (!last || more === 0) return alike;
       const sentence = `${last.sentence} ${counted(more, 'similar finding is', 'similar findings are')} not shown.`;
-      return [...alike.slice(0, MOST_OF_A_CODE - 1), { ...last, sentence, data: { ...last.data, more } }];
+      return [
+        ...alike.slice(0, MAX_FINDINGS_PER_CODE - 1),
+        { ...last, sentence, data: { ...last.data, more } },
+      ];
     }),
   );
 }

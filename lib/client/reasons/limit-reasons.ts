@@ -16,14 +16,18 @@ type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
 /** Returns `undefined` if the job's limits would let it start. The later rules for due jobs then apply. */
 export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | undefined {
   if (waitingFor?.reason !== 'limit') return undefined;
-  const words = wordsFor(waitingFor, now);
+  const words = describeCause(waitingFor, now);
   return (
-    words && { ...waitingFor, ...words, ...(waitingFor.keptBy && keptWords(waitingFor, words.sentence, now)) }
+    words && {
+      ...waitingFor,
+      ...words,
+      ...(waitingFor.keptBy && describeKeptPermits(waitingFor, words.sentence, now)),
+    }
   );
 }
 
 /** Extends the sentence for permits that are kept by handlers that still run after a timeout or cancel. */
-function keptWords(
+function describeKeptPermits(
   { keptBy = [], cause, until }: WaitingForLimit,
   sentence: string,
   now: Date,
@@ -44,7 +48,10 @@ function keptWords(
   };
 }
 
-function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'sentence' | 'mend'> | undefined {
+function describeCause(
+  waitingFor: WaitingForLimit,
+  now: Date,
+): Pick<Because, 'sentence' | 'mend'> | undefined {
   const { limit, cause, behind, until } = waitingFor;
   const [first = 'ID'] = behind;
   const where = limitNamed(waitingFor);
@@ -57,7 +64,7 @@ function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'senten
     case 'paused':
       return {
         sentence: `The job is waiting for limit ${quoted(limit)}, which is paused.`,
-        mend: resume(limit),
+        mend: resumeAdvice(limit),
       };
     case 'hold':
       return {
@@ -71,7 +78,7 @@ function wordsFor(waitingFor: WaitingForLimit, now: Date): Pick<Because, 'senten
     case 'blocked':
       return {
         sentence: `The job is waiting, because the queue for ${where} is blocked by job ${first}, which has failed or is paused.`,
-        mend: `If the blocking job is paused, run ${command('resume', first)}. If it has failed, ${unblock(waitingFor, first)}`,
+        mend: `If the blocking job is paused, run ${command('resume', first)}. If it has failed, ${unblockAdvice(waitingFor, first)}`,
       };
     case 'rate':
       return {
@@ -101,7 +108,7 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
       code: 'limit_paused',
       severity: 'info',
       sentence: `Limit ${quoted(limit)} has been paused for ${roundedDuration(msBetween(pausedAt, now))}, and ${approximate ? 'about ' : ''}${counted(count, 'job is', 'jobs are')} waiting for it.`,
-      mend: resume(limit),
+      mend: resumeAdvice(limit),
       data: { limit, pausedAt, count },
     };
   }
@@ -110,7 +117,7 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
       code: 'line_blocked',
       severity: 'warning',
       sentence: `The queue for ${limitNamed(line)} is blocked by job ${line.jobId}, which failed ${roundedDuration(msBetween(line.failedAt, now))} ago. Later jobs in this queue cannot start.`,
-      mend: `To unblock the queue, ${unblock(line, line.jobId)}`,
+      mend: `To unblock the queue, ${unblockAdvice(line, line.jobId)}`,
       data: { ...line },
     };
   }
@@ -121,9 +128,10 @@ export const limitNamed = ({ limit, key }: LimitAndKey): string =>
 
 const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`--key=${key}`]);
 
-const resume = (limit: string): string => `To resume the limit, run ${commandOn('resume-limit', limit)}.`;
+const resumeAdvice = (limit: string): string =>
+  `To resume the limit, run ${commandOn('resume-limit', limit)}.`;
 
 /** Returns the advice for a blocked queue. The text starts in the middle of a sentence. */
-const unblock = (line: LimitAndKey, failedId: string): string =>
+const unblockAdvice = (line: LimitAndKey, failedId: string): string =>
   `fix the cause and run ${command('redrive', failedId)}. ` +
   `To let the later jobs continue without the failed job, run ${commandOn('unblock-limit', line.limit, ...keyFlag(line))}.`;

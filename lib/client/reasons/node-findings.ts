@@ -29,7 +29,14 @@ import {
 /** Checks one aspect of a node. `who` names the node at the start of a sentence, such as `Node "a"`. */
 type Check = (who: string, vitals: NodeVitals, node: NodeFacts) => Iterable<Finding>;
 
-const CHECKS: readonly Check[] = [heldSlots, progress, transactions, pool, wakeups, host];
+const CHECKS: readonly Check[] = [
+  checkHeldSlots,
+  checkProgress,
+  checkTransactions,
+  checkPool,
+  checkWakeups,
+  checkHost,
+];
 
 export function* nodeFindings({
   now,
@@ -119,36 +126,36 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
   if (vitals) for (const check of CHECKS) yield* check(who, vitals, node);
 }
 
-function* heldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts): Iterable<Finding> {
+function* checkHeldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts): Iterable<Finding> {
   const holdAll = sum(hung.map(({ count }) => count)) >= slotsOf(node);
-  for (const one of hung) {
-    const slots = slotsOf(node, one.lane);
+  for (const laneStats of hung) {
+    const slots = slotsOf(node, laneStats.lane);
     yield {
       code: 'hung_jobs',
-      severity: holdAll || one.count >= slots ? 'critical' : 'warning',
+      severity: holdAll || laneStats.count >= slots ? 'critical' : 'warning',
       sentence:
-        `${who} has ${one.count} of ${counted(slots, 'slot')} in lane ${quoted(one.lane)} held by handlers that are ` +
-        `still running up to ${roundedDuration(one.sinceMs)} after a timeout or cancel: ${listed(one.handlers)}.`,
+        `${who} has ${laneStats.count} of ${counted(slots, 'slot')} in lane ${quoted(laneStats.lane)} held by handlers that are ` +
+        `still running up to ${roundedDuration(laneStats.sinceMs)} after a timeout or cancel: ${listed(laneStats.handlers)}.`,
       mend: STOP_AT_SIGNAL,
-      data: { ...one, slots },
+      data: { ...laneStats, slots },
     };
   }
-  for (const one of blocked) {
+  for (const laneStats of blocked) {
     yield {
       code: 'lane_blocked',
       severity: 'critical',
-      sentence: `${who} has had no free slot for the due jobs of lane ${quoted(one.lane)} for ${roundedDuration(one.sinceMs)}. All slots are held by jobs named ${listed(one.handlers)}.`,
+      sentence: `${who} has had no free slot for the due jobs of lane ${quoted(laneStats.lane)} for ${roundedDuration(laneStats.sinceMs)}. All slots are held by jobs named ${listed(laneStats.handlers)}.`,
       // The advice does not suggest a cancel, because a cancel gives up the work and does not free the slot of a hung
       // handler.
       mend:
         `Run ${command('jobs', '--status=running')} to find these jobs. If they hang, restart the process so that they run again, ` +
         'and give them a `timeout`. If they are only slow, raise `concurrency`.',
-      data: { ...one },
+      data: { ...laneStats },
     };
   }
 }
 
-function* progress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts): Iterable<Finding> {
+function* checkProgress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts): Iterable<Finding> {
   const stall = stallOf(node);
   if (stall || lagMs >= STALLED_MS) {
     yield {
@@ -174,7 +181,7 @@ function* progress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts):
   }
 }
 
-function* transactions(who: string, { transactionFault: fault }: NodeVitals): Iterable<Finding> {
+function* checkTransactions(who: string, { transactionFault: fault }: NodeVitals): Iterable<Finding> {
   if (fault === undefined) return;
   yield {
     code: 'transactions_failing',
@@ -185,7 +192,7 @@ function* transactions(who: string, { transactionFault: fault }: NodeVitals): It
   };
 }
 
-function* pool(
+function* checkPool(
   who: string,
   { exhaustedPool, transactional }: NodeVitals,
   node: NodeFacts,
@@ -211,7 +218,7 @@ function* pool(
   }
 }
 
-function* wakeups(
+function* checkWakeups(
   who: string,
   { pooled, broker, coordinatorFault: fault }: NodeVitals,
   { coordinatorAdvice: advice = '' }: NodeFacts,
@@ -238,7 +245,7 @@ function* wakeups(
   }
 }
 
-function* host(
+function* checkHost(
   who: string,
   { diesOnSignal, clockMs }: NodeVitals,
   { state, vitalsAt }: NodeFacts,

@@ -63,7 +63,7 @@ export function listedNodes(store: Pick<NodeRegistry, 'nodes'>, graceMs: number)
  * Treats this process as the only node, for the test kit. The node is always alive, serves every lane and has unlimited
  * slots.
  */
-export function loneNode(id: string, handlers: HandlerRegistry): Nodes {
+export function singleNode(id: string, handlers: HandlerRegistry): Nodes {
   return ({ lane }, now) => {
     const definitions = handlers.all().map(({ definition }) => definition);
     return Promise.resolve([

@@ -60,7 +60,7 @@ export type Obstacle = Because<keyof ObstacleData> & { readonly mend: string };
  */
 const OBSTACLES = [lanePaused, noNode, noHandler, versionTooNew, noBucket];
 
-const REASONS: readonly ((one: JobCase) => Because | undefined)[] = [
+const REASONS: readonly ((context: JobCase) => Because | undefined)[] = [
   ended,
   paused,
   claimed,
@@ -75,8 +75,8 @@ const REASONS: readonly ((one: JobCase) => Because | undefined)[] = [
 ];
 
 export function reasonFor(facts: JobFacts): Because {
-  const one = { ...facts, ...candidatesFor(facts.job, facts.cluster) };
-  const because = withCycle(firstOf(REASONS, one) ?? queued(one), facts);
+  const context = { ...facts, ...candidatesFor(facts.job, facts.cluster) };
+  const because = withCycle(firstOf(REASONS, context) ?? queued(context), facts);
   return facts.job.undoing ? beingUndone(facts, because) : because;
 }
 
@@ -84,13 +84,13 @@ export function obstacleTo(job: Work, cluster: ClusterFacts, now: Date): Obstacl
   return firstOf(OBSTACLES, { job, cluster, now, ...candidatesFor(job, cluster) });
 }
 
-function firstOf<Case, Answer>(
-  rules: readonly ((one: Case) => Answer | undefined)[],
-  one: Case,
-): Answer | undefined {
+function firstOf<Case, Result>(
+  rules: readonly ((context: Case) => Result | undefined)[],
+  context: Case,
+): Result | undefined {
   for (const rule of rules) {
-    const answer = rule(one);
-    if (answer) return answer;
+    const result = rule(context);
+    if (result) return result;
   }
   return undefined;
 }
@@ -162,12 +162,12 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   const awaitsTransaction = owner.vitals?.awaitingTransaction?.includes(claim);
   // If a job was claimed in advance, the store has neither its start time nor its current execution. The node's stats
   // have the run time instead.
-  const toldMs = owner.vitals?.runningMs[claim];
+  const reportedMs = owner.vitals?.runningMs[claim];
   const runningMs = begunAt
     ? msBetween(begunAt, now)
-    : toldMs && toldMs + msBetween(owner.vitalsAt ?? now, now);
+    : reportedMs && reportedMs + msBetween(owner.vitalsAt ?? now, now);
   const stall = stallOf(owner);
-  const clauses = [
+  const sentences = [
     runningMs === undefined
       ? `The job is running or about to start on ${where}. The node claimed the job in advance and has not reported a start yet.`
       : awaitsTransaction
@@ -179,7 +179,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   ];
   return {
     reason: 'running',
-    sentence: clauses.filter(Boolean).join(' '),
+    sentence: sentences.filter(Boolean).join(' '),
     mend: stall ? UNBLOCK_EVENT_LOOP : awaitsTransaction ? ENLARGE_POOL : undefined,
     node: owner.id,
     runningMs,
@@ -188,9 +188,9 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   };
 }
 
-function atStep(one: JobCase): Because | undefined {
-  const held = heldAtStep(one);
-  const obstacle = held && firstOf(OBSTACLES, one);
+function atStep(context: JobCase): Because | undefined {
+  const held = heldAtStep(context);
+  const obstacle = held && firstOf(OBSTACLES, context);
   if (!obstacle) return held;
   return {
     ...held,
@@ -200,12 +200,12 @@ function atStep(one: JobCase): Because | undefined {
   };
 }
 
-function delayed(one: JobCase): Because | undefined {
-  const { job, now, lastExecution, outageAt } = one;
+function delayed(context: JobCase): Because | undefined {
+  const { job, now, lastExecution, outageAt } = context;
   const { scheduledAt: dueAt, error, failures, crashes } = job;
   const dueInMs = msBetween(now, dueAt);
   if (dueInMs <= 0 || job.status === 'waiting') return undefined;
-  const obstacle = firstOf(OBSTACLES, one);
+  const obstacle = firstOf(OBSTACLES, context);
   const but = obstacle ? `, but ${obstacle.sentence.replace(/^./, (first) => first.toLowerCase())}` : '.';
   const due = `is due in ${roundedDuration(dueInMs)}, at ${isoText(dueAt)}${but}`;
   const delay = { mend: obstacle?.mend, dueAt, dueInMs, obstacle: obstacle?.reason };
@@ -269,22 +269,22 @@ export function pauseOf({ lane, pausedAt }: ReasonData['lane_paused'], now: Date
   };
 }
 
-function noNode(one: WorkCase): Obstacle | undefined {
-  if (one.live.length > 0) return undefined;
-  const { clause, ...last } = lastHandler(one);
-  const sentence = `No node is alive to run job ${quoted(one.job.name)}.${clause}`;
+function noNode(context: WorkCase): Obstacle | undefined {
+  if (context.live.length > 0) return undefined;
+  const { clause, ...last } = lastHandler(context);
+  const sentence = `No node is alive to run job ${quoted(context.job.name)}.${clause}`;
   return { reason: 'no_node', sentence, mend: START_A_WORKER, ...last };
 }
 
-function noHandler(one: WorkCase): Obstacle | undefined {
-  if (one.withHandler.length > 0) return undefined;
-  const { name } = one.job;
-  const { clause, ...last } = lastHandler(one);
+function noHandler(context: WorkCase): Obstacle | undefined {
+  if (context.withHandler.length > 0) return undefined;
+  const { name } = context.job;
+  const { clause, ...last } = lastHandler(context);
   const hint =
     clause ||
     didYouMean(
       name,
-      one.live.flatMap(({ handlers }) => handlers),
+      context.live.flatMap(({ handlers }) => handlers),
     );
   return {
     reason: 'no_handler',
@@ -351,14 +351,14 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
   if (claiming.length > 0) return undefined;
   const { lane, name } = job;
   const inLane = withVersion.filter(({ lanes }) => lanes.includes(lane));
-  const willing = inLane.filter((node) => !disables(node, job));
-  if (willing.length > 0 && willing.every(isDrained)) {
-    const nodes = idsOf(willing);
-    const byHand = willing.find(({ state }) => state === 'running');
+  const enabled = inLane.filter((node) => !disables(node, job));
+  if (enabled.length > 0 && enabled.every(isDrained)) {
+    const nodes = idsOf(enabled);
+    const drainedManually = enabled.find(({ state }) => state === 'running');
     return {
       reason: 'node_drained',
-      sentence: `Every node that can run job ${quoted(name)} in lane ${quoted(lane)} is ${byHand ? 'drained' : 'shutting down'}: ${nodesNamed(nodes)}.`,
-      mend: byHand ? undrain(byHand.id) : START_A_WORKER,
+      sentence: `Every node that can run job ${quoted(name)} in lane ${quoted(lane)} is ${drainedManually ? 'drained' : 'shutting down'}: ${nodesNamed(nodes)}.`,
+      mend: drainedManually ? undrain(drainedManually.id) : START_A_WORKER,
       lane,
       nodes,
     };
@@ -369,7 +369,7 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
     others.length > 0 || withVersion.every(isDrained)
       ? ''
       : ' If you do nothing, a fallback bucket will run these jobs once `fallbackAfter` has passed.';
-  if (inLane.length > 0 && willing.length === 0) {
+  if (inLane.length > 0 && enabled.length === 0) {
     const priority = priorityOf(job.priority);
     const nodes = idsOf(inLane);
     return {
@@ -401,12 +401,13 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
  * A row lock is reported only if its transaction has been open for this long, because a normal claim also locks the row
  * briefly.
  */
-const LOCKED_MS = 1_000;
+const MIN_LOCKED_MS = 1_000;
 
 function rowLocked({ holder, holderAdvice }: JobCase): Because | undefined {
   if (!holder) return undefined;
   const { pid, application, openForMs } = holder;
-  if (openForMs === undefined ? application.startsWith('ratchet/') : openForMs < LOCKED_MS) return undefined;
+  if (openForMs === undefined ? application.startsWith('ratchet/') : openForMs < MIN_LOCKED_MS)
+    return undefined;
   return {
     reason: 'row_locked',
     sentence: `Nodes are skipping the job, because its row is locked by a transaction of database session ${pid} (application ${quoted(redactSecrets(application))}).`,

@@ -40,7 +40,7 @@ type Timer = StepWait & { readonly until: Date };
 const isTimer = (wait: StepWait): wait is Timer => wait.until !== undefined;
 
 /** The prefix of the record name of a compensation. */
-const COMPENSATION = `${NOTES.undo} `;
+const COMPENSATION_PREFIX = `${NOTES.undo} `;
 
 const recordOf = ({ steps }: JobFacts, { step }: StepWait) =>
   steps?.records.find(({ name }) => name === step);
@@ -60,7 +60,7 @@ function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Tim
   const { step } = timer;
   const { beganAt: since, error, failures } = recordOf(facts, timer) ?? {};
   const { until, words } = timeOf(facts, timer);
-  const undone = step.startsWith(COMPENSATION) && step.slice(COMPENSATION.length);
+  const undone = step.startsWith(COMPENSATION_PREFIX) && step.slice(COMPENSATION_PREFIX.length);
   const what = undone ? `The compensation of step ${quoted(undone)}` : `Step ${quoted(step)}`;
   const why =
     facts.job.undoing && !undone

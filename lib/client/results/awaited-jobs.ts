@@ -110,22 +110,22 @@ function errorOf({ id, name, status, error, executions, failures, crashes }: End
 }
 
 /** The maximum number of ids in one poll. */
-const MOST_IDS = 5_000;
+const MAX_IDS_PER_POLL = 5_000;
 /** The minimum time between the starts of two polls, which allows at most 20 polls per second. */
-const LEAST_GAP_MS = 50;
+const MIN_GAP_MS = 50;
 const FIRST_INTERVAL_MS = 50;
-const LONGEST_INTERVAL_MS = 1_000;
+const MAX_INTERVAL_MS = 1_000;
 /** The longest poll interval while a job is watched. It is well below the 1 s between two progress reports of a job. */
-const WATCHED_INTERVAL_MS = 250;
+const MAX_WATCHED_INTERVAL_MS = 250;
 
 /** One database query for the state of awaited jobs. */
-export interface Question {
+export interface Poll {
   readonly ids: readonly string[];
   /**
    * The number of urgent ids at the start of `ids`. An id is urgent if it is newly awaited or its job was reported as
    * ended.
    */
-  readonly hurried: number;
+  readonly urgentCount: number;
   /** True if the store must search all of its jobs, because an earlier, cheaper search did not find these ids. */
   readonly everywhere: boolean;
 }
@@ -142,59 +142,59 @@ export interface Question {
  *
  * Polls always start at least 50 ms apart, and each poll is followed by a pause at least as long as the poll took.
  */
-export class Questions {
+export class PollPlanner {
   readonly #awaited = new Set<string>();
-  readonly #hurried = new Set<string>();
-  readonly #doubtful = new Set<string>();
+  readonly #urgent = new Set<string>();
+  readonly #missing = new Set<string>();
   /** The ids of the current round that have not been polled yet. */
   #round: string[] = [];
   #roundDueMs = 0;
   #intervalMs = FIRST_INTERVAL_MS;
-  #restUntilMs = Number.NEGATIVE_INFINITY;
-  #askedMs = Number.NEGATIVE_INFINITY;
+  #pauseUntilMs = Number.NEGATIVE_INFINITY;
+  #pollStartedMs = Number.NEGATIVE_INFINITY;
   #lastEverywhere = false;
 
   constructor(private readonly isWatching: () => boolean) {}
 
   add(id: string, nowMs: number): void {
     this.#awaited.add(id);
-    this.#hurried.add(id);
-    this.#quicken(nowMs);
+    this.#urgent.add(id);
+    this.#resetInterval(nowMs);
   }
 
   remove(id: string): void {
     this.#awaited.delete(id);
-    this.#hurried.delete(id);
-    this.#doubtful.delete(id);
+    this.#urgent.delete(id);
+    this.#missing.delete(id);
   }
 
   /** Marks an id as urgent, so that it is polled as soon as possible. */
-  hurry(id: string): void {
-    if (this.#awaited.has(id)) this.#hurried.add(id);
+  markUrgent(id: string): void {
+    if (this.#awaited.has(id)) this.#urgent.add(id);
   }
 
   /** Marks an id as missing, so that a later poll searches the whole store for it. */
-  doubt(id: string): void {
-    if (this.#awaited.has(id)) this.#doubtful.add(id);
+  markMissing(id: string): void {
+    if (this.#awaited.has(id)) this.#missing.add(id);
   }
 
   /** Returns the milliseconds until the next poll, or `undefined` if no job is awaited. */
   dueInMs(nowMs: number): number | undefined {
     if (this.#awaited.size === 0) return undefined;
-    const urgent = this.#hurried.size > 0 || this.#doubtful.size > 0 || this.#round.length > 0;
-    return Math.max(0, this.#restUntilMs - nowMs, urgent ? 0 : this.#roundDueMs - nowMs);
+    const urgent = this.#urgent.size > 0 || this.#missing.size > 0 || this.#round.length > 0;
+    return Math.max(0, this.#pauseUntilMs - nowMs, urgent ? 0 : this.#roundDueMs - nowMs);
   }
 
   /** Returns the poll to send now. */
-  next(nowMs: number): Question {
-    this.#askedMs = nowMs;
-    this.#restUntilMs = nowMs + LEAST_GAP_MS;
+  next(nowMs: number): Poll {
+    this.#pollStartedMs = nowMs;
+    this.#pauseUntilMs = nowMs + MIN_GAP_MS;
     // Polls for missing ids alternate with polls for urgent ids, so that neither kind can starve the other.
-    const everywhere = this.#doubtful.size > 0 && (!this.#lastEverywhere || this.#hurried.size === 0);
+    const everywhere = this.#missing.size > 0 && (!this.#lastEverywhere || this.#urgent.size === 0);
     this.#lastEverywhere = everywhere;
-    if (everywhere) return { ids: take(this.#doubtful, MOST_IDS), hurried: 0, everywhere };
-    const hurried = take(this.#hurried, MOST_IDS);
-    return { ids: this.#filled(hurried, nowMs), hurried: hurried.length, everywhere };
+    if (everywhere) return { ids: take(this.#missing, MAX_IDS_PER_POLL), urgentCount: 0, everywhere };
+    const hurried = take(this.#urgent, MAX_IDS_PER_POLL);
+    return { ids: this.#fillFromRound(hurried, nowMs), urgentCount: hurried.length, everywhere };
   }
 
   /**
@@ -202,32 +202,32 @@ export class Questions {
    *
    * @param ended - The ids of the polled jobs that have ended.
    */
-  answered({ ids, hurried }: Question, ended: readonly string[], nowMs: number): void {
-    const told = new Set(ids.slice(0, hurried));
-    if (ended.some((id) => !told.has(id))) this.#quicken(nowMs);
-    this.#restUntilMs = Math.max(this.#askedMs + LEAST_GAP_MS, nowMs + (nowMs - this.#askedMs));
+  succeeded({ ids, urgentCount: hurried }: Poll, ended: readonly string[], nowMs: number): void {
+    const urgentIds = new Set(ids.slice(0, hurried));
+    if (ended.some((id) => !urgentIds.has(id))) this.#resetInterval(nowMs);
+    this.#pauseUntilMs = Math.max(this.#pollStartedMs + MIN_GAP_MS, nowMs + (nowMs - this.#pollStartedMs));
   }
 
   /** Records that a poll failed. Its ids are polled again after at least `delayMs`. */
-  failed({ ids, everywhere }: Question, nowMs: number, delayMs: number): void {
+  failed({ ids, everywhere }: Poll, nowMs: number, delayMs: number): void {
     for (const id of ids) {
-      if (everywhere) this.doubt(id);
-      else this.hurry(id);
+      if (everywhere) this.markMissing(id);
+      else this.markUrgent(id);
     }
-    this.#restUntilMs = Math.max(this.#askedMs + LEAST_GAP_MS, nowMs + delayMs);
+    this.#pauseUntilMs = Math.max(this.#pollStartedMs + MIN_GAP_MS, nowMs + delayMs);
   }
 
-  #quicken(nowMs: number): void {
+  #resetInterval(nowMs: number): void {
     this.#intervalMs = FIRST_INTERVAL_MS;
     this.#roundDueMs = Math.min(this.#roundDueMs, nowMs + FIRST_INTERVAL_MS);
   }
 
   /** Returns the urgent ids, followed by as many ids of the current round as fit. Starts a new round if one is due. */
-  #filled(hurried: readonly string[], nowMs: number): string[] {
+  #fillFromRound(hurried: readonly string[], nowMs: number): string[] {
     const ids = [...hurried];
-    if (this.#round.length === 0 && nowMs >= this.#roundDueMs) this.#beginRound(nowMs);
+    if (this.#round.length === 0 && nowMs >= this.#roundDueMs) this.#startRound(nowMs);
     const known = new Set(hurried);
-    while (ids.length < MOST_IDS) {
+    while (ids.length < MAX_IDS_PER_POLL) {
       const id = this.#round.pop();
       if (id === undefined) break;
       if (this.#awaited.has(id) && !known.has(id)) ids.push(id);
@@ -235,20 +235,20 @@ export class Questions {
     return ids;
   }
 
-  #beginRound(nowMs: number): void {
+  #startRound(nowMs: number): void {
     this.#round = [...this.#awaited];
     this.#roundDueMs = nowMs + this.#intervalMs;
     this.#intervalMs = Math.min(
-      this.isWatching() ? WATCHED_INTERVAL_MS : LONGEST_INTERVAL_MS,
+      this.isWatching() ? MAX_WATCHED_INTERVAL_MS : MAX_INTERVAL_MS,
       this.#intervalMs * 2,
     );
   }
 }
 
-function take(ids: Set<string>, most: number): string[] {
+function take(ids: Set<string>, maxCount: number): string[] {
   const taken: string[] = [];
   for (const id of ids) {
-    if (taken.length === most) break;
+    if (taken.length === maxCount) break;
     taken.push(id);
     ids.delete(id);
   }
@@ -256,12 +256,12 @@ function take(ids: Set<string>, most: number): string[] {
 }
 
 /** A wait is announced only after this time, because the first polls find jobs that end sooner. */
-const PATIENCE_MS = 200;
+const ANNOUNCE_AFTER_MS = 200;
 /**
  * Announcements stop above this number of awaited jobs, so that they do not flood the cluster. The jobs are still
  * polled every second.
  */
-const MOST_AWAITED = 100;
+const MAX_ANNOUNCED_JOBS = 100;
 
 /**
  * Announces to the cluster that this process has been waiting for a job for a while. The node that records the job's
@@ -269,8 +269,8 @@ const MOST_AWAITED = 100;
  */
 export class AwaitAnnouncer {
   /** The awaited jobs that have not been announced yet, with the start time of each wait, oldest first. */
-  readonly #untold = new Map<string, number>();
-  readonly #told = new Set<string>();
+  readonly #unannounced = new Map<string, number>();
+  readonly #announced = new Set<string>();
   readonly #alarm: Alarm;
 
   constructor(
@@ -281,19 +281,19 @@ export class AwaitAnnouncer {
   }
 
   add(jobId: string): void {
-    if (this.#told.has(jobId) || this.#untold.has(jobId)) return;
-    this.#untold.set(jobId, this.clock.monotonicMs());
+    if (this.#announced.has(jobId) || this.#unannounced.has(jobId)) return;
+    this.#unannounced.set(jobId, this.clock.monotonicMs());
     this.#arm();
   }
 
   remove(jobId: string): void {
-    this.#told.delete(jobId);
-    this.#untold.delete(jobId);
+    this.#announced.delete(jobId);
+    this.#unannounced.delete(jobId);
     this.#arm();
   }
 
   get #isQuiet(): boolean {
-    return this.#untold.size === 0 || this.#untold.size + this.#told.size > MOST_AWAITED;
+    return this.#unannounced.size === 0 || this.#unannounced.size + this.#announced.size > MAX_ANNOUNCED_JOBS;
   }
 
   #arm(): void {
@@ -302,17 +302,17 @@ export class AwaitAnnouncer {
       return;
     }
     if (this.#alarm.isSet) return;
-    const [sinceMs = 0] = this.#untold.values();
-    const dueInMs = Math.max(0, sinceMs + PATIENCE_MS - this.clock.monotonicMs());
+    const [sinceMs = 0] = this.#unannounced.values();
+    const dueInMs = Math.max(0, sinceMs + ANNOUNCE_AFTER_MS - this.clock.monotonicMs());
     this.#alarm.set(dueInMs, () => this.#announce());
   }
 
   #announce(): void {
     const nowMs = this.clock.monotonicMs();
-    for (const [jobId, sinceMs] of this.#untold) {
-      if (nowMs - sinceMs < PATIENCE_MS) break;
-      this.#untold.delete(jobId);
-      this.#told.add(jobId);
+    for (const [jobId, sinceMs] of this.#unannounced) {
+      if (nowMs - sinceMs < ANNOUNCE_AFTER_MS) break;
+      this.#unannounced.delete(jobId);
+      this.#announced.add(jobId);
       this.messages.signal({ kind: 'awaited', jobId });
     }
     this.#arm();

@@ -59,7 +59,7 @@ export interface WatchOptions extends ResultOptions {
 /** One subscription to `watch()`. It emits an update only when the job's state has changed. */
 export class Watcher implements Awaiter {
   #last: LiveJob | undefined;
-  #told: string | undefined;
+  #lastEmitted: string | undefined;
 
   constructor(
     private readonly observer: Observer<JobUpdate>,
@@ -76,13 +76,13 @@ export class Watcher implements Awaiter {
     return this.#last === undefined && this.mayStillAppear();
   }
 
-  see(job: LiveJob): void {
+  update(job: LiveJob): void {
     this.#last = job;
-    this.#tell(job, false);
+    this.#emit(job, false);
   }
 
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
-    this.#tell({ ...job, ...keptResult(job.result) }, true);
+    this.#emit({ ...job, ...keptResult(job.result) }, true);
     this.observer.complete();
   }
 
@@ -105,7 +105,7 @@ export class Watcher implements Awaiter {
     this.observer.error(reason);
   }
 
-  #tell(
+  #emit(
     { id, name, status, failures, progress, error, result, resultNotKept }: Omit<JobState, 'ended'>,
     ended: boolean,
   ): void {
@@ -122,8 +122,8 @@ export class Watcher implements Awaiter {
       result,
       resultNotKept,
     });
-    if (text === this.#told) return;
-    this.#told = text;
+    if (text === this.#lastEmitted) return;
+    this.#lastEmitted = text;
     // Parsing the JSON makes a copy, so that two subscribers never share an object.
     this.observer.next({ data: JSON.parse(text) as JobState });
   }

@@ -10,7 +10,7 @@ import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { Clock } from '../../support/timing/clock.js';
 
 /** The facts about an awaited job that are known without a database query. */
-export interface AboutJob {
+export interface KnownJob {
   readonly name: string;
   readonly lane: string;
 }
@@ -18,7 +18,7 @@ export interface AboutJob {
 type Runner = Pick<JobContext, 'name' | 'lane'>;
 
 /** The minimum time between two errors that say that waiting handlers hold all slots. */
-const LEAST_GAP_MS = 60_000;
+const MIN_LOG_GAP_MS = 60_000;
 /** The key under which waits are counted for the whole node, because all lanes share the node's slots. */
 const NODE = Symbol('node');
 
@@ -35,22 +35,22 @@ export class LaneWaits {
    * The waiting executions of each lane and of the whole node, with the number of results that each execution awaits.
    */
   readonly #waiting = new Map<string | typeof NODE, Map<Runner, number>>();
-  readonly #pairLines = new Throttle();
-  readonly #fullLines: Throttle;
+  readonly #pairThrottle = new Throttle();
+  readonly #fullThrottle: Throttle;
 
   constructor(
     private readonly settings: Pick<WorkerSettings, 'lanes' | 'serveLanes' | 'concurrency'>,
     clock: Pick<Clock, 'monotonicMs'>,
     private readonly logger: LineLogger,
   ) {
-    this.#fullLines = new Throttle({ clock, gapMs: LEAST_GAP_MS });
+    this.#fullThrottle = new Throttle({ clock, gapMs: MIN_LOG_GAP_MS });
   }
 
   /**
    * Records that `running` starts to wait for `awaited`. Returns the function to call when the wait ends, if the wait
    * is tracked.
    */
-  enter(running: Runner, awaited: AboutJob | undefined): (() => void) | undefined {
+  enter(running: Runner, awaited: KnownJob | undefined): (() => void) | undefined {
     if (!awaited || this.settings.serveLanes?.includes(awaited.lane) === false) return undefined;
     const own = awaited.lane === running.lane;
     if (!own && laneSettings(this.settings, awaited.lane).reserved > 0) return undefined;
@@ -83,38 +83,38 @@ export class LaneWaits {
     return where === NODE ? this.settings.concurrency : laneSettings(this.settings, where).concurrency;
   }
 
-  #warn(running: Runner, awaited: AboutJob): void {
-    if (!this.#pairLines.allows(`${running.name}\n${awaited.name}`)) return;
+  #warn(running: Runner, awaited: KnownJob): void {
+    if (!this.#pairThrottle.allows(`${running.name}\n${awaited.name}`)) return;
     const slots = this.#slotsOf(running.lane);
     this.logger.warn(
       `The handler of job "${running.name}" is waiting for the result of job "${awaited.name}" in the same lane ` +
         `"${running.lane}" (concurrency ${slots}). If handlers like this fill the lane, no slot is left to run the jobs ` +
-        `that they are waiting for. ${ownLane(awaited)}`,
+        `that they are waiting for. ${ownLaneAdvice(awaited)}`,
     );
   }
 
-  #warnIfFull(where: string | typeof NODE, running: Runner, awaited: AboutJob): void {
+  #warnIfFull(where: string | typeof NODE, running: Runner, awaited: KnownJob): void {
     const slots = this.#slotsOf(where);
     if ((this.#waiting.get(where)?.size ?? 0) < slots) return;
     const whose = where === NODE ? 'this node' : `lane "${where}"`;
-    if (!this.#fullLines.allows(whose)) return;
+    if (!this.#fullThrottle.allows(whose)) return;
     const what = where === NODE ? 'jobs that have no reserved slots' : 'jobs of the same lane';
-    const mend = where === NODE ? reserve(awaited.lane) : ownLane(awaited);
+    const fix = where === NODE ? reserveAdvice(awaited.lane) : ownLaneAdvice(awaited);
     this.logger.error(
       `Every slot of ${whose} (concurrency ${slots}) is held by a handler that is waiting for ${what}, so this node ` +
         `cannot run those jobs. The latest is job "${running.name}", which is waiting for job "${awaited.name}". ` +
-        `For now, start another node or cancel one of the waiting jobs. ${mend}`,
+        `For now, start another node or cancel one of the waiting jobs. ${fix}`,
     );
   }
 }
 
-function ownLane({ name }: AboutJob): string {
+function ownLaneAdvice({ name }: KnownJob): string {
   return (
     `To prevent this, give job "${name}" its own lane with reserved slots, ` +
     `using defineJob('${name}', { lane: '…' }) and lanes: { '…': { reserved: 1 } }.`
   );
 }
 
-function reserve(lane: string): string {
+function reserveAdvice(lane: string): string {
   return `To prevent this, reserve slots for the awaited jobs with lanes: { '${lane}': { reserved: 1 } }.`;
 }

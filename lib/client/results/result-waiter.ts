@@ -45,12 +45,12 @@ import {
   AwaitAnnouncer,
   AwaitedJobs,
   type Awaiter,
-  type Question,
-  Questions,
+  type Poll,
+  PollPlanner,
   ResultCall,
 } from './awaited-jobs.js';
 import { JobUpdates, type JobWatch, Watcher, type WatchOptions } from './job-watch.js';
-import { type AboutJob, LaneWaits } from './lane-waits.js';
+import { type KnownJob, LaneWaits } from './lane-waits.js';
 
 export interface ResultWaiterParts {
   readonly store: Pick<JobRecords, 'ended' | 'watched'>;
@@ -73,7 +73,7 @@ export interface ResultWaiterParts {
 /** The job whose result is awaited, with the facts that its handle knows about it. */
 export interface AwaitedJob {
   readonly id: string;
-  readonly about?: AboutJob | undefined;
+  readonly about?: KnownJob | undefined;
   readonly within?: JobArrival | undefined;
 }
 
@@ -84,13 +84,13 @@ export type Results = Pick<ResultWaiter, 'result' | 'watch'>;
  * A warning is logged after waiting this long for a job that is not saved yet, for example inside the transaction that
  * enqueued it.
  */
-const NOT_THERE_MS = 5_000;
+const UNSAVED_WARNING_MS = 5_000;
 const APPEAR_WITHIN_MS = 2_000;
 /** How long the test kit waits for an extra poll of the watched jobs. */
-const CATCH_UP_MS = 5_000;
+const CATCH_UP_TIMEOUT_MS = 5_000;
 /** How long a shutdown waits for the final poll of the watched jobs. */
-const LAST_LOOK_MS = 250;
-const WHERE = 'the poll for job results';
+const FINAL_POLL_TIMEOUT_MS = 250;
+const POLL_OPERATION = 'the poll for job results';
 
 /**
  * Finds out how awaited jobs ended, and tracks the state of watched jobs. One query on the application's connections
@@ -109,18 +109,18 @@ export class ResultWaiter {
   readonly #awaited = new AwaitedJobs();
   /** The awaiters that come from `watch()`, each with the id of the watched job. */
   readonly #watchers = new Map<Watcher, string>();
-  readonly #questions = new Questions(() => this.#watchers.size > 0);
-  readonly #subscriberLines: Throttle;
+  readonly #planner = new PollPlanner(() => this.#watchers.size > 0);
+  readonly #subscriberThrottle: Throttle;
   readonly #aborts = new AbortListeners();
   readonly #announcer: AwaitAnnouncer;
   /** The open transactions and buffered inserts for which `#warnIfLate` has already logged a warning. */
-  readonly #told = new WeakSet<JobArrival>();
-  readonly #nextQuestion: Alarm;
-  #asking: Promise<void> | undefined;
+  readonly #warnedArrivals = new WeakSet<JobArrival>();
+  readonly #nextPoll: Alarm;
+  #pollInFlight: Promise<void> | undefined;
   #watchesEnded: Promise<void> | undefined;
   #failures = 0;
   #unsubscribes: (() => void)[] = [];
-  #stopHearingSignals: (() => void) | undefined;
+  #stopListeningToSignals: (() => void) | undefined;
   #closed = false;
   #wasAwaited = false;
 
@@ -128,9 +128,9 @@ export class ResultWaiter {
     const { clock, pacing = clock, events, messages, settings } = parts;
     this.#parts = parts;
     this.#pacing = pacing;
-    this.#nextQuestion = new Alarm(pacing);
+    this.#nextPoll = new Alarm(pacing);
     this.#faults = new FaultLog(pacing, this.#logger, events);
-    this.#subscriberLines = new Throttle({ clock: pacing, gapMs: 1_000 });
+    this.#subscriberThrottle = new Throttle({ clock: pacing, gapMs: 1_000 });
     this.#announcer = new AwaitAnnouncer(pacing, messages);
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
   }
@@ -149,9 +149,9 @@ export class ResultWaiter {
         const reason = abortReason(settings.signal) as Error;
         return reject(reason);
       }
-      const left = running && this.#laneWaits.enter(running, job.about);
+      const onLeave = running && this.#laneWaits.enter(running, job.about);
       const call = new ResultCall(job.about?.name, job.within, resolve, reject);
-      inOwnContext(() => this.#wait(job, settings, call, left));
+      inOwnContext(() => this.#wait(job, settings, call, onLeave));
     });
     // A failed job must not crash the process with an unhandled rejection, because the caller may await the promise
     // later.
@@ -183,14 +183,14 @@ export class ResultWaiter {
   }
 
   /** Polls the watched jobs now, outside the usual schedule. Never rejects. */
-  async catchUp(patienceMs = CATCH_UP_MS): Promise<void> {
+  async catchUp(timeoutMs = CATCH_UP_TIMEOUT_MS): Promise<void> {
     if (this.#watchers.size === 0) return;
-    const ask = async (): Promise<void> => {
+    const pollNow = async (): Promise<void> => {
       // Only one poll may run at a time, so that an older reply cannot arrive after a newer reply.
-      while (this.#asking) await this.#asking;
-      await this.#ask({ ids: [...new Set(this.#watchers.values())], hurried: 0, everywhere: true });
+      while (this.#pollInFlight) await this.#pollInFlight;
+      await this.#poll({ ids: [...new Set(this.#watchers.values())], urgentCount: 0, everywhere: true });
     };
-    await within(this.#pacing, patienceMs, inOwnContext(ask));
+    await within(this.#pacing, timeoutMs, inOwnContext(pollNow));
   }
 
   /**
@@ -198,7 +198,7 @@ export class ResultWaiter {
    * more than once.
    */
   endWatches(): Promise<void> {
-    return (this.#watchesEnded ??= this.catchUp(LAST_LOOK_MS).then(() => {
+    return (this.#watchesEnded ??= this.catchUp(FINAL_POLL_TIMEOUT_MS).then(() => {
       for (const [watcher, id] of this.#watchers) this.#dismiss(id, watcher, () => watcher.abandon());
     }));
   }
@@ -213,12 +213,12 @@ export class ResultWaiter {
     for (const id of this.#awaited.ids()) {
       for (const awaiter of this.#awaited.of(id)) this.#dismiss(id, awaiter, () => awaiter.abandon(id));
     }
-    this.#stopHearingSignals?.();
-    this.#stopHearingSignals = undefined;
+    this.#stopListeningToSignals?.();
+    this.#stopListeningToSignals = undefined;
   }
 
   readonly #subscriberFailed = (error: unknown): void => {
-    if (!this.#subscriberLines.allows()) return;
+    if (!this.#subscriberThrottle.allows()) return;
     const { stack } = describeError(error);
     this.#logger.error(
       `A subscriber of watch() threw an error, or received an error and has no error callback: ${redactedMessage(error)}`,
@@ -235,32 +235,32 @@ export class ResultWaiter {
     { id, within: arrival }: AwaitedJob,
     { timeout: timeoutMs, signal }: ResultSettings,
     awaiter: Awaiter,
-    left: (() => void) | undefined,
+    onLeave: (() => void) | undefined,
   ): void {
     if (!this.#wasAwaited) this.#parts.onFirstWait?.();
     this.#wasAwaited = true;
-    const undo: (() => void)[] = left ? [left] : [];
+    const cleanups: (() => void)[] = onLeave ? [onLeave] : [];
     const giveUp = (reason: unknown): void => this.#dismiss(id, awaiter, () => awaiter.fail(reason));
     // Add the abort listener first. Adding it can throw, and no timer or other registration must be left behind in that
     // case.
-    if (signal) undo.push(this.#listenTo(signal, left, () => giveUp(abortReason(signal))));
+    if (signal) cleanups.push(this.#listenTo(signal, onLeave, () => giveUp(abortReason(signal))));
     if (timeoutMs !== undefined) {
-      undo.push(this.#parts.clock.timer(timeoutMs, () => giveUp(new ResultTimeoutError(id, timeoutMs))));
+      cleanups.push(this.#parts.clock.timer(timeoutMs, () => giveUp(new ResultTimeoutError(id, timeoutMs))));
     }
-    if (arrival && !arrival.isOver) undo.push(this.#warnIfLate(id, arrival));
-    this.#awaited.add(id, awaiter, () => undo.forEach((one) => one()));
-    this.#questions.add(id, this.#pacing.monotonicMs());
+    if (arrival && !arrival.isOver) cleanups.push(this.#warnIfLate(id, arrival));
+    this.#awaited.add(id, awaiter, () => cleanups.forEach((cleanup) => cleanup()));
+    this.#planner.add(id, this.#pacing.monotonicMs());
     this.#announcer.add(id);
     this.#listen();
     this.#arm();
   }
 
   /** @throws InvalidResultOptionError */
-  #listenTo(signal: AbortSignal, left: (() => void) | undefined, call: () => void): () => void {
+  #listenTo(signal: AbortSignal, onLeave: (() => void) | undefined, call: () => void): () => void {
     try {
       return this.#aborts.on(signal, call);
     } catch (cause) {
-      left?.();
+      onLeave?.();
       const allowed = 'an AbortSignal with a working addEventListener()';
       throw new InvalidResultOptionError('signal', signal, allowed, { cause });
     }
@@ -271,14 +271,14 @@ export class ResultWaiter {
    * the timer.
    */
   #warnIfLate(id: string, arrival: JobArrival): () => void {
-    const say = (): void => {
-      if (arrival.isOver || this.#told.has(arrival)) return;
-      this.#told.add(arrival);
+    const warn = (): void => {
+      if (arrival.isOver || this.#warnedArrivals.has(arrival)) return;
+      this.#warnedArrivals.add(arrival);
       this.#logger.warn(
-        `A caller has been waiting ${String(NOT_THERE_MS / 1_000)} s for the result of job ${id} while ${arrival.reason}.`,
+        `A caller has been waiting ${String(UNSAVED_WARNING_MS / 1_000)} s for the result of job ${id} while ${arrival.reason}.`,
       );
     };
-    return this.#pacing.timer(NOT_THERE_MS, say, true);
+    return this.#pacing.timer(UNSAVED_WARNING_MS, warn, true);
   }
 
   #listen(): void {
@@ -286,23 +286,23 @@ export class ResultWaiter {
     const { events, messages } = this.#parts;
     this.#unsubscribes = [
       events.on('settled', ({ jobId, outcome }) => {
-        if (outcome === 'succeeded' || outcome === 'failed') this.#hurry(jobId);
+        if (outcome === 'succeeded' || outcome === 'failed') this.#pollSoon(jobId);
       }),
-      events.on('buried', ({ jobId }) => this.#hurry(jobId)),
-      events.on('withdrawn', ({ jobId }) => this.#hurry(jobId)),
-      events.on('canceled', ({ jobId }) => this.#hurry(jobId)),
+      events.on('buried', ({ jobId }) => this.#pollSoon(jobId)),
+      events.on('withdrawn', ({ jobId }) => this.#pollSoon(jobId)),
+      events.on('canceled', ({ jobId }) => this.#pollSoon(jobId)),
     ];
-    this.#stopHearingSignals ??= messages.onSignal((signal) => {
+    this.#stopListeningToSignals ??= messages.onSignal((signal) => {
       // A cancel message also means that the job has ended. A running job is canceled at once, even if its handler
       // keeps running.
-      if (signal.kind === 'ended' || signal.kind === 'cancel') this.#hurry(signal.jobId);
+      if (signal.kind === 'ended' || signal.kind === 'cancel') this.#pollSoon(signal.jobId);
     });
   }
 
   /** Polls for a job as soon as possible, because an event or message reported that the job has ended. */
-  #hurry(id: string): void {
+  #pollSoon(id: string): void {
     if (!this.#awaited.has(id)) return;
-    this.#questions.hurry(id);
+    this.#planner.markUrgent(id);
     this.#arm();
   }
 
@@ -310,10 +310,10 @@ export class ResultWaiter {
    * Removes the awaiter and then notifies it. The order matters, because a subscriber is called synchronously and may
    * subscribe again or throw in its teardown.
    */
-  #dismiss(id: string, awaiter: Awaiter, tell: () => void): void {
+  #dismiss(id: string, awaiter: Awaiter, notify: () => void): void {
     this.#leave(id, awaiter);
     try {
-      tell();
+      notify();
     } catch (error) {
       this.#subscriberFailed(error);
     }
@@ -322,93 +322,93 @@ export class ResultWaiter {
   #leave(id: string, awaiter: Awaiter): void {
     this.#awaited.remove(id, awaiter);
     if (this.#awaited.has(id)) return;
-    this.#questions.remove(id);
+    this.#planner.remove(id);
     this.#announcer.remove(id);
-    if (this.#awaited.size === 0) this.#rest();
+    if (this.#awaited.size === 0) this.#goIdle();
   }
 
   /** Stops the poll timer and the event listeners when no caller is waiting any more. */
-  #rest(): void {
-    this.#nextQuestion.clear();
+  #goIdle(): void {
+    this.#nextPoll.clear();
     for (const off of this.#unsubscribes.splice(0)) off();
     this.#faults.forget('');
   }
 
   #arm(): void {
-    if (this.#asking || this.#closed) return;
-    const dueInMs = this.#questions.dueInMs(this.#pacing.monotonicMs());
-    if (dueInMs !== undefined) this.#nextQuestion.setIfSooner(dueInMs, () => void this.#ask());
+    if (this.#pollInFlight || this.#closed) return;
+    const dueInMs = this.#planner.dueInMs(this.#pacing.monotonicMs());
+    if (dueInMs !== undefined) this.#nextPoll.setIfSooner(dueInMs, () => void this.#poll());
   }
 
   /** Sends one poll and schedules the next. Never rejects. */
-  async #ask(question = this.#questions.next(this.#pacing.monotonicMs())): Promise<void> {
-    if (question.ids.length > 0) {
-      this.#nextQuestion.clear();
-      this.#asking = this.#put(question);
-      await this.#asking;
-      this.#asking = undefined;
+  async #poll(poll = this.#planner.next(this.#pacing.monotonicMs())): Promise<void> {
+    if (poll.ids.length > 0) {
+      this.#nextPoll.clear();
+      this.#pollInFlight = this.#sendPoll(poll);
+      await this.#pollInFlight;
+      this.#pollInFlight = undefined;
     }
     this.#arm();
   }
 
-  async #put(question: Question): Promise<void> {
-    const { ids, everywhere } = question;
+  async #sendPoll(poll: Poll): Promise<void> {
+    const { ids, everywhere } = poll;
     const { store } = this.#parts;
-    const askers = this.#askersOf(ids);
+    const awaiters = this.#snapshotAwaiters(ids);
     try {
-      const answer = await (askers.marks.size > 0
-        ? store.watched(ids, everywhere, askers.marks)
+      const reply = await (awaiters.marks.size > 0
+        ? store.watched(ids, everywhere, awaiters.marks)
         : store.ended(ids, everywhere));
       this.#failures = 0;
-      this.#faults.worked(WHERE);
-      this.#take(question, answer, askers);
+      this.#faults.worked(POLL_OPERATION);
+      this.#applyReply(poll, reply, awaiters);
     } catch (error) {
       if (this.#closed) return;
       this.#failures += 1;
       const delayMs = faultDelayMs(this.#failures);
-      if (this.#awaited.size > 0) this.#faults.failed(WHERE, error, delayMs);
-      this.#questions.failed(question, this.#pacing.monotonicMs(), delayMs);
+      if (this.#awaited.size > 0) this.#faults.failed(POLL_OPERATION, error, delayMs);
+      this.#planner.failed(poll, this.#pacing.monotonicMs(), delayMs);
     }
   }
 
-  #askersOf(ids: readonly string[]): Askers {
-    const askers: Askers = { decided: new Map(), watchers: new Map(), marks: new Map() };
+  #snapshotAwaiters(ids: readonly string[]): PollAwaiters {
+    const awaiters: PollAwaiters = { decided: new Map(), watchers: new Map(), marks: new Map() };
     for (const id of ids) {
       const all = this.#awaited.of(id);
-      askers.decided.set(
+      awaiters.decided.set(
         id,
         all.filter(({ expectsArrival }) => !expectsArrival),
       );
       const watchers = all.filter((awaiter) => awaiter instanceof Watcher);
       if (watchers.length === 0) continue;
-      askers.watchers.set(id, watchers);
+      awaiters.watchers.set(id, watchers);
       // The newest watcher's marker is safe to use for all: that watcher has either no state yet or the same state as
       // the others.
-      askers.marks.set(id, watchers.at(-1)?.mark);
+      awaiters.marks.set(id, watchers.at(-1)?.mark);
     }
-    return askers;
+    return awaiters;
   }
 
-  #take(
-    question: Question,
+  #applyReply(
+    poll: Poll,
     { ended, absent, postponed, live = [] }: EndedAnswer & Partial<WatchedAnswer>,
-    { decided, watchers }: Askers,
+    { decided, watchers }: PollAwaiters,
   ): void {
-    for (const job of live) for (const watcher of watchers.get(job.id) ?? []) watcher.see(job);
+    for (const job of live) for (const watcher of watchers.get(job.id) ?? []) watcher.update(job);
     for (const job of ended) {
       const calls = this.#awaited.of(job.id).filter((awaiter) => awaiter instanceof ResultCall);
       for (const [index, awaiter] of [...calls, ...(watchers.get(job.id) ?? [])].entries())
         this.#dismiss(job.id, awaiter, () => awaiter.end(job, index > 0));
     }
-    for (const id of postponed) this.#questions.hurry(id);
+    for (const id of postponed) this.#planner.markUrgent(id);
     for (const id of absent) {
       for (const awaiter of decided.get(id) ?? []) {
-        if (question.everywhere) this.#dismiss(id, awaiter, () => awaiter.miss(id));
-        else this.#questions.doubt(id);
+        if (poll.everywhere) this.#dismiss(id, awaiter, () => awaiter.miss(id));
+        else this.#planner.markMissing(id);
       }
     }
     const ids = ended.map(({ id }) => id);
-    this.#questions.answered(question, ids, this.#pacing.monotonicMs());
+    this.#planner.succeeded(poll, ids, this.#pacing.monotonicMs());
   }
 }
 
@@ -416,7 +416,7 @@ export class ResultWaiter {
  * The awaiters at the time when a poll was sent. The reply may be out of date for other awaiters: a transaction can
  * commit the job while the poll is in flight, and a watcher that subscribes in that time needs a newer state.
  */
-interface Askers {
+interface PollAwaiters {
   /**
    * For each job, the awaiters that do not expect the job to appear later. These awaiters fail if the job is not found.
    */
@@ -489,16 +489,16 @@ class AbortListeners {
       for (const call of [...calls]) call();
     };
     signal.addEventListener('abort', onAbort, { once: true });
-    const heard = { calls, off: () => signal.removeEventListener('abort', onAbort) };
-    this.#bySignal.set(signal, heard);
-    return heard;
+    const listener = { calls, off: () => signal.removeEventListener('abort', onAbort) };
+    this.#bySignal.set(signal, listener);
+    return listener;
   }
 
   #stopListening(signal: AbortSignal): void {
-    const heard = this.#bySignal.get(signal);
+    const listener = this.#bySignal.get(signal);
     this.#bySignal.delete(signal);
     try {
-      heard?.off();
+      listener?.off();
     } catch {
       // A custom signal may throw here. That is harmless, because the remaining listener has no callbacks to call.
     }

@@ -47,7 +47,7 @@ export interface RecurringSchedulerParts extends ScheduleControlParts {
 }
 
 /** The number of schedules that `listAll` fetches in one page. */
-const ITERATED_AT_A_TIME = 100;
+const LIST_ALL_PAGE_SIZE = 100;
 const DEFAULT_LIMIT = 50;
 const DEFAULT_PREVIEW = 10;
 
@@ -321,7 +321,7 @@ export class RecurringScheduler {
 
   async *#each(filter: ListSchedulesFilter): AsyncGenerator<RecurringScheduleInfo, undefined> {
     for (let after: string | undefined; ;) {
-      const page = await this.list({ ...filter, after, limit: ITERATED_AT_A_TIME });
+      const page = await this.list({ ...filter, after, limit: LIST_ALL_PAGE_SIZE });
       yield* page.schedules;
       if (page.after === undefined) return undefined;
       after = page.after;

@@ -64,20 +64,20 @@ export interface ScheduleControlParts {
 /**
  * Where changes are written (directly, or in the caller's transaction), and how to run code after they are committed.
  */
-interface Place {
+interface WriteTarget {
   readonly store: SchedulesWithin;
-  afterCommit(tell: () => void): void;
+  afterCommit(callback: () => void): void;
 }
 
 /** The maximum number of attempts at a change that conflicts with concurrent changes to the same schedule. */
-const TRIES = 20;
+const MAX_TRIES = 20;
 /** The maximum number of stored ids that are searched for a "did you mean" suggestion. */
-const NEAR_IDS = 1_000;
+const MAX_SUGGESTION_IDS = 1_000;
 /** The number of schedules that are listed or deleted in one store call. */
-const PAGE = 100;
+const PAGE_SIZE = 100;
 
 /** A schedule's row, with the store's time at which it was read. */
-interface Seen {
+interface ScheduleSnapshot {
   readonly now: Date;
   readonly row: ScheduleRow;
 }
@@ -89,14 +89,14 @@ interface Seen {
  */
 export class ScheduleControl {
   readonly #parts: ScheduleControlParts;
-  readonly #place: Place;
+  readonly #target: WriteTarget;
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
   /** Every change is logged, so that an operator can find out why a schedule has disappeared or stopped. */
   readonly #logger = loggerOf('RatchetRecurring');
 
-  constructor(parts: ScheduleControlParts, place?: Place) {
-    this.#place = place ?? { store: parts.store, afterCommit: (tell) => tell() };
+  constructor(parts: ScheduleControlParts, target?: WriteTarget) {
+    this.#target = target ?? { store: parts.store, afterCommit: (callback) => callback() };
     this.#parts = parts;
     this.#report = new OccurrenceReport(parts);
   }
@@ -113,7 +113,10 @@ export class ScheduleControl {
         await joined.requireOpen();
         const store = await this.#parts.store.within(joined.transaction);
         return await change(
-          new ScheduleControl(this.#parts, { store, afterCommit: (tell) => joined.afterCommit(tell) }),
+          new ScheduleControl(this.#parts, {
+            store,
+            afterCommit: (callback) => joined.afterCommit(callback),
+          }),
         );
       } catch (error) {
         joined.doubt?.();
@@ -122,14 +125,14 @@ export class ScheduleControl {
     });
   }
 
-  async create(asked: ReadNewSchedule): Promise<ScheduleRow> {
-    const { store } = this.#place;
-    const { id, label, ifExists } = asked;
+  async create(request: ReadNewSchedule): Promise<ScheduleRow> {
+    const { store } = this.#target;
+    const { id, label, ifExists } = request;
     const annotated = this.#parts.handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated) throw new RecurringScheduleExistsError(id, annotated.spec.owner ?? id);
-    const spec = await this.#specOf(asked);
+    const spec = await this.#specOf(request);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
-    for (let tries = 0; tries < TRIES; tries += 1) {
+    for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, schedules } = await store.byIds([id]);
       const [row] = schedules;
       if (row && row.removedAt === undefined) {
@@ -144,13 +147,13 @@ export class ScheduleControl {
       await this.resume(id);
       return (await this.#existing('create', id)).row;
     }
-    throw new ScheduleContendedError('create', id, TRIES);
+    throw new ScheduleContendedError('create', id, MAX_TRIES);
   }
 
   async update(id: string, patch: ReadPatch): Promise<ScheduleRow> {
     const { job, label, payload } = patch;
     this.#parts.events.emit('schedule_used', { scheduleId: id });
-    for (let tries = 0; tries < TRIES; tries += 1) {
+    for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, row } = await this.#existing('update', id);
       if (row.origin === 'annotation') throw new AnnotatedScheduleError('update', id, row.owner ?? id);
       const definition = job ?? this.#definitionOf(row.template);
@@ -159,7 +162,7 @@ export class ScheduleControl {
       const written = await this.#write(label, spec, row, now);
       if (written) return written;
     }
-    throw new ScheduleContendedError('update', id, TRIES);
+    throw new ScheduleContendedError('update', id, MAX_TRIES);
   }
 
   /** Returns false if the schedule was already paused. */
@@ -249,7 +252,7 @@ export class ScheduleControl {
   async notFound(call: string, id: string): Promise<RecurringScheduleNotFoundError> {
     const { handlers } = this.#parts;
     // The list is needed only for the suggestion, so a failed query must not replace the not-found error.
-    const rows = await this.#place.store.list({ limit: NEAR_IDS }).catch(() => []);
+    const rows = await this.#target.store.list({ limit: MAX_SUGGESTION_IDS }).catch(() => []);
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     const near = nearest(
       id,
@@ -260,18 +263,18 @@ export class ScheduleControl {
 
   async *#pages(filter: Omit<ListSchedules, 'after' | 'limit'>): AsyncGenerator<readonly ScheduleRow[]> {
     for (let after: string | undefined; ;) {
-      const rows = await this.#parts.store.list({ ...filter, after, limit: PAGE });
+      const rows = await this.#parts.store.list({ ...filter, after, limit: PAGE_SIZE });
       yield rows;
-      if (rows.length < PAGE) return;
+      if (rows.length < PAGE_SIZE) return;
       after = rows.at(-1)?.id;
     }
   }
 
-  async #specOf(asked: ReadNewSchedule): Promise<ScheduleSpec> {
-    const { id, label, source, options, job, businessKey } = asked;
+  async #specOf(request: ReadNewSchedule): Promise<ScheduleSpec> {
+    const { id, label, source, options, job, businessKey } = request;
     const rule = parseRule(source, options.timeZone ?? this.#parts.timeZone, { hashSeed: id, owner: label });
     refuseLongJitter(label, options.jitterMs, rule);
-    const payload = await this.#parts.maker.payload(job, asked.payload);
+    const payload = await this.#parts.maker.payload(job, request.payload);
     const identity = { id, origin: 'api', owner: undefined, scope: 'cluster', businessKey } as const;
     return scheduleSpecOf(identity, rule, templateOf(job, payload), options);
   }
@@ -283,7 +286,7 @@ export class ScheduleControl {
     row: ScheduleRow | undefined,
     now: Date,
   ): Promise<ScheduleRow | undefined> {
-    const { store } = this.#place;
+    const { store } = this.#target;
     const write = annotatedWrite(spec, row, now, this.#rules);
     if (!write) return row;
     const [outcome] = await store.write([write]);
@@ -293,34 +296,38 @@ export class ScheduleControl {
     this.#logChange(spec.id, row && row.removedAt === undefined ? 'changed' : 'created');
     const seen = await store.byIds([spec.id]);
     const [written] = seen.schedules;
-    if (written?.nextAt) this.#tellDue(written.nextAt, seen.now);
+    if (written?.nextAt) this.#notifyDue(written.nextAt, seen.now);
     return written;
   }
 
-  async #mark(call: string, id: string, markOf: (seen: Seen) => ScheduleMark | undefined): Promise<boolean> {
-    const { store } = this.#place;
-    for (let tries = 0; tries < TRIES; tries += 1) {
+  async #mark(
+    call: string,
+    id: string,
+    markOf: (seen: ScheduleSnapshot) => ScheduleMark | undefined,
+  ): Promise<boolean> {
+    const { store } = this.#target;
+    for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const seen = await this.#existing(call, id);
       const mark = markOf(seen);
       if (!mark) return false;
       if (!(await store.mark(id, seen.row.revision, mark))) continue;
       this.#logChange(id, mark.kind);
-      if (mark.kind === 'resumed' && mark.nextAt) this.#tellDue(mark.nextAt, seen.now);
+      if (mark.kind === 'resumed' && mark.nextAt) this.#notifyDue(mark.nextAt, seen.now);
       // With `scope: 'node'`, each node runs the schedule by itself and would notice the change only late without this
       // message.
-      if (seen.row.scope === 'node') this.#place.afterCommit(() => tellSchedule(this.#parts.messages));
+      if (seen.row.scope === 'node') this.#target.afterCommit(() => tellSchedule(this.#parts.messages));
       return true;
     }
-    throw new ScheduleContendedError(call, id, TRIES);
+    throw new ScheduleContendedError(call, id, MAX_TRIES);
   }
 
   #logChange(id: string, what: string): void {
-    this.#place.afterCommit(() => this.#logger.log(`Recurring schedule ${showValue(id, 200)} was ${what}.`));
+    this.#target.afterCommit(() => this.#logger.log(`Recurring schedule ${showValue(id, 200)} was ${what}.`));
   }
 
-  #tellDue(nextAt: Date, now: Date): void {
+  #notifyDue(nextAt: Date, now: Date): void {
     const writtenMs = realTime.monotonicMs();
-    this.#place.afterCommit(() => {
+    this.#target.afterCommit(() => {
       const openMs = Math.floor(realTime.monotonicMs() - writtenMs);
       tellSchedule(this.#parts.messages, Math.max(0, nextAt.getTime() - now.getTime() - openMs));
     });
@@ -329,8 +336,8 @@ export class ScheduleControl {
   async #delete(rows: readonly ScheduleRow[]): Promise<ReadonlyMap<string, readonly string[]>> {
     const { events } = this.#parts;
     const templates = new Map(rows.map(({ id, template }) => [id, template]));
-    const deleted = rows.length > 0 ? await this.#place.store.delete([...templates.keys()]) : [];
-    this.#place.afterCommit(() => {
+    const deleted = rows.length > 0 ? await this.#target.store.delete([...templates.keys()]) : [];
+    this.#target.afterCommit(() => {
       for (const { id, canceled } of deleted) {
         const { name, lane } = templates.get(id) ?? {};
         const about = name === undefined || lane === undefined ? {} : { name, lane };
@@ -338,20 +345,20 @@ export class ScheduleControl {
       }
       const ids = deleted.map(({ id }) => id);
       if (ids.length === 0) return;
-      const those = ids.length === 1 ? 'Recurring schedule' : `${ids.length} recurring schedules`;
+      const subject = ids.length === 1 ? 'Recurring schedule' : `${ids.length} recurring schedules`;
       const canceledJobs = deleted.reduce((sum, { canceled }) => sum + canceled.length, 0);
       this.#logger.log(
         (ids.length === 1
-          ? `${those} ${shownIds(ids, 200)} was deleted`
-          : `${those} (${shownIds(ids, 200)}) were deleted`) +
+          ? `${subject} ${shownIds(ids, 200)} was deleted`
+          : `${subject} (${shownIds(ids, 200)}) were deleted`) +
           `, and ${counted(canceledJobs, 'job was', 'jobs were')} canceled.`,
       );
     });
     return new Map(deleted.map(({ id, canceled }) => [id, canceled]));
   }
 
-  async #existing(call: string, id: string): Promise<Seen> {
-    const { now, schedules } = await this.#place.store.byIds([id]);
+  async #existing(call: string, id: string): Promise<ScheduleSnapshot> {
+    const { now, schedules } = await this.#target.store.byIds([id]);
     const [row] = schedules;
     if (row && row.removedAt === undefined) return { now, row };
     throw await this.notFound(call, id);
@@ -392,15 +399,15 @@ function patchedSpec(
 ): ScheduleSpec {
   const { source, options, businessKey, clears } = patch;
   const isTimed = source !== undefined || options.timeZone !== undefined;
-  const judged =
+  const parsed =
     isTimed || options.jitterMs !== undefined
       ? parseRule(source ?? spec.expression, options.timeZone ?? spec.timeZone, {
           hashSeed: spec.id,
           owner: patch.label,
         })
       : undefined;
-  if (judged) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, judged);
-  const rule = (isTimed && judged) || spec;
+  if (parsed) refuseLongJitter(patch.label, options.jitterMs ?? spec.jitterMs, parsed);
+  const rule = (isTimed && parsed) || spec;
   const changed = withOptions(
     { ...spec, template: withJob(spec.template, patch, payload, version) },
     options,
