@@ -71,8 +71,8 @@ export function classSchema<Dto extends object, Input = PlainOf<Dto>>(
 function requireDecorated(dto: unknown, { validator }: Peers): void {
   const isClass = typeof dto === 'function' && typeof dto.prototype === 'object' && dto.prototype !== null;
   if (!isClass) throw new InvalidClassSchemaError('class', dto, 'a class constructor');
-  const marks = validator.getMetadataStorage().getTargetValidationMetadatas(dto, '', true, false);
-  if (marks.length > 0) return;
+  const validations = validator.getMetadataStorage().getTargetValidationMetadatas(dto, '', true, false);
+  if (validations.length > 0) return;
   throw new InvalidClassSchemaError(
     'class',
     dto,
@@ -109,7 +109,7 @@ export interface ClassSchemaOptions extends Omit<ValidatorOptions, 'validationEr
   transformOptions?: ClassTransformOptions;
 }
 
-const KEYS: Readonly<Record<keyof ClassSchemaOptions, 'boolean' | 'array' | 'object'>> = {
+const OPTION_TYPES: Readonly<Record<keyof ClassSchemaOptions, 'boolean' | 'array' | 'object'>> = {
   always: 'boolean',
   dismissDefaultMessages: 'boolean',
   enableDebugMessages: 'boolean',
@@ -136,19 +136,19 @@ function readClassSchemaOptions(given: unknown): ClassSchemaOptions {
     throw new InvalidClassSchemaError(
       'options',
       given,
-      `an object. The options are ${Object.keys(KEYS).join(', ')}.`,
+      `an object. The options are ${Object.keys(OPTION_TYPES).join(', ')}.`,
     );
   }
   const options = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined));
   for (const [key, value] of Object.entries(options)) {
-    const kind = Object.hasOwn(KEYS, key) ? KEYS[key as keyof ClassSchemaOptions] : undefined;
+    const kind = Object.hasOwn(OPTION_TYPES, key) ? OPTION_TYPES[key as keyof ClassSchemaOptions] : undefined;
     if (kind === undefined)
       throw new InvalidClassSchemaError(
         key,
         value,
-        `is not a known option. The options are ${Object.keys(KEYS).join(', ')}.`,
+        `is not a known option. The options are ${Object.keys(OPTION_TYPES).join(', ')}.`,
       );
-    if (!isOf(kind, value)) throw new InvalidClassSchemaError(key, value, WORDS[kind]);
+    if (!hasType(kind, value)) throw new InvalidClassSchemaError(key, value, TYPE_DESCRIPTIONS[kind]);
   }
   if (options['forbidNonWhitelisted'] === true && options['whitelist'] !== true) {
     throw new InvalidClassSchemaError(
@@ -160,15 +160,15 @@ function readClassSchemaOptions(given: unknown): ClassSchemaOptions {
   return options;
 }
 
-const WORDS = {
+const TYPE_DESCRIPTIONS = {
   boolean: 'true or false',
   array: 'an array of strings',
   object: 'an object with class-transformer options',
 };
 
-function isOf(kind: keyof typeof WORDS, value: unknown): boolean {
+function hasType(kind: keyof typeof TYPE_DESCRIPTIONS, value: unknown): boolean {
   if (kind === 'boolean') return typeof value === 'boolean';
-  if (kind === 'array') return Array.isArray(value) && value.every((one) => typeof one === 'string');
+  if (kind === 'array') return Array.isArray(value) && value.every((item) => typeof item === 'string');
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 

@@ -24,28 +24,28 @@ type Require = typeof requirePeer;
  * @throws ClassSchemaPackageMissingError
  */
 export function loadPeers(
-  places: readonly Require[] = [
+  loaders: readonly Require[] = [
     requirePeer,
     // The call goes through `Module`, because webpack would try to process a bare `createRequire` call.
     Module.createRequire(`${process.cwd()}/package.json`),
   ],
 ): Peers {
   return {
-    validator: load(places, 'class-validator') as typeof ClassValidator,
-    transformer: load(places, 'class-transformer') as typeof ClassTransformer,
+    validator: load(loaders, 'class-validator') as typeof ClassValidator,
+    transformer: load(loaders, 'class-transformer') as typeof ClassTransformer,
   };
 }
 
-function load(places: readonly Require[], name: Parameters<Require>[0]): unknown {
+function load(loaders: readonly Require[], name: Parameters<Require>[0]): unknown {
   let problem: unknown;
-  for (const place of places) {
+  for (const loader of loaders) {
     try {
-      return place(name);
+      return loader(name);
     } catch (error) {
       problem ??= error;
     }
   }
   const { code } = problem as { readonly code?: unknown };
-  const words = code === 'MODULE_NOT_FOUND' ? 'is not installed' : 'could not be loaded';
-  throw new ClassSchemaPackageMissingError(name, words, problem);
+  const reason = code === 'MODULE_NOT_FOUND' ? 'is not installed' : 'could not be loaded';
+  throw new ClassSchemaPackageMissingError(name, reason, problem);
 }

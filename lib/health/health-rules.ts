@@ -9,7 +9,7 @@ import type { RatchetSnapshot } from '../index.js';
  * Health is degraded if history partitions exist for fewer days ahead than this. Once they run out, the node has to
  * create a partition while it records the outcome of a job.
  */
-const FEWEST_DAYS = 3;
+const MIN_PARTITION_DAYS_AHEAD = 3;
 
 /**
  * Returns why the process should be restarted, or `undefined` if it is live. Only problems that a restart fixes count.
@@ -66,10 +66,10 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
   const found: string[] = [];
   if (state !== 'running') return found;
   if (coordinator.state === 'down') {
-    const loss = snapshot.worker
+    const consequence = snapshot.worker
       ? 'This node does not receive wakeups from other nodes, so it finds new jobs only by polling.'
       : 'This process cannot send wakeups, so other nodes find its jobs only by polling.';
-    found.push(`The coordinator is down (${coordinator.detail ?? 'no reason given'}). ${loss}`);
+    found.push(`The coordinator is down (${coordinator.detail ?? 'no reason given'}). ${consequence}`);
   }
   if (faults.standing.length > 0) {
     found.push(describeFailing(faults.standing));
@@ -80,23 +80,23 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
     );
   }
   for (const { lane, handlers, aborted, sinceMs } of snapshot.blocked ?? []) {
-    const deaf =
+    const abortedNote =
       aborted > 0
         ? ` Of the running jobs, ${aborted} ${aborted === 1 ? 'was' : 'were'} canceled or timed out.`
         : '';
     found.push(
       `Lane "${lane}" is blocked. Jobs are due, but all slots have been held for ` +
-        `${Math.floor(sinceMs / 60_000)} minutes by ${handlers.join(', ')}.${deaf}`,
+        `${Math.floor(sinceMs / 60_000)} minutes by ${handlers.join(', ')}.${abortedNote}`,
     );
   }
   for (const { lane, count, handlers, sinceMs } of snapshot.hung ?? []) {
-    const slots = lanes.find((one) => one.lane === lane)?.slots ?? snapshot.slots ?? count;
+    const slots = lanes.find((candidate) => candidate.lane === lane)?.slots ?? snapshot.slots ?? count;
     found.push(
       `Hung handlers hold ${count} of ${slots} ${slots === 1 ? 'slot' : 'slots'} in lane "${lane}": ` +
         `${handlers.join(', ')}. They have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s.`,
     );
   }
-  if (partitions && partitions.daysAhead < FEWEST_DAYS) {
+  if (partitions && partitions.daysAhead < MIN_PARTITION_DAYS_AHEAD) {
     found.push(
       `History partitions exist for only ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'}.`,
     );

@@ -19,7 +19,7 @@ import { RatchetRuntime } from '../worker/runtime.js';
 import { PORT_TOKENS } from './ports.js';
 
 /** The folder of this package. In a bundle, the path is `undefined`, points to another folder, or no longer exists. */
-const PACKAGE_FOLDER = locate();
+const PACKAGE_FOLDER = findPackageFolder();
 
 /**
  * The version of this package, as stored with the node and logged at boot. The value is `unknown` in a bundle, which
@@ -31,13 +31,14 @@ export const PACKAGE_VERSION = (PACKAGE_FOLDER && versionIn(PACKAGE_FOLDER)) ?? 
  * The tokens that only the core module may provide. Each comes with the module option that replaces it, if there is
  * one.
  */
-const RESERVED: readonly (readonly [token: { readonly name: string }, option: string | undefined])[] = [
-  ...Object.entries(PORT_TOKENS).map(([option, token]) => [token, option] as const),
-  [JobScheduler, undefined],
-  [RecurringScheduler, undefined],
-  [RatchetEvents, undefined],
-  [RatchetRuntime, undefined],
-];
+const RESERVED_TOKENS: readonly (readonly [token: { readonly name: string }, option: string | undefined])[] =
+  [
+    ...Object.entries(PORT_TOKENS).map(([option, token]) => [token, option] as const),
+    [JobScheduler, undefined],
+    [RecurringScheduler, undefined],
+    [RatchetEvents, undefined],
+    [RatchetRuntime, undefined],
+  ];
 
 /**
  * Throws for mistakes in the module graph that Nest accepts, and whose only symptom would be that jobs do not run: two
@@ -50,7 +51,7 @@ export function guardModuleGraph(modules: ModulesContainer, core: unknown): void
   if (engines > 1) throw new ModuleImportedTwiceError(engines);
   for (const module of all) {
     if (module.metatype === core) continue;
-    for (const [token, option] of RESERVED) {
+    for (const [token, option] of RESERVED_TOKENS) {
       if (module.providers.has(token as never))
         throw new PortOutsideModuleError(token.name, module.name, option);
     }
@@ -73,7 +74,7 @@ export function refuseSecondCopy(): void {
   if (copies.size > 1) throw new PackageLoadedTwiceError([...copies]);
 }
 
-function locate(): string | undefined {
+function findPackageFolder(): string | undefined {
   try {
     // Do not use `new URL(…, import.meta.url)` here, because bundlers treat that as an import.
     return join(fileURLToPath(import.meta.url), '../../../');

@@ -41,7 +41,7 @@ export class BootReport implements OnApplicationBootstrap {
       if (adjusted) this.#logger[adjusted.level](adjusted.line);
     }
     if (options.adoptCron) this.#logger.log(adoptedLine(handlers.schedules(), options.engine.worker));
-    for (const line of adoptedSlips(handlers.schedules())) this.#logger.warn(line);
+    for (const line of adoptedCronWarnings(handlers.schedules())) this.#logger.warn(line);
   }
 
   line(): string {
@@ -53,7 +53,7 @@ export class BootReport implements OnApplicationBootstrap {
         ? 'This process only enqueues jobs (worker: false).'
         : worker === 'drain'
           ? `Node ${nodeId} runs no jobs, but recovers the jobs of stopped nodes (worker: 'drain').`
-          : `Node ${nodeId} has ${counted(names.length, 'handler')}${listed(names)}.`;
+          : `Node ${nodeId} has ${counted(names.length, 'handler')}${formatNames(names)}.`;
     const uses = ` It uses the schema ${options.schema} and the coordinator ${coordinator}.`;
     const opens = connections
       ? ` It opens ${counted(connections.engine, 'dedicated connection')}` +
@@ -61,22 +61,22 @@ export class BootReport implements OnApplicationBootstrap {
         ` (max_connections is ${connections.max}).`
       : '';
     const { limit } = transactions;
-    const within = limit
+    const transactionLimit = limit
       ? ` At most ${counted(limit.atOnce, 'transactional handler')} can run at once, because the ` +
         `${limit.option === 'dataSource' ? 'DataSource' : 'pool of handlerTransactions'} ` +
         `has ${counted(limit.poolSize, 'connection')}.`
       : '';
-    return `nestjs-ratchet ${PACKAGE_VERSION}: ${role}${uses}${opens}${within}`;
+    return `nestjs-ratchet ${PACKAGE_VERSION}: ${role}${uses}${opens}${transactionLimit}`;
   }
 }
 
-function listed(names: readonly string[]): string {
+function formatNames(names: readonly string[]): string {
   if (names.length === 0) return '';
   const shown = names.slice(0, 10).map(escapeControls).join(', ');
   return ` (${shown}${names.length > 10 ? `, and ${names.length - 10} more` : ''})`;
 }
 
-const MOST_ADOPTED_SHOWN = 20;
+const MAX_ADOPTED_SHOWN = 20;
 
 /**
  * Returns the log line that lists the `@Cron` methods that `adoptCron` found, each with its time zone.
@@ -86,13 +86,13 @@ const MOST_ADOPTED_SHOWN = 20;
 function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 'drain'): string {
   const adopted = schedules.filter((schedule) => schedule.adopted);
   if (adopted.length === 0) return 'adoptCron is enabled, but no method in this app has a @Cron decorator.';
-  const shown = adopted.slice(0, MOST_ADOPTED_SHOWN).map(({ spec, adopted: how }) => {
+  const shown = adopted.slice(0, MAX_ADOPTED_SHOWN).map(({ spec, adopted: adoption }) => {
     const { id, owner, expression, timeZone, enabled } = spec;
     const method = owner === undefined || owner === id ? '' : `${owner}, `;
-    const zone = `${timeZone}${how?.zoneOfProcess ? ' as the time zone of this process' : ''}`;
+    const zone = `${timeZone}${adoption?.zoneOfProcess ? ' as the time zone of this process' : ''}`;
     return `${showValue(id, 200)} (${method}${showValue(expression)}, ${zone}${enabled ? '' : ', disabled'})`;
   });
-  const more = adopted.length > MOST_ADOPTED_SHOWN ? `, and ${adopted.length - MOST_ADOPTED_SHOWN} more` : '';
+  const more = adopted.length > MAX_ADOPTED_SHOWN ? `, and ${adopted.length - MAX_ADOPTED_SHOWN} more` : '';
   const run =
     worker === true
       ? 'Each occurrence runs once in the whole cluster.'
@@ -102,7 +102,7 @@ function adoptedLine(schedules: readonly AnnotatedSchedule[], worker: boolean | 
 }
 
 /** Returns a warning for each adopted `@Cron` whose expression probably does not mean what its author intended. */
-function adoptedSlips(schedules: readonly AnnotatedSchedule[]): string[] {
+function adoptedCronWarnings(schedules: readonly AnnotatedSchedule[]): string[] {
   return schedules
     .filter(
       ({ spec, adopted }) => adopted && adopted.text !== spec.expression && !adopted.text.startsWith('@'),

@@ -46,7 +46,8 @@ function forwardTo(connection: StoreConnection): JobStore {
   };
   return new Proxy(Object.assign(Object.create(JobStore.prototype) as JobStore, own), {
     get(target, key): unknown {
-      const part = key in Object.prototype ? undefined : [jobs, queue, nodes].find((one) => key in one);
+      const part =
+        key in Object.prototype ? undefined : [jobs, queue, nodes].find((candidate) => key in candidate);
       if (part && !Object.hasOwn(target, key)) {
         const member: unknown = Reflect.get(part, key);
         return typeof member === 'function' ? member.bind(part) : member;

@@ -157,7 +157,7 @@ export function portProvider<K extends keyof RatchetPorts>(
  * True if Ratchet's module created the instance of a port, and must therefore close it. An instance from `useValue` or
  * `useExisting` belongs to the app, and the app closes it.
  */
-export function isMadeHere(override: PortOverride<unknown> | undefined): boolean {
+export function isCreatedByModule(override: PortOverride<unknown> | undefined): boolean {
   return (
     override === undefined ||
     typeof override === 'function' ||
@@ -165,7 +165,8 @@ export function isMadeHere(override: PortOverride<unknown> | undefined): boolean
   );
 }
 
-const PORT_WORDS = 'a class, or an object with exactly one of useClass, useFactory, useValue and useExisting';
+const ALLOWED_PORT_VALUES =
+  'a class, or an object with exactly one of useClass, useFactory, useValue and useExisting';
 
 /**
  * Validates the options from which Nest builds the module graph. Nest would reject invalid values too, but its errors
@@ -177,7 +178,8 @@ export function readExtras(extras: RatchetExtrasInput): { readonly isGlobal: boo
   return OptionSection.collect({ ...extras }, (options) => {
     const isGlobal = options.flag('isGlobal', true);
     for (const key of ['imports', 'extraProviders']) options.get(key, accept.when(Array.isArray, 'an array'));
-    for (const port of Object.keys(PORT_TOKENS)) options.get(port, accept.when(isProvider, PORT_WORDS));
+    for (const port of Object.keys(PORT_TOKENS))
+      options.get(port, accept.when(isProvider, ALLOWED_PORT_VALUES));
     return { isGlobal };
   });
 }
@@ -238,7 +240,7 @@ export const WORKER_PARTS = Symbol('ratchet: engine parts');
 export type Token<T> = string | symbol | (abstract new (...parameters: never[]) => T);
 
 /** Returns a factory provider. The compiler checks the parameters of the factory against the injected tokens. */
-export function made<T, Parts extends unknown[]>(
+export function factoryProvider<T, Parts extends unknown[]>(
   provide: Token<T>,
   inject: { [Index in keyof Parts]: Token<Parts[Index]> },
   useFactory: (...parts: Parts) => T | Promise<T>,

@@ -52,7 +52,7 @@ import { type Clock, realTime, SystemClock } from '../support/timing/clock.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { guardModuleGraph } from './boot-checks.js';
 import {
-  made,
+  factoryProvider,
   NODE_ID,
   OPEN_STORE,
   portProvider,
@@ -62,7 +62,7 @@ import {
   STORE,
 } from './ports.js';
 import { acceptsLimits } from './job-store-adapter.js';
-import { madeOf, type Services } from './services.js';
+import { providerWithServices, type Services } from './services.js';
 import { storeProviders } from './store-providers.js';
 import type { StoreConnection } from '../store/store.js';
 import { unlessMissing } from '../store/missing-part.js';
@@ -78,18 +78,18 @@ import { workerProviders } from './worker-providers.js';
  */
 export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] {
   return [
-    made(RESOLVED_OPTIONS, [RATCHET_OPTIONS, ModulesContainer], (raw: RatchetOptions, modules) => {
+    factoryProvider(RESOLVED_OPTIONS, [RATCHET_OPTIONS, ModulesContainer], (raw: RatchetOptions, modules) => {
       guardModuleGraph(modules, core);
       return resolveOptions(raw, Boolean(ports.jobStore));
     }),
     ...portProviders(ports),
-    made(NODE_ID, [NodeIdentityProvider], checkedNodeId),
+    factoryProvider(NODE_ID, [NodeIdentityProvider], checkedNodeId),
     ...storeProviders(ports),
     ...eventProviders(),
     handlersProvider(),
     ...enqueueProviders(),
     // Statistics use real time instead of the replaceable clock, because the database uses real time too.
-    made(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
+    factoryProvider(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
     ...workerProviders(ports),
     operatorProvider(),
   ];
@@ -133,17 +133,17 @@ function checkedNodeId(identity: NodeIdentityProvider): string {
 /** Returns the providers that pass events and messages within Ratchet, to the app, and to other nodes. */
 function eventProviders(): Provider[] {
   return [
-    made(EngineEvents, [], engineEvents),
-    made(RatchetEvents, [EngineEvents], ratchetEvents),
+    factoryProvider(EngineEvents, [], engineEvents),
+    factoryProvider(RatchetEvents, [EngineEvents], ratchetEvents),
     StreamEnds,
-    madeOf(
+    providerWithServices(
       LogKeeper,
       ['store', 'options', 'clock', 'events', 'nodeId'],
       ({ store, options, ...rest }) =>
         new LogKeeper({ ...rest, store: store.jobs, limits: options.engine.limits }),
     ),
-    made(DebugPoints, [], () => new DebugPoints()),
-    madeOf(
+    factoryProvider(DebugPoints, [], () => new DebugPoints()),
+    providerWithServices(
       ClusterMessages,
       ['coordinator', 'nodeId', 'options', 'events'],
       ({ coordinator, nodeId, options, events }) => {
@@ -171,24 +171,24 @@ function engineEvents(): EngineEvents {
  * The minimum time between two log lines about failed listeners of the same event. A listener that fails for every job
  * must not flood the log.
  */
-const LINE_EVERY_MS = 1_000;
+const LISTENER_ERROR_LOG_GAP_MS = 1_000;
 
 /** Creates the `RatchetEvents` that apps inject. Errors thrown by the app's listeners are logged. */
 export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): RatchetEvents {
   const logger = loggerOf('RatchetEvents');
-  const lines = new Map<string, Throttle>();
+  const throttles = new Map<string, Throttle>();
   const report = (event: string, error: unknown): void => {
-    const throttle = lines.get(event) ?? new Throttle({ clock, gapMs: LINE_EVERY_MS });
-    lines.set(event, throttle);
+    const throttle = throttles.get(event) ?? new Throttle({ clock, gapMs: LISTENER_ERROR_LOG_GAP_MS });
+    throttles.set(event, throttle);
     if (!throttle.allows()) return;
     const heldBack = throttle.takeHeldBack();
     const { stack } = describeError(error);
-    const left =
+    const suppressed =
       heldBack > 0
         ? ` Listeners of this event failed ${counted(heldBack, 'more time')} since the previous log line.`
         : '';
     logger.error(
-      `A listener of the event '${event}' failed. Jobs are not affected.${left} ` +
+      `A listener of the event '${event}' failed. Jobs are not affected.${suppressed} ` +
         `The error was: ${redactedMessage(error)}`,
       stack,
     );
@@ -203,7 +203,7 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
  * @param Registry - The class of the registry. The test kit passes its own subclass.
  */
 export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider {
-  return made(
+  return factoryProvider(
     HandlerRegistry,
     [DiscoveryService, ExternalContextCreator, ModulesContainer, RESOLVED_OPTIONS],
     (discovery, creator, modules, options: ResolvedOptions) => {
@@ -227,18 +227,18 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
 function enqueueProviders(): Provider[] {
   const logger = loggerOf('RatchetIntake');
   return [
-    madeOf(
+    providerWithServices(
       LaneWatch,
       ['store', 'options', 'handlers', 'clock'],
       ({ store, options, ...rest }) =>
         new LaneWatch({ ...rest, store: store.nodes, settings: options.engine, logger }),
     ),
-    madeOf(
+    providerWithServices(
       Intake,
       [...INTAKE_SERVICES, 'lanes'],
       (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, logger }),
     ),
-    made(
+    factoryProvider(
       JobMaker,
       [RESOLVED_OPTIONS, HandlerRegistry, STORE],
       ({ engine, idempotencyExpiryMs }: ResolvedOptions, handlers, store: StoreConnection) =>
@@ -249,7 +249,7 @@ function enqueueProviders(): Provider[] {
           refusesLimits: !acceptsLimits(store),
         }),
     ),
-    madeOf(
+    providerWithServices(
       ResultWaiter,
       [...RESULT_SERVICES, 'boot'],
       ({ store, options, boot, ...rest }) =>
@@ -262,30 +262,30 @@ function enqueueProviders(): Provider[] {
           onFirstWait: () => boot.end(),
         }),
     ),
-    madeOf(ReasonStore, ['store', 'buckets', 'options'], (given) => {
+    providerWithServices(ReasonStore, ['store', 'buckets', 'options'], (given) => {
       const { store, options } = given;
       return store.reasons ?? portReasons(given, listedNodes(store.nodes, options.engine.heartbeat.graceMs));
     }),
-    madeOf(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
-    madeOf(
+    providerWithServices(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
+    providerWithServices(
       JobScheduler,
       ['store', 'intake', 'maker', 'messages', 'events', 'results', 'reasons', 'logs', 'steps'],
       (given) => new JobScheduler({ ...given, store: given.store.jobs }),
     ),
-    madeOf(RecurringScheduler, [...RECURRING_SERVICES, 'intake'], (given) =>
+    providerWithServices(RecurringScheduler, [...RECURRING_SERVICES, 'intake'], (given) =>
       recurringScheduler(given, given.intake.transactions),
     ),
-    made(
+    factoryProvider(
       RatchetBuckets,
       [BucketStore, ClusterMessages, EngineEvents],
       (store, messages, events) => new RatchetBuckets({ store, messages, events }),
     ),
-    made(
+    factoryProvider(
       RatchetLimits,
       [LimitStore, ClusterMessages, HandlerRegistry, EngineEvents],
       (store, messages, handlers, events) => new RatchetLimits({ store, messages, handlers, events }),
     ),
-    made(
+    factoryProvider(
       ChildIntake,
       [Intake, JobMaker, ResultWaiter, EngineEvents],
       (intake, maker, results, events) => new SchedulerChildIntake(intake, maker, results, events),
@@ -363,7 +363,7 @@ export function portReasons(
  * Returns the provider of `Operator`, through which the dashboard and the command line read data and perform actions.
  */
 function operatorProvider(): Provider {
-  return madeOf(
+  return providerWithServices(
     Operator,
     ['scheduler', 'recurring', 'bucketControl', 'limitControl', 'statistics', 'events', 'store', 'options'],
     ({ store, options: { redact }, bucketControl: buckets, limitControl: limits, ...rest }) =>

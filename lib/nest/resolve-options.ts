@@ -176,7 +176,7 @@ function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefin
   const store = reader.peek('store');
   // The value is not shown, because it may be a URL with a password.
   if (!isStore(store))
-    reader.refuse('store', `must be a Store, such as memoryStore(), but ${storeSlip(store)}`);
+    reader.refuse('store', `must be a Store, such as memoryStore(), but ${describeStoreMistake(store)}`);
   return store as Store;
 }
 
@@ -188,7 +188,7 @@ function isStore(value: unknown): boolean {
   return hasMethods(value, 'connect') && !['query', 'db'].some((name) => hasMethods(value, name));
 }
 
-function storeSlip(value: unknown): string {
+function describeStoreMistake(value: unknown): string {
   if (typeof value === 'function') return 'it is a function. Call it, and pass its result.';
   if (hasMethods(value, 'then')) return 'it is a promise. Await it in the factory of forRootAsync.';
   if (typeof value === 'string') return 'it is a string. Pass a URL as the option connection.';

@@ -78,7 +78,7 @@ export type Services<List extends Names> = {
 };
 
 /** Returns a factory provider whose factory receives the named services as one object. */
-export function madeOf<T, const List extends Names>(
+export function providerWithServices<T, const List extends Names>(
   provide: Token<T>,
   names: List,
   factory: (services: Services<NoInfer<List>>) => T | Promise<T>,

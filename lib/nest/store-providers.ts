@@ -21,7 +21,7 @@ import { Clock } from '../support/timing/clock.js';
 import { jobStoreOf, withJobStore } from './job-store-adapter.js';
 import {
   CONNECTION,
-  made,
+  factoryProvider,
   NODE_ID,
   OPEN_STORE,
   type PortOf,
@@ -32,7 +32,7 @@ import {
   STORE_CONTEXT,
 } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
-import { madeOf } from './services.js';
+import { providerWithServices } from './services.js';
 
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
 
@@ -49,15 +49,15 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
     useFactory: (store: StoreConnection) => PortOf<Port>,
   ) => portProvider(ports, port, { inject: [STORE, JobStore], useFactory });
   return [
-    made(
+    factoryProvider(
       STORE_CONTEXT,
       [RESOLVED_OPTIONS, NODE_ID, ModulesContainer, ModuleRef, EngineEvents, HandlerRegistry],
       storeContext,
     ),
-    made(CONNECTION, [RESOLVED_OPTIONS, STORE_CONTEXT], connect),
+    factoryProvider(CONNECTION, [RESOLVED_OPTIONS, STORE_CONTEXT], connect),
     portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
-    made(STORE, [CONNECTION, JobStore, STORE_CONTEXT], withJobStore),
-    made(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
+    factoryProvider(STORE, [CONNECTION, JobStore, STORE_CONTEXT], withJobStore),
+    factoryProvider(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
     fromStore('lockStore', requireLocks),
     fromStore('coordinator', (store) => store.coordinator?.() ?? new NoCoordinator()),
     fromStore(
@@ -68,12 +68,12 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
       'bucketStore',
       (store) => store.buckets ?? missing(BucketStore, store, 'RatchetBuckets', 'buckets'),
     ),
-    madeOf(
+    providerWithServices(
       StatisticsStore,
       ['store'],
       ({ store }) => store.statistics ?? missing(StatisticsStore, store, 'RatchetStatistics', 'statistics'),
     ),
-    madeOf(LimitStore, ['store'], ({ store }) => store.limits ?? missingLimits()),
+    providerWithServices(LimitStore, ['store'], ({ store }) => store.limits ?? missingLimits()),
   ];
 }
 

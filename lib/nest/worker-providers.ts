@@ -18,8 +18,15 @@ import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import { nodeSteps } from '../worker/steps/node-steps.js';
 import { PACKAGE_VERSION } from './boot-checks.js';
 import { BootReport } from './boot-report.js';
-import { isMadeHere, made, OPEN_STORE, type RatchetPorts, RESOLVED_OPTIONS, WORKER_PARTS } from './ports.js';
-import { madeOf, type Services } from './services.js';
+import {
+  isCreatedByModule,
+  factoryProvider,
+  OPEN_STORE,
+  type RatchetPorts,
+  RESOLVED_OPTIONS,
+  WORKER_PARTS,
+} from './ports.js';
+import { providerWithServices, type Services } from './services.js';
 
 /**
  * The services that the worker is built from. The list has the replaceable parts (ports), and the services that the
@@ -53,14 +60,14 @@ const WORKER_SERVICES = [
 /** Returns the providers of the worker. Only `RatchetRuntime` starts and stops the parts of the worker. */
 export function workerProviders(ports: RatchetPorts): Provider[] {
   return [
-    madeOf(
+    providerWithServices(
       HandlerTransactions,
       ['options', 'store', 'handlers', 'events', 'debug'],
       ({ options, ...rest }) =>
         // Transactions wait for a real database, so they use real time. The replaceable clock may be frozen in tests.
         new HandlerTransactions({ ...rest, worker: options.engine.worker === true, clock: realTime }),
     ),
-    madeOf(
+    providerWithServices(
       BootReport,
       ['options', 'store', 'handlers', 'nodeId', 'coordinator', 'transactions'],
       async ({ store, coordinator, ...rest }) => {
@@ -68,9 +75,9 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
         return new BootReport({ ...rest, coordinator: coordinator.constructor.name, connections });
       },
     ),
-    madeOf(WORKER_PARTS, WORKER_SERVICES, (injected) => workerParts(injected, ports)),
-    made(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
-    made(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
+    providerWithServices(WORKER_PARTS, WORKER_SERVICES, (injected) => workerParts(injected, ports)),
+    factoryProvider(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
+    factoryProvider(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
   ];
 }
 
@@ -80,7 +87,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const settings = options.engine;
   // The counters use real time instead of the replaceable clock, because the database uses real time too.
   const tally = connection.tallies && new NodeTally(connection.tallies, realTime, events);
-  const ownCoordinator = isMadeHere(ports.coordinator) ? coordinator : undefined;
+  const ownCoordinator = isCreatedByModule(ports.coordinator) ? coordinator : undefined;
   const disconnect = { close: async () => connection.disconnect?.() };
   // These services may still write to the store while closing, so the store is closed after them.
   const writers = [logs, results, transactions, intake, steps?.waker, tally];

@@ -2,9 +2,9 @@
 import type { FactoryProvider } from '@nestjs/common';
 import { singleNode } from '../client/reasons/port-reason-store.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
-import { made } from '../nest/ports.js';
+import { factoryProvider } from '../nest/ports.js';
 import { portReasons, RESULT_SERVICES } from '../nest/providers.js';
-import { madeOf, type Services } from '../nest/services.js';
+import { providerWithServices, type Services } from '../nest/services.js';
 import { ClusterCoordinator, NoCoordinator } from '../store/cluster-coordinator.js';
 import { unlessMissing } from '../store/missing-part.js';
 import { ReasonStore } from '../store/reason-store.js';
@@ -33,7 +33,7 @@ export function manualProviders(baseMs: () => number): FactoryProvider[] {
       ({ store, options, ...rest }) =>
         new ResultWaiter({ ...rest, store: store.jobs, settings: options.engine, pacing: realTime }),
     ),
-    madeOf(ReasonStore, ['store', 'buckets', 'nodeId', 'handlers'], (given) =>
+    providerWithServices(ReasonStore, ['store', 'buckets', 'nodeId', 'handlers'], (given) =>
       portReasons(given, singleNode(given.nodeId, given.handlers)),
     ),
   ];

@@ -6,7 +6,7 @@ import type { FactoryProvider } from '@nestjs/common';
 import { Intake } from '../client/intake/intake.js';
 import { StepParts } from '../client/step-parts.js';
 import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nest/providers.js';
-import { madeOf } from '../nest/services.js';
+import { providerWithServices } from '../nest/services.js';
 import { missingLimits } from '../nest/store-providers.js';
 import { LimitStore } from '../store/limit-store.js';
 import { optionRefusal } from '../support/input/option-section.js';
@@ -69,14 +69,14 @@ function overrides(ownOnly: boolean): FactoryProvider[] {
   const tracesOf = (intake: Intake): Traces => (intake as RecordingIntake).traces;
   return [
     ...manualProviders(Date.now),
-    madeOf(Intake, INTAKE_SERVICES, (given) => new RecordingIntake(intakeOptions(given))),
-    madeOf(LimitStore, ['store', 'intake'], ({ store: { limits }, intake }) =>
+    providerWithServices(Intake, INTAKE_SERVICES, (given) => new RecordingIntake(intakeOptions(given))),
+    providerWithServices(LimitStore, ['store', 'intake'], ({ store: { limits }, intake }) =>
       limits ? tracesOf(intake).watchLimits(limits) : missingLimits(),
     ),
-    madeOf(StepParts, STEP_SERVICES, (given) =>
+    providerWithServices(StepParts, STEP_SERVICES, (given) =>
       stepParts(given, given.store.steps && tracesOf(given.intake).watchSteps(given.store.steps)),
     ),
-    madeOf(RatchetRuntime, [...TESTER_SERVICES, 'transactions', 'worker'], (app) => {
+    providerWithServices(RatchetRuntime, [...TESTER_SERVICES, 'transactions', 'worker'], (app) => {
       const shared = new SharedStore({ ...app, traces: tracesOf(app.intake), ownOnly });
       return new ManualRuntime(app.worker, testerOf(app, shared, app.transactions));
     }),

@@ -21,7 +21,7 @@ import { type Discovered, DiscoveredHandlers } from '../nest/handlers/invoker.js
 import type { RatchetSettings } from '../nest/options.js';
 import {
   CONNECTION,
-  made,
+  factoryProvider,
   NODE_ID,
   PORT_TOKENS,
   type RatchetExtras,
@@ -40,7 +40,7 @@ import {
 } from '../nest/providers.js';
 import { CORE_EXPORTS } from '../nest/ratchet-core.module.js';
 import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
-import { madeOf } from '../nest/services.js';
+import { providerWithServices } from '../nest/services.js';
 import { BucketStore } from '../store/bucket-store.js';
 import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
@@ -180,17 +180,17 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
   const startMs = startAt.getTime();
   return [
     ...manualProviders(() => startMs),
-    made(RESOLVED_OPTIONS, [ModulesContainer, Clock], (modules, clock) => {
+    factoryProvider(RESOLVED_OPTIONS, [ModulesContainer, Clock], (modules, clock) => {
       guardModuleGraph(modules, RatchetTestingModule);
       return resolveTestingOptions(options, clock);
     }),
-    made(NODE_ID, [], () => TESTING_NODE),
-    made(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
-    made(StartupCoordinator, [], () => new LoneStartupCoordinator()),
+    factoryProvider(NODE_ID, [], () => TESTING_NODE),
+    factoryProvider(NodeIdentityProvider, [], () => new DefaultNodeIdentity(TESTING_NODE)),
+    factoryProvider(StartupCoordinator, [], () => new LoneStartupCoordinator()),
     handlersProvider(HandlersUnderTest),
     ...[JobStore, LockStore, BucketStore].map(needsDatabase),
-    made(STORE, [CONNECTION, HandlerRegistry, EngineEvents], privateConnection),
-    madeOf(
+    factoryProvider(STORE, [CONNECTION, HandlerRegistry, EngineEvents], privateConnection),
+    providerWithServices(
       Intake,
       [...INTAKE_SERVICES, 'clock'],
       (given) => new ImmediateIntake({ ...intakeOptions(given), clock: given.clock }),
@@ -217,7 +217,7 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
 
 /** Provides a store class whose methods all fail with `TestingNeedsDatabaseError`. */
 function needsDatabase(port: abstract new () => object): FactoryProvider {
-  return made(port, [], () =>
+  return factoryProvider(port, [], () =>
     missingPart<object>(port, (method) => new TestingNeedsDatabaseError(`${port.name}.${method}`)),
   );
 }
@@ -230,7 +230,7 @@ function needsDatabase(port: abstract new () => object): FactoryProvider {
 class HandlersUnderTest extends DiscoveredHandlers {
   #early: Discovered | undefined;
 
-  protected override early(): Discovered {
-    return (this.#early ??= super.early());
+  protected override discoverEarly(): Discovered {
+    return (this.#early ??= super.discoverEarly());
   }
 }

@@ -59,11 +59,17 @@ interface AdoptedCron {
  * Options of `@Cron` that only configure the timer in one process. These options have no meaning for a cluster-wide
  * schedule.
  */
-const IGNORED: readonly string[] = ['unrefTimeout'];
-const MAPPED: readonly string[] = ['cronTime', 'name', 'timeZone', 'disabled', 'waitForCompletion'];
+const IGNORED_OPTIONS: readonly string[] = ['unrefTimeout'];
+const SUPPORTED_OPTIONS: readonly string[] = [
+  'cronTime',
+  'name',
+  'timeZone',
+  'disabled',
+  'waitForCompletion',
+];
 
 /** Options of `@Cron` that cannot be adopted, each with the advice that ends its error message. */
-const REFUSED: Readonly<Record<string, string>> = {
+const UNSUPPORTED_OPTIONS: Readonly<Record<string, string>> = {
   initialDelay:
     'One node cannot delay a schedule that all nodes share, and jobs only run once their node is ready. ' +
     'Remove the option, or use @Interval.',
@@ -73,7 +79,7 @@ const REFUSED: Readonly<Record<string, string>> = {
   utcOffset: 'Set timeZone instead, for example to "Europe/Lisbon" or to "Etc/GMT-2" (2 hours ahead of UTC).',
 };
 
-const A_DATE =
+const DATE_ADVICE =
   'A schedule must repeat. For a single run, enqueue a job with runAt. ' +
   'Otherwise, pass a cron expression such as "0 6 * * *".';
 
@@ -85,13 +91,13 @@ const A_DATE =
  * @param owner - The class of the instance and the method, such as `ReportJobs.daily`.
  * @throws CronNotAdoptableError
  */
-export function adoptedCron(owner: string, options: object): AdoptedCron {
+export function translateCron(owner: string, options: object): AdoptedCron {
   const given = options as Readonly<Record<string, unknown>>;
   const refusal: InputRefusal = (path, value, allowed) =>
     new CronNotAdoptableError(owner, path, value, `The option ${path} ${wrongValue(value, allowed)}`);
-  refuseOthers(owner, given);
+  refuseUnsupportedOptions(owner, given);
   const { cronTime, name, timeZone } = given;
-  if (typeof cronTime !== 'string') throw new CronNotAdoptableError(owner, 'cronTime', cronTime, A_DATE);
+  if (typeof cronTime !== 'string') throw new CronNotAdoptableError(owner, 'cronTime', cronTime, DATE_ADVICE);
   const zoneOfProcess = timeZone === undefined || timeZone === null || timeZone === '';
   return {
     declaration: {
@@ -104,7 +110,7 @@ export function adoptedCron(owner: string, options: object): AdoptedCron {
       payload: undefined,
       options: {
         timeZone: zoneOfProcess
-          ? zoneOf(owner)
+          ? processTimeZone(owner)
           : readInput(timeZone, 'timeZone', refusal, SCHEDULE_RULES.timeZone),
         enabled: !given['disabled'],
         overlap: given['waitForCompletion'] ? 'skip' : 'allow',
@@ -117,15 +123,20 @@ export function adoptedCron(owner: string, options: object): AdoptedCron {
   };
 }
 
-function refuseOthers(owner: string, given: object): void {
+function refuseUnsupportedOptions(owner: string, given: object): void {
   for (const [option, value] of Object.entries(given)) {
-    if (value === undefined || value === null || IGNORED.includes(option) || MAPPED.includes(option))
+    if (
+      value === undefined ||
+      value === null ||
+      IGNORED_OPTIONS.includes(option) ||
+      SUPPORTED_OPTIONS.includes(option)
+    )
       continue;
-    const near = nearest(option, MAPPED);
+    const near = nearest(option, SUPPORTED_OPTIONS);
     const unknown =
-      `The supported options are ${listOf(MAPPED, 'and')}.` +
+      `The supported options are ${listOf(SUPPORTED_OPTIONS, 'and')}.` +
       (near === undefined ? '' : ` Did you mean ${near}?`);
-    throw new CronNotAdoptableError(owner, option, value, REFUSED[option] ?? unknown);
+    throw new CronNotAdoptableError(owner, option, value, UNSUPPORTED_OPTIONS[option] ?? unknown);
   }
 }
 
@@ -133,14 +144,14 @@ function refuseOthers(owner: string, given: object): void {
  * Returns the time zone that the timers of this process use. If `TZ` is empty, a path or a POSIX rule (`UTC0`,
  * `JST-9`), Node.js has no zone name and uses a fixed offset. The result is then the zone with that offset.
  */
-function zoneOf(owner: string): string {
+function processTimeZone(owner: string): string {
   const name = new Intl.DateTimeFormat().resolvedOptions().timeZone as string | undefined;
   if (name !== undefined && !/^(Etc\/Unknown$|(GMT)?[+-])/.test(name)) return name;
   const hoursWest = new Date().getTimezoneOffset() / 60;
   if (hoursWest === 0) return 'UTC';
   if (Number.isInteger(hoursWest)) return `Etc/GMT${hoursWest > 0 ? '+' : ''}${hoursWest}`;
-  const mend =
+  const fix =
     `The time zone of this process (TZ=${showValue(process.env['TZ'])}) has no IANA name. ` +
     'Set timeZone in @Cron, or set TZ to a name such as "Asia/Kolkata".';
-  throw new CronNotAdoptableError(owner, 'timeZone', undefined, mend);
+  throw new CronNotAdoptableError(owner, 'timeZone', undefined, fix);
 }

@@ -20,7 +20,7 @@ import { subscribingCreator } from './interception.js';
 import {
   type CallMethod,
   executionScope,
-  instanceIn,
+  resolveInstance,
   methodOf,
   type ProviderMethod,
   type ProviderWrapper,
@@ -55,7 +55,7 @@ const KINDS = [
 type Call = (...parameters: unknown[]) => Promise<unknown>;
 
 /** A handler method, together with Nest's record of its provider. */
-type Host = ProviderMethod & { readonly wrapper: ProviderWrapper };
+type HandlerMethod = ProviderMethod & { readonly wrapper: ProviderWrapper };
 
 /**
  * Wraps handlers in the app's method, class and global guards and interceptors, using Nest's `ExternalContextCreator`.
@@ -81,12 +81,12 @@ export class HandlerEnhancers {
    *
    * @throws EnhancerUnreachableError if Nest would skip an enhancer.
    */
-  call(host: Host): CallMethod {
+  call(host: HandlerMethod): CallMethod {
     this.#requireReachable(host);
     const isStatic = host.wrapper.isDependencyTreeStatic();
-    const extra = [...this.#scopedGlobals(), ...(isStatic ? this.#transientOnes(host.wrapper) : [])];
+    const extra = [...this.#scopedGlobals(), ...(isStatic ? this.#transientEnhancers(host.wrapper) : [])];
     const call =
-      isStatic && extra.length === 0 ? this.#shared(host) : this.#perExecution(host, isStatic, extra);
+      isStatic && extra.length === 0 ? this.#sharedCall(host) : this.#perExecutionCall(host, isStatic, extra);
     return async (parameters, context) => {
       try {
         return await call(parameters, context);
@@ -100,13 +100,13 @@ export class HandlerEnhancers {
    * Returns a call that builds the enhancer chain once and reuses it. The chain is built at the first call, when the
    * app has registered all its global enhancers. The chain is rebuilt if the method is replaced, for example by a spy.
    */
-  #shared(host: Host): CallMethod {
+  #sharedCall(host: HandlerMethod): CallMethod {
     const { instance, key } = host;
-    let made: { readonly method: unknown; readonly call: Call } | undefined;
+    let cached: { readonly method: unknown; readonly call: Call } | undefined;
     return async (parameters) => {
       const method = methodOf(instance, key);
-      if (made?.method !== method) made = { method, call: this.#create(host, instance) };
-      return made.call(...parameters);
+      if (cached?.method !== method) cached = { method, call: this.#create(host, instance) };
+      return cached.call(...parameters);
     };
   }
 
@@ -116,19 +116,19 @@ export class HandlerEnhancers {
    *
    * @param extra - The enhancers that Nest does not create together with the instance of the handler.
    */
-  #perExecution(host: Host, isStatic: boolean, extra: readonly ProviderWrapper[]): CallMethod {
+  #perExecutionCall(host: HandlerMethod, isStatic: boolean, extra: readonly ProviderWrapper[]): CallMethod {
     const { wrapper, instance } = host;
     const scoped = isStatic ? extra : [wrapper, ...extra];
     return async (parameters, context: JobContext) => {
-      const isDurable = scoped.every((one) => one.isDependencyTreeDurable());
+      const isDurable = scoped.every((item) => item.isDependencyTreeDurable());
       const { moduleRef, contextId } = executionScope(wrapper, isDurable, context);
-      for (const one of extra) await load(one, wrapper, moduleRef, contextId);
-      const own = isStatic ? instance : await instanceIn(wrapper, moduleRef, contextId);
+      for (const item of extra) await loadEnhancer(item, wrapper, moduleRef, contextId);
+      const own = isStatic ? instance : await resolveInstance(wrapper, moduleRef, contextId);
       return this.#create(host, own, contextId)(...parameters);
     };
   }
 
-  #create({ wrapper, key, owner }: Host, instance: object, contextId?: ContextId): Call {
+  #create({ wrapper, key, owner }: HandlerMethod, instance: object, contextId?: ContextId): Call {
     const { guards, interceptors } = this.settings;
     return subscribingCreator(this.creator, owner).create(
       instance,
@@ -154,23 +154,25 @@ export class HandlerEnhancers {
   }
 
   /** Returns the transient enhancers of a singleton handler. Some versions of Nest do not create these themselves. */
-  #transientOnes(wrapper: ProviderWrapper): readonly ProviderWrapper[] {
+  #transientEnhancers(wrapper: ProviderWrapper): readonly ProviderWrapper[] {
     const subtypes = this.#kinds.map(({ subtype }) => subtype);
-    const isOurs = ({ isTransient, subtype }: ProviderWrapper): boolean =>
-      isTransient && subtypes.some((one) => one === subtype);
-    return (wrapper.getEnhancersMetadata() as ProviderWrapper[] | undefined)?.filter(isOurs) ?? [];
+    const isEnabledTransient = ({ isTransient, subtype }: ProviderWrapper): boolean =>
+      isTransient && subtypes.some((item) => item === subtype);
+    return (
+      (wrapper.getEnhancersMetadata() as ProviderWrapper[] | undefined)?.filter(isEnabledTransient) ?? []
+    );
   }
 
-  #requireReachable({ wrapper, instance, key, owner }: Host): void {
+  #requireReachable({ wrapper, instance, key, owner }: HandlerMethod): void {
     const { constructor } = instance;
     const { host } = wrapper;
-    const isMade = host?.providers.get(constructor as Type) === wrapper;
+    const isClassProvider = host?.providers.get(constructor as Type) === wrapper;
     for (const { metadata, method, decorator } of this.#kinds) {
-      for (const place of [constructor, methodOf(instance, key)]) {
-        const enhancers = (Reflect.getMetadata(metadata, place) ?? []) as readonly unknown[];
+      for (const target of [constructor, methodOf(instance, key)]) {
+        const enhancers = (Reflect.getMetadata(metadata, target) ?? []) as readonly unknown[];
         for (const enhancer of enhancers) {
           if (typeof enhancer !== 'function' || method in enhancer) continue;
-          if (isMade && host.injectables.has(enhancer)) continue;
+          if (isClassProvider && host.injectables.has(enhancer)) continue;
           throw new EnhancerUnreachableError(owner, decorator, enhancer.name, constructor.name);
         }
       }
@@ -182,7 +184,7 @@ export class HandlerEnhancers {
  * Creates an enhancer for one execution. As with controllers in Nest, each provider gets its own instance of a
  * transient enhancer.
  */
-async function load(
+async function loadEnhancer(
   enhancer: ProviderWrapper,
   host: ProviderWrapper,
   moduleRef: ModuleRef,

@@ -46,7 +46,7 @@ export interface FoundSchedule {
  *
  * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError, RecurringPayloadError
  */
-export function foundSchedule(
+export function buildSchedule(
   declaration: RecurringDeclaration,
   { owner, method, job }: DeclaredOn,
   defaults: ScheduleDefaults,
@@ -72,15 +72,19 @@ export function foundSchedule(
   }
   const rule = parseRule(source, options.timeZone ?? defaults.timeZone, { hashSeed: id, owner });
   const definition = job ?? definitionOf(id, declaration);
-  const text = readable(owner, id, () => payloadText(definition, payload?.value, defaults.payloadBytes));
+  const text = withPayloadError(owner, id, () =>
+    payloadText(definition, payload?.value, defaults.payloadBytes),
+  );
   // Without a `@Job`, the generated definition holds the retry and timeout settings, so these settings are not copied
   // into each job. A deploy that changes these settings then also applies to jobs that are already waiting.
-  const own = job ? options : { ...options, maxRetries: undefined, backoff: undefined, timeoutMs: undefined };
+  const jobOptions = job
+    ? options
+    : { ...options, maxRetries: undefined, backoff: undefined, timeoutMs: undefined };
   const spec = scheduleSpecOf(
     { id, origin: 'annotation', owner, scope, businessKey: undefined },
     rule,
     templateOf(definition, text),
-    own,
+    jobOptions,
   );
   const takesPayload = job !== undefined || payload !== undefined;
   return {
@@ -90,7 +94,7 @@ export function foundSchedule(
       try {
         await encodePayload(definition, payload?.value, defaults.payloadBytes);
       } catch (error) {
-        throw unreadable(owner, id, error);
+        throw payloadError(owner, id, error);
       }
     },
   };
@@ -116,11 +120,11 @@ function definitionOf(id: string, { options, keepLogs }: RecurringDeclaration): 
   });
 }
 
-function readable<T>(owner: string, id: string, read: () => T): T {
+function withPayloadError<T>(owner: string, id: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
-    throw unreadable(owner, id, error);
+    throw payloadError(owner, id, error);
   }
 }
 
@@ -128,6 +132,6 @@ function readable<T>(owner: string, id: string, read: () => T): T {
  * Wraps a payload error so that it names the method and the schedule. The original error names only the job, and the
  * user may never have seen that generated name.
  */
-function unreadable(owner: string, id: string, cause: unknown): RatchetError {
+function payloadError(owner: string, id: string, cause: unknown): RatchetError {
   return new RecurringPayloadError(owner, id, describeError(cause).message, { cause });
 }

@@ -52,27 +52,27 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
   }
 
   override find(name: string): RegisteredHandler | undefined {
-    return this.#now().handlers.get(name);
+    return this.#current().handlers.get(name);
   }
 
   override all(): readonly RegisteredHandler[] {
-    return [...this.#now().handlers.values()].filter(({ ofNode }) => !ofNode);
+    return [...this.#current().handlers.values()].filter(({ ofNode }) => !ofNode);
   }
 
   override schedules(): readonly AnnotatedSchedule[] {
-    return this.#now().schedules;
+    return this.#current().schedules;
   }
 
   /**
    * Discovers the handlers for a lookup that comes before `onModuleInit`. The test kit overrides this to cache the
    * result.
    */
-  protected early(): Discovered {
+  protected discoverEarly(): Discovered {
     return this.explorer.explore();
   }
 
-  #now(): Discovered {
-    return this.#discovered ?? this.early();
+  #current(): Discovered {
+    return this.#discovered ?? this.discoverEarly();
   }
 }
 
@@ -99,7 +99,7 @@ type Method = (...parameters: unknown[]) => unknown;
 export function directCall(wrapper: ProviderWrapper, { instance, key, owner }: ProviderMethod): CallMethod {
   const call = wrapper.isDependencyTreeStatic()
     ? callOnInstance(instance, key)
-    : callOnOwnInstance(wrapper, key);
+    : callOnScopedInstance(wrapper, key);
   return (parameters, context) => runHandlerResult(call(parameters, context), owner, context);
 }
 
@@ -131,11 +131,11 @@ function callOnInstance(instance: object, key: string | symbol): CallMethod {
 }
 
 /** Returns a function that creates a provider instance for each execution, and calls the method on it directly. */
-function callOnOwnInstance(wrapper: ProviderWrapper, key: string | symbol): CallMethod {
+function callOnScopedInstance(wrapper: ProviderWrapper, key: string | symbol): CallMethod {
   return async (parameters, context) => {
     const isDurable = wrapper.isDependencyTreeDurable();
     const { moduleRef, contextId } = executionScope(wrapper, isDurable, context);
-    const instance = await instanceIn(wrapper, moduleRef, contextId);
+    const instance = await resolveInstance(wrapper, moduleRef, contextId);
     return await methodOf(instance, key).apply(instance, [...parameters]);
   };
 }
@@ -161,7 +161,7 @@ export function executionScope(
  * Resolves the provider for one execution. The lookup is limited to the provider's own module, because the same token
  * may stand for a different class in another module.
  */
-export function instanceIn(
+export function resolveInstance(
   wrapper: ProviderWrapper,
   moduleRef: ModuleRef,
   contextId: ContextId,
@@ -188,7 +188,7 @@ export function jobInvoke(call: CallMethod): RegisteredHandler['invoke'] {
  * The longest time that decoding the payload of a failed job may take. After that, the failure handler receives the
  * payload as it was stored.
  */
-const PATIENCE_MS = 10_000;
+const DECODE_TIMEOUT_MS = 10_000;
 
 /**
  * Returns the `invoke` function for an `@OnJobFailure` method, which passes the payload and the error of the failed
@@ -204,13 +204,14 @@ export function failureInvoke(
 ): RegisteredHandler['invoke'] {
   const { timeoutMs } = definition;
   // Decoding the payload may use at most half of the timeout, so that the method has the other half.
-  const patienceMs = timeoutMs === undefined ? PATIENCE_MS : Math.min(PATIENCE_MS, timeoutMs / 2);
+  const decodeTimeoutMs =
+    timeoutMs === undefined ? DECODE_TIMEOUT_MS : Math.min(DECODE_TIMEOUT_MS, timeoutMs / 2);
   return async (failure, context) => {
     const {
       payload,
       error,
       decodeError: unread,
-    } = await readFailure(failureOf, failure as JobFailure, patienceMs);
+    } = await readFailure(failureOf, failure as JobFailure, decodeTimeoutMs);
     if (unread !== undefined) {
       warn(
         context,

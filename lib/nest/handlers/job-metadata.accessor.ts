@@ -25,7 +25,7 @@ export interface MarkedMethod {
 }
 
 /** A method, and the prototype and key under which it was found. */
-interface Place {
+interface MethodLocation {
   readonly prototype: object;
   readonly key: string | symbol;
   readonly method: unknown;
@@ -59,9 +59,9 @@ export class JobMetadataAccessor {
         if (seen.has(key)) continue;
         seen.add(key);
         const method: unknown = Object.getOwnPropertyDescriptor(at, key)?.value;
-        const place = { prototype, key, method, found: `${classNameOf(at)}.${String(key)}` };
+        const location = { prototype, key, method, found: `${classNameOf(at)}.${String(key)}` };
         const cron = this.cron ? cronOptionsOf(method) : undefined;
-        const marked = { key, mark: jobMark(place), recurring: recurringMark(place), cron };
+        const marked = { key, mark: jobMark(location), recurring: recurringMark(location), cron };
         if (marked.mark ?? marked.recurring ?? marked.cron) found.push(marked);
       }
     }
@@ -69,11 +69,11 @@ export class JobMetadataAccessor {
   }
 }
 
-function jobMark(place: Place): JobMark | undefined {
-  const onFunction = onFunctionOf<JobMark>(JOB_MARK, place);
+function jobMark(location: MethodLocation): JobMark | undefined {
+  const onFunction = markOnFunction<JobMark>(JOB_MARK, location);
   if (onFunction) return onFunction;
-  const onPlace = onPlaceOf<JobMark>(JOB_MARK, place);
-  if (onPlace) throw new HandlerHiddenError(onPlace.owner, place.found, decoratorOf(onPlace));
+  const onPrototype = markOnPrototype<JobMark>(JOB_MARK, location);
+  if (onPrototype) throw new HandlerHiddenError(onPrototype.owner, location.found, decoratorOf(onPrototype));
   return undefined;
 }
 
@@ -81,28 +81,30 @@ function jobMark(place: Place): JobMark | undefined {
  * Returns the `@Recurring` metadata of a method. A method may have several `@Recurring` decorators. Another decorator
  * between them that replaces the method hides only the lower ones, so each declaration is checked.
  */
-function recurringMark(place: Place): RecurringMark | undefined {
-  const onFunction = onFunctionOf<RecurringMark>(RECURRING_MARK, place);
-  const onPlace = onPlaceOf<RecurringMark>(RECURRING_MARK, place);
-  const hidden = onPlace?.declarations.find((one) => !onFunction?.declarations.includes(one));
-  if (onPlace && hidden) {
-    throw new HandlerHiddenError(onPlace.owner, place.found, recurringDecoratorOf(hidden));
+function recurringMark(location: MethodLocation): RecurringMark | undefined {
+  const onFunction = markOnFunction<RecurringMark>(RECURRING_MARK, location);
+  const onPrototype = markOnPrototype<RecurringMark>(RECURRING_MARK, location);
+  const hidden = onPrototype?.declarations.find(
+    (declaration) => !onFunction?.declarations.includes(declaration),
+  );
+  if (onPrototype && hidden) {
+    throw new HandlerHiddenError(onPrototype.owner, location.found, recurringDecoratorOf(hidden));
   }
   return onFunction;
 }
 
-function onFunctionOf<Mark>(mark: symbol, { method }: Place): Mark | undefined {
+function markOnFunction<Mark>(mark: symbol, { method }: MethodLocation): Mark | undefined {
   return typeof method === 'function'
     ? (Reflect.getOwnMetadata(mark, method) as Mark | undefined)
     : undefined;
 }
 
-function onPlaceOf<Mark>(mark: symbol, { prototype, key }: Place): Mark | undefined {
+function markOnPrototype<Mark>(mark: symbol, { prototype, key }: MethodLocation): Mark | undefined {
   return Reflect.getMetadata(mark, prototype, key) as Mark | undefined;
 }
 
 /** Returns the class name of a prototype, for messages. */
 export function classNameOf(prototype: object): string {
-  const maker: unknown = Object.getOwnPropertyDescriptor(prototype, 'constructor')?.value;
-  return typeof maker === 'function' && maker.name !== '' ? maker.name : 'an anonymous class';
+  const ownClass: unknown = Object.getOwnPropertyDescriptor(prototype, 'constructor')?.value;
+  return typeof ownClass === 'function' && ownClass.name !== '' ? ownClass.name : 'an anonymous class';
 }

@@ -65,14 +65,14 @@ export function Job(
 ): JobDecorator<never, unknown, never> {
   const { definition, transactional } =
     typeof definitionOrName === 'string'
-      ? inPlace(definitionOrName, options)
-      : { definition: definitionOrName, transactional: optionsOf(definitionOrName, options) };
+      ? defineInline(definitionOrName, options)
+      : { definition: definitionOrName, transactional: readJobOptions(definitionOrName, options) };
   return (target, key, descriptor) => {
     markMethod('@Job', definition, { target, key, descriptor }, () => ({ definition, transactional }));
   };
 }
 
-function inPlace(name: string, given: unknown): Pick<JobMark, 'definition' | 'transactional'> {
+function defineInline(name: string, given: unknown): Pick<JobMark, 'definition' | 'transactional'> {
   if (!isPlainObject(given)) return { definition: makeDefinition(name, given) };
   return readInput(given, 'policy', definitionRefusal(name), (input) => {
     const { transactional, ...policy } = { ...given };
@@ -87,15 +87,18 @@ function inPlace(name: string, given: unknown): Pick<JobMark, 'definition' | 'tr
  * Validates the options of `@Job(definition, options)`. An invalid definition is tolerated here. `markMethod` rejects
  * it later, when the error can name the method.
  */
-function optionsOf(definition: Partial<JobDefinition> | undefined, given: unknown): JobMark['transactional'] {
+function readJobOptions(
+  definition: Partial<JobDefinition> | undefined,
+  given: unknown,
+): JobMark['transactional'] {
   const refusal = definitionRefusal(typeof definition?.name === 'string' ? definition.name : '@Job');
   const rules = { transactional: readTransactional } satisfies RulesFor<JobOptions>;
   return readInput(given, 'options', refusal, (input) =>
     input.orEmpty().fields(rules, {
       allowed: 'an object such as { transactional: true }',
       refuseUndefined: 'unknown keys',
-      onUnknown: (stray) =>
-        stray.refuse(
+      onUnknown: (unknownOption) =>
+        unknownOption.refuse(
           'cannot be passed to @Job together with a definition. The only option there is transactional. ' +
             'Set all other options in defineJob.',
         ),

@@ -11,9 +11,9 @@ import {
 import { DuplicateScheduleError } from '../../errors/recurring-errors.js';
 import { differingKey } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
-import { adoptedCron } from './adopted-cron.js';
+import { translateCron } from './adopted-cron.js';
 import type { HandlerEnhancers } from './enhancers.js';
-import { type FoundSchedule, foundSchedule, type ScheduleDefaults } from './found-schedule.js';
+import { type FoundSchedule, buildSchedule, type ScheduleDefaults } from './found-schedule.js';
 import {
   type CallMethod,
   directCall,
@@ -27,16 +27,16 @@ import { classNameOf, type JobMetadataAccessor, type MarkedMethod } from './job-
 import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.js';
 
 /** The method of a provider instance on which a handler or schedule was found. */
-interface Place extends ProviderMethod {
+interface MethodLocation extends ProviderMethod {
   /** The name of the provider's module. Error messages use this name to distinguish two providers of the same class. */
   readonly host: string;
 }
 
-type FoundHandler = RegisteredHandler & Place;
+type FoundHandler = RegisteredHandler & MethodLocation;
 /**
  * A discovered schedule. `by` is the metadata object of its decorator, which identifies a schedule that is found twice.
  */
-type Scheduled = FoundSchedule & Place & { readonly by: object };
+type Scheduled = FoundSchedule & MethodLocation & { readonly by: object };
 
 /** The schedules and handlers that the decorators of one method declare. */
 interface FoundOnMethod {
@@ -96,20 +96,26 @@ export class JobExplorer {
     });
   }
 
-  #method(wrapper: ProviderWrapper, place: Place, { mark, recurring, cron }: MarkedMethod): FoundOnMethod {
+  #method(
+    wrapper: ProviderWrapper,
+    location: MethodLocation,
+    { mark, recurring, cron }: MarkedMethod,
+  ): FoundOnMethod {
     const [first] = recurring?.declarations ?? [];
     const decorator = mark ? decoratorOf(mark) : first ? recurringDecoratorOf(first) : '@Cron';
     // Check for a transient provider first. Nest reports the dependency tree of such a provider as static, and exposes
     // an instance whose constructor never ran.
-    if (wrapper.isTransient) throw new TransientHandlerError(place.owner, decorator);
-    const adopted = cron ? this.#adopted(wrapper, place, cron, recurring) : NOTHING;
+    if (wrapper.isTransient) throw new TransientHandlerError(location.owner, decorator);
+    const adopted = cron ? this.#adopted(wrapper, location, cron, recurring) : NOTHING;
     if (!mark && !recurring) return adopted;
-    const call = this.enhancers ? this.enhancers.call({ ...place, wrapper }) : directCall(wrapper, place);
-    const { schedules, handlers } = recurring ? this.#recurring(place, recurring, mark, call) : adopted;
+    const call = this.enhancers
+      ? this.enhancers.call({ ...location, wrapper })
+      : directCall(wrapper, location);
+    const { schedules, handlers } = recurring ? this.#recurring(location, recurring, mark, call) : adopted;
     if (!mark) return { schedules, handlers };
     const { definition, failureOf, transactional } = mark;
     const handler: FoundHandler = {
-      ...place,
+      ...location,
       definition,
       failureOf,
       transactional,
@@ -119,7 +125,7 @@ export class JobExplorer {
   }
 
   #recurring(
-    place: Place,
+    location: MethodLocation,
     { declarations }: RecurringMark,
     mark: MarkedMethod['mark'],
     call: CallMethod,
@@ -128,17 +134,17 @@ export class JobExplorer {
       const problem =
         `cannot be combined with ${decoratorOf(mark)}, because a failure handler is called with a failed job. ` +
         'Use a separate method.';
-      throw new JobDecoratorMisplacedError(place.owner, '@Recurring', problem);
+      throw new JobDecoratorMisplacedError(location.owner, '@Recurring', problem);
     }
-    const on = { owner: place.owner, method: String(place.key), job: mark?.definition };
+    const on = { owner: location.owner, method: String(location.key), job: mark?.definition };
     const found = declarations.map((declaration) => ({
-      ...place,
-      ...foundSchedule(declaration, on, this.defaults),
+      ...location,
+      ...buildSchedule(declaration, on, this.defaults),
       by: declaration,
     }));
     if (mark) return { schedules: found, handlers: [] };
     const handlers = found.map(({ definition, schedule: { spec, takesPayload } }): FoundHandler => ({
-      ...place,
+      ...location,
       definition,
       ...(spec.scope === 'node' ? { ofNode: true } : {}),
       invoke: (payload, context) => call(takesPayload ? [payload, context] : [context], context),
@@ -152,24 +158,24 @@ export class JobExplorer {
    */
   #adopted(
     wrapper: ProviderWrapper,
-    place: Place,
+    location: MethodLocation,
     cron: object,
     recurring: RecurringMark | undefined,
   ): FoundOnMethod {
     if (recurring) {
       const problem =
         'cannot be combined with @Recurring, because adoptCron turns both into schedules. Remove one of them.';
-      throw new JobDecoratorMisplacedError(place.owner, '@Cron', problem);
+      throw new JobDecoratorMisplacedError(location.owner, '@Cron', problem);
     }
-    const { owner, key } = place;
-    const { declaration, ...adopted } = adoptedCron(owner, cron);
-    const found = foundSchedule(declaration, { owner, method: String(key), job: undefined }, this.defaults);
+    const { owner, key } = location;
+    const { declaration, ...adopted } = translateCron(owner, cron);
+    const found = buildSchedule(declaration, { owner, method: String(key), job: undefined }, this.defaults);
     const schedule = { ...found.schedule, adopted };
-    const call = directCall(wrapper, place);
+    const call = directCall(wrapper, location);
     const invoke: RegisteredHandler['invoke'] = (_, context) => call([], context);
     return {
-      schedules: [{ ...place, ...found, schedule, by: cron }],
-      handlers: [{ ...place, definition: found.definition, invoke }],
+      schedules: [{ ...location, ...found, schedule, by: cron }],
+      handlers: [{ ...location, definition: found.definition, invoke }],
     };
   }
 }
@@ -177,18 +183,23 @@ export class JobExplorer {
 function addSchedule(schedules: Map<string, Scheduled>, scheduled: Scheduled): void {
   const { id } = scheduled.schedule.spec;
   const earlier = schedules.get(id);
-  if (earlier && isSame(earlier, scheduled) && earlier.by === scheduled.by) return;
+  if (earlier && isSameMethod(earlier, scheduled) && earlier.by === scheduled.by) return;
   if (earlier) {
     const decorator = scheduled.schedule.adopted ? '@Cron' : '@Recurring';
-    throw new DuplicateScheduleError(id, where(earlier, scheduled), where(scheduled, earlier), decorator);
+    throw new DuplicateScheduleError(
+      id,
+      describeLocation(earlier, scheduled),
+      describeLocation(scheduled, earlier),
+      decorator,
+    );
   }
   schedules.set(id, scheduled);
 }
 
 function addHandler(handlers: Map<string, FoundHandler>, handler: FoundHandler): void {
   const earlier = handlers.get(handler.definition.name);
-  if (earlier && isSame(earlier, handler)) return;
-  if (earlier) throw duplicate(earlier, handler);
+  if (earlier && isSameMethod(earlier, handler)) return;
+  if (earlier) throw duplicateHandlerError(earlier, handler);
   handlers.set(handler.definition.name, handler);
 }
 
@@ -196,22 +207,27 @@ function addHandler(handlers: Map<string, FoundHandler>, handler: FoundHandler):
  * True if both are the same method of the same instance. An instance appears under two tokens if a factory returns a
  * provider that it injected, and must not count as a duplicate.
  */
-function isSame(one: Place, other: Place): boolean {
+function isSameMethod(one: MethodLocation, other: MethodLocation): boolean {
   return one.instance === other.instance && one.key === other.key;
 }
 
-function where({ owner, host }: Place, other: Place): string {
+function describeLocation({ owner, host }: MethodLocation, other: MethodLocation): string {
   return owner === other.owner ? `${owner} (in ${host})` : owner;
 }
 
-function duplicate(earlier: FoundHandler, later: FoundHandler): DuplicateHandlerError {
+function duplicateHandlerError(earlier: FoundHandler, later: FoundHandler): DuplicateHandlerError {
   const one = earlier.failureOf ?? earlier.definition;
   const other = later.failureOf ?? later.definition;
   const differs = differingKey(one, other);
-  return new DuplicateHandlerError(one.name, where(earlier, later), where(later, earlier), {
-    hint: differs && `and the two definitions of that name differ in ${String(differs)}`,
-    ofFailure: later.failureOf !== undefined,
-  });
+  return new DuplicateHandlerError(
+    one.name,
+    describeLocation(earlier, later),
+    describeLocation(later, earlier),
+    {
+      hint: differs && `and the two definitions of that name differ in ${String(differs)}`,
+      ofFailure: later.failureOf !== undefined,
+    },
+  );
 }
 
 /**

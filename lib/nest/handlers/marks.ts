@@ -83,10 +83,10 @@ export function recurringDecoratorOf({ id, source }: Pick<RecurringDeclaration, 
 export function markMethod(
   decorator: '@Job' | '@OnJobFailure',
   definition: JobDefinition,
-  place: MarkedPlace,
-  made: () => Omit<JobMark, 'owner'>,
+  decorated: DecoratorArguments,
+  createMark: () => Omit<JobMark, 'owner'>,
 ): void {
-  const { owner, method } = decoratedMethod(decorator, place);
+  const { owner, method } = decoratedMethod(decorator, decorated);
   const misplaced = (problem: string): JobDecoratorMisplacedError =>
     new JobDecoratorMisplacedError(owner, decorator, problem);
   if (!isDefinition(definition)) {
@@ -100,9 +100,9 @@ export function markMethod(
       `for "${definition.name}" cannot be combined with ${decoratorOf(earlier)}. A method can handle only one job.`,
     );
   }
-  const mark: JobMark = { ...made(), owner };
+  const mark: JobMark = { ...createMark(), owner };
   Reflect.defineMetadata(JOB_MARK, mark, method);
-  Reflect.defineMetadata(JOB_MARK, mark, place.target, place.key);
+  Reflect.defineMetadata(JOB_MARK, mark, decorated.target, decorated.key);
 }
 
 /**
@@ -114,7 +114,7 @@ function isDefinition(value: unknown): value is JobDefinition {
 }
 
 /** The three parameters of a method decorator. */
-interface MarkedPlace {
+interface DecoratorArguments {
   readonly target: object;
   readonly key: string | symbol;
   readonly descriptor: PropertyDescriptor | undefined;
@@ -129,7 +129,7 @@ interface MarkedPlace {
  */
 export function decoratedMethod(
   decorator: string,
-  { target, key, descriptor }: MarkedPlace,
+  { target, key, descriptor }: DecoratorArguments,
 ): { readonly owner: string; readonly method: object } {
   const isStatic = typeof target === 'function';
   const className = isStatic ? target.name : target.constructor.name;

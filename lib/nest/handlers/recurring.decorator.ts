@@ -147,8 +147,8 @@ export function Recurring(expression: RuleSource, options?: RecurringOptions): R
           'Give each one its own id.',
       );
     }
-    add({ owner, declarations: [declaration] }, method);
-    add({ owner, declarations: [declaration] }, target, key);
+    appendMark({ owner, declarations: [declaration] }, method);
+    appendMark({ owner, declarations: [declaration] }, target, key);
   };
 }
 
@@ -161,7 +161,15 @@ const RECURRING_RULES = {
 } satisfies RulesFor<RecurringPayloadOptions<unknown>>;
 
 /** The options that apply only to jobs. These options are rejected with `scope: 'node'`, which creates no jobs. */
-const OF_JOBS = ['priority', 'lane', 'maxRetries', 'backoff', 'retry', 'misfire', 'keepLogs'] as const;
+const JOB_ONLY_OPTIONS = [
+  'priority',
+  'lane',
+  'maxRetries',
+  'backoff',
+  'retry',
+  'misfire',
+  'keepLogs',
+] as const;
 
 /**
  * Validates the arguments of one `@Recurring`. The module's default time zone is not known yet, so an expression
@@ -175,10 +183,10 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
   return readInput(given, 'options', scheduleRefusal(owner), (input) => {
     const fields = input.orEmpty().fields(RECURRING_RULES);
     const { id, scope = 'cluster', payload, keepLogs, ...options } = fields;
-    const ofJobs = OF_JOBS.find((key) => key in fields);
-    if (scope === 'node' && ofJobs) {
+    const jobOnlyOption = JOB_ONLY_OPTIONS.find((key) => key in fields);
+    if (scope === 'node' && jobOnlyOption) {
       input
-        .at(ofJobs)
+        .at(jobOnlyOption)
         .refuse(
           "cannot be combined with scope 'node', because each node then calls the method without creating a job.",
         );
@@ -200,15 +208,15 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
  * Appends declarations to the metadata of a function, or of a prototype and key. Another decorator may replace the
  * method, and discovery detects that by comparing the metadata in those two places.
  */
-function add(mark: RecurringMark, place: object, key?: string | symbol): void {
+function appendMark(mark: RecurringMark, holder: object, key?: string | symbol): void {
   const earlier = (
     key === undefined
-      ? Reflect.getOwnMetadata(RECURRING_MARK, place)
-      : Reflect.getOwnMetadata(RECURRING_MARK, place, key)
+      ? Reflect.getOwnMetadata(RECURRING_MARK, holder)
+      : Reflect.getOwnMetadata(RECURRING_MARK, holder, key)
   ) as RecurringMark | undefined;
   const all = { ...mark, declarations: [...(earlier?.declarations ?? []), ...mark.declarations] };
-  if (key === undefined) Reflect.defineMetadata(RECURRING_MARK, all, place);
-  else Reflect.defineMetadata(RECURRING_MARK, all, place, key);
+  if (key === undefined) Reflect.defineMetadata(RECURRING_MARK, all, holder);
+  else Reflect.defineMetadata(RECURRING_MARK, all, holder, key);
 }
 
 declare const output: unique symbol;
