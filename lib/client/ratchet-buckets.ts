@@ -3,7 +3,7 @@
  * dashboard and the command line use it too.
  * Every change is written to the database first. The wakeups only make the nodes notice the change sooner.
  */
-import { misspeltLane } from '../cluster/lane-watch.js';
+import { unservedLaneWarning } from '../cluster/lane-watch.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { defined } from '../support/collections/defined.js';
 import {
@@ -312,7 +312,7 @@ export class RatchetBuckets {
   async #warnIfUnserved(lane: string): Promise<void> {
     const lanes = await this.#store.lanes().catch(() => undefined);
     const served = lanes?.filter(({ nodes }) => nodes.length > 0).map(({ name }) => name);
-    const line = misspeltLane(lane, served ?? []);
+    const line = unservedLaneWarning(lane, served ?? []);
     if (line) this.#logger.warn(line);
   }
 }

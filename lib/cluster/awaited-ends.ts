@@ -15,7 +15,7 @@ export interface AwaitedEndsParts {
 /**
  * The maximum number of jobs to remember. The oldest job is dropped first, and its caller gets the result by polling.
  */
-const MOST = 1_000;
+const MAX_JOBS = 1_000;
 /** How long a job is remembered. A caller that waits longer gets the result by polling. */
 const KEPT_MS = 600_000;
 
@@ -28,7 +28,7 @@ export class AwaitedEnds {
   readonly #parts: AwaitedEndsParts;
   /** Maps the id of each awaited job to the time at which its entry expires. The oldest entry comes first. */
   readonly #untilMs = new Map<string, number>();
-  #leave: (() => void) | undefined;
+  #unsubscribeSignals: (() => void) | undefined;
   #unsubscribes: (() => void)[] = [];
   readonly #nextSweep: Alarm;
 
@@ -39,7 +39,7 @@ export class AwaitedEnds {
 
   start(): void {
     const { messages } = this.#parts;
-    this.#leave ??= messages.onSignal((signal) => {
+    this.#unsubscribeSignals ??= messages.onSignal((signal) => {
       // This process needs no signal for a job that it awaits itself. If another process awaits the same job, that
       // process sends its own `awaited` signal.
       if (messages.isOwn(signal)) return;
@@ -49,21 +49,21 @@ export class AwaitedEnds {
   }
 
   stop(): void {
-    this.#leave?.();
-    this.#leave = undefined;
+    this.#unsubscribeSignals?.();
+    this.#unsubscribeSignals = undefined;
     this.#untilMs.clear();
-    this.#rest();
+    this.#stopListening();
   }
 
   #remember(jobId: string): void {
     this.#untilMs.delete(jobId);
     this.#untilMs.set(jobId, this.#parts.clock.monotonicMs() + KEPT_MS);
-    if (this.#untilMs.size > MOST) this.#untilMs.delete(this.#oldest() as string);
+    if (this.#untilMs.size > MAX_JOBS) this.#untilMs.delete(this.#oldest() as string);
     this.#listen();
   }
 
   #forget(jobId: string): void {
-    if (this.#untilMs.delete(jobId) && this.#untilMs.size === 0) this.#rest();
+    if (this.#untilMs.delete(jobId) && this.#untilMs.size === 0) this.#stopListening();
   }
 
   #oldest(): string | undefined {
@@ -100,11 +100,11 @@ export class AwaitedEnds {
       if (untilMs > nowMs) break;
       this.#untilMs.delete(jobId);
     }
-    if (this.#untilMs.size === 0) this.#rest();
+    if (this.#untilMs.size === 0) this.#stopListening();
     else this.#sweepLater();
   }
 
-  #rest(): void {
+  #stopListening(): void {
     for (const off of this.#unsubscribes.splice(0)) off();
     this.#nextSweep.clear();
   }

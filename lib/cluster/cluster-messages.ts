@@ -39,7 +39,7 @@ export class ClusterMessages {
 
   newWork(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
     inOwnContext(() => {
-      this.#wakeupListeners.tell({ lane, priority, source: this.source, ...hint });
+      this.#wakeupListeners.emit({ lane, priority, source: this.source, ...hint });
       this.newWorkElsewhere(lane, priority, hint);
     });
   }
@@ -47,15 +47,17 @@ export class ClusterMessages {
   /** Sends a wakeup like {@link ClusterMessages.newWork}, but only to other nodes. */
   newWorkElsewhere(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
     inOwnContext(() => {
-      this.#ask('notifyNewWork', () => this.coordinator.notifyNewWork(priority, this.source, lane, hint));
+      this.#callCoordinator('notifyNewWork', () =>
+        this.coordinator.notifyNewWork(priority, this.source, lane, hint),
+      );
     });
   }
 
   signal(signal: Omit<JobSignal, 'source'>): void {
     const stamped = { ...signal, source: this.source };
     inOwnContext(() => {
-      this.#signalListeners.tell(stamped);
-      this.#ask('publish', () => this.coordinator.publish(stamped));
+      this.#signalListeners.emit(stamped);
+      this.#callCoordinator('publish', () => this.coordinator.publish(stamped));
     });
   }
 
@@ -95,17 +97,17 @@ export class ClusterMessages {
    * The listener should then check the database.
    */
   onCatchUp(listener: () => void): () => void {
-    const unregister = this.#ask('registerCatchUpListener', () =>
+    const unregister = this.#callCoordinator('registerCatchUpListener', () =>
       this.coordinator.registerCatchUpListener(listener),
     );
     return () => {
-      if (typeof unregister === 'function') this.#ask('registerCatchUpListener', unregister);
+      if (typeof unregister === 'function') this.#callCoordinator('registerCatchUpListener', unregister);
     };
   }
 
   /** True if the coordinator reports that messages from other nodes are currently arriving. */
   get connected(): boolean {
-    return this.#ask('health', () => this.coordinator.health())?.state === 'connected';
+    return this.#callCoordinator('health', () => this.coordinator.health())?.state === 'connected';
   }
 
   #register<T>(
@@ -115,10 +117,10 @@ export class ClusterMessages {
     register: () => () => void,
   ): () => void {
     const forget = listeners.add(listener);
-    const unregister = this.#ask(method, register);
+    const unregister = this.#callCoordinator(method, register);
     return () => {
       forget();
-      if (typeof unregister === 'function') this.#ask(method, unregister);
+      if (typeof unregister === 'function') this.#callCoordinator(method, unregister);
     };
   }
 
@@ -126,18 +128,18 @@ export class ClusterMessages {
    * Calls a method of the coordinator, and logs any failure. A custom coordinator may throw, or may return a promise
    * although the interface is synchronous. An unhandled rejection would end the process.
    */
-  #ask<T>(method: string, call: () => T): T | undefined {
+  #callCoordinator<T>(method: string, call: () => T): T | undefined {
     try {
-      const answer = call();
-      if (isThenable(answer)) {
-        answer.then(
+      const result = call();
+      if (isThenable(result)) {
+        result.then(
           () => this.#failing.delete(method),
           (error: unknown) => this.#failed(method, error),
         );
       } else {
         this.#failing.delete(method);
       }
-      return answer;
+      return result;
     } catch (error) {
       this.#failed(method, error);
       return undefined;
@@ -161,19 +163,19 @@ function isThenable(value: unknown): value is PromiseLike<unknown> {
 
 /** The listeners for one kind of message. A listener that throws affects neither the other listeners nor the sender. */
 export class Listeners<Message> {
-  readonly #listeners = new Set<{ readonly hear: (message: Message) => void }>();
+  readonly #listeners = new Set<{ readonly callback: (message: Message) => void }>();
 
   /** Adds a listener, and returns a function that removes it. A listener that is added twice is called twice. */
-  add(hear: (message: Message) => void): () => void {
-    const listener = { hear };
+  add(callback: (message: Message) => void): () => void {
+    const listener = { hear: callback };
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
 
-  tell(message: Message): void {
-    for (const { hear } of [...this.#listeners]) {
+  emit(message: Message): void {
+    for (const { callback } of [...this.#listeners]) {
       try {
-        hear(message);
+        callback(message);
       } catch {
         // Ignore the listener's error. It must not fail the caller, which may be an enqueue that has already committed,
         // or the data handler of a socket.

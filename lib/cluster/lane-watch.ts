@@ -15,17 +15,17 @@ import type { NodeRegistry } from '../store/node-registry.js';
 import type { Clock } from '../support/timing/clock.js';
 
 /** How long the list of live nodes is cached before it is read again. */
-const LOOK_EVERY_MS = 30_000;
+const CHECK_EVERY_MS = 30_000;
 /** The minimum time between two warnings about the same lane name. */
-const LINE_EVERY_MS = 60_000;
+const LOG_EVERY_MS = 60_000;
 /** The maximum number of names that a log line lists. Further names are only counted. */
-const MOST_NAMED = 10;
+const MAX_LISTED_NAMES = 10;
 /** The maximum number of lanes that can wait for a check. So many unknown lanes cannot be explained by a typo. */
-const MOST_DOUBTED = 1_000;
+const MAX_UNKNOWN_LANES = 1_000;
 /** The store stops counting due jobs at this number. */
-const COUNTED = 1_000;
+const MAX_COUNTED_JOBS = 1_000;
 
-const SERVE_IT =
+const HOW_TO_SERVE =
   'To serve the lane, add it to the serveLanes option of a node. On a node without serveLanes, ' +
   'add it to the lanes option, or register a handler whose job definition uses the lane.';
 
@@ -59,13 +59,13 @@ export class LaneWatch implements OnApplicationBootstrap {
   readonly #parts: LaneWatchParts;
   #knowsOwn = false;
   #nodes = 0;
-  #lookedAtMs = Number.NEGATIVE_INFINITY;
-  #looking: Promise<void> | undefined;
+  #checkedAtMs = Number.NEGATIVE_INFINITY;
+  #checking: Promise<void> | undefined;
   /**
    * The unknown lanes to check once the list of nodes has been read. Each value says what used the lane, for the
    * warning.
    */
-  readonly #doubted = new Map<string, string>();
+  readonly #unknownLanes = new Map<string, string>();
   readonly #lines: Throttle;
   /**
    * The unserved lanes that the last sweep found. Each value lists the job names that were logged for the lane, if any.
@@ -75,7 +75,7 @@ export class LaneWatch implements OnApplicationBootstrap {
 
   constructor(parts: LaneWatchParts) {
     this.#parts = { ...parts, logger: guardedLogger(parts.logger) };
-    this.#lines = new Throttle({ clock: parts.clock, gapMs: LINE_EVERY_MS });
+    this.#lines = new Throttle({ clock: parts.clock, gapMs: LOG_EVERY_MS });
   }
 
   /**
@@ -87,7 +87,7 @@ export class LaneWatch implements OnApplicationBootstrap {
     for (const { definition, owner } of this.#parts.handlers.all())
       owners.set(definition.lane, [...(owners.get(definition.lane) ?? []), owner]);
     for (const [lane, names] of owners) {
-      this.#doubt(
+      this.#checkLane(
         lane,
         `Lane ${showValue(lane)} is set in the job definition of ${listed([...new Set(names)])}`,
       );
@@ -99,9 +99,9 @@ export class LaneWatch implements OnApplicationBootstrap {
    * throws.
    */
   note(lane: string): void {
-    if (this.served.has(lane) || this.#doubted.has(lane)) return;
-    if (this.#nodes === 0 && this.#hasJustLooked()) return;
-    this.#doubt(lane, `A job was enqueued into lane ${showValue(lane)}`);
+    if (this.served.has(lane) || this.#unknownLanes.has(lane)) return;
+    if (this.#nodes === 0 && this.#hasJustChecked()) return;
+    this.#checkLane(lane, `A job was enqueued into lane ${showValue(lane)}`);
   }
 
   /**
@@ -119,9 +119,9 @@ export class LaneWatch implements OnApplicationBootstrap {
       if (list === undefined || list === before.get(lane)) continue;
       logger.warn(
         `No running node serves lane "${lane}", which has ` +
-          `${due >= COUNTED ? `${due} or more due jobs` : counted(due, 'due job')} (${list}). ` +
+          `${due >= MAX_COUNTED_JOBS ? `${due} or more due jobs` : counted(due, 'due job')} (${list}). ` +
           `The oldest job has been due for ${Math.round(oldestMs / 1_000)} s. ` +
-          `Serve the lane, fix the lane name where the jobs are enqueued, or cancel the jobs. ${SERVE_IT}`,
+          `Serve the lane, fix the lane name where the jobs are enqueued, or cancel the jobs. ${HOW_TO_SERVE}`,
       );
     }
   }
@@ -141,24 +141,24 @@ export class LaneWatch implements OnApplicationBootstrap {
   }
 
   /** Logs a warning that this node has opened a fallback bucket for `lane`, with the waiting jobs and the fix. */
-  tellFallback(lane: string, { streams, served }: StarvingAnswer): void {
-    const ofLane = streams.filter((stream) => stream.lane === lane);
-    this.#parts.logger.warn(fallbackLine(lane, ofLane, served));
+  logFallback(lane: string, { streams, served }: StarvingAnswer): void {
+    const laneStreams = streams.filter((stream) => stream.lane === lane);
+    this.#parts.logger.warn(fallbackLine(lane, laneStreams, served));
   }
 
   /** Resolves when the list of nodes is no longer being read. Only tests call this. */
   async settled(): Promise<void> {
-    await this.#looking;
+    await this.#checking;
   }
 
-  #doubt(lane: string, what: string): void {
+  #checkLane(lane: string, what: string): void {
     if (!this.#knowsOwn) this.served = new Set(this.#ownLanes());
     this.#knowsOwn = true;
-    if (this.served.has(lane) || this.#doubted.size >= MOST_DOUBTED) return;
-    if (!this.#doubted.has(lane)) this.#doubted.set(lane, what);
-    if (this.#looking) return;
-    if (this.#hasJustLooked()) this.#judge();
-    else this.#looking = this.#look().finally(() => (this.#looking = undefined));
+    if (this.served.has(lane) || this.#unknownLanes.size >= MAX_UNKNOWN_LANES) return;
+    if (!this.#unknownLanes.has(lane)) this.#unknownLanes.set(lane, what);
+    if (this.#checking) return;
+    if (this.#hasJustChecked()) this.#warnAboutUnknownLanes();
+    else this.#checking = this.#readNodes().finally(() => (this.#checking = undefined));
   }
 
   #ownLanes(): readonly string[] {
@@ -166,12 +166,12 @@ export class LaneWatch implements OnApplicationBootstrap {
     return settings.worker === true ? lanesOfNode(settings, handlers.lanes()).map(({ lane }) => lane) : [];
   }
 
-  #hasJustLooked(): boolean {
-    return this.#parts.clock.monotonicMs() - this.#lookedAtMs < LOOK_EVERY_MS;
+  #hasJustChecked(): boolean {
+    return this.#parts.clock.monotonicMs() - this.#checkedAtMs < CHECK_EVERY_MS;
   }
 
   /** Reads the lanes of all live nodes, and then checks the unknown lanes against them. Never rejects. */
-  async #look(): Promise<void> {
+  async #readNodes(): Promise<void> {
     const { store, clock } = this.#parts;
     try {
       const found = await store.nodes();
@@ -182,20 +182,20 @@ export class LaneWatch implements OnApplicationBootstrap {
       // reports that.
       this.#nodes = 0;
     }
-    this.#lookedAtMs = clock.monotonicMs();
-    this.#judge();
+    this.#checkedAtMs = clock.monotonicMs();
+    this.#warnAboutUnknownLanes();
   }
 
-  #judge(): void {
-    const doubted = [...this.#doubted];
-    this.#doubted.clear();
+  #warnAboutUnknownLanes(): void {
+    const unknownLanes = [...this.#unknownLanes];
+    this.#unknownLanes.clear();
     if (this.#nodes === 0) return;
-    for (const [lane, what] of doubted) {
-      if (!this.served.has(lane) && this.#lines.allows(lane)) this.#tell(lane, what);
+    for (const [lane, what] of unknownLanes) {
+      if (!this.served.has(lane) && this.#lines.allows(lane)) this.#warnUnserved(lane, what);
     }
   }
 
-  #tell(lane: string, what: string): void {
+  #warnUnserved(lane: string, what: string): void {
     const served = [...this.served].sort();
     const near = nearest(lane, served);
     const others =
@@ -204,7 +204,7 @@ export class LaneWatch implements OnApplicationBootstrap {
         : `Served lanes: ${listed(served.map((name) => showValue(name)))}.`;
     const meant = near === undefined ? '' : ` Did you mean ${showValue(near)}?`;
     this.#parts.logger.warn(
-      `${what}, but no live node serves this lane.${meant} ${others} Fix the name, or serve the lane. ${SERVE_IT}`,
+      `${what}, but no live node serves this lane.${meant} ${others} Fix the name, or serve the lane. ${HOW_TO_SERVE}`,
     );
   }
 }
@@ -213,21 +213,21 @@ export class LaneWatch implements OnApplicationBootstrap {
  * Returns a warning if no node serves the lane that a user named in an action, such as a pause. Returns `undefined` if
  * the lane is served, or if `served` is empty and so there are no names to compare with.
  */
-export function misspeltLane(lane: string, served: readonly string[]): string | undefined {
+export function unservedLaneWarning(lane: string, served: readonly string[]): string | undefined {
   if (served.length === 0 || served.includes(lane)) return undefined;
   const near = nearest(lane, served);
   return `No node serves lane ${showValue(lane)}.${near === undefined ? '' : ` Did you mean ${showValue(near)}?`}`;
 }
 
 function listed(names: readonly string[]): string {
-  const more = names.length > MOST_NAMED ? `, and ${names.length - MOST_NAMED} more` : '';
-  return names.slice(0, MOST_NAMED).join(', ') + more;
+  const more = names.length > MAX_LISTED_NAMES ? `, and ${names.length - MAX_LISTED_NAMES} more` : '';
+  return names.slice(0, MAX_LISTED_NAMES).join(', ') + more;
 }
 
 /** Builds the warning for a fallback bucket: which jobs are waiting, for how long, and what the configuration lacks. */
 function fallbackLine(lane: string, streams: readonly StarvingStream[], served: readonly string[]): string {
   const jobs = streams.map(({ priority, due, oldestMs, names }) => {
-    const count = due >= COUNTED ? `${due} or more due jobs` : counted(due, 'due job');
+    const count = due >= MAX_COUNTED_JOBS ? `${due} or more due jobs` : counted(due, 'due job');
     return (
       `${count} of priority ${priorityOf(priority)} ` +
       `(${[...names].sort().join(', ')}; the oldest has been due for ${Math.round(oldestMs / 1_000)} s)`

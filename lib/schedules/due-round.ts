@@ -22,10 +22,10 @@ import type { RecurringParts } from './recurring-parts.js';
 import {
   type BrokenSchedules,
   missedCount,
-  missedTally,
+  createMissedCounter,
   type OccurrenceReport,
-  type OccurrenceTally,
-  refusedTally,
+  type OccurrenceCounter,
+  createRefusedCounter,
 } from './schedule-reports.js';
 
 /**
@@ -35,9 +35,9 @@ export const LEASE_MS = 3_000;
 /** A node without the lease checks again this long after the lease is due to expire. */
 const STAND_BY_MS = 50;
 /** The maximum number of schedules in one round. Reading them and writing their firings both block the event loop. */
-const LIMIT = 250;
+const MAX_SCHEDULES = 250;
 /** The maximum number of occurrences in one request to the store. A single schedule may have 1,000 to catch up on. */
-const MOST_RUNS = 1_000;
+const MAX_RUNS = 1_000;
 /**
  * The time limit for planning in one round. After it, the schedules planned so far are fired, so that many moderately
  * slow schedules do not add up to a long delay.
@@ -52,12 +52,12 @@ const SLICE_MS = 2;
  * The maximum time between rounds while occurrences are being counted in the background. Each round extends the lease,
  * so that no other node repeats the count. It also detects a pause whose wakeup was lost.
  */
-const COUNTING_LOOK_MS = 2_000;
+const COUNTING_CHECK_MS = 2_000;
 /**
  * During a long backlog, schedules that were skipped because of contention are retried after this many rounds without
  * new contention.
  */
-const PASSED_ROUNDS = 10;
+const SKIP_ROUNDS = 10;
 
 export interface RoundResult {
   /** True if this node holds the lease for firing schedules. */
@@ -85,7 +85,7 @@ export interface DueRoundParts extends Pick<
   /** Aborts the counts of due occurrences that run in the background. */
   readonly signal: AbortSignal;
   /** Requests another round, because a background count has ended and its schedule can be fired. */
-  readonly lookAgain: () => void;
+  readonly requestRound: () => void;
 }
 
 /** The problems and unfinished work that one round collects while it runs. */
@@ -96,7 +96,7 @@ interface Findings {
   /** True if the occurrences of a due schedule are being counted in the background, or are waiting to be counted. */
   counting: boolean;
   /** True if planning ran out of time, so the remaining schedules must wait for the next round. */
-  cut: boolean;
+  ranOutOfTime: boolean;
 }
 
 /**
@@ -109,21 +109,21 @@ interface Findings {
  */
 export class DueRound {
   readonly #parts: DueRoundParts;
-  readonly #missed: OccurrenceTally;
-  readonly #refused: OccurrenceTally;
+  readonly #missed: OccurrenceCounter;
+  readonly #refused: OccurrenceCounter;
   readonly #counts: LongCounts;
   /**
    * The ids of contended schedules, which are left out of the query while more schedules are due. Otherwise, schedules
    * locked by an open transaction could fill every result.
    */
-  readonly #passed = new Set<string>();
-  #calmRounds = 0;
+  readonly #skipped = new Set<string>();
+  #uncontendedRounds = 0;
 
   constructor(parts: DueRoundParts) {
     this.#parts = parts;
-    this.#missed = missedTally(parts.clock, parts.logger);
-    this.#refused = refusedTally(parts.clock, parts.logger);
-    this.#counts = new LongCounts({ ...parts, onEnded: parts.lookAgain });
+    this.#missed = createMissedCounter(parts.clock, parts.logger);
+    this.#refused = createRefusedCounter(parts.clock, parts.logger);
+    this.#counts = new LongCounts({ ...parts, onEnded: parts.requestRound });
   }
 
   /**
@@ -135,8 +135,8 @@ export class DueRound {
     const answer = await store.due({
       node,
       leaseMs: LEASE_MS,
-      limit: LIMIT,
-      ...(this.#passed.size > 0 && { except: [...this.#passed] }),
+      limit: MAX_SCHEDULES,
+      ...(this.#skipped.size > 0 && { except: [...this.#skipped] }),
     });
     const answeredMs = clock.monotonicMs();
     const { due, heldForMs, promotable } = answer;
@@ -146,34 +146,39 @@ export class DueRound {
       return { leads: false, more: false, contended: false, promotable, nextInMs };
     }
     this.#counts.begin(answer);
-    const findings: Findings = { broken: [...answer.broken], contended: [], counting: false, cut: false };
+    const findings: Findings = {
+      broken: [...answer.broken],
+      contended: [],
+      counting: false,
+      ranOutOfTime: false,
+    };
     const firings = await this.#plan(answer, findings, signal);
     const templates = new Map(due.map(({ id, template }) => [id, template]));
     for (const batch of batchesOf(firings)) {
       signal.throwIfAborted();
       await this.#fire(batch, templates, findings);
     }
-    this.#missed.tell();
-    this.#refused.tell();
+    this.#missed.flush();
+    this.#refused.flush();
     const allMarked = await broken.mark(findings.broken);
     const ownNextInMs = untilNext(answer, firings, clock.monotonicMs() - answeredMs);
-    const nextInMs = findings.counting ? Math.min(ownNextInMs ?? Infinity, COUNTING_LOOK_MS) : ownNextInMs;
+    const nextInMs = findings.counting ? Math.min(ownNextInMs ?? Infinity, COUNTING_CHECK_MS) : ownNextInMs;
     events.emit('schedules_looked', { due: due.length, held: false, nextInMs });
     if (!allMarked) findings.contended.push(...findings.broken.map(({ id }) => id));
     // If every returned schedule is still being counted, an immediate next round would only return the same schedules.
-    const more = findings.cut || (answer.more && firings.length + findings.broken.length > 0);
+    const more = findings.ranOutOfTime || (answer.more && firings.length + findings.broken.length > 0);
     const leads = due.length + answer.broken.length > 0;
-    return { leads, ...this.#passOver(findings.contended, more), promotable, nextInMs };
+    return { leads, ...this.#skipContended(findings.contended, more), promotable, nextInMs };
   }
 
-  #passOver(ids: readonly string[], isMoreDue: boolean): Pick<RoundResult, 'more' | 'contended'> {
+  #skipContended(ids: readonly string[], isMoreDue: boolean): Pick<RoundResult, 'more' | 'contended'> {
     // A store may ignore `except` and return the same contended schedules again. Stop in that case, to avoid an endless
     // loop.
-    const more = isMoreDue && !ids.some((id) => this.#passed.has(id));
-    for (const id of ids) this.#passed.add(id);
-    const contended = this.#passed.size > 0;
-    this.#calmRounds = ids.length > 0 ? 0 : this.#calmRounds + 1;
-    if (!more || this.#calmRounds >= PASSED_ROUNDS) this.#passed.clear();
+    const more = isMoreDue && !ids.some((id) => this.#skipped.has(id));
+    for (const id of ids) this.#skipped.add(id);
+    const contended = this.#skipped.size > 0;
+    this.#uncontendedRounds = ids.length > 0 ? 0 : this.#uncontendedRounds + 1;
+    if (!more || this.#uncontendedRounds >= SKIP_ROUNDS) this.#skipped.clear();
     return { more, contended };
   }
 
@@ -185,20 +190,20 @@ export class DueRound {
   /** Plans the firing of each due schedule, and regularly yields to the event loop. */
   async #plan({ due, now }: DueAnswer, findings: Findings, signal: AbortSignal): Promise<readonly Firing[]> {
     const { clock } = this.#parts;
-    let sliceBeganMs = clock.monotonicMs();
+    let sliceStartedMs = clock.monotonicMs();
     const untilMs = clock.monotonicMs() + PLAN_MS;
     const firings: Firing[] = [];
     for (const schedule of due) {
       signal.throwIfAborted();
       if (clock.monotonicMs() >= untilMs) {
-        findings.cut = true;
+        findings.ranOutOfTime = true;
         break;
       }
       const firing = await this.#planOne(schedule, now, findings, signal);
       if (firing) firings.push(firing);
-      if (clock.monotonicMs() - sliceBeganMs < SLICE_MS) continue;
+      if (clock.monotonicMs() - sliceStartedMs < SLICE_MS) continue;
       await nextTurn();
-      sliceBeganMs = clock.monotonicMs();
+      sliceStartedMs = clock.monotonicMs();
     }
     return firings;
   }
@@ -235,16 +240,16 @@ export class DueRound {
       await debug.reach('recurring.fired', firings[0]?.id ?? '');
       for (const outcome of outcomes) {
         const firing = byId.get(outcome.id);
-        if (firing) this.#decided(firing, outcome, findings);
+        if (firing) this.#handleOutcome(firing, outcome, findings);
       }
     } catch (error) {
       if (faultKindOf(error) === 'unknown')
-        report.unsure([...templates].flatMap(([id, template]) => (byId.has(id) ? [template] : [])));
+        report.replyLost([...templates].flatMap(([id, template]) => (byId.has(id) ? [template] : [])));
       throw error;
     }
   }
 
-  #decided(firing: Firing, outcome: FiringOutcome, findings: Findings): void {
+  #handleOutcome(firing: Firing, outcome: FiringOutcome, findings: Findings): void {
     const { id, revision } = firing;
     switch (outcome.outcome) {
       case 'fired':
@@ -278,15 +283,15 @@ function isOwnFault(error: unknown): boolean {
 /** Splits firings into batches, so that each request to the store stays small. */
 function batchesOf(firings: readonly Firing[]): readonly (readonly Firing[])[] {
   const batches: Firing[][] = [];
-  let room = 0;
+  let capacity = 0;
   for (const firing of firings) {
     const size = firing.runs.length + firing.missed.length;
-    if (size > room || batches.length === 0) {
+    if (size > capacity || batches.length === 0) {
       batches.push([]);
-      room = MOST_RUNS;
+      capacity = MAX_RUNS;
     }
     batches.at(-1)?.push(firing);
-    room -= size;
+    capacity -= size;
   }
   return batches;
 }

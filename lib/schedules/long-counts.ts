@@ -14,11 +14,11 @@ import type { DueTimes, FiringPlanner } from './occurrence-planner.js';
  * delay the other schedules.
  */
 const WAIT_MS = 50;
-const WAIT_IN_ALL_MS = 250;
+const TOTAL_WAIT_MS = 250;
 /** The maximum number of counts in the background. Each count uses all the event loop time that it can get. */
-const MOST_AT_ONCE = 2;
+const MAX_BACKGROUND_COUNTS = 2;
 /** A count that runs longer than this is logged as a warning. */
-const SAY_AFTER_MS = 5_000;
+const WARN_AFTER_MS = 5_000;
 
 export interface LongCountsParts {
   readonly clock: Clock;
@@ -77,7 +77,7 @@ export class LongCounts {
    * or whose revision or due time has changed.
    */
   begin({ due, more }: Pick<DueAnswer, 'due' | 'more'>): void {
-    this.#waitMs = WAIT_IN_ALL_MS;
+    this.#waitMs = TOTAL_WAIT_MS;
     const keys = new Map(due.map((schedule) => [schedule.id, keyOf(schedule)]));
     // If `more` is true, the reply holds only the oldest due schedules. A schedule with a later due time may be missing
     // from the reply and still be due, so keep its count.
@@ -117,7 +117,7 @@ export class LongCounts {
     const long: LongCount = known ?? { key: keyOf(schedule), nextAt };
     this.#long.set(id, long);
     if (this.#isFull) run.controller.abort();
-    else void this.#goOn(id, long, run);
+    else void this.#continueInBackground(id, long, run);
     return undefined;
   }
 
@@ -127,7 +127,7 @@ export class LongCounts {
   }
 
   get #isFull(): boolean {
-    return this.#inBackground.size >= MOST_AT_ONCE;
+    return this.#inBackground.size >= MAX_BACKGROUND_COUNTS;
   }
 
   #start(schedule: DueSchedule, now: Date, counted: DueTimes | undefined): Run {
@@ -153,9 +153,9 @@ export class LongCounts {
    * Waits for a count to end, within the round's remaining wait time. If no time is left, this still waits for one tick
    * of the event loop, because most counts end within that tick.
    */
-  async #wait(ended: Promise<void>, mostMs: number): Promise<void> {
+  async #wait(ended: Promise<void>, maxMs: number): Promise<void> {
     const { clock } = this.#parts;
-    const ms = Math.min(mostMs, this.#waitMs);
+    const ms = Math.min(maxMs, this.#waitMs);
     if (ms <= 0) {
       await Promise.race([ended, nextTurn()]);
       return;
@@ -166,12 +166,12 @@ export class LongCounts {
   }
 
   /** Lets a slow count continue in the background, and stores its result for a later round. Never rejects. */
-  async #goOn(id: string, long: LongCount, run: Run): Promise<void> {
+  async #continueInBackground(id: string, long: LongCount, run: Run): Promise<void> {
     const { clock, onEnded } = this.#parts;
     long.run = run;
     this.#inBackground.add(run);
-    const leftMs = SAY_AFTER_MS - (clock.monotonicMs() - run.sinceMs);
-    const cancel = clock.timer(Math.max(0, leftMs), () => this.#say(id, long, run), true);
+    const leftMs = WARN_AFTER_MS - (clock.monotonicMs() - run.sinceMs);
+    const cancel = clock.timer(Math.max(0, leftMs), () => this.#warnSlow(id, long, run), true);
     await run.ended;
     cancel();
     this.#inBackground.delete(run);
@@ -183,11 +183,11 @@ export class LongCounts {
     if (isWanted || othersWait) onEnded();
   }
 
-  #say(id: string, { nextAt }: LongCount, { controller }: Run): void {
+  #warnSlow(id: string, { nextAt }: LongCount, { controller }: Run): void {
     if (controller.signal.aborted) return;
     this.#parts.logger.warn(
       `The recurring schedule ${showValue(id)} has missed so many occurrences since ${nextAt.toISOString()} that ` +
-        `counting them has already taken ${SAY_AFTER_MS / 1_000} s. The schedule will run when the count is done. ` +
+        `counting them has already taken ${WARN_AFTER_MS / 1_000} s. The schedule will run when the count is done. ` +
         'To drop the missed occurrences instead, pause the schedule and then resume it.',
     );
   }

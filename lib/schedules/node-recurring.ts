@@ -37,7 +37,7 @@ const SAME_START_MS = 1_000;
 export class NodeRecurring {
   readonly #parts: NodeRecurringParts & { readonly rules: RuleCache };
   #runner: RecurringRunner | undefined;
-  #ofNode: NodeScopeRunner | undefined;
+  #nodeScopeRunner: NodeScopeRunner | undefined;
   #unregister: () => void = () => {};
   #held = false;
   #yieldMs = 0;
@@ -49,7 +49,7 @@ export class NodeRecurring {
 
   /** The number of handlers of schedules with the scope `node` that are still running. */
   get running(): number {
-    return this.#ofNode?.running ?? 0;
+    return this.#nodeScopeRunner?.running ?? 0;
   }
 
   /**
@@ -76,7 +76,7 @@ export class NodeRecurring {
   }
 
   /** Starts running the schedules. If they are already running, switches them to the node's new id or epoch. */
-  attend(node: NodeRef): void {
+  startAs(node: NodeRef): void {
     if (this.#stopped) return;
     if (this.#runner) {
       this.#runner.rename(node);
@@ -86,10 +86,10 @@ export class NodeRecurring {
     this.#runner = new RecurringRunner(node, parts);
     this.#runner.hold(this.#held);
     this.#runner.start(this.#yieldMs);
-    const ofNode = new NodeScopeRunner(parts.annotated, { ...parts, nodeId: node.id });
-    this.#ofNode = ofNode;
-    ofNode.start();
-    this.#unregister = parts.messages.onWakeupOf(RECURRING_LANE, () => ofNode.changed());
+    const nodeScopeRunner = new NodeScopeRunner(parts.annotated, { ...parts, nodeId: node.id });
+    this.#nodeScopeRunner = nodeScopeRunner;
+    nodeScopeRunner.start();
+    this.#unregister = parts.messages.onWakeupOf(RECURRING_LANE, () => nodeScopeRunner.changed());
   }
 
   /** Passes on the database's report that a schedule is due in `ms` milliseconds. */
@@ -110,18 +110,18 @@ export class NodeRecurring {
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#unregister();
-    this.#ofNode?.stop();
+    this.#nodeScopeRunner?.stop();
     await this.#runner?.stop();
   }
 
   /** Resolves when no handler of a schedule with the scope `node` is running. */
   async whenIdle(): Promise<void> {
-    await this.#ofNode?.whenIdle();
+    await this.#nodeScopeRunner?.whenIdle();
   }
 
   /** Aborts the running handlers of schedules with the scope `node`, because the node is shutting down. */
   abort(): void {
-    this.#ofNode?.abort();
+    this.#nodeScopeRunner?.abort();
   }
 
   /** True if another live node started before this node. All times come from the database's clock. */

@@ -36,7 +36,7 @@ export interface NodeScheduleParts {
 }
 
 /** An occurrence that is due to run, with the number of occurrences that were missed before it. */
-interface Turn {
+interface DueOccurrence {
   readonly at: Date;
   readonly missed: number;
 }
@@ -47,7 +47,7 @@ interface Turn {
  */
 export class NodeSchedule {
   readonly #runs = new Set<NodeRun>();
-  readonly #waiting: Turn[] = [];
+  readonly #waiting: DueOccurrence[] = [];
   #previous: Date | undefined;
 
   constructor(
@@ -61,18 +61,18 @@ export class NodeSchedule {
   }
 
   /** Starts, queues or skips a due occurrence, depending on the schedule's `overlap` setting. */
-  fire(turn: Turn): void {
+  fire(occurrence: DueOccurrence): void {
     const { id, overlap } = this.annotated.spec;
-    if (this.#runs.size === 0 || overlap === 'allow') this.#begin(turn);
-    else if (overlap === 'queue' && this.#waiting.length < MOST_WAITING) this.#waiting.push(turn);
+    if (this.#runs.size === 0 || overlap === 'allow') this.#start(occurrence);
+    else if (overlap === 'queue' && this.#waiting.length < MOST_WAITING) this.#waiting.push(occurrence);
     else {
       const reason = overlap === 'queue' ? 'queue_full' : 'overlap';
-      this.parts.events.emit('schedule_skipped', { scheduleId: id, scheduledFor: turn.at, reason });
+      this.parts.events.emit('schedule_skipped', { scheduleId: id, scheduledFor: occurrence.at, reason });
     }
   }
 
   /** Drops the queued occurrences, so that they never run. */
-  forget(): void {
+  clearQueue(): void {
     this.#waiting.length = 0;
   }
 
@@ -80,7 +80,7 @@ export class NodeSchedule {
     for (const run of [...this.#runs]) run.abort('shutdown');
   }
 
-  #begin({ at, missed }: Turn): void {
+  #start({ at, missed }: DueOccurrence): void {
     const { events, run } = this.parts;
     const { id } = this.annotated.spec;
     const job = nodeJob(this.annotated, {
@@ -100,7 +100,7 @@ export class NodeSchedule {
     // Wait for whichever comes first. An aborted run never gets a settlement, and a run that timed out gets its
     // settlement before the handler ends.
     const settlement = await Promise.race([run.settlement, run.ended.then(() => undefined)]);
-    this.#tell(at, settlement?.outcome ?? 'aborted', settlement?.error);
+    this.#report(at, settlement?.outcome ?? 'aborted', settlement?.error);
     await run.ended;
     this.#runs.delete(run);
     const next = this.#waiting.shift();
@@ -108,7 +108,7 @@ export class NodeSchedule {
     else this.parts.onEnded();
   }
 
-  #tell(at: Date, outcome: string, error: string | undefined): void {
+  #report(at: Date, outcome: string, error: string | undefined): void {
     const { events, logger } = this.parts;
     const { id, owner = id } = this.annotated.spec;
     // Any error counts as a failure, whatever the outcome says. The app's retry policy may have asked for a retry, but

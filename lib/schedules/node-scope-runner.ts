@@ -18,11 +18,11 @@ const WHERE = 'schedules of scope node';
  * How long the database's time and the paused state of the schedules are cached. After this time, both are read again
  * before the next run.
  */
-const ASK_EVERY_MS = 60_000;
+const REFRESH_EVERY_MS = 60_000;
 /** The delay before a retry, after reading from the database or planning a schedule has failed. */
-const ASK_AGAIN_MS = 10_000;
+const RETRY_MS = 10_000;
 /** The maximum time that a run waits for the database to reply. */
-const ASK_MS = 500;
+const REFRESH_TIMEOUT_MS = 500;
 /** The delay between a schedule change and the next check, so that one query covers several changes. */
 const CHANGED_MS = 1_000;
 
@@ -58,9 +58,9 @@ export class NodeScopeRunner {
   readonly #idle = new Waiters();
   #started = false;
   #stopped = false;
-  #turning = false;
-  #asking = false;
-  #askAtMs = Number.NEGATIVE_INFINITY;
+  #checking = false;
+  #refreshing = false;
+  #refreshAtMs = Number.NEGATIVE_INFINITY;
   #failures = 0;
   /** The database's time minus the time of the monotonic clock. Undefined until the database has replied once. */
   #offsetMs: number | undefined;
@@ -70,7 +70,7 @@ export class NodeScopeRunner {
     this.#entries = annotated
       .filter(({ spec }) => spec.scope === 'node' && spec.enabled)
       .map((each) => this.#entry(each));
-    this.#timer = new ScheduleTimer(parts.clock, () => void this.#turn());
+    this.#timer = new ScheduleTimer(parts.clock, () => void this.#check());
   }
 
   /** The number of handlers that are still running. */
@@ -86,7 +86,7 @@ export class NodeScopeRunner {
 
   /** Called when any schedule has changed, because one of this runner's schedules may have been paused or resumed. */
   changed(): void {
-    if (this.#failures === 0) this.#askAtMs = Number.NEGATIVE_INFINITY;
+    if (this.#failures === 0) this.#refreshAtMs = Number.NEGATIVE_INFINITY;
     if (this.#started && this.#entries.some(({ paused }) => paused)) this.#wake(CHANGED_MS);
   }
 
@@ -96,7 +96,7 @@ export class NodeScopeRunner {
     this.#timer.clear();
     for (const cancel of this.#delays) cancel();
     this.#delays.clear();
-    for (const { schedule } of this.#entries) schedule.forget();
+    for (const { schedule } of this.#entries) schedule.clearQueue();
   }
 
   whenIdle(): Promise<void> {
@@ -131,23 +131,23 @@ export class NodeScopeRunner {
    * Starts the runs that are due. Never rejects, and always sets the next timer, because nothing else would wake the
    * runner.
    */
-  async #turn(): Promise<void> {
+  async #check(): Promise<void> {
     // Ignore a timer that fires during a check. The running check, or the timer that it sets, handles whatever is due.
-    if (this.#stopped || this.#turning) return;
-    this.#turning = true;
+    if (this.#stopped || this.#checking) return;
+    this.#checking = true;
     try {
-      await this.#take();
+      await this.#fireDue();
     } catch (error) {
       this.#parts.faults.failed(WHERE, error);
-      this.#wake(ASK_AGAIN_MS);
+      this.#wake(RETRY_MS);
     } finally {
-      this.#turning = false;
+      this.#checking = false;
     }
   }
 
-  async #take(): Promise<void> {
+  async #fireDue(): Promise<void> {
     const { clock } = this.#parts;
-    if (clock.monotonicMs() >= this.#askAtMs) await within(clock, ASK_MS, this.#ask());
+    if (clock.monotonicMs() >= this.#refreshAtMs) await within(clock, REFRESH_TIMEOUT_MS, this.#refresh());
     if (this.#stopped) return;
     const now = this.#now();
     if (!now) {
@@ -156,19 +156,19 @@ export class NodeScopeRunner {
     }
     for (const entry of this.#entries) {
       try {
-        await this.#takeOne(entry, now);
+        await this.#fireIfDue(entry, now);
       } catch (error) {
         // A schedule that cannot be planned must not block the other schedules. Compute its due time again after a
         // delay.
         if (entry.next && entry.next <= now) entry.next = undefined;
         this.#parts.faults.failed(`${showValue(entry.schedule.annotated.spec.id)} of the ${WHERE}`, error);
-        this.#wake(ASK_AGAIN_MS);
+        this.#wake(RETRY_MS);
       }
     }
     this.#arm();
   }
 
-  async #takeOne(entry: Entry, now: Date): Promise<void> {
+  async #fireIfDue(entry: Entry, now: Date): Promise<void> {
     const { spec } = entry.schedule.annotated;
     if (entry.paused) return;
     const rule = this.#parts.rules.of(spec);
@@ -200,26 +200,26 @@ export class NodeScopeRunner {
     const now = this.#now()?.getTime() ?? 0;
     for (const { next, paused } of this.#entries) if (next && !paused) this.#wake(next.getTime() - now);
     // The wakeup for a resumed schedule may never arrive, so check paused schedules regularly.
-    if (this.#entries.some(({ paused }) => paused)) this.#wake(ASK_EVERY_MS);
+    if (this.#entries.some(({ paused }) => paused)) this.#wake(REFRESH_EVERY_MS);
   }
 
   /**
    * Reads the database's time and which schedules are paused. Never rejects: after a failure, the runner keeps using
    * the last known values.
    */
-  async #ask(): Promise<void> {
+  async #refresh(): Promise<void> {
     const { store, clock, faults } = this.#parts;
-    if (this.#asking) return;
-    this.#asking = true;
-    const askedAtMs = clock.monotonicMs();
-    this.#askAtMs = askedAtMs + ASK_EVERY_MS;
+    if (this.#refreshing) return;
+    this.#refreshing = true;
+    const sentAtMs = clock.monotonicMs();
+    this.#refreshAtMs = sentAtMs + REFRESH_EVERY_MS;
     try {
       const ids = this.#entries.map(({ schedule }) => schedule.annotated.spec.id);
       const { now, schedules } = await store.byIds(ids);
       this.#failures = 0;
       faults.worked(WHERE);
       // The database read its clock between the request and the reply, so assume the midpoint.
-      this.#offsetMs = now.getTime() - (askedAtMs + clock.monotonicMs()) / 2;
+      this.#offsetMs = now.getTime() - (sentAtMs + clock.monotonicMs()) / 2;
       const rows = new Map(schedules.map((row) => [row.id, row]));
       for (const entry of this.#entries) {
         const row = rows.get(entry.schedule.annotated.spec.id);
@@ -230,11 +230,11 @@ export class NodeScopeRunner {
       }
     } catch (error) {
       this.#failures += 1;
-      const delayMs = this.#now() ? ASK_AGAIN_MS : faultDelayMs(this.#failures);
-      this.#askAtMs = clock.monotonicMs() + delayMs;
+      const delayMs = this.#now() ? RETRY_MS : faultDelayMs(this.#failures);
+      this.#refreshAtMs = clock.monotonicMs() + delayMs;
       faults.failed(WHERE, error, delayMs);
     } finally {
-      this.#asking = false;
+      this.#refreshing = false;
     }
   }
 }

@@ -19,7 +19,7 @@ export const MISFIRE_AFTER_MS = 10_000;
 /**
  * The maximum number of occurrences that can be on time together, given that a schedule is due at most once per second.
  */
-const MOST_ON_TIME = MISFIRE_AFTER_MS / 1_000 + 1;
+const MAX_ON_TIME = MISFIRE_AFTER_MS / 1_000 + 1;
 
 /**
  * This many of the newest missed occurrences are recorded individually. All older ones are recorded as a single range.
@@ -42,7 +42,7 @@ export interface DueTimes {
  * that are recorded individually, and one more for the end of the missed range.
  */
 export function occurrencesToKeep(misfire: Misfire): number {
-  return mostLateRuns(misfire) + MOST_ON_TIME + MISSED_ONE_BY_ONE + 1;
+  return maxLateRuns(misfire) + MAX_ON_TIME + MISSED_ONE_BY_ONE + 1;
 }
 
 /**
@@ -76,8 +76,8 @@ export function planFiring(
     return at === last ? lateMs <= MISFIRE_AFTER_MS : lateMs <= attendedMs;
   });
   const late = newest.slice(0, newest.length - onTime.length);
-  const standIns = misfire === 'once' && onTime.length > 0 ? 0 : mostLateRuns(misfire);
-  const lateRuns = standIns === 0 ? [] : late.slice(-standIns);
+  const lateRunLimit = misfire === 'once' && onTime.length > 0 ? 0 : maxLateRuns(misfire);
+  const lateRuns = lateRunLimit === 0 ? [] : late.slice(-lateRunLimit);
   const dropped = late.slice(0, late.length - lateRuns.length);
   const droppedCount = count - onTime.length - lateRuns.length;
   const catchesUp = typeof misfire === 'object' && lateRuns.length > 0;
@@ -105,7 +105,7 @@ const IF_BUSY: Readonly<Record<Exclude<Overlap, 'skip'>, PlannedRun['ifBusy']>> 
   queue: 'wait',
 };
 
-function mostLateRuns(misfire: Misfire): number {
+function maxLateRuns(misfire: Misfire): number {
   if (typeof misfire === 'object') return misfire.catchUp;
   return misfire === 'once' ? 1 : 0;
 }
@@ -146,7 +146,7 @@ export class FiringPlanner {
     schedule: DueSchedule,
     now: Date,
     signal: AbortSignal,
-    counted: DueTimes = this.#nothing(schedule),
+    counted: DueTimes = this.#emptyCount(schedule),
   ): Promise<DueTimes> {
     const { first, count, newest, next } = counted;
     if (!next) return counted;
@@ -165,7 +165,7 @@ export class FiringPlanner {
     return planFiring(schedule, times, now, uuidv7, this.upMs());
   }
 
-  #nothing(schedule: DueSchedule): DueTimes {
+  #emptyCount(schedule: DueSchedule): DueTimes {
     const first = this.rules.dueAt(schedule, schedule.nextAt);
     return { first, count: 0, newest: [], next: first };
   }
@@ -177,9 +177,9 @@ export class FiringPlanner {
  *
  * @param salt - The schedule id, plus anything else that should lead to a different delay, such as the node id.
  */
-export function jitterOf(salt: string, at: Date, mostMs: number): number {
-  if (mostMs <= 0) return 0;
-  return Math.floor((hash(`${salt}@${at.getTime()}`) / 2 ** 32) * (mostMs + 1));
+export function jitterOf(salt: string, at: Date, maxMs: number): number {
+  if (maxMs <= 0) return 0;
+  return Math.floor((hash(`${salt}@${at.getTime()}`) / 2 ** 32) * (maxMs + 1));
 }
 
 /**

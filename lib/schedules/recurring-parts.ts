@@ -34,7 +34,7 @@ export const RECURRING_LANE = '#recurring';
  * Notifies all nodes, including this one, that a schedule was created or changed. `dueInMs` is the time until the
  * schedule is due. If that time is unknown, leave it out, and nodes check immediately.
  */
-export function tellSchedule(messages: ClusterMessages, dueInMs = 0): void {
+export function notifyScheduleDue(messages: ClusterMessages, dueInMs = 0): void {
   messages.newWork(RECURRING_LANE, rankOf('normal'), dueInMs > 0 ? { dueInMs } : {});
 }
 
@@ -54,7 +54,7 @@ export class ScheduleTimer {
 
   constructor(
     private readonly clock: Clock,
-    private readonly ring: () => void,
+    private readonly onFire: () => void,
   ) {
     this.#alarm = new Alarm(clock);
   }
@@ -69,7 +69,7 @@ export class ScheduleTimer {
     const atMs = this.clock.monotonicMs() + Math.max(0, ms);
     if (this.#alarm.isSet && this.#atMs <= atMs) return;
     this.#atMs = atMs;
-    this.#alarm.set(ms > 0 ? Math.ceil(ms) + LATE_MS : 0, this.ring);
+    this.#alarm.set(ms > 0 ? Math.ceil(ms) + LATE_MS : 0, this.onFire);
   }
 
   clear(): void {

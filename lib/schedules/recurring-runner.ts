@@ -8,7 +8,7 @@ import { RECURRING_LEASE } from '../store/schedule-store.js';
 import { faultDelayMs } from '../support/timing/retry.js';
 import { DueRound, LEASE_MS, type RoundResult } from './due-round.js';
 import { FiringPlanner } from './occurrence-planner.js';
-import { RECURRING_LANE, type RecurringParts, ScheduleTimer, tellSchedule } from './recurring-parts.js';
+import { RECURRING_LANE, type RecurringParts, ScheduleTimer, notifyScheduleDue } from './recurring-parts.js';
 import { BrokenSchedules, OccurrenceReport } from './schedule-reports.js';
 import type { RuleCache } from './time/recurrence-rule.js';
 
@@ -17,7 +17,7 @@ const WHERE = 'recurring schedules';
  * This many consecutive contended rounds are repeated without a delay. Any more suggest that a schedule is locked for a
  * long time, so the runner backs off.
  */
-const CONTENDED_AT_ONCE = 5;
+const MAX_IMMEDIATE_RETRIES = 5;
 
 /**
  * Decides when this node checks for due schedules. The runner does not poll. It learns the next due time from its own
@@ -44,7 +44,7 @@ export class RecurringRunner {
   #started = false;
   #startedMs = 0;
   #held = false;
-  #looking: Promise<void> | undefined;
+  #checking: Promise<void> | undefined;
   #again = false;
   #failures = 0;
   /** The number of consecutive rounds that met a locked or concurrently changed schedule. */
@@ -65,10 +65,10 @@ export class RecurringRunner {
       report,
       broken: new BrokenSchedules(parts),
       signal: this.#stopping.signal,
-      lookAgain: () => this.dueIn(0),
+      requestRound: () => this.dueIn(0),
     });
     this.#promoter = new OccurrencePromoter({ ...parts, report });
-    this.#timer = new ScheduleTimer(parts.clock, () => this.#look());
+    this.#timer = new ScheduleTimer(parts.clock, () => this.#check());
   }
 
   /** @param yieldMs - How long to wait before the first round, so that other nodes can fire the due schedules first. */
@@ -124,14 +124,14 @@ export class RecurringRunner {
    */
   async stop(): Promise<void> {
     if (this.#stopped) {
-      await Promise.all([this.#looking, this.#round.whenIdle()]);
+      await Promise.all([this.#checking, this.#round.whenIdle()]);
       return;
     }
     this.#stopping.abort();
     for (const unregister of this.#unregister.splice(0)) unregister();
     const nextInMs = this.#timer.leftMs;
     this.#timer.clear();
-    await Promise.all([this.#looking, this.#promoter.stop()]);
+    await Promise.all([this.#checking, this.#promoter.stop()]);
     await this.#round.whenIdle();
     await this.#handOver(nextInMs ?? 0);
   }
@@ -144,7 +144,7 @@ export class RecurringRunner {
     return this.#started && !this.#stopped && !this.#held;
   }
 
-  #look(): void {
+  #check(): void {
     if (!this.#active) return;
     const leftMs = this.#notBeforeMs - this.#parts.clock.monotonicMs();
     if (leftMs > 0) {
@@ -152,7 +152,7 @@ export class RecurringRunner {
       return;
     }
     this.#again = true;
-    this.#looking ??= this.#rounds().finally(() => (this.#looking = undefined));
+    this.#checking ??= this.#rounds().finally(() => (this.#checking = undefined));
   }
 
   /** Runs rounds until no further round is requested. Never rejects. */
@@ -175,8 +175,8 @@ export class RecurringRunner {
     if (promotable) this.#promoter.wake();
     if (!more) this.#contended = contended ? this.#contended + 1 : 0;
     if (nextInMs !== undefined) this.dueIn(nextInMs);
-    if (!more && this.#contended > CONTENDED_AT_ONCE)
-      this.dueIn(faultDelayMs(this.#contended - CONTENDED_AT_ONCE));
+    if (!more && this.#contended > MAX_IMMEDIATE_RETRIES)
+      this.dueIn(faultDelayMs(this.#contended - MAX_IMMEDIATE_RETRIES));
     else if (more || contended) this.#again = true;
   }
 
@@ -199,12 +199,12 @@ export class RecurringRunner {
     if (clock.monotonicMs() >= this.#leadsUntilMs) return;
     // A failed release can be ignored, because the lease expires by itself.
     await locks.release(RECURRING_LEASE, this.#node).catch(() => undefined);
-    tellSchedule(messages, nextInMs);
+    notifyScheduleDue(messages, nextInMs);
   }
 }
 
 /** The maximum number of queued occurrences that one request turns into jobs. */
-const MOST_PROMOTED = 500;
+const MAX_PROMOTED = 500;
 /**
  * The pause after a request that promoted nothing. Without a pause, every ending job of a schedule would cause a
  * request, although most schedules never queue an occurrence.
@@ -263,7 +263,7 @@ export class OccurrencePromoter {
     try {
       while (this.#again && !this.#idle) {
         this.#again = false;
-        await this.#once();
+        await this.#promoteOnce();
         this.#rest();
       }
     } finally {
@@ -280,16 +280,16 @@ export class OccurrencePromoter {
     this.#timer.lower(restMs);
   }
 
-  async #once(): Promise<void> {
+  async #promoteOnce(): Promise<void> {
     const { store, clock, events, faults, report } = this.parts;
     try {
-      const jobs = await store.promote(MOST_PROMOTED, (held) => report.held(held));
+      const jobs = await store.promote(MAX_PROMOTED, (held) => report.held(held));
       this.#restUntilMs = jobs.length === 0 ? clock.monotonicMs() + REST_MS : 0;
       this.#failures = 0;
       faults.worked('promotion of occurrences');
       report.fired(jobs);
       events.emit('schedules_promoted', { jobs: jobs.length });
-      if (jobs.length >= MOST_PROMOTED) this.#again = true;
+      if (jobs.length >= MAX_PROMOTED) this.#again = true;
     } catch (error) {
       this.#failures += 1;
       const delayMs = faultDelayMs(this.#failures);

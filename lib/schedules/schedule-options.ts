@@ -178,9 +178,9 @@ export function defaultScheduleId(owner: string, path: string, refusal: InputRef
 
 function readMisfire(input: Input): Misfire {
   if (input.value === 'skip' || input.value === 'once') return input.value;
-  const most = SCHEDULE_LIMITS.catchUp;
-  const allowed = `'skip', 'once' or { catchUp: n }, where n is an integer from 1 to ${most}`;
-  return input.fields({ catchUp: accept.integer(1, most) }, { allowed, required: ['catchUp'] });
+  const max = SCHEDULE_LIMITS.catchUp;
+  const allowed = `'skip', 'once' or { catchUp: n }, where n is an integer from 1 to ${max}`;
+  return input.fields({ catchUp: accept.integer(1, max) }, { allowed, required: ['catchUp'] });
 }
 
 function readJitter(input: Input): number {

@@ -17,10 +17,10 @@ import type { RuleCache } from './time/recurrence-rule.js';
  * The maximum number of attempts to register. An attempt only fails if another node wrote the same schedule meanwhile.
  * Nodes with the same code agree after the first write.
  */
-const TRIES = 20;
+const MAX_ATTEMPTS = 20;
 const PAGE = 500;
 /** The maximum number of schedule ids that a log line lists. */
-const MOST_IDS = 10;
+const MAX_LISTED_IDS = 10;
 
 export interface ScheduleRegistrationParts {
   readonly store: ScheduleStore;
@@ -47,15 +47,15 @@ export class ScheduleRegistration {
     if (annotated.length === 0) return;
     let left = annotated;
     for (let tries = 0; left.length > 0; tries += 1) {
-      if (tries === TRIES)
+      if (tries === MAX_ATTEMPTS)
         throw new ScheduleRegistrationError(
           left.map(({ spec }) => spec.id),
-          TRIES,
+          MAX_ATTEMPTS,
         );
       left = await this.#write(left);
     }
-    this.#tell(annotated.length);
-    await this.#tellRenamed(annotated);
+    this.#report(annotated.length);
+    await this.#warnIfRenamed(annotated);
   }
 
   /**
@@ -96,7 +96,7 @@ export class ScheduleRegistration {
     return annotated.filter(({ spec }) => others.has(spec.id));
   }
 
-  #tell(count: number): void {
+  #report(count: number): void {
     const { logger, events } = this.parts;
     const created = [...this.#created];
     const changed = [...this.#changed];
@@ -106,7 +106,7 @@ export class ScheduleRegistration {
     events.emit('schedules_registered', { created, changed, unchanged });
   }
 
-  async #tellRenamed(annotated: readonly AnnotatedSchedule[]): Promise<void> {
+  async #warnIfRenamed(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     const { store, logger, until } = this.parts;
     const created = annotated.filter(({ spec }) => this.#created.has(spec.id) && hasDefaultId(spec));
     if (created.length === 0) return;
@@ -139,8 +139,8 @@ function listed(what: string, ids: readonly string[]): string {
 }
 
 export function shownIds(ids: readonly string[], maxLength?: number): string {
-  const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id, maxLength));
-  return `${shown.join(', ')}${ids.length > MOST_IDS ? ', …' : ''}`;
+  const shown = ids.slice(0, MAX_LISTED_IDS).map((id) => showValue(id, maxLength));
+  return `${shown.join(', ')}${ids.length > MAX_LISTED_IDS ? ', …' : ''}`;
 }
 
 /**
@@ -158,11 +158,11 @@ export function annotatedWrite(
   rules: RuleCache,
 ): ScheduleWrite | undefined {
   if (!row) return { spec, revision: undefined, anchor: now, nextAt: firstAt(spec, now, rules) };
-  const isWhole = row.fault === undefined && row.removedAt === undefined;
-  if (isWhole && isDeepStrictEqual(comparable(spec), comparable(row))) return undefined;
+  const isIntact = row.fault === undefined && row.removedAt === undefined;
+  if (isIntact && isDeepStrictEqual(comparable(spec), comparable(row))) return undefined;
   const { revision, anchor } = row;
   const timing = ['expression', 'timeZone', 'enabled', 'scope'] as const;
-  if (isWhole && timing.every((key) => spec[key] === row[key]))
+  if (isIntact && timing.every((key) => spec[key] === row[key]))
     return { spec, revision, anchor, nextAt: 'keep' };
   return { spec, revision, anchor: now, nextAt: row.paused ? undefined : firstAt(spec, now, rules) };
 }

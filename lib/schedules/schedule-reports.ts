@@ -81,7 +81,7 @@ export class OccurrenceReport {
    * Wakes the nodes after the reply to a firing was lost. Any of these templates may have become a job, so each of
    * their lanes and priorities gets a wakeup.
    */
-  unsure(templates: Iterable<Pick<JobTemplate, 'lane' | 'priority'>>): void {
+  replyLost(templates: Iterable<Pick<JobTemplate, 'lane' | 'priority'>>): void {
     const streams = new Map([...templates].map((each) => [`${each.priority}${each.lane}`, each]));
     for (const { lane, priority } of streams.values()) this.#wake(lane, priority, 0);
   }
@@ -102,16 +102,16 @@ export function missedCount({ missed }: Firing): number {
 const MISSED_LINE_EVERY_MS = 10_000;
 const REFUSED_LINE_EVERY_MS = 60_000;
 /** The maximum number of schedule ids that a log line lists. Further schedules are only counted. */
-const MOST_IDS = 5;
+const MAX_LISTED_IDS = 5;
 
 /** Counts occurrences that did not run, so that one log line can cover many schedules. */
-export class OccurrenceTally {
+export class OccurrenceCounter {
   #count = 0;
   readonly #ids = new Set<string>();
 
   constructor(
     private readonly lines: Throttle,
-    private readonly say: (occurrences: string, schedules: string) => void,
+    private readonly log: (occurrences: string, schedules: string) => void,
   ) {}
 
   note(id: string, count: number): void {
@@ -124,32 +124,34 @@ export class OccurrenceTally {
    * Logs the counted occurrences and resets the count. If logging is currently throttled, the count carries over to the
    * next line.
    */
-  tell(): void {
+  flush(): void {
     if (this.#count === 0 || !this.lines.allows()) return;
     const ids = [...this.#ids];
-    const shown = ids.slice(0, MOST_IDS).map((id) => showValue(id));
-    const more = ids.length > MOST_IDS ? `, and ${ids.length - MOST_IDS} more` : '';
-    this.say(counted(this.#count, 'occurrence'), shown.join(', ') + more);
+    const shown = ids.slice(0, MAX_LISTED_IDS).map((id) => showValue(id));
+    const more = ids.length > MAX_LISTED_IDS ? `, and ${ids.length - MAX_LISTED_IDS} more` : '';
+    this.log(counted(this.#count, 'occurrence'), shown.join(', ') + more);
     this.#count = 0;
     this.#ids.clear();
   }
 }
 
 /** Returns a counter that warns about occurrences that were missed, because all nodes were down or frozen. */
-export function missedTally(clock: Clock, logger: Pick<LineLogger, 'warn'>): OccurrenceTally {
-  return new OccurrenceTally(new Throttle({ clock, gapMs: MISSED_LINE_EVERY_MS }), (occurrences, schedules) =>
-    logger.warn(
-      `Recurring schedules missed ${occurrences}, because no node was able to fire the schedules in time (misfire). ` +
-        `A missed occurrence gets no job of its own. Affected schedules: ${schedules}.`,
-    ),
+export function createMissedCounter(clock: Clock, logger: Pick<LineLogger, 'warn'>): OccurrenceCounter {
+  return new OccurrenceCounter(
+    new Throttle({ clock, gapMs: MISSED_LINE_EVERY_MS }),
+    (occurrences, schedules) =>
+      logger.warn(
+        `Recurring schedules missed ${occurrences}, because no node was able to fire the schedules in time (misfire). ` +
+          `A missed occurrence gets no job of its own. Affected schedules: ${schedules}.`,
+      ),
   );
 }
 
 /**
  * Returns a counter that logs an error for occurrences whose priority is disabled, which is a configuration mistake.
  */
-export function refusedTally(clock: Clock, logger: Pick<LineLogger, 'error'>): OccurrenceTally {
-  return new OccurrenceTally(
+export function createRefusedCounter(clock: Clock, logger: Pick<LineLogger, 'error'>): OccurrenceCounter {
+  return new OccurrenceCounter(
     new Throttle({ clock, gapMs: REFUSED_LINE_EVERY_MS }),
     (occurrences, schedules) =>
       logger.error(
@@ -162,7 +164,7 @@ export function refusedTally(clock: Clock, logger: Pick<LineLogger, 'error'>): O
 
 const FAULT_BYTES = 2_000;
 /** The maximum number of broken schedules that are logged individually. `RecurringScheduler.list` shows all of them. */
-const MOST_LINES = 5;
+const MAX_LOG_LINES = 5;
 
 /**
  * Marks schedules as broken if they cannot be read, planned or fired. A broken schedule is listed with its error
@@ -189,15 +191,15 @@ export class BrokenSchedules {
         failure = { error };
       }
     }
-    for (const { id, fault } of marked.slice(0, MOST_LINES)) {
+    for (const { id, fault } of marked.slice(0, MAX_LOG_LINES)) {
       logger.error(
         `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
           `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
       );
     }
-    if (marked.length > MOST_LINES)
+    if (marked.length > MAX_LOG_LINES)
       logger.error(
-        `${counted(marked.length - MOST_LINES, 'more recurring schedule is', 'more recurring schedules are')} ` +
+        `${counted(marked.length - MAX_LOG_LINES, 'more recurring schedule is', 'more recurring schedules are')} ` +
           'broken. Call RecurringScheduler.list() to see all broken schedules.',
       );
     if (failure) throw failure.error;

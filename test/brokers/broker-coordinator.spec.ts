@@ -24,7 +24,7 @@ class MemoryBroker implements Broker {
     this.links.add(link);
     link.onClose(() => this.links.delete(link));
     return async (text) => {
-      for (const { listens, hear } of this.links) if (listens && this.delivers) hear(text);
+      for (const { listens, receive: hear } of this.links) if (listens && this.delivers) hear(text);
     };
   }
 }

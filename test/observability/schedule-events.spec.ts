@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { RatchetEvents } from '../../lib/events/ratchet-events.js';
-import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
+import { notifyScheduleDue } from '../../lib/schedules/recurring-parts.js';
 import { annotated, recurringFixture } from '../recurring/recurring-fixture.js';
 import { deferred } from '../support/engine-node.js';
 
@@ -25,11 +25,11 @@ describe('events of recurring schedules', () => {
     }
     await one.runtime.start();
     await fixture.away('a', '2 hours 1 minute');
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await fixture.ran(1);
     const skipped = one.events.next('schedule_skipped');
     one.real.travel(3_600_000);
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await skipped;
     gate.resolve();
     const [first, second, third, fourth] = (await fixture.occurrences('a')).map(

@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { type Misfire, type Overlap } from '../../lib/jobs/recurrence.js';
-import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
+import { notifyScheduleDue } from '../../lib/schedules/recurring-parts.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { deferred } from '../support/engine-node.js';
 import { annotated, recurringFixture } from './recurring-fixture.js';
@@ -57,7 +57,7 @@ describe('a node fires what is due', () => {
     await plain;
     await fixture.away('a', '1 second');
     const settled = one.events.next('settled');
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await settled;
     const { lastAt } = await fixture.row('a');
     expect(seen).toEqual([
@@ -106,17 +106,17 @@ describe('a node fires what is due', () => {
       await one.runtime.start();
       const looked = one.events.next('schedules_looked', ({ due }) => due === 1);
       await fixture.away('hourly', '2 hours 30 minutes');
-      tellSchedule(one.messages);
+      notifyScheduleDue(one.messages);
       await looked;
       expect(fixture.runs).toEqual([]);
       // While the first job is live, the next occurrence would be skipped.
       const ended = one.events.next('schedule_job_ended');
       one.real.travel(HOUR_MS / 2);
-      tellSchedule(one.messages);
+      notifyScheduleDue(one.messages);
       await ended;
       expect(fixture.runs).toMatchObject([{ missed: 3 }]);
       one.real.travel(1.5 * HOUR_MS);
-      tellSchedule(one.messages);
+      notifyScheduleDue(one.messages);
       await fixture.ran(2);
       expect(fixture.runs[1]).toMatchObject({ missed: 0, previous: fixture.runs[0]!.scheduledFor });
     });
@@ -135,7 +135,7 @@ describe('a node fires what is due', () => {
         `update ratchet.schedule set next_at = date_trunc('milliseconds', now()) - interval '3 hours 1 second',
                 anchor_at = date_trunc('milliseconds', now()) - interval '4 hours 1 second'`,
       );
-      tellSchedule(one.messages);
+      notifyScheduleDue(one.messages);
       await looked;
       await fixture.ran(3);
       const of = (id: string): number[] =>
@@ -152,7 +152,7 @@ describe('a node fires what is due', () => {
       await fixture.ran(1);
       const before = fixture.runs.length;
       await fixture.away('tick', '30 days');
-      tellSchedule(one.messages);
+      notifyScheduleDue(one.messages);
       await fixture.ran(before + 1);
       // Those of the seconds that the node has been there for are on time, and run.
       const { missed } = fixture.runs[before]!;
@@ -186,13 +186,13 @@ describe('a node fires what is due', () => {
       });
       await one.runtime.start();
       await fixture.away('a', '1 second');
-      tellSchedule(one.messages);
+      notifyScheduleDue(one.messages);
       await fixture.ran(1);
       let hoursAhead = 0;
       const nextHour = async (): Promise<void> => {
         const looked = one.events.next('schedules_looked', ({ due }) => due === 1);
         one.real.travel((hoursAhead += 1) * HOUR_MS);
-        tellSchedule(one.messages);
+        notifyScheduleDue(one.messages);
         await looked;
       };
       return { one, gate, failing, nextHour };
@@ -276,12 +276,12 @@ describe('a node fires what is due', () => {
     });
     const fault = one.events.next('fault', ({ where }) => where === 'recurring schedules');
     const recovered = one.events.next('recovered', ({ where }) => where === 'recurring schedules');
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await fault;
     await recovered;
     await fixture.ran(2);
     await fixture.away('a', '1 second');
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await fixture.ran(3);
     expect(fixture.runs.map(({ id }) => id).sort()).toEqual(['a', 'a', 'b']);
     expect(await fixture.database.query('select count(*)::int as n from ratchet.occurrence')).toEqual([
@@ -302,7 +302,7 @@ describe('a node fires what is due', () => {
     await fixture.database.query(`update ratchet.schedule set backoff = '"soon"' where id = 'bad backoff'`);
     const broken = one.count('schedule_broken', 3);
     for (const id of ['bad rule', 'bad zone', 'bad backoff', 'good']) await fixture.away(id, '1 second');
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await Promise.all([fixture.ran(1), broken]);
     expect(fixture.runs).toMatchObject([{ id: 'good' }]);
     for (const [id, fault] of [
@@ -336,7 +336,7 @@ describe('a node fires what is due', () => {
     await one.runtime.start();
     await fixture.away('nobody', '1 second');
     await fixture.away('good', '1 second');
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await fixture.ran(1);
     expect(fixture.runs).toMatchObject([{ id: 'good' }]);
     expect(await fixture.row('nobody')).toMatchObject({ served: false, liveJobs: 1 });

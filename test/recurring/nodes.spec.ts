@@ -3,7 +3,7 @@ import { ClusterCoordinator, type Wakeup, type WakeupHint } from '../../lib/stor
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
 import { PostgresScheduleStore } from '../../lib/stores/postgres/postgres-schedule-store.js';
-import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
+import { notifyScheduleDue } from '../../lib/schedules/recurring-parts.js';
 import { type ScheduleStore } from '../../lib/store/schedule-store.js';
 import { deferred } from '../support/engine-node.js';
 import { createStore } from '../support/store.js';
@@ -182,7 +182,7 @@ describe('many nodes and recurring schedules', () => {
       await one.events.next('schedules_looked');
       await create(fixture.schedules(one), 300);
       const since = performance.now();
-      tellSchedule(new ClusterMessages(bus.wire(), 'elsewhere'), 300);
+      notifyScheduleDue(new ClusterMessages(bus.wire(), 'elsewhere'), 300);
       await fixture.ran(1);
       expect(performance.now() - since).toBeLessThan(3_000);
       expect(fixture.runs).toMatchObject([{ id: 'made' }]);

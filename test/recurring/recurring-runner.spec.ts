@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
+import { notifyScheduleDue } from '../../lib/schedules/recurring-parts.js';
 import { RecurringRunner } from '../../lib/schedules/recurring-runner.js';
 import { type RecurrenceRule, RuleCache } from '../../lib/schedules/time/recurrence-rule.js';
 import { StoreError } from '../../lib/store/store-fault.js';
@@ -53,14 +53,14 @@ describe('the runner of recurring schedules', () => {
     runner.start();
     await pass(0);
     expect(clock.pending).toBe(0);
-    tellSchedule(messages, 5_000);
+    notifyScheduleDue(messages, 5_000);
     runner.dueIn(9_000);
     await pass(5_001);
     expect(schedules.asked.due).toBe(2);
     messages.newWork('default', 2);
     await pass(0);
     expect(schedules.asked.due).toBe(2);
-    tellSchedule(messages);
+    notifyScheduleDue(messages);
     await pass(0);
     expect(schedules.asked.due).toBe(3);
   });
@@ -178,7 +178,7 @@ describe('the runner of recurring schedules', () => {
     await pass(10_000);
     expect(schedules.asked.due - asked).toBeLessThan(20);
     const before = schedules.asked.due;
-    tellSchedule(messages);
+    notifyScheduleDue(messages);
     await pass(0);
     expect(schedules.asked.due).toBe(before + 1);
   });
@@ -205,7 +205,7 @@ describe('the runner of recurring schedules', () => {
     schedules.answers = [unknown(), unknown(), unknown(), due('a'), dueAnswer()];
     runner.start();
     await pass(0);
-    for (let wakeups = 0; wakeups < 10; wakeups += 1) tellSchedule(messages);
+    for (let wakeups = 0; wakeups < 10; wakeups += 1) notifyScheduleDue(messages);
     await pass(25);
     runner.dueIn(0);
     await pass(24);
@@ -286,7 +286,7 @@ describe('the runner of recurring schedules', () => {
     await pass(0);
     runner.hold(true);
     expect(clock.pending).toBe(0);
-    tellSchedule(messages);
+    notifyScheduleDue(messages);
     runner.dueIn(0);
     events.emit('schedule_job_ended', { scheduleId: 'a', jobId: 'j' });
     await pass(60_000);
@@ -371,8 +371,8 @@ describe('the runner of recurring schedules', () => {
     // Nobody else has seen it, so the next node fires it.
     expect(other.schedules.firings).toEqual([]);
     expect([other.clock.pending, clock.pending]).toEqual([0, 0]);
-    tellSchedule(other.messages);
-    tellSchedule(messages);
+    notifyScheduleDue(other.messages);
+    notifyScheduleDue(messages);
     await other.pass(60_000);
     expect(other.schedules.asked.due).toBe(1);
     expect(released).toEqual([]);

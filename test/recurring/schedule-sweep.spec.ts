@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it } from '@jest/globals';
 import { Maintenance } from '../../lib/worker/maintenance/maintenance.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { PostgresLockStore } from '../../lib/stores/postgres/postgres-lock-store.js';
-import { tellSchedule } from '../../lib/schedules/recurring-parts.js';
+import { notifyScheduleDue } from '../../lib/schedules/recurring-parts.js';
 import { ScheduleSweep } from '../../lib/schedules/schedule-registration.js';
 import { FakeClock, settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
@@ -57,7 +57,7 @@ describe('schedules whose annotation is gone', () => {
     // It never fires again, whatever passes.
     const looked = after.events.next('schedules_looked', ({ due }) => due > 0);
     after.real.travel(9 * HOUR_MS);
-    tellSchedule(after.messages);
+    notifyScheduleDue(after.messages);
     expect(await looked).toMatchObject({ due: 1 });
     await fixture.ran(1);
     expect(fixture.runs.map(({ id }) => id)).toEqual(['kept']);
@@ -103,7 +103,7 @@ describe('schedules whose annotation is gone', () => {
     const one = await fixture.node({ handlers: { work: fixture.method() }, schedules: [old] });
     await one.runtime.start();
     await fixture.away('old', '1 second');
-    tellSchedule(one.messages);
+    notifyScheduleDue(one.messages);
     await fixture.ran(1);
     await one.runtime.close();
     const two = await fixture.node({});

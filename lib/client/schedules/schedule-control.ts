@@ -23,7 +23,7 @@ import { priorityOf } from '../../jobs/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import { tellSchedule } from '../../schedules/recurring-parts.js';
+import { notifyScheduleDue } from '../../schedules/recurring-parts.js';
 import {
   refuseLongJitter,
   scheduleSpecOf,
@@ -315,7 +315,7 @@ export class ScheduleControl {
       if (mark.kind === 'resumed' && mark.nextAt) this.#notifyDue(mark.nextAt, seen.now);
       // With `scope: 'node'`, each node runs the schedule by itself and would notice the change only late without this
       // message.
-      if (seen.row.scope === 'node') this.#target.afterCommit(() => tellSchedule(this.#parts.messages));
+      if (seen.row.scope === 'node') this.#target.afterCommit(() => notifyScheduleDue(this.#parts.messages));
       return true;
     }
     throw new ScheduleContendedError(call, id, MAX_TRIES);
@@ -329,7 +329,7 @@ export class ScheduleControl {
     const writtenMs = realTime.monotonicMs();
     this.#target.afterCommit(() => {
       const openMs = Math.floor(realTime.monotonicMs() - writtenMs);
-      tellSchedule(this.#parts.messages, Math.max(0, nextAt.getTime() - now.getTime() - openMs));
+      notifyScheduleDue(this.#parts.messages, Math.max(0, nextAt.getTime() - now.getTime() - openMs));
     });
   }
 

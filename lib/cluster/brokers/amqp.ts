@@ -9,7 +9,7 @@ import { hasMethods } from '../../support/input/shapes.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
-import { type Broker, ClosedForGood, type Link, type Send } from './link.js';
+import { type Broker, PermanentlyClosed, type Link, type Send } from './link.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
@@ -50,8 +50,8 @@ interface Manager {
 /** The maximum number of messages that the broker keeps for a node that has stopped reading its queue. */
 const QUEUE_LENGTH = 1_000;
 /** How often to check whether a channel can be requested from the app's connection. */
-const LOOK_MS = 50;
-const CLOSED_FOR_GOOD =
+const POLL_MS = 50;
+const CLOSED_MESSAGE =
   "The app's connection is closed, and a plain amqplib connection never reconnects. Restart the process. " +
   'To avoid this, pass a URL, a connection with the recovery option, or a connection of amqp-connection-manager.';
 
@@ -63,19 +63,19 @@ const reader = new SourceReader({
 });
 
 function brokerOf(source: unknown): Broker {
-  if (hasMethods(source, 'createConfirmChannel')) return ofConnection(source as Amqp.ChannelModel);
-  if (hasMethods(source, 'createChannel', 'isConnected')) return ofManager(source as Manager);
-  return ofOptions(reader.options(source));
+  if (hasMethods(source, 'createConfirmChannel')) return fromConnection(source as Amqp.ChannelModel);
+  if (hasMethods(source, 'createChannel', 'isConnected')) return fromManager(source as Manager);
+  return fromOptions(reader.options(source));
 }
 
-function ofConnection(connection: Amqp.ChannelModel): Broker {
-  const nextChannel = channelsOf({ connection });
+function fromConnection(connection: Amqp.ChannelModel): Broker {
+  const nextChannel = createChannelOpener({ connection });
   return {
     name: 'AMQP',
     async open(link) {
       const channel = await nextChannel(link).catch((error: unknown) => {
         throw describeError(error).name === 'IllegalOperationError'
-          ? new ClosedForGood(CLOSED_FOR_GOOD)
+          ? new PermanentlyClosed(CLOSED_MESSAGE)
           : error;
       });
       return join(channel, link);
@@ -87,8 +87,8 @@ function ofConnection(connection: Amqp.ChannelModel): Broker {
  * Opens plain channels on the manager's current connection. The manager's own channel wrappers are not used, because
  * they buffer messages without a limit during an outage.
  */
-function ofManager(manager: Manager): Broker {
-  const nextChannel = channelsOf(manager);
+function fromManager(manager: Manager): Broker {
+  const nextChannel = createChannelOpener(manager);
   return { name: 'AMQP', open: async (link) => join(await nextChannel(link), link) };
 }
 
@@ -96,20 +96,20 @@ function ofManager(manager: Manager): Broker {
  * Returns a function that opens a channel, with at most one request in flight. A connection that the broker has blocked
  * does not reply, and each further request would use up one of the app's channel numbers.
  */
-function channelsOf(holder: Manager): (link: Link) => Promise<Amqp.ConfirmChannel> {
-  let asking = false;
+function createChannelOpener(holder: Manager): (link: Link) => Promise<Amqp.ConfirmChannel> {
+  let isOpening = false;
   return async (link) => {
-    while (asking || !holder.connection) await link.rest(LOOK_MS);
-    asking = true;
+    while (isOpening || !holder.connection) await link.wait(POLL_MS);
+    isOpening = true;
     try {
       return await holder.connection.createConfirmChannel();
     } finally {
-      asking = false;
+      isOpening = false;
     }
   };
 }
 
-function ofOptions({ url: given, socketOptions, ...options }: ClientOptions): Broker {
+function fromOptions({ url: given, socketOptions, ...options }: ClientOptions): Broker {
   const url = given === undefined ? undefined : reader.url(given);
   const [ignored] = Object.keys(options);
   if (url && ignored)
@@ -160,7 +160,7 @@ async function join(channel: Amqp.ConfirmChannel, link: Link): Promise<Send> {
       queue,
       (message) =>
         message
-          ? link.hear(message.content.toString())
+          ? link.receive(message.content.toString())
           : link.lose(new Error("this node's queue was deleted")),
       { noAck: true },
     );

@@ -7,7 +7,7 @@ import { asSentence } from '../../errors/wording.js';
 import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../coordinators/broadcast-coordinator.js';
 import {
-  Hearing,
+  ConnectionHealth,
   LISTEN_TIMING,
   type ListenTiming,
   reasonOf,
@@ -20,7 +20,7 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inOwnContext, realTime, sleep, Waiters } from '../../support/timing/clock.js';
-import { type Broker, ClosedForGood, Link } from './link.js';
+import { type Broker, PermanentlyClosed, Link } from './link.js';
 import { withoutSecrets } from './source.js';
 
 /** The options of `RedisCoordinator`, `NatsCoordinator` and `AmqpCoordinator`. */
@@ -61,11 +61,11 @@ export interface BrokerHost {
  * the prefix `amq.`.
  */
 const CHANNEL = /^(?!amq\.)(?=.{1,200}$)[\w:-]+(\.[\w:-]+)*$/;
-const CHANNEL_WORDS =
+const ALLOWED_CHANNEL =
   'a name of up to 200 letters, digits, "_", "-", ":" and dots. ' +
   'The name cannot start with "amq.", start or end with a dot, or have two dots in a row.';
 /** Matches the errors with which Redis, NATS and RabbitMQ reject a login or deny a permission. */
-const REFUSED =
+const ACCESS_DENIED =
   /WRONGPASS|NOAUTH|NOPERM|\bAUTH\b|authori[sz]ation|authentication|permission|ACCESS.REFUSED|ConnectionOpenOk/i;
 
 /**
@@ -78,7 +78,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   readonly #broker: Broker;
   readonly #channel: string | undefined;
   readonly #timing: ListenTiming;
-  readonly #hearing = new Hearing((health) => this.#host.onHealth?.(health));
+  readonly #connectionHealth = new ConnectionHealth((health) => this.#host.onHealth?.(health));
   readonly #closed = new AbortController();
   readonly #nextLink = new Waiters();
   #host: BrokerHost = { schema: 'ratchet', worker: true };
@@ -100,7 +100,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     if (!this.#link || !this.#isOpen()) return;
     // A provider of the app has already registered a listener, which opened a link before the schema was known. Drop
     // that link, so that the next link uses the right channel.
-    this.#hearing.turn({ state: 'connecting' });
+    this.#connectionHealth.setHealth({ state: 'connecting' });
     this.#link.lose();
   }
 
@@ -113,7 +113,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   }
 
   override health(): CoordinatorHealth {
-    return { ...this.#hearing.health, broker: this.#broker.name };
+    return { ...this.#connectionHealth.health, broker: this.#broker.name };
   }
 
   protected override connect(): void {
@@ -126,7 +126,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
    */
   protected override async broadcast(texts: readonly string[]): Promise<void> {
     this.connect();
-    await this.#nextLink.wait(this.#hearing.health.state === 'connected' || !this.#isOpen());
+    await this.#nextLink.wait(this.#connectionHealth.health.state === 'connected' || !this.#isOpen());
     while (this.#isOpen()) {
       try {
         return await this.#link?.send(texts);
@@ -140,7 +140,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     this.#closed.abort();
     this.#link?.lose();
     this.#nextLink.notify();
-    this.#hearing.turn({ state: 'none', detail: 'closed' });
+    this.#connectionHealth.setHealth({ state: 'none', detail: 'closed' });
     await this.#running;
   }
 
@@ -150,11 +150,11 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
 
   async #run(): Promise<void> {
     const waitAfter = reconnectPace(this.#timing);
-    this.#hearing.turn({ state: 'connecting' });
+    this.#connectionHealth.setHealth({ state: 'connecting' });
     while (this.#isOpen()) {
-      const beganMs = realTime.monotonicMs();
+      const startedMs = realTime.monotonicMs();
       await this.#keepLink();
-      await sleep(realTime, waitAfter(realTime.monotonicMs() - beganMs), this.#closed.signal, {
+      await sleep(realTime, waitAfter(realTime.monotonicMs() - startedMs), this.#closed.signal, {
         background: true,
       });
     }
@@ -171,39 +171,39 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
       onText: worker ? (text) => this.receive(text) : undefined,
     });
     this.#link = link;
-    const doing = `${worker ? 'listening' : 'sending'} on channel ${link.channel} of ${this.#broker.name}`;
+    const activity = `${worker ? 'listening' : 'sending'} on channel ${link.channel} of ${this.#broker.name}`;
     try {
       await link.open(this.#broker);
       await link.ping();
-      if (isWanted()) this.#up(doing);
+      if (isWanted()) this.#up(activity);
       for (;;) {
-        await link.rest(this.#timing.probeEveryMs);
+        await link.wait(this.#timing.probeEveryMs);
         await link.ping();
       }
     } catch (error) {
-      if (isWanted()) this.#down(doing, error);
+      if (isWanted()) this.#down(activity, error);
     }
     await link.close();
   }
 
-  #up(doing: string): void {
-    if (this.#hearing.health.state === 'connecting') this.#logger.log(asSentence(doing));
-    this.#hearing.up(doing);
+  #up(activity: string): void {
+    if (this.#connectionHealth.health.state === 'connecting') this.#logger.log(asSentence(activity));
+    this.#connectionHealth.up(activity);
     this.#nextLink.notify();
     this.caughtUp();
   }
 
-  #down(doing: string, error: unknown): void {
+  #down(activity: string, error: unknown): void {
     const reason = withoutSecrets(reasonOf(error));
-    const mend = REFUSED.test(reason)
+    const fix = ACCESS_DENIED.test(reason)
       ? "Check the user name, the password and the user's permissions."
       : 'Check that the broker is running and reachable.';
-    this.#hearing.down(
+    this.#connectionHealth.down(
       `${this.#broker.name}: ${reason}`,
-      `Not ${doing} (${redactSecrets(reason)}). ` +
-        `Nodes find new jobs by polling while Ratchet tries to reconnect. ${mend}`,
+      `Not ${activity} (${redactSecrets(reason)}). ` +
+        `Nodes find new jobs by polling while Ratchet tries to reconnect. ${fix}`,
     );
-    if (error instanceof ClosedForGood && this.#once.allows())
+    if (error instanceof PermanentlyClosed && this.#once.allows())
       this.#logger.error(`${this.#broker.name}: ${redactSecrets(reason)}`);
   }
 }
@@ -215,7 +215,7 @@ function readOptions(coordinator: unknown): { channel: string | undefined; timin
       const replyMs = options.duration('timeout', LISTEN_TIMING.replyMs, '100ms', '1h');
       const lastRetryMs = Math.min(LISTEN_TIMING.lastRetryMs, probeEveryMs);
       return {
-        channel: options.text('channel', (text) => CHANNEL.test(text.trim()), CHANNEL_WORDS)?.trim(),
+        channel: options.text('channel', (text) => CHANNEL.test(text.trim()), ALLOWED_CHANNEL)?.trim(),
         timing: { ...LISTEN_TIMING, probeEveryMs, replyMs, lastRetryMs },
       };
     }),

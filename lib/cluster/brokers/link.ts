@@ -25,7 +25,7 @@ export interface Broker {
 /**
  * Thrown by `Broker.open` if a connection that the app passed in will never reconnect. The message includes the fix.
  */
-export class ClosedForGood extends Error {}
+export class PermanentlyClosed extends Error {}
 
 export interface LinkParts {
   readonly channel: string;
@@ -58,7 +58,7 @@ export class Link {
   }
 
   /** The `Broker` implementation calls this with each string that arrives on the channel. */
-  readonly hear = (text: string): void => {
+  readonly receive = (text: string): void => {
     if (text === this.#ping) this.#onEcho();
     else if (!text.startsWith(PING) && !this.#lost.signal.aborted) this.#onText?.(text);
   };
@@ -89,11 +89,11 @@ export class Link {
   }
 
   async open(broker: Broker): Promise<void> {
-    this.#send = await this.#inTime('no connection', () => broker.open(this));
+    this.#send = await this.#withTimeout('no connection', () => broker.open(this));
   }
 
   async send(texts: readonly string[]): Promise<void> {
-    await this.#inTime('no reply', () => Promise.all(texts.map(async (text) => this.#send?.(text))));
+    await this.#withTimeout('no reply', () => Promise.all(texts.map(async (text) => this.#send?.(text))));
   }
 
   /**
@@ -103,11 +103,11 @@ export class Link {
   async ping(): Promise<void> {
     const echo = new Promise<void>((resolve) => (this.#onEcho = resolve));
     await this.send([this.#ping]);
-    if (this.listens) await this.#inTime('the test message did not come back', () => echo);
+    if (this.listens) await this.#withTimeout('the test message did not come back', () => echo);
   }
 
   /** Waits for `ms` milliseconds, but rejects as soon as the link is lost. */
-  async rest(ms: number): Promise<void> {
+  async wait(ms: number): Promise<void> {
     await sleep(realTime, ms, this.#lost.signal, { background: true });
     this.#lost.signal.throwIfAborted();
   }
@@ -124,9 +124,9 @@ export class Link {
    * Runs `work` with a timeout, and marks the link as lost on any failure. Throws the first reason for the loss,
    * because a client's error event usually has more detail than the rejection that follows.
    */
-  async #inTime<T>(otherwise: string, work: () => Promise<T>): Promise<T> {
+  async #withTimeout<T>(timeoutMessage: string, work: () => Promise<T>): Promise<T> {
     const { signal } = this.#lost;
-    const late = (): Error => new Error(`${otherwise} within ${this.replyMs} ms`);
+    const late = (): Error => new Error(`${timeoutMessage} within ${this.replyMs} ms`);
     try {
       signal.throwIfAborted();
       return await inTime(realTime, this.replyMs, work(), late, signal);

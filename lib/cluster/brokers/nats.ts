@@ -9,7 +9,7 @@ import { setImmediate } from 'node:timers/promises';
 import { hasMethods } from '../../support/input/shapes.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
-import { type Broker, ClosedForGood, type Link, type Send } from './link.js';
+import { type Broker, PermanentlyClosed, type Link, type Send } from './link.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
@@ -39,8 +39,8 @@ export class NatsCoordinator extends BrokerCoordinator {
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>) {
     super(
       hasMethods(source, 'getServer')
-        ? ofConnection(source as Connection)
-        : ofOptions(reader.options(source)),
+        ? fromConnection(source as Connection)
+        : fromOptions(reader.options(source)),
       options,
     );
   }
@@ -70,7 +70,7 @@ interface Status {
 }
 
 const NEW_SOCKETS = 'net.client.socket';
-const CLOSED_FOR_GOOD =
+const CLOSED_MESSAGE =
   "The app's connection is permanently closed. Restart the process. " +
   'To avoid this, create the connection with maxReconnectAttempts: -1, or pass a URL.';
 
@@ -81,7 +81,7 @@ const reader = new SourceReader({
   clients: 'a connection of @nats-io/transport-node or nats',
 });
 
-function ofConnection(connection: Connection): Broker {
+function fromConnection(connection: Connection): Broker {
   if (connection.options?.noEcho) {
     reader.refuse(
       'a connection with noEcho, so Ratchet cannot test that its messages arrive. ' +
@@ -92,19 +92,19 @@ function ofConnection(connection: Connection): Broker {
   return {
     name: brokerName('NATS', connection.getServer() || undefined),
     open(link) {
-      if (connection.isClosed()) throw new ClosedForGood(CLOSED_FOR_GOOD);
+      if (connection.isClosed()) throw new PermanentlyClosed(CLOSED_MESSAGE);
       // Watch the connection only once, for all links. A connection never removes its status listeners, so one listener
       // per link would leak.
-      if (!current) watch(connection, () => current ?? link);
+      if (!current) watchStatus(connection, () => current ?? link);
       current = link;
       return Promise.resolve(join(connection, link));
     },
   };
 }
 
-function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
-  const urls = (url === undefined ? listOf(servers).map(withScheme) : listOf(url)).map((one) =>
-    reader.url(one),
+function fromOptions({ url, servers, ...options }: ClientOptions): Broker {
+  const urls = (url === undefined ? splitServers(servers).map(withScheme) : splitServers(url)).map(
+    (address) => reader.url(address),
   );
   const [first = reader.refuse('an empty list of servers. Name at least one server.')] = urls;
   const secure = urls.some(({ protocol }) => protocol === 'tls:');
@@ -122,7 +122,7 @@ function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
   return {
     name: brokerName('NATS', hosts.join()),
     async open(link) {
-      const connection = await closingSockets(link, () =>
+      const connection = await connectWithSocketCleanup(link, () =>
         connect({
           ...settings,
           // Divide the timeout among the servers, so that a server that does not reply leaves time to try the others.
@@ -133,7 +133,7 @@ function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
         }),
       );
       link.onClose(() => connection.close());
-      watch(connection, () => link);
+      watchStatus(connection, () => link);
       return join(connection, link);
     },
   };
@@ -146,7 +146,7 @@ function ofOptions({ url, servers, ...options }: ClientOptions): Broker {
  * leak a socket, and the process could not exit. Node.js reports every new socket on a diagnostics channel, and the
  * async context shows which sockets belong to this attempt.
  */
-async function closingSockets(link: Link, connect: () => Promise<Connection>): Promise<Connection> {
+async function connectWithSocketCleanup(link: Link, connect: () => Promise<Connection>): Promise<Connection> {
   const attempt = new AsyncLocalStorage<Socket[]>();
   const sockets: Socket[] = [];
   const note = (made: unknown): void => void attempt.getStore()?.push((made as { socket: Socket }).socket);
@@ -166,7 +166,7 @@ async function closingSockets(link: Link, connect: () => Promise<Connection>): P
 }
 
 /** Splits a comma-separated list of servers, but not at a comma inside a password. */
-function listOf(given: unknown): unknown[] {
+function splitServers(given: unknown): unknown[] {
   return typeof given === 'string' ? given.split(/,(?=\s*\w+:\/\/|[^@]+$)/) : [given].flat();
 }
 
@@ -185,7 +185,7 @@ function join(connection: Connection, link: Link): Send {
   if (link.listens) {
     const subscription = connection.subscribe(link.channel, {
       callback: (error, message) =>
-        error ? link.lose(error) : link.hear(Buffer.from(message.data).toString()),
+        error ? link.lose(error) : link.receive(Buffer.from(message.data).toString()),
     });
     link.onClose(() => subscription.unsubscribe());
   }
@@ -203,7 +203,7 @@ function join(connection: Connection, link: Link): Send {
  * The link is lost even if the client reconnects by itself, because the node has missed messages and must check the
  * database for new jobs.
  */
-function watch(connection: Connection, link: () => Link): void {
+function watchStatus(connection: Connection, link: () => Link): void {
   const lose = (reason?: unknown): void => link().lose(reason);
   const follow = async (): Promise<void> => {
     for await (const { type, error, permissionContext } of connection.status()) {

@@ -34,7 +34,7 @@ export class RedisCoordinator extends BrokerCoordinator {
   constructor(source: BrokerSource, options?: BrokerOptions);
   constructor(source: BrokerSource, options?: WithStrings<BrokerOptions>) {
     super(
-      hasMethods(source, 'publish') ? ofClient(source as object) : ofOptions(reader.options(source)),
+      hasMethods(source, 'publish') ? fromClient(source as object) : fromOptions(reader.options(source)),
       options,
     );
   }
@@ -62,15 +62,15 @@ const reader = new SourceReader({
   clients: 'a client of ioredis or redis',
 });
 
-function ofClient(client: object): Broker {
+function fromClient(client: object): Broker {
   if ('slots' in client) {
     reader.refuse(
       'a cluster client, which is not supported. Pass the URL of the cluster or of any one Redis node. ' +
         'Redis forwards messages to all of its nodes.',
     );
   }
-  if (hasMethods(client, 'defineCommand')) return overIoRedis(client as IoRedis.Redis);
-  if ('isPubSubActive' in client) return overNodeRedis(client as unknown as NodeRedis);
+  if (hasMethods(client, 'defineCommand')) return fromIoRedis(client as IoRedis.Redis);
+  if ('isPubSubActive' in client) return fromNodeRedis(client as unknown as NodeRedis);
   return reader.refuse(
     'a sentinel client, a pool or an unknown kind of client, which is not supported. ' +
       'Pass a client from createClient() of the redis package, or an ioredis client, which may use sentinels.',
@@ -80,16 +80,16 @@ function ofClient(client: object): Broker {
 /**
  * Creates a client that never connects. It serves as a template for `duplicate`, like a client that the app passes in.
  */
-function ofOptions({ url: given, ...options }: ClientOptions): Broker {
+function fromOptions({ url: given, ...options }: ClientOptions): Broker {
   const url = given === undefined ? undefined : reader.url(given).href;
   const { name, exported } = reader.load(...packagesFor(options));
   if (name === 'redis') {
     const { createClient } = exported as { createClient: (options: object) => NodeRedis };
-    return overNodeRedis(reader.client(() => createClient({ ...options, url })));
+    return fromNodeRedis(reader.client(() => createClient({ ...options, url })));
   }
   const Redis = exported as typeof IoRedis.Redis;
   const lazy = { ...options, lazyConnect: true };
-  return overIoRedis(reader.client(() => (url === undefined ? new Redis(lazy) : new Redis(url, lazy))));
+  return fromIoRedis(reader.client(() => (url === undefined ? new Redis(lazy) : new Redis(url, lazy))));
 }
 
 /**
@@ -101,9 +101,9 @@ function packagesFor(options: ClientOptions): string[] {
   return IOREDIS_ADDRESS.some((key) => options[key]) ? ['ioredis'] : ['ioredis', 'redis'];
 }
 
-function overIoRedis(model: IoRedis.Redis): Broker {
+function fromIoRedis(template: IoRedis.Redis): Broker {
   const connect = async (link: Link) => {
-    const client = model.duplicate({
+    const client = template.duplicate({
       lazyConnect: true,
       retryStrategy: () => null,
       sentinelRetryStrategy: () => null,
@@ -122,7 +122,7 @@ function overIoRedis(model: IoRedis.Redis): Broker {
     await client.connect();
     return client;
   };
-  const { host, port, path, sentinels } = model.options;
+  const { host, port, path, sentinels } = template.options;
   return {
     name: sentinels
       ? 'Redis by Sentinel'
@@ -133,17 +133,17 @@ function overIoRedis(model: IoRedis.Redis): Broker {
       const sender = await connect(link);
       if (link.listens) {
         const listener = await connect(link);
-        await listener.on('message', (_channel, text) => link.hear(text)).subscribe(link.channel);
+        await listener.on('message', (_channel, text) => link.receive(text)).subscribe(link.channel);
       }
       return (text) => sender.publish(link.channel, text);
     },
   };
 }
 
-function overNodeRedis(model: NodeRedis): Broker {
-  const socket = model.options?.socket ?? {};
+function fromNodeRedis(template: NodeRedis): Broker {
+  const socket = template.options?.socket ?? {};
   const connect = async (link: Link): Promise<NodeRedis> => {
-    const client = model.duplicate({
+    const client = template.duplicate({
       // Without the `signal`, a client that is closed before it has created its socket would still connect.
       socket: {
         ...socket,
@@ -168,7 +168,7 @@ function overNodeRedis(model: NodeRedis): Broker {
     name: brokerName('Redis', socket['path'] ?? socket['host'], socket['port']),
     async open(link) {
       const sender = await connect(link);
-      if (link.listens) await (await connect(link)).subscribe(link.channel, link.hear);
+      if (link.listens) await (await connect(link)).subscribe(link.channel, link.receive);
       return (text) => sender.publish(link.channel, text);
     },
   };

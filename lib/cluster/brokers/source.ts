@@ -46,14 +46,15 @@ export class SourceReader {
   options(source: unknown): ClientOptions {
     if (typeof source === 'string' || isUrl(source)) return { url: source };
     if (source === undefined)
-      this.#wrong(
+      this.#refuseWithUsage(
         'undefined. Check that your environment variable is set, and that you create the coordinator with ' +
           'useFactory instead of passing its class',
       );
     if (hasMethods(source, 'then')) this.refuse('a promise. Await the promise, and pass its result.');
-    if (!isPlainObject(source)) this.#wrong('a value that is not a URL, an options object or a client');
+    if (!isPlainObject(source))
+      this.#refuseWithUsage('a value that is not a URL, an options object or a client');
     if (!['url', ...this.form.addressKeys].some((key) => source[key]))
-      this.#wrong('an object without an address');
+      this.#refuseWithUsage('an object without an address');
     if ('channel' in source)
       this.refuse(
         "channel among the client's options. Move channel to the second argument of the constructor.",
@@ -72,12 +73,13 @@ export class SourceReader {
 
   url(given: unknown): URL {
     const text = typeof given === 'string' || isUrl(given) ? String(given).trim() : '';
-    if (text === '') this.#wrong('an empty URL');
+    if (text === '') this.#refuseWithUsage('an empty URL');
     const scheme = /^([a-z][a-z\d+-]{0,20}):\/\//i.exec(text)?.[1]?.toLowerCase();
-    if (scheme === undefined) this.#wrong('a URL without a scheme');
-    if (!this.form.schemes.includes(scheme)) this.#wrong(`a URL with the unsupported scheme ${scheme}://`);
+    if (scheme === undefined) this.#refuseWithUsage('a URL without a scheme');
+    if (!this.form.schemes.includes(scheme))
+      this.#refuseWithUsage(`a URL with the unsupported scheme ${scheme}://`);
     return (
-      wellFormed(text) ??
+      parseUrl(text) ??
       this.refuse(
         'a malformed URL. Check the host and the port, and encode the user name and the password with ' +
           'encodeURIComponent.',
@@ -93,9 +95,9 @@ export class SourceReader {
   load(...names: string[]): { readonly name: string; readonly exported: unknown } {
     let broken: unknown;
     for (const name of names) {
-      for (const place of [import.meta.url, `${process.cwd()}/package.json`].filter(Boolean)) {
+      for (const location of [import.meta.url, `${process.cwd()}/package.json`].filter(Boolean)) {
         try {
-          return { name, exported: Module.createRequire(place)(name) };
+          return { name, exported: Module.createRequire(location)(name) };
         } catch (error) {
           if (describeError(error).code !== 'MODULE_NOT_FOUND') broken ??= error;
         }
@@ -125,7 +127,7 @@ export class SourceReader {
     ]);
   }
 
-  #wrong(what: string): never {
+  #refuseWithUsage(what: string): never {
     const { schemes, addressKeys, clients } = this.form;
     const urls = schemes.map((scheme) => `${scheme}://`).join(' or ');
     this.refuse(
@@ -173,7 +175,7 @@ function isUrl(value: unknown): value is URL {
   return Object.prototype.toString.call(value) === '[object URL]';
 }
 
-function wellFormed(text: string): URL | undefined {
+function parseUrl(text: string): URL | undefined {
   try {
     const url = new URL(text);
     decodeURIComponent(`${url.username}:${url.password}`);

@@ -44,12 +44,12 @@ export interface BroadcastOptions {
 
 const MAX_BYTES = 64_000;
 const INTERVAL_MS = 20;
-const LONE_INTERVAL_MS = 2;
+const SINGLE_MESSAGE_INTERVAL_MS = 2;
 /**
  * How long `close` waits for pending messages to be sent. The wait is short, because the transport may be unreachable
  * and no job is lost if the messages are dropped.
  */
-const LAST_WORD_MS = 300;
+const FINAL_SEND_MS = 300;
 const DISCONNECT_MS = 1_000;
 
 /**
@@ -92,7 +92,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   readonly #catchUps = new Listeners<undefined>();
   readonly #publisher: Publisher;
   #connected = false;
-  #sawForeign = false;
+  #sawUnrecognized = false;
   #closing: Promise<void> | undefined;
 
   constructor({ maxBytes = MAX_BYTES, intervalMs }: BroadcastOptions = {}) {
@@ -101,7 +101,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     this.#publisher = new Publisher({
       clock: realTime,
       intervalMs: intervalMs ?? INTERVAL_MS,
-      loneIntervalMs: intervalMs ?? LONE_INTERVAL_MS,
+      loneIntervalMs: intervalMs ?? SINGLE_MESSAGE_INTERVAL_MS,
       send: (messages) => this.#send(messages),
       onFault: (error) =>
         this.#log.warn(
@@ -109,7 +109,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
           'Could not send wakeups to other nodes. They find new jobs by polling while Ratchet tries again. ' +
             `Cause: ${redactedMessage(error)}`,
         ),
-      onMended: () => this.#log.log('sent', 'Sending wakeups to other nodes works again.'),
+      onRecovered: () => this.#log.log('sent', 'Sending wakeups to other nodes works again.'),
     });
   }
 
@@ -169,12 +169,12 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     if (this.#closing) return;
     const envelope = text.length > MAX_BYTES ? undefined : decode(text);
     if (!envelope) {
-      this.#ignoreForeign();
+      this.#warnUnrecognized();
       return;
     }
     if (envelope.from === this.#token) return;
     inOwnContext(() => {
-      for (const message of envelope.messages) this.#tell(message);
+      for (const message of envelope.messages) this.#emit(message);
     });
   }
 
@@ -183,15 +183,15 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
    * Ratchet then checks the database for jobs whose wakeups it missed.
    */
   protected caughtUp(): void {
-    if (!this.#closing) inOwnContext(() => this.#catchUps.tell(undefined));
+    if (!this.#closing) inOwnContext(() => this.#catchUps.emit(undefined));
   }
 
   /**
    * Warns about an unrecognized message. The warning is logged only once, because more such messages usually follow.
    */
-  #ignoreForeign(): void {
-    if (this.#sawForeign) return;
-    this.#sawForeign = true;
+  #warnUnrecognized(): void {
+    if (this.#sawUnrecognized) return;
+    this.#sawUnrecognized = true;
     this.#log.warn(
       'foreign',
       'The coordinator received a message that this version of Ratchet does not recognize. ' +
@@ -204,12 +204,12 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     if (checked) this.#publisher.add(checked);
   }
 
-  #tell(message: CoordinatorMessage): void {
+  #emit(message: CoordinatorMessage): void {
     if (message.kind === 'wakeup') {
       const { lane, priority, source, dueInMs, behind } = message;
-      this.#wakeups.tell(defined({ lane, priority, source, dueInMs, behind }));
+      this.#wakeups.emit(defined({ lane, priority, source, dueInMs, behind }));
     } else {
-      this.#signals.tell(message);
+      this.#signals.emit(message);
     }
   }
 
@@ -227,7 +227,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   }
 
   async #close(): Promise<void> {
-    await within(realTime, LAST_WORD_MS, this.#publisher.close());
+    await within(realTime, FINAL_SEND_MS, this.#publisher.close());
     await within(
       realTime,
       DISCONNECT_MS,
@@ -249,7 +249,7 @@ export interface PublisherParts {
   readonly loneIntervalMs?: number;
   /** Called at the first of several consecutive failures. `onRecovered` is called when a send succeeds again. */
   readonly onFault: (error: unknown) => void;
-  readonly onMended: () => void;
+  readonly onRecovered: () => void;
 }
 
 const RETRIES: RetryPace = { firstMs: 200, maxMs: 10_000, jitter: 0.5 };
@@ -311,10 +311,10 @@ export class Publisher {
     const { clock, intervalMs: usualMs, loneIntervalMs = usualMs } = this.#parts;
     const intervalMs = this.#added > 1 ? usualMs : loneIntervalMs;
     this.#added = 0;
-    const beganMs = clock.monotonicMs();
+    const startedMs = clock.monotonicMs();
     this.#sending = this.#attempt().then((waitMs) => {
       if (this.#state === 'closed') return;
-      this.#rest(waitMs ?? Math.max(0, intervalMs - (clock.monotonicMs() - beganMs)), waitMs !== undefined);
+      this.#rest(waitMs ?? Math.max(0, intervalMs - (clock.monotonicMs() - startedMs)), waitMs !== undefined);
     });
   }
 
@@ -323,7 +323,7 @@ export class Publisher {
    * `undefined`.
    */
   async #attempt(): Promise<number | undefined> {
-    const { clock, send, onFault, onMended } = this.#parts;
+    const { clock, send, onFault, onRecovered: onMended } = this.#parts;
     const messages = this.#pending.take(clock.monotonicMs());
     if (messages.length === 0) return undefined;
     try {
@@ -332,7 +332,7 @@ export class Publisher {
       this.#failures = 0;
       return undefined;
     } catch (error) {
-      this.#pending.giveBack(messages, clock.monotonicMs());
+      this.#pending.putBack(messages, clock.monotonicMs());
       if (this.#failures === 0) onFault(error);
       this.#failures += 1;
       return retryDelayMs(RETRIES, this.#failures);
@@ -351,7 +351,7 @@ export class Publisher {
   }
 }
 
-const LINE_EVERY_MS = 1_000;
+const LOG_EVERY_MS = 1_000;
 
 /**
  * Logs the state of a transport, with at most one line per second of each kind. Errors thrown by the logger are
@@ -359,7 +359,7 @@ const LINE_EVERY_MS = 1_000;
  */
 export class TransportLog {
   readonly #logger = loggerOf('RatchetCoordinator');
-  readonly #lines = new Throttle({ clock: realTime, gapMs: LINE_EVERY_MS });
+  readonly #lines = new Throttle({ clock: realTime, gapMs: LOG_EVERY_MS });
 
   log(kind: string, line: string): void {
     if (this.#lines.allows(kind)) this.#logger.log(line);

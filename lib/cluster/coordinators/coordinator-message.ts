@@ -31,14 +31,14 @@ const ID_LENGTH = 64;
 export function encode({ from, messages }: Envelope, maxBytes: number): string[] {
   const head = `{"v":${String(VERSION)},"from":${JSON.stringify(from)},"messages":[`;
   const tail = ']}';
-  const room = maxBytes - Buffer.byteLength(head) - tail.length;
+  const availableBytes = maxBytes - Buffer.byteLength(head) - tail.length;
   const bytesWithComma = (part: string): number => Buffer.byteLength(part) + 1;
   const parts = messages
     // Copy each message to an object without a prototype, because the app may have added `toJSON` to
     // `Object.prototype`. Messages are flat, so a shallow copy is enough.
     .map((message) => JSON.stringify({ __proto__: null, ...message }))
-    .filter((part) => bytesWithComma(part) <= room);
-  return splitBySize(parts, bytesWithComma, room).map((some) => head + some.join(',') + tail);
+    .filter((part) => bytesWithComma(part) <= availableBytes);
+  return splitBySize(parts, bytesWithComma, availableBytes).map((some) => head + some.join(',') + tail);
 }
 
 /**
@@ -100,7 +100,7 @@ function isRank(value: unknown): value is PriorityRank {
  * The maximum number of wakeups, and of signals, that are kept while the transport is down. Dropping the rest is safe,
  * because messages are only hints.
  */
-const MOST = 1_000;
+const MAX_PENDING = 1_000;
 
 interface PendingWakeup extends Omit<Wakeup, keyof WakeupHint> {
   /**
@@ -126,7 +126,7 @@ export class PendingMessages {
   add(message: CoordinatorMessage, nowMs: number): void {
     if (message.kind === 'wakeup') {
       const { lane } = message;
-      put(this.#wakeups, lane, merged(this.#wakeups.get(lane), pendingOf(message, nowMs)));
+      put(this.#wakeups, lane, mergeWakeups(this.#wakeups.get(lane), pendingOf(message, nowMs)));
     } else {
       put(this.#signals, keyOf(message), message);
     }
@@ -148,7 +148,7 @@ export class PendingMessages {
   /**
    * Puts back the messages of a failed send. They go before any newer messages, so they are dropped first at the limit.
    */
-  giveBack(messages: readonly CoordinatorMessage[], nowMs: number): void {
+  putBack(messages: readonly CoordinatorMessage[], nowMs: number): void {
     const since = this.take(nowMs);
     for (const message of [...messages, ...since]) this.add(message, nowMs);
   }
@@ -163,7 +163,7 @@ function keyOf(signal: ClusterSignal): string {
 function put<Value>(into: Map<string, Value>, key: string, value: Value): void {
   into.delete(key);
   into.set(key, value);
-  if (into.size > MOST) into.delete(into.keys().next().value as string);
+  if (into.size > MAX_PENDING) into.delete(into.keys().next().value as string);
 }
 
 function pendingOf(
@@ -173,13 +173,13 @@ function pendingOf(
   return { lane, priority, source, behind, dueAtMs: dueInMs > 0 ? nowMs + dueInMs : 0 };
 }
 
-function merged(one: PendingWakeup | undefined, other: PendingWakeup): PendingWakeup {
-  if (!one) return other;
+function mergeWakeups(earlier: PendingWakeup | undefined, later: PendingWakeup): PendingWakeup {
+  if (!earlier) return later;
   return {
-    ...other,
-    priority: one.priority > other.priority ? one.priority : other.priority,
-    dueAtMs: Math.min(one.dueAtMs, other.dueAtMs),
-    behind: one.behind || other.behind,
+    ...later,
+    priority: earlier.priority > later.priority ? earlier.priority : later.priority,
+    dueAtMs: Math.min(earlier.dueAtMs, later.dueAtMs),
+    behind: earlier.behind || later.behind,
   };
 }
 

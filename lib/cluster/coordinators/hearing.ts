@@ -55,7 +55,7 @@ export function reasonOf(error: unknown): string {
  * Holds the health of a connection. An outage is logged once when it starts and once when it ends, however many
  * attempts to reconnect fail.
  */
-export class Hearing {
+export class ConnectionHealth {
   health: CoordinatorHealth = { state: 'none', detail: 'this process does not listen' };
   readonly #log = new TransportLog();
   readonly #onHealth: (health: CoordinatorHealth) => void;
@@ -71,12 +71,12 @@ export class Hearing {
    *
    * @param activity - Describes the connection for the log line, such as `listening on channel ratchet`.
    */
-  up(doing: string): void {
+  up(activity: string): void {
     if (this.health.state === 'down') {
       const seconds = ((realTime.monotonicMs() - this.#downAtMs) / 1_000).toFixed(1);
-      this.#log.log('up', asSentence(`${doing} again, after an outage of ${seconds} s`));
+      this.#log.log('up', asSentence(`${activity} again, after an outage of ${seconds} s`));
     }
-    this.turn({ state: 'connected' });
+    this.setHealth({ state: 'connected' });
   }
 
   down(reason: string, warning: string | undefined): void {
@@ -86,10 +86,10 @@ export class Hearing {
     }
     this.#downAtMs = realTime.monotonicMs();
     if (warning !== undefined) this.#log.warn('down', warning);
-    this.turn({ state: 'down', detail: reason });
+    this.setHealth({ state: 'down', detail: reason });
   }
 
-  turn(health: CoordinatorHealth): void {
+  setHealth(health: CoordinatorHealth): void {
     this.health = { ...health, since: new Date() };
     this.#onHealth(this.health);
   }

@@ -9,7 +9,7 @@ import { CronNotAdoptableError, CronStillLocalError } from '../../errors/handler
 import { listOf, nearest, showValue, wrongValue } from '../../errors/wording.js';
 import { type InputRefusal, readInput } from '../../support/input/reader.js';
 import { defaultScheduleId, readScheduleId, SCHEDULE_RULES } from '../../schedules/schedule-options.js';
-import { withSlipsSpeltOut } from '../../schedules/time/cron-text.js';
+import { normalizeLenientCron } from '../../schedules/time/cron-text.js';
 import type { RecurringDeclaration } from './marks.js';
 
 /**
@@ -101,7 +101,7 @@ export function translateCron(owner: string, options: object): AdoptedCron {
   const zoneOfProcess = timeZone === undefined || timeZone === null || timeZone === '';
   return {
     declaration: {
-      source: withSlipsSpeltOut(cronTime),
+      source: normalizeLenientCron(cronTime),
       id:
         name === undefined || name === null
           ? defaultScheduleId(owner, 'name', refusal)

@@ -40,16 +40,16 @@ const FIELDS = [
 ] as const;
 const [SECOND, MINUTE, HOUR, DAY_OF_MONTH, MONTH, WEEKDAY] = [0, 1, 2, 3, 4, 5] as const;
 /** The minimum value of each cron field. */
-const LEAST = ['0', '0', '0', '1', '1', '0'];
+const MIN_VALUES = ['0', '0', '0', '1', '1', '0'];
 const MONTH_NAMES = 'jan feb mar apr may jun jul aug sep oct nov dec'.split(' ');
 const WEEKDAY_NAMES = 'sun mon tue wed thu fri sat'.split(' ');
 /** The maximum length of a cron expression. It is long enough to list every value of every field. */
-const LONGEST = 1_024;
+const MAX_LENGTH = 1_024;
 
 /**
  * The maximum number of cached patterns. The cache helps because thousands of schedules often share a few expressions.
  */
-const KEPT = 2_000;
+const MAX_CACHED_PATTERNS = 2_000;
 const patterns = new Map<string, WallPattern>();
 
 /**
@@ -68,7 +68,7 @@ export function wallPattern(text: string, hashSeed: string, owner: string): Wall
   if (pattern.from(0) === undefined) {
     throw new InvalidRecurrenceError(owner, text, 'never occurs, because none of its months has that day.');
   }
-  if (patterns.size >= KEPT) patterns.clear();
+  if (patterns.size >= MAX_CACHED_PATTERNS) patterns.clear();
   patterns.set(key, pattern);
   return pattern;
 }
@@ -108,8 +108,8 @@ function cronFields(text: string, owner: string): string[] {
         (durationMs(text) ? ` For an interval, use { every: ${JSON.stringify(text)} }.` : ''),
     );
   }
-  if (fields.join(' ').length > LONGEST)
-    throw refuse(`is longer than ${LONGEST} characters. Use ranges and steps to shorten the expression.`);
+  if (fields.join(' ').length > MAX_LENGTH)
+    throw refuse(`is longer than ${MAX_LENGTH} characters. Use ranges and steps to shorten the expression.`);
   for (const [index, [name, size]] of FIELDS.entries()) {
     const field = fields[index] ?? '';
     const step = [...field.matchAll(/\/(\d+)/g)].find(([, width]) => Number(width) > size);
@@ -135,13 +135,13 @@ function cronFields(text: string, owner: string): string[] {
  * its times. A step that is larger than its field becomes the first value of the range. A month or weekday name in the
  * wrong field becomes its number. Any other expression is returned unchanged.
  */
-export function withSlipsSpeltOut(text: string): string {
+export function normalizeLenientCron(text: string): string {
   const fields = text.trim().split(/\s+/);
   const leftOut = FIELDS.length - fields.length;
   if (leftOut !== 0 && leftOut !== 1) return text;
-  const spelt = FIELDS.slice(leftOut).map(([, size], place) => {
-    const index = place + leftOut;
-    return (fields[place] ?? '')
+  const spelt = FIELDS.slice(leftOut).map(([, size], position) => {
+    const index = position + leftOut;
+    return (fields[position] ?? '')
       .replace(/[a-z]{3}/gi, (name) => {
         const month = MONTH_NAMES.indexOf(name.toLowerCase());
         const weekday = WEEKDAY_NAMES.indexOf(name.toLowerCase());
@@ -150,7 +150,7 @@ export function withSlipsSpeltOut(text: string): string {
       })
       .replace(/(\*|\w+)(?:-\w+)?\/(\d+)/g, (item, first: string, step: string) => {
         if (Number(step) <= size) return item;
-        return first === '*' ? (LEAST[index] ?? item) : first;
+        return first === '*' ? (MIN_VALUES[index] ?? item) : first;
       });
   });
   return spelt.join(' ') === fields.join(' ') ? text : spelt.join(' ');
@@ -174,7 +174,7 @@ function readFields(text: string, fields: readonly string[], hashSeed: string, o
     } catch (error) {
       const problem =
         `has an invalid ${FIELDS[index][0]} field ${showValue(field)}. ` +
-        (mendOf(index, field) ?? escapeControls(describeError(error).message));
+        (suggestFix(index, field) ?? escapeControls(describeError(error).message));
       throw new InvalidRecurrenceError(owner, text, problem, { cause: error });
     }
   };
@@ -183,11 +183,11 @@ function readFields(text: string, fields: readonly string[], hashSeed: string, o
   const hours = itemsOf(HOUR).flatMap(({ hour }) => hour.values);
   const dates = itemsOf(DAY_OF_MONTH).flatMap(({ dayOfMonth }) => dayOfMonth.values);
   const months = itemsOf(MONTH).flatMap(({ month }) => month.values);
-  const ofWeek = itemsOf(WEEKDAY).map(({ dayOfWeek }) => dayOfWeek);
-  const days = ofWeek.flatMap(({ values }) => values);
+  const weekdayFields = itemsOf(WEEKDAY).map(({ dayOfWeek }) => dayOfWeek);
+  const days = weekdayFields.flatMap(({ values }) => values);
   const daysOfMonth = dates.filter((date) => typeof date === 'number');
   const weekdays = days.filter((day) => typeof day === 'number').map((day) => day % 7);
-  const nthWeekday = ofWeek[0]?.nthDay ?? 0;
+  const nthWeekday = weekdayFields[0]?.nthDay ?? 0;
   return {
     seconds,
     minutes,
@@ -207,7 +207,7 @@ function readFields(text: string, fields: readonly string[], hashSeed: string, o
  * Suggests a fix for a rejected field that has an invalid name or a descending range. Returns `undefined` for other
  * mistakes.
  */
-function mendOf(index: number, field: string): string | undefined {
+function suggestFix(index: number, field: string): string | undefined {
   const names = namesOf(index);
   const short = field.replace(
     /[a-z]{4,}/gi,
@@ -217,13 +217,13 @@ function mendOf(index: number, field: string): string | undefined {
   if (names.length > 0 && words.some((word) => !names.includes(word))) {
     return `Use the numbers ${index === MONTH ? '1 to 12' : '0 to 7'}, or the names ${names.join(', ')}.`;
   }
-  const mended = short
+  const fixed = short
     .split(',')
-    .map((item) => upwards(index, item))
+    .map((item) => unwrapRange(index, item))
     .join(',');
-  if (mended === field) return undefined;
-  const rule = mended === short ? 'A name must have three letters.' : 'A range must go from low to high.';
-  return `${rule} Use ${showValue(mended)} instead.`;
+  if (fixed === field) return undefined;
+  const rule = fixed === short ? 'A name must have three letters.' : 'A range must go from low to high.';
+  return `${rule} Use ${showValue(fixed)} instead.`;
 }
 
 function namesOf(index: number): string[] {
@@ -235,20 +235,22 @@ function namesOf(index: number): string[] {
  * Rewrites a range that wraps around the end of its field as a list, so `22-4` becomes `22-23,0-4`. Any other item is
  * returned unchanged.
  */
-function upwards(index: number, item: string): string {
+function unwrapRange(index: number, item: string): string {
   const [, first = '', last = '', step] = /^(\w+)-(\w+)(?:\/([1-9]\d*))?$/.exec(item.toUpperCase()) ?? [];
   const names = namesOf(index);
-  const least = Number(LEAST[index]);
+  const min = Number(MIN_VALUES[index]);
   const length = names.length || (FIELDS[index]?.[1] ?? 0);
-  const values = names.includes(first) ? names : Array.from({ length }, (_, place) => String(least + place));
-  const placeOf = (value: string) => (names.includes(value) ? names.indexOf(value) : Number(value) - least);
-  const [from, to] = [placeOf(first), placeOf(last)];
+  const values = names.includes(first)
+    ? names
+    : Array.from({ length }, (_, position) => String(min + position));
+  const positionOf = (value: string) => (names.includes(value) ? names.indexOf(value) : Number(value) - min);
+  const [from, to] = [positionOf(first), positionOf(last)];
   if (!(to >= 0 && to < from && from < length)) return item;
   const halves = [values.slice(from), values.slice(0, to + 1)];
   if (step)
     return halves
       .flat()
-      .filter((_, place) => place % Number(step) === 0)
+      .filter((_, position) => position % Number(step) === 0)
       .join(',');
   return halves.map((half) => (half.length > 1 ? [half[0], half.at(-1)] : half).join('-')).join(',');
 }
@@ -258,21 +260,21 @@ function upwards(index: number, item: string): string {
  * other items can be reused.
  */
 const knownItems = new Map<string, CronFieldCollection>();
-const MOST_KNOWN = 500;
+const MAX_CACHED_ITEMS = 500;
 
 /**
  * Parses one list item of a field. The value of an `H` depends only on the seed and the field, so parsing the item
  * alone gives the same result as parsing the whole expression.
  */
 function readItem(index: number, item: string, hashSeed: string): CronFieldCollection {
-  const alone = LEAST.with(index, item.toUpperCase()).join(' ');
+  const alone = MIN_VALUES.with(index, item.toUpperCase()).join(' ');
   const known = knownItems.get(alone);
   if (known) return known;
   // cron-parser treats an empty seed as no seed, which would give `H` a different value on each node. `currentDate` is
   // only used by the parser's iterator, which is never called.
   const options = { hashSeed: hashSeed || '-', tz: 'UTC', currentDate: 0 };
   const { fields } = CronExpressionParser.parse(alone, options);
-  if (knownItems.size >= MOST_KNOWN) knownItems.clear();
+  if (knownItems.size >= MAX_CACHED_ITEMS) knownItems.clear();
   if (!alone.includes('H')) knownItems.set(alone, fields);
   return fields;
 }

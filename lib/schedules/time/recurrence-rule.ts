@@ -138,7 +138,7 @@ class CronRule implements RecurrenceRule {
   private onRealTime(from: number, zone: TimeZone): number | undefined {
     let span = zone.spanAt(from);
     for (let at = from; ; at = span.start) {
-      if (at === span.start && this.makesUp(span)) return at;
+      if (at === span.start && this.needsExtraRun(span)) return at;
       const wall = this.pattern.from(at + span.offset);
       if (wall === undefined) return undefined;
       if (wall - span.offset < span.end) return wall - span.offset;
@@ -150,7 +150,7 @@ class CronRule implements RecurrenceRule {
    * True if the rule needs an extra run at the start of the span, because a matching wall time in the gap before the
    * span would otherwise never run.
    */
-  private makesUp({ start, offset, before }: ZoneSpan): boolean {
+  private needsExtraRun({ start, offset, before }: ZoneSpan): boolean {
     const gap = offset - before;
     if (gap <= 0) return false;
     const end = start + offset;
@@ -207,7 +207,7 @@ const ALLOWED =
 function readEvery(source: unknown, owner: string): number | undefined {
   if (typeof source === 'string') {
     const text = /^@every(?:\s+(.*))?$/is.exec(source.trim());
-    return text ? checked(text[1], source, owner) : undefined;
+    return text ? checkInterval(text[1], source, owner) : undefined;
   }
   if (typeof source !== 'object' || source === null || !Object.hasOwn(source, 'every')) {
     throw new InvalidRecurrenceError(
@@ -216,18 +216,18 @@ function readEvery(source: unknown, owner: string): number | undefined {
       'is not a valid schedule. Use a cron expression, or an interval such as { every: "15s" }.',
     );
   }
-  const strange = Object.keys(source).find((key) => key !== 'every');
-  if (strange !== undefined) {
+  const unknownKey = Object.keys(source).find((key) => key !== 'every');
+  if (unknownKey !== undefined) {
     throw new InvalidRecurrenceError(
       owner,
       source,
-      `has the unknown key ${JSON.stringify(strange)}. An interval has only the key "every", as in { every: "15s" }.`,
+      `has the unknown key ${JSON.stringify(unknownKey)}. An interval has only the key "every", as in { every: "15s" }.`,
     );
   }
-  return checked((source as { every?: unknown }).every, source, owner);
+  return checkInterval((source as { every?: unknown }).every, source, owner);
 }
 
-function checked(every: unknown, source: unknown, owner: string): number {
+function checkInterval(every: unknown, source: unknown, owner: string): number {
   const ms = durationMs(every);
   if (ms === undefined)
     throw new InvalidRecurrenceError(owner, source, `is not a valid interval. ${ALLOWED}`);
@@ -248,7 +248,7 @@ export function everyText(ms: number): string {
 }
 
 /** The maximum number of cached rules. Rules are small, and parsing an evicted rule again takes only microseconds. */
-const MOST_CACHED = 5_000;
+const MAX_CACHED_RULES = 5_000;
 
 /**
  * Caches the parsed rules of the most recently used schedules. Schedules with the same expression and time zone share
@@ -267,12 +267,12 @@ export class RuleCache {
   of({ id, expression, timeZone }: Pick<ScheduleSpec, 'id' | 'expression' | 'timeZone'>): RecurrenceRule {
     // The value of `H` in a cron expression depends on the schedule's id, so the id must be part of the cache key. This
     // test also matches the name THU, which only costs an extra cache entry.
-    const isDrawn = !expression.startsWith('@') && /h/i.test(expression);
-    const key = jsonText([expression, timeZone, ...(isDrawn ? [id] : [])]);
+    const usesHash = !expression.startsWith('@') && /h/i.test(expression);
+    const key = jsonText([expression, timeZone, ...(usesHash ? [id] : [])]);
     const rule = this.#rules.get(key) ?? parseRule(expression, timeZone, { hashSeed: id });
     this.#rules.delete(key);
     this.#rules.set(key, rule);
-    if (this.#rules.size > MOST_CACHED) this.#rules.delete(this.#rules.keys().next().value as string);
+    if (this.#rules.size > MAX_CACHED_RULES) this.#rules.delete(this.#rules.keys().next().value as string);
     return rule;
   }
 

@@ -20,9 +20,9 @@ export interface ZoneSpan {
 
 const HOUR = 3_600;
 /** An upper bound for any zone's UTC offset. The largest historical offset, a local mean time, is 15 h 13 min. */
-const FARTHEST = 16 * HOUR;
+const MAX_OFFSET_SECONDS = 16 * HOUR;
 /** An upper bound for how far clocks were ever put back. The largest change was one day, when the date line moved. */
-const LONGEST_OVERLAP = 26 * HOUR;
+const MAX_OVERLAP_SECONDS = 26 * HOUR;
 /**
  * The distance between two samples of the offset. It must be shorter than the time between any two clock changes of a
  * zone. The shortest such time since 1970 is just under a week (Brazil, October 2000).
@@ -33,8 +33,8 @@ const STEP = 4 * 24 * HOUR;
  * years.
  */
 const CHUNK = 7 * STEP;
-const KEPT_CHUNKS = 1_024;
-const KEPT_ZONES = 1_000;
+const MAX_CACHED_CHUNKS = 1_024;
+const MAX_CACHED_ZONES = 1_000;
 
 const zones = new Map<string, TimeZone>();
 
@@ -60,7 +60,7 @@ export class TimeZone {
   static named(name: string): TimeZone {
     let zone = zones.get(name);
     if (!zone) {
-      if (zones.size >= KEPT_ZONES) zones.clear();
+      if (zones.size >= MAX_CACHED_ZONES) zones.clear();
       zone = new TimeZone(name);
       zones.set(name, zone);
     }
@@ -76,8 +76,8 @@ export class TimeZone {
     const number = Math.floor(second / CHUNK);
     let chunk = this.chunks.get(number);
     if (!chunk) {
-      if (this.chunks.size >= KEPT_CHUNKS) this.chunks.clear();
-      chunk = this.learn(number * CHUNK);
+      if (this.chunks.size >= MAX_CACHED_CHUNKS) this.chunks.clear();
+      chunk = this.loadChunk(number * CHUNK);
       this.chunks.set(number, chunk);
     }
     const span = chunk.find(({ end }) => second < end) ?? lastOf(chunk);
@@ -92,7 +92,7 @@ export class TimeZone {
   reached(second: number): number {
     let span = this.spanAt(second);
     let reached = second + span.offset;
-    while (span.start > second - LONGEST_OVERLAP) {
+    while (span.start > second - MAX_OVERLAP_SECONDS) {
       reached = Math.max(reached, span.start - 1 + span.before);
       span = this.spanAt(span.start - 1);
     }
@@ -104,12 +104,12 @@ export class TimeZone {
    * first instant after the jump.
    */
   firstReaching(wall: number): number {
-    let span = this.spanAt(wall - FARTHEST);
+    let span = this.spanAt(wall - MAX_OFFSET_SECONDS);
     while (wall - span.offset >= span.end) span = this.spanAt(span.end);
     return Math.max(span.start, wall - span.offset);
   }
 
-  private learn(start: number): readonly ZoneSpan[] {
+  private loadChunk(start: number): readonly ZoneSpan[] {
     const spans: ZoneSpan[] = [];
     let offset = this.offsets.at(start);
     let open = { start, offset, before: this.offsets.at(start - 1) };

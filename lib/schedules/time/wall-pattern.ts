@@ -54,9 +54,9 @@ export class WallPattern {
   private matchedDay = Number.NaN;
 
   constructor(private readonly fields: WallFields) {
-    this.nextSecond = following(fields.seconds, 60);
-    this.nextMinute = following(fields.minutes, 60);
-    this.nextHour = following(fields.hours, 24);
+    this.nextSecond = buildNextTable(fields.seconds, 60);
+    this.nextMinute = buildNextTable(fields.minutes, 60);
+    this.nextHour = buildNextTable(fields.hours, 24);
     this.months = new Set(fields.months);
     this.daysOfMonth = new Set(fields.daysOfMonth);
     this.weekdays = new Set(fields.weekdays);
@@ -147,7 +147,7 @@ export class WallPattern {
  * Builds a lookup table that maps each value from 0 to `size` to the first allowed value at or above it, or to -1 if
  * there is none.
  */
-function following(allowed: readonly number[], size: number): Int8Array {
+function buildNextTable(allowed: readonly number[], size: number): Int8Array {
   const next = new Int8Array(size + 1).fill(-1);
   const set = new Set(allowed);
   for (let value = size - 1; value >= 0; value -= 1) {

@@ -113,7 +113,7 @@ export class FallbackBuckets {
     if (!ref) return;
     const bucket = new Bucket(ref, store, events);
     events.emit('fallback', { bucket: ref.id, lane, change: 'opened' });
-    lanes.tellFallback(lane, answer);
+    lanes.logFallback(lane, answer);
     host.open(bucket);
   }
 

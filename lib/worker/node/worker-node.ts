@@ -366,7 +366,7 @@ export class WorkerNode {
     void this.#maintenance?.stop();
     this.#maintenance = createMaintenance(ref);
     this.#maintenance.start();
-    recurring?.attend(ref);
+    recurring?.startAs(ref);
     fallback?.attend(ref);
     awaitedEnds.start();
     blocked.task.start();

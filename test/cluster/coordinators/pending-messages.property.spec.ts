@@ -35,7 +35,7 @@ describe('PendingMessages', () => {
         const pending = new PendingMessages();
         for (const [message, failsThen] of given) {
           pending.add(message, 100);
-          if (failsThen) pending.giveBack(pending.take(100), 100);
+          if (failsThen) pending.putBack(pending.take(100), 100);
         }
         const told = pending.take(100) as WakeupMessage[];
         expect(told.map(({ lane }) => lane).toSorted()).toEqual(
@@ -76,7 +76,7 @@ describe('PendingMessages', () => {
     expect(taken).toHaveLength(1_000);
     expect(taken[0]).toMatchObject({ jobId: 'j500' });
     for (let n = 2_000; n < 2_600; n += 1) pending.add(signalFor(n), 0);
-    pending.giveBack(taken, 0);
+    pending.putBack(taken, 0);
     const left = pending.take(0);
     expect(left).toHaveLength(1_000);
     expect(left[0]).toMatchObject({ jobId: 'j1100' });

@@ -23,7 +23,7 @@ class Bench {
         return this.answer();
       },
       onFault: (error) => this.faults.push(error),
-      onMended: () => (this.mended += 1),
+      onRecovered: () => (this.mended += 1),
     });
   }
 

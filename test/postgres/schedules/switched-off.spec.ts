@@ -4,7 +4,7 @@ import { NoCoordinator } from '../../../lib/store/cluster-coordinator.js';
 import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { type Overlap } from '../../../lib/jobs/recurrence.js';
 import { EngineEvents } from '../../../lib/events/engine-events.js';
-import { OccurrenceReport, refusedTally } from '../../../lib/schedules/schedule-reports.js';
+import { OccurrenceReport, createRefusedCounter } from '../../../lib/schedules/schedule-reports.js';
 import { RuleCache } from '../../../lib/schedules/time/recurrence-rule.js';
 import { scheduleInfo } from '../../../lib/client/schedules/schedule-info.js';
 import { type NodeRef } from '../../../lib/store/membership.js';
@@ -135,10 +135,10 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
 
     const clock = new FakeClock();
     const lines: string[] = [];
-    const report = refusedTally(clock, { error: (line) => void lines.push(line) });
+    const report = createRefusedCounter(clock, { error: (line) => void lines.push(line) });
     for (let round = 0; round < 70; round += 1) {
       report.note('off', 1);
-      report.tell();
+      report.flush();
       clock.advance(1_000);
     }
     expect(lines).toHaveLength(2);

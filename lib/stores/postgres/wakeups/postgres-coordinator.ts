@@ -12,7 +12,7 @@ import type { MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
-import { Hearing, LISTEN_TIMING, type ListenTiming } from '../../../cluster/coordinators/hearing.js';
+import { ConnectionHealth, LISTEN_TIMING, type ListenTiming } from '../../../cluster/coordinators/hearing.js';
 import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {
@@ -36,7 +36,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
   readonly #options: PostgresCoordinatorOptions;
   readonly #channel: string;
   readonly #connection: ListenConnection;
-  readonly #hearing: Hearing;
+  readonly #hearing: ConnectionHealth;
 
   constructor(options: PostgresCoordinatorOptions) {
     super({ maxBytes: PAYLOAD_BYTES });
@@ -44,7 +44,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     this.#session = session;
     this.#options = options;
     this.#channel = channelOf(session.schemaName);
-    this.#hearing = new Hearing(options.onHealth);
+    this.#hearing = new ConnectionHealth(options.onHealth);
     this.#connection = new ListenConnection({
       config: session.engineConfig,
       applicationName: `ratchet/${options.nodeId}`,
@@ -66,7 +66,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
 
   protected override connect(): void {
     if (!this.#options.worker) return;
-    this.#hearing.turn({ state: 'connecting' });
+    this.#hearing.setHealth({ state: 'connecting' });
     this.#session.engine.onServerChange = () => this.#connection.checkNow();
     this.#connection.start();
   }
@@ -80,7 +80,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
 
   protected override async disconnect(): Promise<void> {
     await this.#connection.close();
-    this.#hearing.turn({ state: 'none', detail: 'closed' });
+    this.#hearing.setHealth({ state: 'none', detail: 'closed' });
   }
 
   #up(): void {
