@@ -27,7 +27,7 @@ import { type AdmissionAnswer, type DeclaredLimit, declaredLimits } from '../sto
 import type { NodeRef } from '../store/membership.js';
 import type { ScheduleStore } from '../store/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
-import { Bucket } from '../worker/buckets/owned-bucket.js';
+import { OwnedBucket } from '../worker/buckets/owned-bucket.js';
 import type { SharedStore } from './shared-store.js';
 import type { Services } from '../nest/services.js';
 
@@ -286,12 +286,12 @@ export class JobSource {
     }
   }
 
-  async #bucketOf(lane: string): Promise<Bucket> {
+  async #bucketOf(lane: string): Promise<OwnedBucket> {
     const known = this.#buckets.get(lane);
     if (known) return known;
     const { nodes } = this.store;
     const ref = await nodes.openBucket(await this.#registeredNode(), lane);
-    const bucket = new Bucket(ref, nodes, this.parts.events);
+    const bucket = new OwnedBucket(ref, nodes, this.parts.events);
     this.#buckets.set(lane, bucket);
     return bucket;
   }
@@ -316,11 +316,11 @@ export class JobSource {
     return (this.#node = node);
   }
 
-  #exchange(bucket: Bucket, request: Partial<ExchangeRequest>): Promise<ExchangeAnswer> {
+  #exchange(bucket: OwnedBucket, request: Partial<ExchangeRequest>): Promise<ExchangeAnswer> {
     return this.store.queue.exchange(this.#request(bucket, request));
   }
 
-  #request(bucket: Bucket, request: Partial<ExchangeRequest>): ExchangeRequest {
+  #request(bucket: OwnedBucket, request: Partial<ExchangeRequest>): ExchangeRequest {
     return {
       bucket: bucket.ref,
       settle: [],

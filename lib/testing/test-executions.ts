@@ -18,7 +18,7 @@ import { realTime, within } from '../support/timing/clock.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
-import { tellLost, tellSettled, tellStarted } from '../worker/running.js';
+import { emitLost, emitSettled, emitStarted } from '../worker/running.js';
 import type { JobSource, Settled } from './job-source.js';
 import type { TestSteps } from './test-steps.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
@@ -191,7 +191,7 @@ export class TestExecutions {
       outages: source.store.queue.features?.outages,
       holdLimit: (name, key, forMs) => this.turn(async () => source.store.limits?.hold(name, key, forMs)),
     });
-    tellStarted(this.parts.events, job, job.waitedMs, this.#holder);
+    emitStarted(this.parts.events, job, job.waitedMs, this.#holder);
     const execution = executor.start(job, progressed);
     const cut = new Promise<'canceled' | 'released'>((resolve) => {
       this.#running.set(keyOf(job.id, job.claimSeq), { execution, cut: resolve });
@@ -310,11 +310,11 @@ export class TestExecutions {
   }
 
   #tellEnd(job: ClaimedJob, settlement: Settlement, tookMs: number | undefined, beginsUndo = false): void {
-    tellSettled(this.parts.events, { job, tookMs, beganMs: undefined }, settlement, this.#holder, beginsUndo);
+    emitSettled(this.parts.events, { job, tookMs, beganMs: undefined }, settlement, this.#holder, beginsUndo);
   }
 
   #tellLost(job: ClaimedJob, reason: 'canceled' | 'claim'): void {
-    tellLost(this.parts.events, job, reason, this.#holder);
+    emitLost(this.parts.events, job, reason, this.#holder);
   }
 
   /** A placeholder bucket for events. Events only use the node id, so the other fields are empty. */

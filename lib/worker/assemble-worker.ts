@@ -46,7 +46,7 @@ import type { ParentWaker } from './running.js';
 import type { WorkerParts } from './runtime.js';
 import { NodeSlots, Suspects } from './slots.js';
 import { StoreRetries } from './store-retries.js';
-import { Strays } from './strays.js';
+import { OrphanedClaims } from './strays.js';
 
 /** The services that the app supplies: everything that `RatchetRuntime` needs, plus the dependencies of its node. */
 export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
@@ -89,32 +89,38 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const bucketStore = unlessMissing(input.buckets);
   // A node with `worker: 'drain'` only rescues the jobs of stopped nodes, so it announces no handlers.
   const runsJobs = settings.worker === true;
-  const own = runsJobs ? handlers.all() : [];
+  const ownHandlers = runsJobs ? handlers.all() : [];
   const annotated = runsJobs ? handlers.schedules() : [];
   const lanes = lanesOfNode(settings, runsJobs ? handlers.lanes() : []);
-  const runnable = own.map(({ definition: { name, version } }) => ({ name, version }));
+  const runnable = ownHandlers.map(({ definition: { name, version } }) => ({ name, version }));
   const faults = new FaultLog(clock, logger, events);
   const retries = new StoreRetries(clock, faults);
   const basics = { clock, events, debug, logger, faults, messages };
 
   // These parts move the jobs: the claimer fills the buckets with jobs, and the recorder writes their outcomes.
   const wake = (): void => claimer.wake();
-  const limits = new NodeLimits({ ...basics, store: limitStore, handlers: own, wake });
+  const limits = new NodeLimits({ ...basics, store: limitStore, handlers: ownHandlers, wake });
   const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs));
   const slots = new NodeSlots(settings.concurrency, lanes);
   const suspects = new Suspects(wake);
   const lateOutcomes = new LateOutcomes(queue, events);
   const exchanger = exchangerOf(queue);
-  const all = new Set<WorkerBucket>();
-  const strays = new Strays({ ...basics, queue }, all);
-  const claimer = new Claimer({ ...basics, queue, exchanger, handlers, limits, suspects, strays }, all);
+  const workerBuckets = new Set<WorkerBucket>();
+  const orphanedClaims = new OrphanedClaims({ ...basics, queue }, workerBuckets);
+  const claimer = new Claimer(
+    { ...basics, queue, exchanger, handlers, limits, suspects, orphanedClaims },
+    workerBuckets,
+  );
   const outcomes = { limits, lateOutcomes, tally, waker };
-  const recorder = new Recorder({ ...basics, ...outcomes, store, exchanger, strays, settings }, all);
+  const recorder = new Recorder(
+    { ...basics, ...outcomes, store, exchanger, orphanedClaims, settings },
+    workerBuckets,
+  );
   const bucketParts = { ...basics, settings, queue, runnable, slots, limits, claimer, recorder };
   const running = { clock, events, ...outcomes, executor, suspects };
-  const places = { ...basics, queue, runnable, passedOver: new Throttle() };
+  const cursors = { ...basics, queue, runnable, passedOver: new Throttle() };
   const createBucket = (options: BucketOptions) =>
-    new WorkerBucket({ ...bucketParts, running, places }, options);
+    new WorkerBucket({ ...bucketParts, running, cursors }, options);
 
   // These parts register the node in the cluster and manage its buckets.
   const registration = new Registration({
@@ -122,26 +128,26 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     store: nodes,
     retries,
     id: input.identity.nodeId(),
-    description: describeNode(input.version, settings, lanes, own, annotated),
+    description: describeNode(input.version, settings, lanes, ownHandlers, annotated),
     isDrainedByHand: (): boolean => buckets.isDrainedByHand,
     onRenamed: (ref): void => node.renamed(ref),
   });
   const beatNow = (): void => node.beatNow();
   const buckets = new NodeBuckets(
     { ...basics, nodes, lanes, registration, retries, claimer, recorder, createBucket, beatNow },
-    all,
+    workerBuckets,
   );
 
   // These are the node's background tasks.
   const scheduleStore = unlessMissing(input.schedules);
   // If the store does not support schedules, `input.schedules` is a placeholder that throws. A node with schedules from
   // decorators uses that placeholder on purpose, so that registering them reports the error.
-  const firedFrom = annotated.length > 0 ? input.schedules : scheduleStore;
+  const recurringStore = annotated.length > 0 ? input.schedules : scheduleStore;
   const recurring =
-    runsJobs && firedFrom
+    runsJobs && recurringStore
       ? new NodeRecurring({
           ...basics,
-          store: firedFrom,
+          store: recurringStore,
           nodes,
           locks,
           graceMs,
@@ -207,7 +213,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     ...membership,
     ...work,
     ...background,
-    strayWatch: strays.watch,
+    strayWatch: orphanedClaims.watch,
     fallback: runnable.length > 0 ? fallback : undefined,
     awaitedEnds: new AwaitedEnds(basics),
     blocked: new BlockedLanes({ ...basics, ...watched }),
@@ -227,6 +233,6 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
  */
 function exchangerOf(queue: JobQueue): Pick<JobQueue, 'exchange'> {
   if (queue.features?.concurrentExchanges) return queue;
-  const turns = new KeyedMutex();
-  return { exchange: (request) => turns.run(queue, () => queue.exchange(request)) };
+  const mutex = new KeyedMutex();
+  return { exchange: (request) => mutex.run(queue, () => queue.exchange(request)) };
 }

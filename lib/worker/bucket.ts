@@ -16,7 +16,7 @@ import type {
   HandlerFilter,
 } from '../store/exchange.js';
 import type { JobQueue } from '../store/job-queue.js';
-import type { Bucket } from './buckets/owned-bucket.js';
+import type { OwnedBucket } from './buckets/owned-bucket.js';
 import type { WakeupHint } from '../store/cluster-coordinator.js';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
@@ -31,7 +31,7 @@ import { Outbox } from './outbox.js';
 import { Poll, type PollSituation } from './poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
 import type { BucketSlots, NodeSlots } from './slots.js';
-import { StreamPlaces, type StreamPlacesParts } from './stream-places.js';
+import { StreamCursors, type StreamCursorsParts } from './stream-places.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**
@@ -64,11 +64,11 @@ export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faul
   readonly claimer: Pick<Loop, 'poke'>;
   readonly recorder: Pick<Loop, 'poke'>;
   readonly running: RunningParts;
-  readonly places: StreamPlacesParts;
+  readonly cursors: StreamCursorsParts;
 }
 
 export interface BucketOptions {
-  readonly row: Bucket;
+  readonly row: OwnedBucket;
   readonly isFallback: boolean;
   readonly bufferSize: number;
   /** Called when the bucket was ended from outside this node: it was taken away, or drained by hand. */
@@ -78,11 +78,11 @@ export interface BucketOptions {
 export class WorkerBucket {
   readonly ref: BucketRef;
   /** The bucket's row in the store, with the status that this node last gave it. */
-  readonly row: Bucket;
+  readonly row: OwnedBucket;
   readonly isFallback: boolean;
   readonly slots: BucketSlots;
   readonly poll: Poll;
-  readonly places: StreamPlaces;
+  readonly cursors: StreamCursors;
   readonly buffer: JobBuffer;
   readonly running: RunningJobs;
   readonly outbox = new Outbox();
@@ -93,26 +93,26 @@ export class WorkerBucket {
    * Set when the database may hold claims for this bucket that the node does not know about, and says why. The claimer
    * looks for these orphaned claims before it claims again.
    */
-  unsure: 'unknown_commit' | 'interval' | undefined;
+  reconcileReason: 'unknown_commit' | 'interval' | undefined;
   /** True if the bucket's lane is paused, according to the latest reply from the database. */
   paused = false;
   /**
    * True if the last admission (a claim of jobs with limits) counted starts against a rate limit. The next admission
    * must confirm that those jobs have started.
    */
-  countedStarts = false;
+  hasUnconfirmedStarts = false;
   /**
    * True if the last admission (a claim of jobs with limits) left slots free for jobs without limits, but the claim
    * that followed could not fill them. The next admission then leaves no slots free.
    */
-  yieldedInVain = false;
+  leftSlotsUnused = false;
   /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
-  readonly #lackingTurns = new Set<ClaimedJob>();
+  readonly #lackingPermits = new Set<ClaimedJob>();
   readonly #idleWaiters = new Waiters();
   readonly #recordedWaiters = new Waiters();
   #state: BucketState = 'serving';
   #sliceEndsMs: number | undefined;
-  #toldIdle = false;
+  #idleEmitted = false;
   /**
    * The claim request in flight: the number of reserved slots, and the cancellations (job id to `claimSeq`) that
    * arrived before the reply.
@@ -128,21 +128,21 @@ export class WorkerBucket {
     this.row = row;
     this.isFallback = options.isFallback;
     this.ref = ref;
-    this.slots = parts.slots.of(ref.lane, {
+    this.slots = parts.slots.forBucket(ref.lane, {
       // A fallback bucket gets free slots first, because no other bucket runs the jobs of its lane.
       first: options.isFallback,
       // This callback can run in the middle of another bucket's work, so continue in the next event loop tick.
-      onRoom: () => this.#beginTimeSlice(),
+      onSlotsFree: () => this.#beginTimeSlice(),
     });
     this.poll = new Poll(parts.settings.poll);
-    this.places = new StreamPlaces(parts.places, ref, () => this.wake());
+    this.cursors = new StreamCursors(parts.cursors, ref, () => this.wake());
     this.buffer = new JobBuffer(parts.clock, parts.queue.features?.claimAhead ? bufferSize : 0, {
-      onSurplus: (jobs) => this.giveBack(jobs),
+      onSurplus: (jobs) => this.releaseUnstarted(jobs),
       onDoubt: parts.claimer.poke,
     });
     this.running = new RunningJobs(parts.running, ref, this.slots, this.outbox, {
       onReport: parts.recorder.poke,
-      onLateStart: () => this.countedStarts && this.wake(),
+      onLateStart: () => this.hasUnconfirmedStarts && this.wake(),
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
     });
@@ -155,7 +155,7 @@ export class WorkerBucket {
   }
 
   /** True while a request that may return claimed jobs is in flight. A bucket has at most one such request. */
-  get isAsking(): boolean {
+  get hasRequestInFlight(): boolean {
     return this.#request !== undefined;
   }
 
@@ -170,12 +170,15 @@ export class WorkerBucket {
    */
   get isRecorded(): boolean {
     return (
-      this.outbox.size === this.outbox.parked && !this.isAsking && !this.unsure && !this.running.committing
+      this.outbox.size === this.outbox.parked &&
+      !this.hasRequestInFlight &&
+      !this.reconcileReason &&
+      !this.running.committing
     );
   }
 
   get isIdle(): boolean {
-    return this.running.size + this.buffer.size + this.#lackingTurns.size === 0 && this.isRecorded;
+    return this.running.size + this.buffer.size + this.#lackingPermits.size === 0 && this.isRecorded;
   }
 
   /**
@@ -183,7 +186,7 @@ export class WorkerBucket {
    * outbox's capacity is another cap, because a job must not start if the outbox could not take its outcome.
    */
   get freeSlots(): number {
-    return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.room);
+    return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.capacity);
   }
 
   get pollSituation(): PollSituation {
@@ -205,18 +208,18 @@ export class WorkerBucket {
   }
 
   /** Returns every claim that this bucket knows about, whether the job is buffered, running or finished. */
-  known(): ClaimRef[] {
+  knownClaims(): ClaimRef[] {
     const all = [
       ...this.buffer.jobs(),
-      ...this.#lackingTurns,
-      ...this.running.standing(),
+      ...this.#lackingPermits,
+      ...this.running.heldClaims(),
       ...this.outbox.claims(),
     ];
     return all.map(({ id, claimSeq }) => ({ id, claimSeq }));
   }
 
   /** Ends the reservation of this many slots for the request in flight, because started jobs use them by now. */
-  filled(slots: number): void {
+  markSlotsFilled(slots: number): void {
     if (!this.#request) return;
     const count = Math.min(slots, this.#request.slots);
     this.#request.slots -= count;
@@ -224,7 +227,7 @@ export class WorkerBucket {
   }
 
   /** Builds a request for this bucket. Fields that the caller leaves out claim nothing and record nothing. */
-  request(asked: Partial<ExchangeRequest>): ExchangeRequest {
+  request(fields: Partial<ExchangeRequest>): ExchangeRequest {
     const {
       runnable: handlers,
       settings: { priorityBoostMs },
@@ -239,7 +242,7 @@ export class WorkerBucket {
       floors: {},
       suspect: false,
       wait: false,
-      ...asked,
+      ...fields,
     };
   }
 
@@ -260,14 +263,14 @@ export class WorkerBucket {
    * Applies the bucket's status from a reply: lost, drained or paused. Both the claimer and the recorder call this for
    * every reply.
    */
-  answered(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
+  applyReply(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
     this.paused = answer.paused;
     if (!answer.owned) this.lose();
     else if (answer.completing && !this.hasEnded) {
       this.finish();
-      this.row.completesByHand();
+      this.row.markDrainedByHand();
       this.options.onEnded('drained');
-    } else if (answer.paused) this.giveBack(this.buffer.takeAll());
+    } else if (answer.paused) this.releaseUnstarted(this.buffer.takeAll());
     this.parts.events.emit('turn', {
       bucket: this.ref.id,
       lane: this.ref.lane,
@@ -286,7 +289,7 @@ export class WorkerBucket {
    * previously admitted jobs have started, so the bucket must wait until those handlers have really been called.
    */
   get mayAdmit(): boolean {
-    return !(this.countedStarts && this.running.awaitsStart);
+    return !(this.hasUnconfirmedStarts && this.running.awaitsStart);
   }
 
   /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */
@@ -297,15 +300,15 @@ export class WorkerBucket {
     for (const job of jobs) {
       if (canceled?.has(job.id) && (canceled.get(job.id) ?? job.claimSeq) === job.claimSeq)
         this.#dropCanceled(job);
-      else if (this.hasEnded) this.giveBack([job]);
-      else if (limits.isActive && limits.lacksTurns(job)) void this.#sendToWait(job);
+      else if (this.hasEnded) this.releaseUnstarted([job]);
+      else if (limits.isActive && limits.lacksPermits(job)) void this.#releaseToWaitForLimits(job);
       else if (job.begun) this.running.start(job, 0);
       else this.buffer.add(job, nowMs);
     }
   }
 
   /** Releases claimed jobs whose handlers were never called. This does not count as an attempt. */
-  giveBack(jobs: readonly ClaimedJob[]): void {
+  releaseUnstarted(jobs: readonly ClaimedJob[]): void {
     for (const job of jobs) this.outbox.add(job, releaseOf(job, this.ref));
     this.parts.recorder.poke();
   }
@@ -315,7 +318,7 @@ export class WorkerBucket {
    * scan cursors, where claims would not see it.
    */
   wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
-    if (behind) this.places.behind();
+    if (behind) this.cursors.behind();
     if (dueInMs > 0) this.poll.dueIn(this.parts.clock.monotonicMs(), dueInMs);
     else this.poll.wake();
     this.parts.claimer.poke();
@@ -328,7 +331,7 @@ export class WorkerBucket {
   dueAgain(delayMs: number | undefined): void {
     const hint = delayMs === undefined ? { behind: true } : { dueInMs: delayMs };
     this.wake(hint);
-    if (delayMs === undefined || this.hasEnded) this.#tellOthers(hint);
+    if (delayMs === undefined || this.hasEnded) this.#wakeOtherNodes(hint);
   }
 
   /**
@@ -336,10 +339,11 @@ export class WorkerBucket {
    * claim of the job matches.
    */
   cancel(jobId: string, claimSeq: string | undefined): boolean {
-    const isIt = (job: ClaimRef): boolean => job.id === jobId && (claimSeq ?? job.claimSeq) === job.claimSeq;
-    const buffered = this.buffer.takeAll(isIt);
+    const matches = (job: ClaimRef): boolean =>
+      job.id === jobId && (claimSeq ?? job.claimSeq) === job.claimSeq;
+    const buffered = this.buffer.takeAll(matches);
     for (const job of buffered) this.#dropCanceled(job);
-    if (this.running.abort('canceled', isIt) || buffered.length > 0) return true;
+    if (this.running.abort('canceled', matches) || buffered.length > 0) return true;
     this.#request?.canceled.set(jobId, claimSeq);
     return false;
   }
@@ -352,7 +356,7 @@ export class WorkerBucket {
   afterFailover(isVoid: (claim: ClaimRef) => boolean): void {
     this.buffer.takeAll(isVoid);
     this.running.abort('lost', isVoid);
-    this.unsure ??= 'unknown_commit';
+    this.reconcileReason ??= 'unknown_commit';
     this.dueAgain(undefined);
   }
 
@@ -367,13 +371,13 @@ export class WorkerBucket {
   finish(): void {
     if (this.hasEnded) return;
     this.#state = 'finishing';
-    this.places.stop();
-    this.giveBack(this.buffer.takeAll());
+    this.cursors.stop();
+    this.releaseUnstarted(this.buffer.takeAll());
     this.slots.wants(false);
     this.parts.claimer.poke();
     // This bucket may be the only one that knows when the next job is due, so pass that time on to other nodes.
     const dueInMs = this.poll.dueInMs(this.parts.clock.monotonicMs());
-    if (dueInMs < Infinity) this.#tellOthers({ dueInMs });
+    if (dueInMs < Infinity) this.#wakeOtherNodes({ dueInMs });
   }
 
   /** Moves the bucket to the state `lost`, which drops the buffered jobs and aborts the running jobs. */
@@ -408,14 +412,15 @@ export class WorkerBucket {
   /** Starts jobs and notifies waiters after the bucket has changed, for example after a reply or a failed request. */
   changed(): void {
     this.advance();
-    this.#tellWaiters();
+    this.#notifyWaiters();
   }
 
   /** Starts as many buffered jobs as possible, and reports to the node's slots whether the bucket wants more. */
   advance(): void {
     const nowMs = this.parts.clock.monotonicMs();
     this.#startBuffered(nowMs);
-    const mayClaim = this.poll.mayHaveWork && !this.isAsking && this.claimFailures.waitMs(nowMs) === 0;
+    const mayClaim =
+      this.poll.mayHaveWork && !this.hasRequestInFlight && this.claimFailures.waitMs(nowMs) === 0;
     this.slots.wants(this.#mayStart() && (mayClaim || this.buffer.size > 0));
   }
 
@@ -429,8 +434,8 @@ export class WorkerBucket {
     const situation = this.pollSituation;
     const pace = this.poll.newPace(situation);
     if (pace) events.emit('pace', { bucket: id, lane, ...pace });
-    if (!this.#toldIdle && this.isIdle) {
-      this.#toldIdle = true;
+    if (!this.#idleEmitted && this.isIdle) {
+      this.#idleEmitted = true;
       events.emit('idle', { bucket: id, lane });
     }
     return this.poll.mayHaveWork ? Infinity : this.poll.nextInMs(nowMs, situation);
@@ -440,12 +445,12 @@ export class WorkerBucket {
    * Releases a job that was claimed without the required permits, so that the job waits for its limits. The job fails
    * if the limit keys cannot be computed. Never rejects.
    */
-  async #sendToWait(job: ClaimedJob): Promise<void> {
+  async #releaseToWaitForLimits(job: ClaimedJob): Promise<void> {
     const { limits, settings } = this.parts;
     const { id, claimSeq, name, version, lane, priority } = job;
-    this.#lackingTurns.add(job);
+    this.#lackingPermits.add(job);
     try {
-      const turns = await limits.turnsFor(job);
+      const turns = await limits.permitsFor(job);
       // The job is marked as not started, so that losing this claim is not reported as a lost execution.
       const waits = turns && { ...turns, name, version, lane, priority };
       this.outbox.add({ ...job, begun: false }, { id, claimSeq, outcome: 'released', limits: waits });
@@ -457,7 +462,7 @@ export class WorkerBucket {
         error: cleanText(errorText(error), settings.limits.errorBytes),
       });
     }
-    this.#lackingTurns.delete(job);
+    this.#lackingPermits.delete(job);
     this.parts.recorder.poke();
   }
 
@@ -472,11 +477,11 @@ export class WorkerBucket {
   #slotFree(tookMs: number, nowMs: number): void {
     this.buffer.count(tookMs, nowMs);
     this.#startBuffered(nowMs);
-    this.#tellWaiters();
+    this.#notifyWaiters();
   }
 
   #mayStart(): boolean {
-    return this.#state === 'serving' && this.outbox.room > 0;
+    return this.#state === 'serving' && this.outbox.capacity > 0;
   }
 
   #startBuffered(fromMs: number): void {
@@ -508,15 +513,15 @@ export class WorkerBucket {
     return (this.#sliceEndsMs = this.parts.clock.monotonicMs() + TIME_SLICE_MS);
   }
 
-  #tellWaiters(): void {
-    this.#toldIdle = false;
+  #notifyWaiters(): void {
+    this.#idleEmitted = false;
     this.parts.claimer.poke();
     if (!this.isRecorded) return;
     this.#recordedWaiters.notify();
     if (this.isIdle) this.#idleWaiters.notify();
   }
 
-  #tellOthers(hint: WakeupHint): void {
+  #wakeOtherNodes(hint: WakeupHint): void {
     this.parts.messages.newWorkElsewhere(this.ref.lane, rankOf('normal'), hint);
   }
 }

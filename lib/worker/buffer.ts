@@ -10,20 +10,20 @@ import { Alarm, type Clock } from '../support/timing/clock.js';
 /** The buffer's target size is the number of jobs that both started and ended within this time. */
 const WINDOW_MS = 50;
 /** The target size is multiplied by this factor while claims return as many jobs as they asked for. */
-const WHILE_FULL = 5;
+const FULL_CLAIM_FACTOR = 5;
 /** Finished executions are counted in time cells of this length. */
 const CELL_MS = 10;
 /** When a job has waited this long, the jobs above the buffer's target size are released. */
-const LONGEST_WAIT_MS = 500;
+const MAX_WAIT_MS = 500;
 /** While jobs are buffered or being claimed, a timer fires at this interval to detect a frozen process. */
 const TICK_MS = 50;
 /** If the buffer's timer has not fired for this long, the process was frozen. */
-const STOOD_STILL_MS = 150;
+const FROZEN_AFTER_MS = 150;
 /**
  * No buffered job starts during a check against the database, so a flood of messages that each require a check could
  * block the buffer. Above this many messages per second, checks are `BETWEEN_CHECKS_MS` apart.
  */
-const DOUBTS_A_SECOND = 20;
+const MAX_DOUBTS_PER_SECOND = 20;
 const BETWEEN_CHECKS_MS = 100;
 
 export interface BufferedJob {
@@ -60,7 +60,7 @@ export class JobBuffer {
    * The maximum number of jobs to claim ahead. A claim that is cut off has locked the remaining rows for nothing, so
    * the next claim asks for only about twice as many jobs as that claim got.
    */
-  #most = Infinity;
+  #maxClaimAhead = Infinity;
   #expecting = false;
   #tickMs = 0;
   #trust: 'trusted' | 'in_doubt' | 'checking' = 'trusted';
@@ -70,7 +70,7 @@ export class JobBuffer {
 
   constructor(
     private readonly clock: Clock,
-    private readonly ceiling: number,
+    private readonly maxSize: number,
     private readonly listener: BufferListener,
   ) {
     this.#alarm = new Alarm(clock, { background: true });
@@ -96,7 +96,7 @@ export class JobBuffer {
   /** Returns true if the buffer has a job that may start now. */
   hasNext(nowMs: number): boolean {
     if (this.size === 0) return false;
-    this.#noticeStandstill(nowMs);
+    this.#detectFreeze(nowMs);
     return this.#trust === 'trusted';
   }
 
@@ -115,7 +115,7 @@ export class JobBuffer {
     if (tookMs > WINDOW_MS) return;
     const last = this.#cells.at(-1);
     if (last && nowMs - last.fromMs < CELL_MS) last.count += 1;
-    else if (this.#cells.push({ fromMs: nowMs, count: 1 }) > (WHILE_FULL * WINDOW_MS) / CELL_MS)
+    else if (this.#cells.push({ fromMs: nowMs, count: 1 }) > (FULL_CLAIM_FACTOR * WINDOW_MS) / CELL_MS)
       this.#cells.shift();
   }
 
@@ -124,9 +124,9 @@ export class JobBuffer {
    * most half full.
    */
   wanted(nowMs: number, hasFreeSlot: boolean): number {
-    const worth = this.#worth(nowMs);
-    if (!hasFreeSlot && (this.#lastClaim === 'cut_off' || this.size * 2 > worth)) return 0;
-    return Math.min(worth - this.size, this.#most);
+    const targetSize = this.#targetSize(nowMs);
+    if (!hasFreeSlot && (this.#lastClaim === 'cut_off' || this.size * 2 > targetSize)) return 0;
+    return Math.min(targetSize - this.size, this.#maxClaimAhead);
   }
 
   /**
@@ -151,7 +151,7 @@ export class JobBuffer {
    */
   claimed(how: 'short' | 'full' | 'cut_off', count: number): void {
     this.#lastClaim = how;
-    this.#most = 2 * (how === 'cut_off' ? count + 1 : this.#most);
+    this.#maxClaimAhead = 2 * (how === 'cut_off' ? count + 1 : this.#maxClaimAhead);
   }
 
   /** Requests a check against the database, because a message says that buffered jobs may have been paused. */
@@ -161,7 +161,7 @@ export class JobBuffer {
     if (nowMs - this.#doubts.sinceMs >= 1_000) this.#doubts = { sinceMs: nowMs, count: 0 };
     this.#doubts.count += 1;
     const wasJustChecked = this.#trust === 'checking' || nowMs - this.#checkedMs < BETWEEN_CHECKS_MS;
-    if (wasJustChecked && this.#doubts.count > DOUBTS_A_SECOND) this.#checkLater = true;
+    if (wasJustChecked && this.#doubts.count > MAX_DOUBTS_PER_SECOND) this.#checkLater = true;
     else this.requireCheck();
   }
 
@@ -186,14 +186,14 @@ export class JobBuffer {
     return this.takeAll(({ id }) => ids.has(id));
   }
 
-  #worth(nowMs: number): number {
+  #targetSize(nowMs: number): number {
     const recent = this.#endedSince(nowMs - WINDOW_MS);
-    if (this.#lastClaim !== 'full') return Math.min(this.ceiling, recent);
+    if (this.#lastClaim !== 'full') return Math.min(this.maxSize, recent);
     // Few jobs end while the bucket waits for a large claim. The longer window keeps the target size from dropping
     // during that wait.
     return Math.min(
-      this.ceiling,
-      Math.max(WHILE_FULL * recent, this.#endedSince(nowMs - WHILE_FULL * WINDOW_MS)),
+      this.maxSize,
+      Math.max(FULL_CLAIM_FACTOR * recent, this.#endedSince(nowMs - FULL_CLAIM_FACTOR * WINDOW_MS)),
     );
   }
 
@@ -208,17 +208,17 @@ export class JobBuffer {
 
   #tick(): void {
     const nowMs = this.clock.monotonicMs();
-    this.#noticeStandstill(nowMs);
+    this.#detectFreeze(nowMs);
     if (this.#checkLater) this.doubt();
     const [oldest] = this.#waiting;
-    if (oldest && nowMs - oldest.sinceMs >= LONGEST_WAIT_MS) {
-      this.listener.onSurplus(this.#waiting.splice(this.#worth(nowMs)).map(({ job }) => job));
+    if (oldest && nowMs - oldest.sinceMs >= MAX_WAIT_MS) {
+      this.listener.onSurplus(this.#waiting.splice(this.#targetSize(nowMs)).map(({ job }) => job));
     }
     if (this.size > 0 || this.#expecting) this.#watch(nowMs);
   }
 
-  #noticeStandstill(nowMs: number): void {
-    if (nowMs - this.#tickMs < STOOD_STILL_MS) return;
+  #detectFreeze(nowMs: number): void {
+    if (nowMs - this.#tickMs < FROZEN_AFTER_MS) return;
     this.#tickMs = nowMs;
     this.requireCheck();
   }

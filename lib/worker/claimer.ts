@@ -19,21 +19,21 @@ import { Loop } from '../support/timing/loop.js';
 import type { WorkerBucket } from './bucket.js';
 import type { NodeLimits } from './node-limits.js';
 import { Suspects } from './slots.js';
-import type { Strays } from './strays.js';
+import type { OrphanedClaims } from './strays.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**
  * A claim takes at most this many jobs, however many slots are free, so that the reply arrives in time. The next claim
  * follows at once.
  */
-export const MOST_CLAIMS = 1_000;
+export const MAX_JOBS_PER_CLAIM = 1_000;
 
 /**
  * The database counts a granted start against a rate limit for only 5 s longer than the limit's window. If the reply
  * takes longer than this, for example because the process froze, starting the job could exceed the rate. The job is
  * released instead.
  */
-const COUNTED_FOR_MS = 4_500;
+const MAX_ADMISSION_AGE_MS = 4_500;
 
 export interface ClaimerParts extends NodeBasics {
   readonly queue: Pick<JobQueue, 'insertClaimed'>;
@@ -41,7 +41,7 @@ export interface ClaimerParts extends NodeBasics {
   readonly handlers: HandlerRegistry;
   readonly limits: NodeLimits;
   readonly suspects: Suspects;
-  readonly strays: Strays;
+  readonly orphanedClaims: OrphanedClaims;
 }
 
 /**
@@ -56,7 +56,7 @@ export class Claimer extends Loop {
    * change while an admission was in flight.
    */
   #limitChanges = 0;
-  readonly #insertFault = new Throttle();
+  readonly #insertWarning = new Throttle();
   readonly #exchange = (request: ExchangeRequest): Promise<ExchangeAnswer> =>
     this.parts.exchanger.exchange(request);
 
@@ -130,7 +130,7 @@ export class Claimer extends Loop {
     if (hasChanged) this.#limitChanges += 1;
     for (const bucket of this.buckets) {
       // The permits of buffered jobs were granted before the limit changed, so release these jobs and their permits.
-      if (hasChanged) bucket.giveBack(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
+      if (hasChanged) bucket.releaseUnstarted(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
       bucket.wake();
     }
   }
@@ -155,25 +155,25 @@ export class Claimer extends Loop {
   #serve(bucket: WorkerBucket): Promise<void> | number {
     const { poll, buffer, outbox, claimFailures } = bucket;
     const nowMs = this.parts.clock.monotonicMs();
-    if (!poll.mayHaveWork && !bucket.isAsking) poll.wakeIfDue(nowMs, bucket.pollSituation);
+    if (!poll.mayHaveWork && !bucket.hasRequestInFlight) poll.wakeIfDue(nowMs, bucket.pollSituation);
     bucket.advance();
-    if (bucket.isAsking) return Infinity;
+    if (bucket.hasRequestInFlight) return Infinity;
     if (claimFailures.waitMs(nowMs) > 0) return claimFailures.waitMs(nowMs);
-    if (bucket.unsure) {
+    if (bucket.reconcileReason) {
       // The search for orphaned claims is not awaited, because the other buckets do not need to wait for it.
-      void this.parts.strays.adopt(bucket);
+      void this.parts.orphanedClaims.adopt(bucket);
       return Infinity;
     }
     if (bucket.state !== 'serving') return bucket.rest(nowMs);
     if (buffer.isInDoubt) return this.#check(bucket);
     if (poll.mayHaveWork) {
-      const want = Math.min(bucket.freeSlots, MOST_CLAIMS);
-      const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MOST_CLAIMS - want);
+      const want = Math.min(bucket.freeSlots, MAX_JOBS_PER_CLAIM);
+      const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MAX_JOBS_PER_CLAIM - want);
       // Do not claim more jobs than the outbox has capacity for. Such jobs could not start and would only wait.
-      const fits = buffer.size + want + wantAhead <= outbox.room;
+      const fits = buffer.size + want + wantAhead <= outbox.capacity;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
-    if (bucket.countedStarts && bucket.mayAdmit) return this.#confirmStarts(bucket);
+    if (bucket.hasUnconfirmedStarts && bucket.mayAdmit) return this.#confirmStarts(bucket);
     // After a failed request, send a check even if no slot is free. Otherwise the node would not learn that the
     // database works again.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
@@ -186,58 +186,58 @@ export class Claimer extends Loop {
    */
   async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
     const { suspects, limits, clock } = this.parts;
-    const { poll, places, buffer } = bucket;
-    const { generation, ...from } = places.inUse();
+    const { poll, cursors, buffer } = bucket;
+    const { generation, ...from } = cursors.inUse();
     bucket.beginRequest(want, wantAhead > 0);
-    const suspect = ![...this.buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.ask();
+    const suspect = ![...this.buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.beginClaim();
     const asked = { want, wantAhead, suspect, ...from };
-    const learn = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
+    const noteResult = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
       const how = count === want + wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
       buffer.claimed(how, count);
-      poll.looked(clock.monotonicMs(), {
+      poll.polled(clock.monotonicMs(), {
         found: count > 0,
         more: how !== 'short' || nextDueInMs === 0,
         nextDueInMs,
       });
     };
 
-    poll.looking();
+    poll.beginPoll();
 
     const admits = limits.isActive && limits.mayAdmit && bucket.mayAdmit;
     const admission = admits ? await this.#admit(bucket, asked) : undefined;
-    const rest = admits ? admission && leftBy(admission, asked) : asked;
+    const rest = admits ? admission && remainingRequest(admission, asked) : asked;
     const admitted = admission?.claimed.length ?? 0;
     if (rest && bucket.state === 'serving') {
-      await this.#ask(bucket, rest, this.#exchange, ({ claimed, nextDueInMs, owned, paused }) => {
+      await this.#send(bucket, rest, this.#exchange, ({ claimed, nextDueInMs, owned, paused }) => {
         const isShort = claimed.length < rest.want + rest.wantAhead && nextDueInMs !== 0;
         const isCutOff = nextDueInMs === 0 || admission?.cutOff === true;
-        learn(admitted + claimed.length, isCutOff, sooner(nextDueInMs, admission?.nextDueInMs));
-        bucket.yieldedInVain = isShort && admission?.nextDueInMs === 0;
+        noteResult(admitted + claimed.length, isCutOff, sooner(nextDueInMs, admission?.nextDueInMs));
+        bucket.leftSlotsUnused = isShort && admission?.nextDueInMs === 0;
         bucket.accept(claimed);
-        if (owned && !paused) places.claimed({ floors: from.floors, generation }, claimed, isShort);
+        if (owned && !paused) cursors.claimed({ floors: from.floors, generation }, claimed, isShort);
       });
     } else if (admission) {
-      bucket.yieldedInVain = false;
+      bucket.leftSlotsUnused = false;
       const { cutOff, nextDueInMs, pendingInMs } = admission;
-      learn(admitted, cutOff, sooner(nextDueInMs, pendingInMs && Math.max(0, pendingInMs)));
+      noteResult(admitted, cutOff, sooner(nextDueInMs, pendingInMs && Math.max(0, pendingInMs)));
     }
-    if (suspect) suspects.asked();
+    if (suspect) suspects.endClaim();
     bucket.endRequest();
   }
 
   /** Sends an admission, which claims jobs with limits. Resolves to `undefined` if the request failed. */
   #admit(bucket: WorkerBucket, asked: Partial<ExchangeRequest>): Promise<AdmissionAnswer | undefined> {
-    const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, bucket.yieldedInVain);
+    const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, bucket.leftSlotsUnused);
     const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
-    return this.#ask(bucket, asked, admit, ({ claimed, counted }, nowMs) => {
+    return this.#send(bucket, asked, admit, ({ claimed, counted }, nowMs) => {
       const isStale = ({ begun }: ClaimedJob): boolean =>
-        begun ? counted && nowMs - sentMs > COUNTED_FOR_MS : changes !== this.#limitChanges;
+        begun ? counted && nowMs - sentMs > MAX_ADMISSION_AGE_MS : changes !== this.#limitChanges;
       const fresh = claimed.filter((job) => !isStale(job));
-      bucket.countedStarts = counted;
-      if (fresh.length < claimed.length) bucket.giveBack(claimed.filter(isStale));
+      bucket.hasUnconfirmedStarts = counted;
+      if (fresh.length < claimed.length) bucket.releaseUnstarted(claimed.filter(isStale));
       bucket.accept(fresh);
-      bucket.filled(fresh.filter(({ begun }) => begun).length);
+      bucket.markSlotsFilled(fresh.filter(({ begun }) => begun).length);
     });
   }
 
@@ -252,20 +252,20 @@ export class Claimer extends Loop {
   async #check(bucket: WorkerBucket): Promise<void> {
     const { buffer } = bucket;
     bucket.beginRequest(0, false);
-    await this.#ask(bucket, { check: buffer.beginCheck() }, this.#exchange, ({ gone, owned }, nowMs) => {
+    await this.#send(bucket, { check: buffer.beginCheck() }, this.#exchange, ({ gone, owned }, nowMs) => {
       // Releasing a job with a pending pause makes it paused. For a claim that is no longer held, the fence ignores the
       // release.
-      if (owned) bucket.giveBack(buffer.checked(gone, nowMs));
+      if (owned) bucket.releaseUnstarted(buffer.checked(gone, nowMs));
     });
     bucket.endRequest();
   }
 
   /** Sends a request for the bucket and applies the reply. Never rejects, and resolves to `undefined` on failure. */
-  async #ask<Answer extends ExchangeAnswer>(
+  async #send<Answer extends ExchangeAnswer>(
     bucket: WorkerBucket,
     asked: Partial<ExchangeRequest>,
     send: (request: ExchangeRequest) => Promise<Answer>,
-    workIn: (answer: Answer, nowMs: number) => void,
+    applyReply: (answer: Answer, nowMs: number) => void,
   ): Promise<Answer | undefined> {
     const { clock, debug } = this.parts;
     const request = bucket.request(asked);
@@ -277,13 +277,13 @@ export class Claimer extends Loop {
       answer = await send(request);
       await debug.reach('claim.answered', bucket.ref.id);
       const nowMs = clock.monotonicMs();
-      workIn(answer, nowMs);
-      bucket.answered(request, answer, nowMs - sentMs);
+      applyReply(answer, nowMs);
+      bucket.applyReply(request, answer, nowMs - sentMs);
       bucket.claimFailures.worked('exchange');
       return answer;
     } catch (error) {
       // A reply that was only partly applied is treated like a lost reply: both can leave orphaned claims.
-      if (answer || faultKindOf(error) === 'unknown') bucket.unsure = 'unknown_commit';
+      if (answer || faultKindOf(error) === 'unknown') bucket.reconcileReason = 'unknown_commit';
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
       return undefined;
     }
@@ -296,11 +296,11 @@ export class Claimer extends Loop {
   #bucketFor(jobs: readonly NewJob[]): WorkerBucket | undefined {
     const { handlers, clock } = this.parts;
     const nowMs = clock.monotonicMs();
-    const ofLane = [...this.buckets].filter(
+    const laneBuckets = [...this.buckets].filter(
       ({ ref, state }) => ref.lane === jobs[0]?.lane && state === 'serving',
     );
     if (
-      ofLane.some(
+      laneBuckets.some(
         ({ poll, paused, pollSituation }) =>
           paused || poll.mayHaveWork || poll.nextInMs(nowMs, pollSituation) === 0,
       )
@@ -319,12 +319,12 @@ export class Claimer extends Loop {
         version <= handler.definition.version
       );
     };
-    return ofLane.find(
-      ({ ref, isFallback, isAsking, unsure, freeSlots }) =>
+    return laneBuckets.find(
+      ({ ref, isFallback, hasRequestInFlight: isAsking, reconcileReason: unsure, freeSlots }) =>
         !isAsking &&
         !unsure &&
         !isFallback &&
-        Math.min(freeSlots, MOST_CLAIMS) >= jobs.length &&
+        Math.min(freeSlots, MAX_JOBS_PER_CLAIM) >= jobs.length &&
         jobs.every(
           (job) => job.lane === ref.lane && job.priority === (ref.priority ?? job.priority) && runsNow(job),
         ),
@@ -340,7 +340,7 @@ export class Claimer extends Loop {
       return claimed.length > 0;
     } catch (error) {
       const kind = faultKindOf(error);
-      if (kind === 'fatal' && !mayBeOneRow(error) && this.#insertFault.allows()) {
+      if (kind === 'fatal' && !mayBeOneRow(error) && this.#insertWarning.allows()) {
         logger.warn(
           `A job could not be inserted and claimed in one step: ${redactedMessage(error)}. ` +
             'The job is enqueued the normal way instead, which is slower. This warning is logged only once.',
@@ -349,7 +349,7 @@ export class Claimer extends Loop {
       // Fall back to the normal insert. If the job itself is invalid, that insert fails too and reports the error to
       // the caller.
       if (kind !== 'unknown') return false;
-      bucket.unsure = 'unknown_commit';
+      bucket.reconcileReason = 'unknown_commit';
       bucket.claimFailures.failed('exchange', error, clock.monotonicMs());
       throw error;
     } finally {
@@ -369,7 +369,7 @@ type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: 
  * Returns the request for jobs without limits that fills the capacity left by an admission. Returns `undefined` if no
  * capacity is left, or if no job without limits is due.
  */
-function leftBy<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked): Asked | undefined {
+function remainingRequest<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked): Asked | undefined {
   const { claimed, cutOff, pendingInMs = Infinity } = admission;
   const begun = claimed.filter((job) => job.begun).length;
   const want = asked.want - begun;
@@ -379,6 +379,6 @@ function leftBy<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked):
   return { ...asked, want, wantAhead, suspect: asked.suspect && !claimed.some((job) => Suspects.is(job)) };
 }
 
-function sooner(oneMs: number | undefined, otherMs: number | undefined): number | undefined {
-  return oneMs === undefined ? otherMs : Math.min(oneMs, otherMs ?? Infinity);
+function sooner(firstMs: number | undefined, secondMs: number | undefined): number | undefined {
+  return firstMs === undefined ? secondMs : Math.min(firstMs, secondMs ?? Infinity);
 }

@@ -18,7 +18,7 @@ import { faultKindOf } from '../store/store-fault.js';
  */
 export type LateCause = 'canceled' | 'lost';
 
-export function lateOf({ id, claimSeq, outcome, error }: Settlement): LateOutcome {
+export function toLateOutcome({ id, claimSeq, outcome, error }: Settlement): LateOutcome {
   return defined({ jobId: id, claimSeq, outcome, error });
 }
 
@@ -28,7 +28,7 @@ export function lateOf({ id, claimSeq, outcome, error }: Settlement): LateOutcom
  */
 export class LateOutcomes {
   readonly #logger = loggerOf('RatchetExecutor');
-  readonly #refusal = new Throttle();
+  readonly #rejectionWarning = new Throttle();
   #last: Promise<void> = Promise.resolve();
   #closed = false;
 
@@ -40,7 +40,7 @@ export class LateOutcomes {
   record(late: LateOutcome, cause?: LateCause): void {
     if (this.#closed) return;
     this.#last = this.#last.then(async () =>
-      this.#tell(late, !this.#closed && (await this.#write(late)), cause),
+      this.#report(late, !this.#closed && (await this.#write(late)), cause),
     );
   }
 
@@ -60,7 +60,11 @@ export class LateOutcomes {
     } catch (error) {
       // An unreachable database is logged elsewhere. A rejected write would be rejected every time, so log it only
       // once.
-      if (!this.#closed && ['fatal', 'bad_row'].includes(faultKindOf(error)) && this.#refusal.allows()) {
+      if (
+        !this.#closed &&
+        ['fatal', 'bad_row'].includes(faultKindOf(error)) &&
+        this.#rejectionWarning.allows()
+      ) {
         this.#logger.warn(
           `The handler of job ${late.jobId} ended late, and its outcome could not be noted: ${redactedMessage(error)}. ` +
             'Make sure that the node may update the tables "execution" and "dead_letter". ' +
@@ -71,7 +75,7 @@ export class LateOutcomes {
     }
   }
 
-  #tell({ jobId, claimSeq, outcome }: LateOutcome, recorded: boolean, cause?: LateCause): void {
+  #report({ jobId, claimSeq, outcome }: LateOutcome, recorded: boolean, cause?: LateCause): void {
     const after =
       cause === 'canceled' ? 'the job was canceled' : `its claim ${claimSeq} was ${cause ?? 'closed'}`;
     const kept = recorded ? 'is only noted on the execution' : 'is not stored';

@@ -34,9 +34,9 @@ const OFFER_AFTER_MS = 3;
  * At this interval, the node declares its limits to the store, and checks for jobs that wait for limits that the
  * handlers on this node do not have.
  */
-const ATTEND_EVERY_MS = 30_000;
+const CHECK_INTERVAL_MS = 30_000;
 /** A warning is logged when this many admissions in a row could not get their lock. */
-const BUSY_IN_A_ROW = 3;
+const BUSY_ADMISSIONS_BEFORE_WARNING = 3;
 
 const RELEASE = 'release of kept permits';
 
@@ -63,7 +63,7 @@ export class NodeLimits {
   /** Counts, by limit and key, the permits that this node has freed and not taken again. */
   readonly #freed = new Map<string, number>();
   readonly #offer: Alarm;
-  readonly #said = new Throttle();
+  readonly #warnedNames = new Throttle();
   /** Claims that may still keep permits that must be released. The first entries may be in a request in flight. */
   readonly #toRelease: ClaimRef[] = [];
   readonly #stop = new AbortController();
@@ -85,10 +85,10 @@ export class NodeLimits {
     this.#offer = new Alarm(clock);
     this.task = new PeriodicTask({
       clock,
-      everyMs: ATTEND_EVERY_MS,
+      everyMs: CHECK_INTERVAL_MS,
       run: async () => {
         await this.declare();
-        await this.#lookForUnknown();
+        await this.#checkForUnknownLimits();
       },
       onError: (error) => void faults.failed('check of limits', error),
     });
@@ -124,7 +124,7 @@ export class NodeLimits {
     if (this.#freed.size > 0) for (const { turns } of answer.claimed) this.#count(turns, -1);
     if (mayRetake) this.#offerFreed();
     this.#busy = answer.busy ? this.#busy + 1 : 0;
-    if (this.#busy === BUSY_IN_A_ROW) {
+    if (this.#busy === BUSY_ADMISSIONS_BEFORE_WARNING) {
       logger.warn(
         'Jobs with limits cannot start, because another node holds the lock that is needed to start them. ' +
           'If that node is frozen, the database frees the lock within 30 s. ' +
@@ -161,7 +161,7 @@ export class NodeLimits {
    * Returns true if a job was claimed without the permits that its definition on this node requires. This happens when
    * the job was created by a schedule, by name, by an older release, or before a deploy changed its limits.
    */
-  lacksTurns(job: ClaimedJob): boolean {
+  lacksPermits(job: ClaimedJob): boolean {
     const definition = this.#limited.get(job.name);
     return definition !== undefined && !coversLimits(definition, job.turns);
   }
@@ -170,7 +170,7 @@ export class NodeLimits {
    * Computes the permits for a job that was claimed without them. Rejects if the payload cannot be decoded or a key
    * function throws.
    */
-  async turnsFor(job: ClaimedJob): Promise<JobTurns | undefined> {
+  async permitsFor(job: ClaimedJob): Promise<JobTurns | undefined> {
     const definition = this.#limited.get(job.name);
     return (
       definition &&
@@ -196,14 +196,14 @@ export class NodeLimits {
    * Checks for jobs that wait for limits although the handler on this node has no limits. If there are any, the node
    * starts to send admissions, because otherwise the jobs would wait forever.
    */
-  async #lookForUnknown(): Promise<void> {
+  async #checkForUnknownLimits(): Promise<void> {
     const { store, handlers, logger, wake } = this.parts;
     const names = handlers.flatMap(({ definition }) => (definition.limits ? [] : [definition.name]));
     if (!store || names.length === 0) return;
     for (const name of await store.waitingNames(names)) {
       this.isActive = true;
       wake();
-      if (!this.#said.allows(name)) continue;
+      if (!this.#warnedNames.allows(name)) continue;
       logger.warn(
         `Jobs named ${showValue(name)} were enqueued with limits, but their handler on this node has no limits, ` +
           'so they run without limits. Unless you removed the limits on purpose, give the handler the same ' +
@@ -243,10 +243,10 @@ export class NodeLimits {
 
   #count(turns: readonly Turn[] = [], by: number): void {
     for (const { limit, key } of turns) {
-      const turn = `${limit}\t${key}`;
-      const count = (this.#freed.get(turn) ?? 0) + by;
-      if (count > 0) this.#freed.set(turn, count);
-      else this.#freed.delete(turn);
+      const permit = `${limit}\t${key}`;
+      const count = (this.#freed.get(permit) ?? 0) + by;
+      if (count > 0) this.#freed.set(permit, count);
+      else this.#freed.delete(permit);
     }
   }
 }

@@ -14,18 +14,18 @@ import { Suspects } from './slots.js';
  * With this many unrecorded outcomes, the bucket starts no more jobs, because a crash would make all of those jobs run
  * again.
  */
-export const MOST_UNRECORDED = 4_000;
-const MOST_UNRECORDED_BYTES = 16_000_000;
-const MOST_RESTING = 100;
-const MOST_PARKED = 1_000;
+export const MAX_UNRECORDED = 4_000;
+const MAX_UNRECORDED_BYTES = 16_000_000;
+const MAX_BACKING_OFF = 100;
+const MAX_PARKED = 1_000;
 
 /** A batch carries at most this many bytes of results, errors and progress, unless a single item is larger. */
-export const MOST_SENT_BYTES = 1_000_000;
+export const MAX_BATCH_BYTES = 1_000_000;
 export const SKIPS_BEFORE_WAITING = 5;
 /** After a request has waited for locked jobs without success, no request waits again for this long. */
 const WAIT_AGAIN_MS = 30_000;
 /** The backoff for outcomes of locked jobs while no request may wait for the locks. */
-const WHILE_HELD: RetryPace = { firstMs: 20, maxMs: 1_000, jitter: 0 };
+const LOCKED_BACKOFF: RetryPace = { firstMs: 20, maxMs: 1_000, jitter: 0 };
 /**
  * An outcome that fails alone with a possibly temporary error is tried this many times before it counts as
  * unrecordable.
@@ -35,7 +35,7 @@ const TRIES_ALONE = 5;
  * An outcome is retried for this long while its error might affect all outcomes, such as a lock on the whole history
  * table or a broken trigger.
  */
-const WITHOUT_PROOF_MS = 5 * 60_000;
+const GENERAL_ERROR_RETRY_MS = 5 * 60_000;
 /**
  * A rejected outcome is first replaced by a failure that includes the database's error, and then by a failure without
  * it. If both replacements are rejected too, the outcome is parked.
@@ -129,12 +129,12 @@ export interface Batch {
 export class Outbox {
   #fresh: Outcome[] = [];
   /** Batches that are sent before new outcomes, each in a request of its own. */
-  readonly #apart: Batch[] = [];
+  readonly #separate: Batch[] = [];
   readonly #sent = new Set<Batch>();
   /** Outcomes of locked jobs, each with the time of its next try. */
-  readonly #held = new Map<Outcome, number>();
+  readonly #locked = new Map<Outcome, number>();
   /** Outcomes that failed alone with a possibly temporary error, each with the time of its next try. */
-  readonly #resting = new Map<Outcome, number>();
+  readonly #backingOff = new Map<Outcome, number>();
   /** Outcomes that the database has rejected in every form, each with the time of its next try. */
   readonly #parked = new Map<Outcome, number>();
   /** Outcomes that have been parked at least once and are still not recorded. */
@@ -177,21 +177,21 @@ export class Outbox {
   }
 
   /** The number of further jobs that may start before the outbox is full. */
-  get room(): number {
+  get capacity(): number {
     const isFull =
-      this.#bytes >= MOST_UNRECORDED_BYTES ||
-      this.#resting.size >= MOST_RESTING ||
-      this.#stuck.size >= MOST_PARKED;
-    return isFull ? 0 : Math.max(0, MOST_UNRECORDED - this.#size);
+      this.#bytes >= MAX_UNRECORDED_BYTES ||
+      this.#backingOff.size >= MAX_BACKING_OFF ||
+      this.#stuck.size >= MAX_PARKED;
+    return isFull ? 0 : Math.max(0, MAX_UNRECORDED - this.#size);
   }
 
   claims(): ClaimRef[] {
-    const batches = [...this.#apart, ...this.#sent].flatMap(({ outcomes }) => outcomes);
+    const batches = [...this.#separate, ...this.#sent].flatMap(({ outcomes }) => outcomes);
     return [
       ...this.#fresh,
       ...batches,
-      ...this.#held.keys(),
-      ...this.#resting.keys(),
+      ...this.#locked.keys(),
+      ...this.#backingOff.keys(),
       ...this.#parked.keys(),
     ].map(({ job }) => job);
   }
@@ -240,19 +240,19 @@ export class Outbox {
    * `endBatch`.
    */
   take(nowMs: number): Batch | undefined {
-    this.#wake(nowMs);
-    const batch = this.#apart.shift() ?? this.#usual();
+    this.#requeueDue(nowMs);
+    const batch = this.#separate.shift() ?? this.#takeUsualBatch();
     if (batch) this.#sent.add(batch);
     return batch;
   }
 
-  landed(batch: Batch): void {
+  endBatch(batch: Batch): void {
     this.#sent.delete(batch);
   }
 
   /** Returns the earliest time at which a delayed outcome is due for another try, or `Infinity` if there is none. */
   dueAtMs(): number {
-    return Math.min(...this.#held.values(), ...this.#resting.values(), ...this.#parked.values());
+    return Math.min(...this.#locked.values(), ...this.#backingOff.values(), ...this.#parked.values());
   }
 
   /** Removes an outcome that the database has recorded, or whose claim the database has reported as lost. */
@@ -264,9 +264,9 @@ export class Outbox {
 
   /** Notes that a request with these outcomes succeeded. This shows that outcomes of their kind can be written. */
   passed(outcomes: readonly Outcome[]): void {
-    if (this.#apart.length === 0 && this.#resting.size === 0) return;
+    if (this.#separate.length === 0 && this.#backingOff.size === 0) return;
     this.#passed += 1;
-    for (const { settlement } of outcomes) this.#passedAt.set(sortOf(settlement), this.#passed);
+    for (const { settlement } of outcomes) this.#passedAt.set(kindOf(settlement), this.#passed);
   }
 
   /** Requeues outcomes that the database skipped because another transaction had locked their jobs. */
@@ -275,24 +275,27 @@ export class Outbox {
     const locked: Outcome[] = [];
     // Only one request at a time may wait for locks, because each such request blocks a connection for seconds.
     const mayWait =
-      nowMs >= this.#waitAgainMs && ![...this.#apart, ...this.#sent].some(({ kind }) => kind === 'locked');
+      nowMs >= this.#waitAgainMs && ![...this.#separate, ...this.#sent].some(({ kind }) => kind === 'locked');
     for (const outcome of outcomes) {
       outcome.skips += 1;
       if (outcome.skips < SKIPS_BEFORE_WAITING) this.#fresh.push(outcome);
       else if (mayWait) locked.push(outcome);
       else
-        this.#held.set(outcome, nowMs + retryDelayMs(WHILE_HELD, outcome.skips - SKIPS_BEFORE_WAITING + 1));
+        this.#locked.set(
+          outcome,
+          nowMs + retryDelayMs(LOCKED_BACKOFF, outcome.skips - SKIPS_BEFORE_WAITING + 1),
+        );
     }
-    if (locked.length > 0) this.#apart.push({ kind: 'locked', outcomes: locked, progress: [] });
+    if (locked.length > 0) this.#separate.push({ kind: 'locked', outcomes: locked, progress: [] });
   }
 
-  waitedInVain(nowMs: number): void {
+  noteLockTimeout(nowMs: number): void {
     this.#waitAgainMs = nowMs + WAIT_AGAIN_MS;
   }
 
   /** Requeues a batch whose failure was not caused by any of its outcomes. */
   putBack({ kind, outcomes, progress }: Batch): void {
-    if (kind === 'split') this.#sendApart(outcomes);
+    if (kind === 'split') this.#sendSeparately(outcomes);
     else this.#fresh = [...outcomes, ...this.#fresh];
     for (const report of progress) if (!this.#progress.has(report.id)) this.report(report);
   }
@@ -301,8 +304,8 @@ export class Outbox {
   halve(outcomes: readonly Outcome[]): void {
     for (const outcome of outcomes) this.#refusalsOf(outcome);
     const middle = Math.ceil(outcomes.length / 2);
-    this.#sendApart(outcomes.slice(middle));
-    this.#sendApart(outcomes.slice(0, middle));
+    this.#sendSeparately(outcomes.slice(middle));
+    this.#sendSeparately(outcomes.slice(0, middle));
   }
 
   /**
@@ -312,14 +315,14 @@ export class Outbox {
    * If the error might affect all outcomes (`mayBeGeneral`), the tries go on for `GENERAL_ERROR_RETRY_MS`, unless
    * another outcome of the same kind has been recorded in the meantime.
    */
-  rest(outcome: Outcome, mayBeGeneral: boolean, nowMs: number): boolean {
+  backOff(outcome: Outcome, mayBeGeneral: boolean, nowMs: number): boolean {
     const refused = this.#refusalsOf(outcome);
     refused.tries += 1;
     refused.firstTryMs ??= nowMs;
-    const isOwn = !mayBeGeneral || (this.#passedAt.get(sortOf(outcome.settlement)) ?? 0) > refused.since;
-    if (refused.tries >= TRIES_ALONE && (isOwn || nowMs - refused.firstTryMs >= WITHOUT_PROOF_MS))
+    const isOwn = !mayBeGeneral || (this.#passedAt.get(kindOf(outcome.settlement)) ?? 0) > refused.since;
+    if (refused.tries >= TRIES_ALONE && (isOwn || nowMs - refused.firstTryMs >= GENERAL_ERROR_RETRY_MS))
       return false;
-    this.#restUntil(outcome, nowMs + faultDelayMs(refused.tries));
+    this.#backOffUntil(outcome, nowMs + faultDelayMs(refused.tries));
     return true;
   }
 
@@ -332,7 +335,7 @@ export class Outbox {
     // Reset the tries, so that the time of the outage does not count against the outcome if another error follows.
     refused.tries = 0;
     refused.firstTryMs = undefined;
-    this.#restUntil(outcome, nowMs + faultDelayMs(refused.serverFaults));
+    this.#backOffUntil(outcome, nowMs + faultDelayMs(refused.serverFaults));
   }
 
   /**
@@ -351,9 +354,9 @@ export class Outbox {
         error: count === 1 ? `${UNRECORDABLE}: ${reason}` : `${UNRECORDABLE}.`,
       };
     } else if (this.#lastFlush && outcome.settlement.outcome !== 'released')
-      outcome.settlement = givenBack(outcome.job);
+      outcome.settlement = releaseUnrecordable(outcome.job);
     else return this.#park(outcome, nowMs);
-    this.#sendApart([outcome]);
+    this.#sendSeparately([outcome]);
     return false;
   }
 
@@ -363,16 +366,16 @@ export class Outbox {
    */
   beginLastFlush(): void {
     this.#lastFlush = true;
-    for (const outcome of this.#parked.keys()) outcome.settlement = givenBack(outcome.job);
-    this.#wake(Infinity);
+    for (const outcome of this.#parked.keys()) outcome.settlement = releaseUnrecordable(outcome.job);
+    this.#requeueDue(Infinity);
   }
 
-  #usual(): Batch | undefined {
+  #takeUsualBatch(): Batch | undefined {
     if (this.#fresh.length + this.#progress.size === 0) return undefined;
     const ids = new Set<string>();
     let bytes = 0;
     const fits = (id: string, more: number): boolean => {
-      if (ids.has(id) || (bytes > 0 && bytes + more > MOST_SENT_BYTES)) return false;
+      if (ids.has(id) || (bytes > 0 && bytes + more > MAX_BATCH_BYTES)) return false;
       ids.add(id);
       bytes += more;
       return true;
@@ -384,20 +387,21 @@ export class Outbox {
     return { kind: 'usual', outcomes, progress };
   }
 
-  #wake(nowMs: number): void {
-    for (const waiting of [this.#held, this.#resting, this.#parked]) {
+  #requeueDue(nowMs: number): void {
+    for (const waiting of [this.#locked, this.#backingOff, this.#parked]) {
       for (const [outcome, untilMs] of waiting) {
         if (untilMs > nowMs) continue;
         waiting.delete(outcome);
-        if (waiting === this.#held) this.#fresh.push(outcome);
-        else this.#apart.push({ kind: 'split', outcomes: [outcome], progress: [] });
+        if (waiting === this.#locked) this.#fresh.push(outcome);
+        else this.#separate.push({ kind: 'split', outcomes: [outcome], progress: [] });
       }
     }
   }
 
-  #restUntil(outcome: Outcome, untilMs: number): void {
-    if (this.#lastFlush && this.#refusalsOf(outcome).count === 0) outcome.settlement = givenBack(outcome.job);
-    this.#resting.set(outcome, untilMs);
+  #backOffUntil(outcome: Outcome, untilMs: number): void {
+    if (this.#lastFlush && this.#refusalsOf(outcome).count === 0)
+      outcome.settlement = releaseUnrecordable(outcome.job);
+    this.#backingOff.set(outcome, untilMs);
   }
 
   #park(outcome: Outcome, nowMs: number): boolean {
@@ -415,8 +419,8 @@ export class Outbox {
     if (Suspects.is(job)) this.#suspects -= 1;
   }
 
-  #sendApart(outcomes: readonly Outcome[]): void {
-    if (outcomes.length > 0) this.#apart.unshift({ kind: 'split', outcomes, progress: [] });
+  #sendSeparately(outcomes: readonly Outcome[]): void {
+    if (outcomes.length > 0) this.#separate.unshift({ kind: 'split', outcomes, progress: [] });
   }
 
   #refusalsOf(outcome: Outcome): Refusals {
@@ -431,10 +435,10 @@ export class Outbox {
 }
 
 /** Returns the kind of an outcome. Outcomes of the same kind are written to the same tables. */
-function sortOf({ outcome, drop }: Settlement): string {
+function kindOf({ outcome, drop }: Settlement): string {
   return drop ? 'dropped' : outcome;
 }
 
-function givenBack({ id, claimSeq }: ClaimRef): Settlement {
+function releaseUnrecordable({ id, claimSeq }: ClaimRef): Settlement {
   return { id, claimSeq, outcome: 'released', error: `${UNRECORDABLE}, so the job was released.` };
 }

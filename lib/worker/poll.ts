@@ -31,7 +31,7 @@ export interface PollSituation {
 }
 
 /** A burst ends after this many polls that found no job. */
-const BURST_LOOKS = 3;
+const BURST_POLLS = 3;
 /** The fraction of the interval that is random, so that nodes that were woken together do not keep polling together. */
 const JITTER = 0.1;
 
@@ -41,7 +41,7 @@ const JITTER = 0.1;
  */
 export function paceOf(settings: PollSettings, quietMs: number, wakeupsExpected: boolean): Pace {
   const { burstMs, minMs, maxMs, deepIdleMs, deepIdleAfterMs } = settings;
-  if (quietMs < BURST_LOOKS * burstMs && quietMs < deepIdleAfterMs)
+  if (quietMs < BURST_POLLS * burstMs && quietMs < deepIdleAfterMs)
     return { state: 'burst', waitMs: burstMs };
   if (quietMs >= deepIdleAfterMs && wakeupsExpected) {
     // The interval equals the time already spent in deep idle, so it doubles with each poll.
@@ -55,15 +55,15 @@ export function paceOf(settings: PollSettings, quietMs: number, wakeupsExpected:
  * or newly free slots). It uses no counters, which could get out of step.
  */
 export class PollPace {
-  #lastLookMs = Number.NEGATIVE_INFINITY;
-  #lastSignMs = Number.NEGATIVE_INFINITY;
+  #lastPollMs = Number.NEGATIVE_INFINITY;
+  #lastActivityMs = Number.NEGATIVE_INFINITY;
   /**
    * True if there was activity since the last poll. It starts as true, because nothing is known before the first poll.
    */
-  #signed = true;
+  #hadActivity = true;
   #saturated = false;
   /** The random factor for the interval that follows the last poll. */
-  #share = 1;
+  #jitterFactor = 1;
 
   /** @param random - Returns a number from 0 to 1. */
   constructor(
@@ -72,22 +72,22 @@ export class PollPace {
   ) {}
 
   /** Notes that there may be work, which starts a new burst of polls. */
-  sign(): void {
-    this.#signed = true;
+  noteActivity(): void {
+    this.#hadActivity = true;
   }
 
   /** Notes that the reply to a claim has arrived. */
-  looked(nowMs: number, found: boolean): void {
-    if (found || this.#signed) this.#lastSignMs = nowMs;
-    this.#signed = false;
-    this.#lastLookMs = nowMs;
-    this.#share = 1 - JITTER * this.random();
+  polled(nowMs: number, found: boolean): void {
+    if (found || this.#hadActivity) this.#lastActivityMs = nowMs;
+    this.#hadActivity = false;
+    this.#lastPollMs = nowMs;
+    this.#jitterFactor = 1 - JITTER * this.random();
   }
 
   /** Returns the current poll state and interval. Also starts a new burst if slots became free after all were taken. */
   now(situation: PollSituation): Pace {
     const saturated = situation.freeSlots === 0;
-    if (this.#saturated && !saturated) this.sign();
+    if (this.#saturated && !saturated) this.noteActivity();
     this.#saturated = saturated;
     return this.peek(situation);
   }
@@ -105,21 +105,23 @@ export class PollPace {
   /** Returns the milliseconds until the next poll, or `undefined` while the bucket does not poll. */
   nextInMs(nowMs: number, situation: PollSituation): number | undefined {
     const { waitMs } = this.now(situation);
-    return waitMs === undefined ? undefined : Math.max(0, this.#lastLookMs + waitMs * this.#share - nowMs);
+    return waitMs === undefined
+      ? undefined
+      : Math.max(0, this.#lastPollMs + waitMs * this.#jitterFactor - nowMs);
   }
 
   /** Returns how long there had been no activity at the time of the last poll, or 0 if there was activity since. */
   #quietMs(): number {
-    return this.#signed ? 0 : this.#lastLookMs - this.#lastSignMs;
+    return this.#hadActivity ? 0 : this.#lastPollMs - this.#lastActivityMs;
   }
 }
 
-function clamp(least: number, value: number, most: number): number {
-  return Math.min(most, Math.max(least, value));
+function clamp(min: number, value: number, max: number): number {
+  return Math.min(max, Math.max(min, value));
 }
 
 /** The result of a claim, as far as it affects the next poll. */
-export interface Look {
+export interface PollResult {
   readonly found: boolean;
   /** True if the claim left due jobs unclaimed. Otherwise `nextDueInMs` says when the next job is due. */
   readonly more: boolean;
@@ -141,7 +143,7 @@ export class Poll {
   /** True if a wakeup has arrived since the last claim was sent. */
   #woken = false;
   /** The earliest due time that was reported since the last claim was sent. */
-  #toldAtMs = Infinity;
+  #reportedDueAtMs = Infinity;
   #lastPace: Pace | undefined;
 
   constructor(settings: PollSettings) {
@@ -160,13 +162,13 @@ export class Poll {
   wake(): void {
     this.#mayHaveWork = true;
     this.#woken = true;
-    this.#pace.sign();
+    this.#pace.noteActivity();
   }
 
   /** Notes that a job becomes due in `delayMs` milliseconds. */
   dueIn(nowMs: number, delayMs: number): void {
     this.#dueAtMs = Math.min(this.#dueAtMs, nowMs + delayMs);
-    this.#toldAtMs = Math.min(this.#toldAtMs, nowMs + delayMs);
+    this.#reportedDueAtMs = Math.min(this.#reportedDueAtMs, nowMs + delayMs);
   }
 
   /** Returns the milliseconds until the next known job is due, or `Infinity` if the bucket knows of none. */
@@ -185,17 +187,17 @@ export class Poll {
   }
 
   /** Notes that a claim is being sent. */
-  looking(): void {
+  beginPoll(): void {
     this.#woken = false;
-    this.#toldAtMs = Infinity;
+    this.#reportedDueAtMs = Infinity;
   }
 
-  looked(nowMs: number, { found, more, nextDueInMs = Infinity }: Look): void {
+  polled(nowMs: number, { found, more, nextDueInMs = Infinity }: PollResult): void {
     this.#hasBacklog = more;
     this.#mayHaveWork = more || this.#woken;
-    this.#pace.looked(nowMs, found);
+    this.#pace.polled(nowMs, found);
     // Add one millisecond, because a claim that comes slightly too early would find nothing.
-    if (!more) this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + 1, this.#toldAtMs);
+    if (!more) this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + 1, this.#reportedDueAtMs);
   }
 
   /** Returns the current poll state and interval for a snapshot, without changing anything. */

@@ -14,12 +14,12 @@ import type { Repair } from '../store/store-upkeep.js';
 import { Loop } from '../support/timing/loop.js';
 import type { WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
-import { lateOf, type LateOutcomes } from './late-outcomes.js';
+import { toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from './node-limits.js';
 import type { NodeTally } from './node/node-tally.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
-import { type ParentWaker, tellLost, tellSettled } from './running.js';
-import type { Strays } from './strays.js';
+import { type ParentWaker, emitLost, emitSettled } from './running.js';
+import type { OrphanedClaims } from './strays.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**
@@ -44,7 +44,7 @@ export interface RecorderParts extends Pick<
   readonly settings: WorkerSettings;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
-  readonly strays: Strays;
+  readonly orphanedClaims: OrphanedClaims;
   readonly tally: NodeTally | undefined;
   readonly waker: ParentWaker | undefined;
 }
@@ -55,7 +55,7 @@ export interface RecorderParts extends Pick<
  */
 export class Recorder extends Loop {
   /** Buckets with a batch in flight outside the rounds. Such a bucket sends nothing more until that batch is done. */
-  readonly #away = new Set<WorkerBucket>();
+  readonly #busyOutsideRounds = new Set<WorkerBucket>();
 
   constructor(
     private readonly parts: RecorderParts,
@@ -69,23 +69,23 @@ export class Recorder extends Loop {
     const writes: Promise<void>[] = [];
     let restMs = Infinity;
     for (const bucket of this.buckets) {
-      if (this.#away.has(bucket)) continue;
+      if (this.#busyOutsideRounds.has(bucket)) continue;
       const waitMs = bucket.recordFailures.waitMs(nowMs);
       const batch = waitMs > 0 ? undefined : bucket.outbox.take(nowMs);
       if (!batch) restMs = Math.min(restMs, waitMs || bucket.outbox.dueAtMs() - nowMs);
-      else if (needsService(bucket, batch)) void this.#recordBeside(bucket, batch);
+      else if (mayTakeLong(bucket, batch)) void this.#recordOutsideRounds(bucket, batch);
       else writes.push(this.#record(bucket, batch));
     }
     return writes.length > 0 ? Promise.all(writes) : restMs;
   }
 
   /** Sends a batch outside the rounds, because its request may take seconds and must not delay other buckets. */
-  async #recordBeside(bucket: WorkerBucket, batch: Batch): Promise<void> {
+  async #recordOutsideRounds(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const comesFirst = batch.kind !== 'locked';
-    if (comesFirst) this.#away.add(bucket);
+    if (comesFirst) this.#busyOutsideRounds.add(bucket);
     else this.poke();
     await this.#record(bucket, batch);
-    if (comesFirst) this.#away.delete(bucket);
+    if (comesFirst) this.#busyOutsideRounds.delete(bucket);
     this.poke();
   }
 
@@ -97,7 +97,7 @@ export class Recorder extends Loop {
     await (unknown.length > 0 ? this.#lookUp(bucket, batch, unknown) : this.#write(bucket, batch));
     if (had.stuck && !outbox.hasStuck) this.parts.faults.worked(STUCK, ref.id);
     if (had.suspect && !outbox.hasSuspect) for (const each of this.buckets) each.wake();
-    outbox.landed(batch);
+    outbox.endBatch(batch);
     bucket.changed();
   }
 
@@ -107,7 +107,9 @@ export class Recorder extends Loop {
       await debug.reach('record.sending', bucket.ref.id);
       const sentMs = clock.monotonicMs();
       const request = bucket.request({
-        settle: batch.outcomes.map((outcome) => this.#keepingPermits(outcome, settlementOf(outcome, sentMs))),
+        settle: batch.outcomes.map((outcome) =>
+          this.#withKeptPermits(outcome, settlementOf(outcome, sentMs)),
+        ),
         progress: batch.progress,
         wait: batch.kind === 'locked' || bucket.outbox.isLastFlush,
       });
@@ -115,7 +117,7 @@ export class Recorder extends Loop {
       await debug.reach('record.answered', bucket.ref.id);
       const nowMs = clock.monotonicMs();
       this.#wakeFailureHandlers(answer.spawned, nowMs - sentMs);
-      bucket.answered(request, answer, nowMs - sentMs);
+      bucket.applyReply(request, answer, nowMs - sentMs);
       bucket.recordFailures.worked('exchange');
       this.#written(bucket, batch, answer, nowMs);
     } catch (error) {
@@ -128,7 +130,7 @@ export class Recorder extends Loop {
    * before sending, because a handler that obeys its abort signal has usually ended by then. In that case the outcome
    * frees the permits without an extra request.
    */
-  #keepingPermits(outcome: Outcome, settlement: Settlement): Settlement {
+  #withKeptPermits(outcome: Outcome, settlement: Settlement): Settlement {
     const keepPermitsMs = this.parts.settings.permitGraceMs;
     if (!outcome.isHandlerRunning || !outcome.job.turns || keepPermitsMs === 0) return settlement;
     outcome.mayKeepPermits = true;
@@ -153,7 +155,7 @@ export class Recorder extends Loop {
         again.push(outcome);
       }
     }
-    this.#tellReleases(bucket, outcomes);
+    this.#wakeAfterReleases(bucket, outcomes);
     for (const { id, claimSeq } of progress) {
       if (lost.has(id)) running.abort('lost', (job) => job.id === id && job.claimSeq === claimSeq);
     }
@@ -171,7 +173,7 @@ export class Recorder extends Loop {
       const unsettled = unknown.map(({ settlement: { id, claimSeq, drop } }) =>
         defined({ id, claimSeq, drop }),
       );
-      const answer = await this.parts.strays.reconcile([bucket], ref.id, unsettled);
+      const answer = await this.parts.orphanedClaims.reconcile([bucket], ref.id, unsettled);
       const recorded = new Set(answer.recorded);
       const lost = new Set(answer.lost);
       for (const outcome of unknown) {
@@ -179,7 +181,7 @@ export class Recorder extends Loop {
         else if (lost.has(outcome.job.id)) this.#lost(bucket, outcome);
         else outcome.commit = 'looked_up';
       }
-      this.#tellReleases(bucket, unknown);
+      this.#wakeAfterReleases(bucket, unknown);
       recordFailures.worked('reconcile');
       if (recorded.size + lost.size === unknown.length) recordFailures.worked('exchange');
       // The lost reply may have reported new jobs for failure handlers, so check for work.
@@ -212,7 +214,7 @@ export class Recorder extends Loop {
       beginsUndo ? 'undoing' : outcomeOf(settlement),
       outcome.tookMs,
     );
-    tellSettled(events, outcome, settlement, bucket.ref, beginsUndo);
+    emitSettled(events, outcome, settlement, bucket.ref, beginsUndo);
     if (late) lateOutcomes.record(late);
     // Pass the job's new due time to the bucket, because a claim that is already in flight cannot have seen it.
     if (settlement.delayMs !== undefined) bucket.dueAgain(settlement.delayMs);
@@ -228,8 +230,9 @@ export class Recorder extends Loop {
     this.#releaseKept(outcome);
     // The job never started, so there is no lost execution to report.
     if (!job.begun && beganMs === undefined) return;
-    tellLost(events, job, 'claim', bucket.ref);
-    if (late ?? settlement.outcome !== 'released') lateOutcomes.record(late ?? lateOf(settlement), 'lost');
+    emitLost(events, job, 'claim', bucket.ref);
+    if (late ?? settlement.outcome !== 'released')
+      lateOutcomes.record(late ?? toLateOutcome(settlement), 'lost');
   }
 
   #releaseKept({ job, isHandlerRunning }: Outcome): void {
@@ -240,7 +243,7 @@ export class Recorder extends Loop {
    * Wakes this bucket and other nodes, once for the whole batch, if jobs were released. Releases that were reported as
    * lost count too, because the release of a job that never started leaves no record that a lookup could find.
    */
-  #tellReleases(bucket: WorkerBucket, outcomes: readonly Outcome[]): void {
+  #wakeAfterReleases(bucket: WorkerBucket, outcomes: readonly Outcome[]): void {
     if (outcomes.some(({ settlement, commit }) => settlement.outcome === 'released' && commit === 'answered'))
       bucket.dueAgain(undefined);
   }
@@ -281,7 +284,7 @@ export class Recorder extends Loop {
     const kind = faultKindOf(error);
     if (kind === 'bad_row') return true;
     if (kind === 'unavailable' && batch.kind === 'locked') {
-      bucket.outbox.waitedInVain(clock.monotonicMs());
+      bucket.outbox.noteLockTimeout(clock.monotonicMs());
       return false;
     }
     const repair = this.parts.store.repairFor?.(error);
@@ -315,7 +318,7 @@ export class Recorder extends Loop {
     const kind = faultKindOf(error);
     const mayBeGeneral =
       kind === 'fatal' ? !mayBeOneRow(error) : kind === 'unavailable' || kind === 'unknown';
-    if (kind !== 'bad_row' && outbox.rest(outcome, mayBeGeneral, nowMs)) return;
+    if (kind !== 'bad_row' && outbox.backOff(outcome, mayBeGeneral, nowMs)) return;
     const { message } = describeError(error);
     if (!outbox.giveUp(outcome, message, nowMs)) return;
     const line =
@@ -337,7 +340,7 @@ function settlementOf({ settlement, job, beganMs }: Outcome, nowMs: number): Set
  * Returns true if the batch's request may take long, because it waits for locked jobs or looks up outcomes after a lost
  * reply.
  */
-function needsService({ outbox }: WorkerBucket, { kind, outcomes }: Batch): boolean {
+function mayTakeLong({ outbox }: WorkerBucket, { kind, outcomes }: Batch): boolean {
   return kind === 'locked' || outbox.isLastFlush || outcomes.some(({ commit }) => commit === 'unknown');
 }
 

@@ -13,7 +13,7 @@ import type { LateOutcome } from '../store/job-queue.js';
 import { Waiters } from '../support/timing/clock.js';
 import type { Execution, ExecutionListener, Executor } from './execution/execution.js';
 import { logFailure, outcomeOf } from './execution/outcome.js';
-import { type LateCause, lateOf, type LateOutcomes } from './late-outcomes.js';
+import { type LateCause, toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from './node-limits.js';
 import type { NodeTally } from './node/node-tally.js';
 import type { JobFacts, Outbox, Outcome } from './outbox.js';
@@ -98,13 +98,13 @@ export class RunningJobs implements ExecutionListener {
     return [...this.#claims.keys()].map((execution) => ({
       job: execution.job,
       ageMs: nowMs - execution.beganMs,
-      aborted: !this.#stands(execution),
+      aborted: !this.#isHeld(execution),
       awaitsTransaction: execution.awaitsTransaction,
     }));
   }
 
   /** Returns the claims that this node still holds and that have no outcome yet. */
-  standing(): ClaimRef[] {
+  heldClaims(): ClaimRef[] {
     return this.holders().flatMap(({ job, aborted }) => (aborted ? [] : [job]));
   }
 
@@ -119,19 +119,19 @@ export class RunningJobs implements ExecutionListener {
     this.#claims.set(execution, 'stands');
     this.slots.take();
     this.parts.tally?.started(job.lane, job.waitedMs + bufferedMs);
-    if (Suspects.is(job)) suspects.began();
-    tellStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
+    if (Suspects.is(job)) suspects.started();
+    emitStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
     execution.run();
   }
 
   /** Aborts the running jobs that `which` selects. Returns true if at least one job was aborted. */
   abort(kind: LateCause | 'shutdown', which: (job: ClaimedJob) => boolean = () => true): boolean {
-    const told = this.#interruptible().filter(({ job }) => which(job));
-    for (const execution of told) {
-      if (kind !== 'shutdown' && this.#stands(execution)) this.#lose(execution, kind);
+    const affected = this.#interruptible().filter(({ job }) => which(job));
+    for (const execution of affected) {
+      if (kind !== 'shutdown' && this.#isHeld(execution)) this.#lose(execution, kind);
       execution.abort(kind);
     }
-    return told.length > 0;
+    return affected.length > 0;
   }
 
   /**
@@ -139,13 +139,13 @@ export class RunningJobs implements ExecutionListener {
    * keep running until they are aborted, but can no longer change the jobs.
    */
   release(): number {
-    const standing = this.#interruptible().filter((execution) => this.#stands(execution));
-    for (const execution of standing) {
+    const heldClaims = this.#interruptible().filter((execution) => this.#isHeld(execution));
+    for (const execution of heldClaims) {
       const { job, beganMs } = execution;
       execution.handedBack();
       this.#claims.set(execution, this.outbox.add(job, releaseOf(job, this.bucket), beganMs));
     }
-    return standing.length;
+    return heldClaims.length;
   }
 
   began({ job }: Execution): void {
@@ -163,26 +163,26 @@ export class RunningJobs implements ExecutionListener {
     if (execution.commit === 'done') {
       this.#claims.set(execution, 'committed');
       this.parts.tally?.settled(job.lane, settlement.outcome, tookMs);
-      tellSettled(this.parts.events, { job, beganMs, tookMs }, settlement, this.bucket);
+      emitSettled(this.parts.events, { job, beganMs, tookMs }, settlement, this.bucket);
       if (job.parentId) this.parts.waker?.childEnded(job.id);
       if (job.turns) this.parts.limits.freed(job.turns);
       if (settlement.delayMs !== undefined) this.listener.onDueIn(settlement.delayMs);
-    } else if (this.#stands(execution)) {
+    } else if (this.#isHeld(execution)) {
       const outcome = this.outbox.add(job, settlement, beganMs, tookMs);
       outcome.isHandlerRunning = true;
       this.#claims.set(execution, outcome);
       this.listener.onReport();
-    } else this.#late(execution, lateOf(settlement));
+    } else this.#late(execution, toLateOutcome(settlement));
   }
 
   ended(execution: Execution, late: LateOutcome | undefined): void {
     // A transactional execution ends without an outcome only if the claim turned out to be lost, before or after the
     // handler ran.
-    if (execution.commit === 'none' && this.#stands(execution)) this.#lose(execution, 'lost');
+    if (execution.commit === 'none' && this.#isHeld(execution)) this.#lose(execution, 'lost');
     if (late) this.#late(execution, late);
     this.#handlerEnded(execution);
     this.#claims.delete(execution);
-    this.slots.giveBack();
+    this.slots.release();
     if (Suspects.is(execution.job)) this.parts.suspects.ended();
     const nowMs = this.parts.clock.monotonicMs();
     this.listener.onSlotFree(nowMs - execution.beganMs, nowMs);
@@ -200,7 +200,7 @@ export class RunningJobs implements ExecutionListener {
     if (mayHaveKept && execution.job.turns) this.parts.limits.releaseKept(execution.job);
   }
 
-  #stands(execution: Execution): boolean {
+  #isHeld(execution: Execution): boolean {
     return this.#claims.get(execution) === 'stands';
   }
 
@@ -214,7 +214,7 @@ export class RunningJobs implements ExecutionListener {
 
   #lose(execution: Execution, cause: LateCause): void {
     this.#claims.set(execution, cause);
-    tellLost(this.parts.events, execution.job, cause === 'canceled' ? cause : 'claim', this.bucket);
+    emitLost(this.parts.events, execution.job, cause === 'canceled' ? cause : 'claim', this.bucket);
   }
 
   #late(execution: Execution, late: LateOutcome): void {
@@ -236,12 +236,12 @@ export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Sett
 type Holder = Pick<BucketRef, 'id' | 'node'>;
 
 /** Reports the start of an execution. To save work, the event object is built only if the event has listeners. */
-export function tellStarted(events: EngineEvents, job: ClaimedJob, waitedMs: number, bucket: Holder): void {
+export function emitStarted(events: EngineEvents, job: ClaimedJob, waitedMs: number, bucket: Holder): void {
   events.meter?.started(job, waitedMs);
   if (events.heard('claimed')) events.emit('claimed', Object.assign(eventOf(job, bucket), { waitedMs }));
 }
 
-export function tellLost(
+export function emitLost(
   events: EngineEvents,
   job: JobFacts,
   reason: 'canceled' | 'claim',
@@ -256,7 +256,7 @@ export function tellLost(
  *
  * @param beginsUndo - True if the store has replied that this failed job stays live to run its undo.
  */
-export function tellSettled(
+export function emitSettled(
   events: EngineEvents,
   { job, beganMs, tookMs }: Pick<Outcome, 'job' | 'beganMs' | 'tookMs'>,
   settlement: Settlement,

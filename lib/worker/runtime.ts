@@ -73,11 +73,11 @@ export interface WorkerParts {
  * The time limits of the shutdown steps. All steps end within 2 s after the drain timeout, whatever the database does.
  * Most of those 2 s are for releasing jobs.
  */
-const LIMITS = {
+const STEP_LIMITS = {
   opening: { mostMs: 1_000, overtimeMs: 1_000 },
   wait: { mostMs: Number.POSITIVE_INFINITY, overtimeMs: 0 },
   release: { mostMs: 3_000, overtimeMs: 1_400 },
-  heed: { mostMs: 500, overtimeMs: 1_200 },
+  abort: { mostMs: 500, overtimeMs: 1_200 },
   leave: { mostMs: 3_000, overtimeMs: 1_550 },
   close: { mostMs: 1_500, overtimeMs: 1_750 },
 } satisfies Record<string, StepLimit>;
@@ -121,7 +121,7 @@ export class RatchetRuntime
   #bootWaitMs = 0;
   #deadline: DrainDeadline | undefined;
   /** True if Nest started the drain, and `drain()` has not been called since. */
-  #unasked = false;
+  #drainStartedByNest = false;
   #starting: Promise<void> | undefined;
   #draining: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
@@ -193,7 +193,7 @@ export class RatchetRuntime
       `The node is still not registered after ${Math.round(clock.monotonicMs() - beganMs)} ms. ` +
         'The app continues to start, and jobs will run as soon as the database replies.',
     );
-    void starting.catch((error: unknown) => this.#couldNotBegin(error));
+    void starting.catch((error: unknown) => this.#reportStartError(error));
   }
 
   /**
@@ -203,7 +203,7 @@ export class RatchetRuntime
   onModuleDestroy(): void {
     if (this.#draining) return;
     void this.drain().then(() => this.#expectClose());
-    this.#unasked = true;
+    this.#drainStartedByNest = true;
   }
 
   /** Nest calls this hook. It calls {@link RatchetRuntime.close}. */
@@ -253,11 +253,11 @@ export class RatchetRuntime
         this.#timeoutMs(options.timeout) - this.#bootWaitMs,
       );
       this.#draining = this.#drain(this.#deadline);
-    } else if (this.#unasked && options.timeout !== undefined) {
+    } else if (this.#drainStartedByNest && options.timeout !== undefined) {
       // This call comes from a hook of the app that Nest runs after Ratchet's hook, so the app's timeout applies.
       this.#deadline?.moveTo(this.#timeoutMs(options.timeout));
     }
-    this.#unasked = false;
+    this.#drainStartedByNest = false;
     return this.#draining;
   }
 
@@ -309,14 +309,14 @@ export class RatchetRuntime
       });
     this.#opening = opening;
     await Promise.race([opening, node.whenInBackground()]);
-    void opening.catch((error: unknown) => this.#couldNotBegin(error));
+    void opening.catch((error: unknown) => this.#reportStartError(error));
   }
 
   /**
    * Logs and remembers a start error for snapshots. The error cannot be thrown, because Nest's startup has already
    * continued.
    */
-  #couldNotBegin(error: unknown): void {
+  #reportStartError(error: unknown): void {
     this.#startFault = describeError(error).message;
     this.#logger.error(`The node could not start, so it runs no jobs: ${redactedMessage(error)}`);
   }
@@ -363,7 +363,7 @@ export class RatchetRuntime
     this.#unwatchSignals();
     try {
       if (this.#node && signals) await this.#drainNode(this.#node, deadline, signals);
-      else await this.#saveOrAbandon(deadline, LIMITS.wait);
+      else await this.#saveOrAbandon(deadline, STEP_LIMITS.wait);
     } catch (error) {
       this.#logger.error(`The drain failed, but the shutdown continues: ${redactedMessage(error)}`);
     } finally {
@@ -381,30 +381,30 @@ export class RatchetRuntime
       if (deadline.leftMs > 0) deadline.moveTo(0);
     });
     // If the node is still starting, the start ends at its next step. Wait briefly for that.
-    await deadline.wait(this.#opening, LIMITS.opening);
+    await deadline.wait(this.#opening, STEP_LIMITS.opening);
     void node.stopTimers();
     this.#step('timers', beganMs);
     // Save enqueued jobs first, because jobs that are only in memory are lost when the process exits.
-    this.#step('intake', beganMs, await deadline.wait(this.#parts.intake.flush(), LIMITS.wait));
+    this.#step('intake', beganMs, await deadline.wait(this.#parts.intake.flush(), STEP_LIMITS.wait));
     // If the wait times out, move the deadline to now. A handler that blocked the event loop past the deadline must not
     // use up the extra time of the remaining steps.
-    if (!(await deadline.wait(node.whenIdle(), LIMITS.wait))) deadline.moveTo(0);
+    if (!(await deadline.wait(node.whenIdle(), STEP_LIMITS.wait))) deadline.moveTo(0);
     this.#step('wait', beganMs);
     await debug.reach('drain.releasing', node.ref?.id ?? '');
     const unfinished = node.running > 0;
     this.#release(node, beganMs, signals.heard);
-    const recorded = await deadline.wait(node.whenRecorded(), LIMITS.release);
+    const recorded = await deadline.wait(node.whenRecorded(), STEP_LIMITS.release);
     this.#step('release', beganMs, unfinished && recorded);
     node.abort();
     this.#step('abort', beganMs, node.running > 0);
-    await deadline.wait(node.whenEnded(), LIMITS.heed);
+    await deadline.wait(node.whenEnded(), STEP_LIMITS.abort);
     node.stopListening();
     const [left] = await Promise.all([
       this.#leave(node, deadline),
       // Handlers may have enqueued more jobs since the first flush.
-      this.#saveOrAbandon(deadline, LIMITS.leave),
-      deadline.wait(node.whenLateOutcomesNoted(), LIMITS.leave),
-      deadline.wait(logs.flush(), LIMITS.leave),
+      this.#saveOrAbandon(deadline, STEP_LIMITS.leave),
+      deadline.wait(node.whenLateOutcomesNoted(), STEP_LIMITS.leave),
+      deadline.wait(logs.flush(), STEP_LIMITS.leave),
     ]);
     this.#step('deregister', beganMs, left);
   }
@@ -436,7 +436,7 @@ export class RatchetRuntime
 
   async #leave(node: WorkerNode, deadline: DrainDeadline): Promise<boolean> {
     const leaving = this.#announced.then(() => node.leave());
-    if ((await deadline.wait(leaving, LIMITS.leave)) && (await leaving)) return true;
+    if ((await deadline.wait(leaving, STEP_LIMITS.leave)) && (await leaving)) return true;
     if (!node.ref) return false;
     this.#logger.warn(
       node.holdsClaims
@@ -472,12 +472,12 @@ export class RatchetRuntime
     const beganMs = clock.monotonicMs();
     const stopped = this.#node?.stop() ?? Promise.resolve();
     await Promise.all([
-      deadline.wait(stopped, LIMITS.close),
+      deadline.wait(stopped, STEP_LIMITS.close),
       // Save the jobs that the last HTTP requests enqueued after the drain.
-      this.#saveOrAbandon(deadline, { ...LIMITS.release, mostMs: Number.POSITIVE_INFINITY }),
+      this.#saveOrAbandon(deadline, { ...STEP_LIMITS.release, mostMs: Number.POSITIVE_INFINITY }),
     ]);
     for (const resource of resources) {
-      await deadline.wait(this.#closeOne(resource), LIMITS.close);
+      await deadline.wait(this.#closeOne(resource), STEP_LIMITS.close);
     }
     this.#state = 'closed';
     if (!this.#node) return;
@@ -506,11 +506,11 @@ export class RatchetRuntime
     const { clock, events } = this.#parts;
     const tookMs = beganMs === 0 ? 0 : Math.round(clock.monotonicMs() - beganMs);
     events.emit('drain', { step, running: this.running, tookMs });
-    if (done) this.#logger.log(`Shutdown: ${STEP_LINES[step]} (${this.running} running, ${tookMs} ms).`);
+    if (done) this.#logger.log(`Shutdown: ${STEP_MESSAGES[step]} (${this.running} running, ${tookMs} ms).`);
   }
 }
 
-const STEP_LINES: Record<DrainStep, string> = {
+const STEP_MESSAGES: Record<DrainStep, string> = {
   claims: 'Stopped claiming jobs',
   timers: "Stopped the node's timers",
   intake: 'Saved all enqueued jobs',

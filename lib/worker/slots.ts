@@ -14,11 +14,11 @@ export interface BucketSlots {
    */
   readonly free: number;
   /** Reserves up to `max` free slots until `unreserve` is called, and returns how many it reserved. */
-  reserve(most: number): number;
+  reserve(max: number): number;
   unreserve(count: number): void;
   /** Takes a slot, even if none is free, because an orphaned claim that the node has adopted must still run. */
   take(): void;
-  giveBack(): void;
+  release(): void;
   /**
    * Sets whether the bucket wants more slots. The bucket calls this after every change, and passes false after it has
    * stopped claiming.
@@ -42,7 +42,7 @@ export interface BucketShareOptions {
   /** If true, this bucket gets free slots before the other waiting buckets. */
   readonly first?: boolean;
   /** Called when slots become free for a bucket that wanted slots and found none. */
-  readonly onRoom: () => void;
+  readonly onSlotsFree: () => void;
 }
 
 /**
@@ -67,7 +67,7 @@ export class NodeSlots {
   readonly #queue: Share[] = [];
   #used = 0;
   /** The number of slots that are reserved for a lane and not in use, summed over all lanes. */
-  #kept = 0;
+  #unusedReserved = 0;
   /** The number of buckets that hold or want slots. */
   #active = 0;
 
@@ -77,7 +77,7 @@ export class NodeSlots {
   ) {
     for (const { lane, concurrency, reserved } of lanes) {
       this.#lanes.set(lane, new Lane(concurrency, reserved));
-      this.#kept += reserved;
+      this.#unusedReserved += reserved;
     }
   }
 
@@ -90,18 +90,18 @@ export class NodeSlots {
    * Creates the slots of a new bucket. A taken slot stays taken until `release` is called, even after the bucket is
    * gone, because a handler that ignores the abort signal keeps running.
    */
-  of(laneName: string, { first = false, onRoom }: BucketShareOptions): BucketSlots {
+  forBucket(laneName: string, { first = false, onSlotsFree }: BucketShareOptions): BucketSlots {
     const lane = this.#lanes.get(laneName) ?? new Lane(this.capacity, 0);
     this.#lanes.set(laneName, lane);
-    const share = new Share(lane, first, onRoom);
+    const share = new Share(lane, first, onSlotsFree);
     const freeOf = (): number => this.#freeOf(share);
     const hold = (count: number): void => this.#hold(share, count);
     return {
       get free() {
         return freeOf();
       },
-      reserve: (most) => {
-        const count = Math.min(most, freeOf());
+      reserve: (max) => {
+        const count = Math.min(max, freeOf());
         if (count <= 0) return 0;
         this.#dequeue(share);
         hold(count);
@@ -112,7 +112,7 @@ export class NodeSlots {
         this.#dequeue(share);
         hold(1);
       },
-      giveBack: () => hold(-1),
+      release: () => hold(-1),
       wants: (yes) => this.#want(share, yes),
     };
   }
@@ -120,28 +120,28 @@ export class NodeSlots {
   #hold(share: Share, count: number): void {
     if (count === 0) return;
     const { lane } = share;
-    this.#kept -= lane.kept;
+    this.#unusedReserved -= lane.unusedReserved;
     lane.used += count;
-    this.#kept += lane.kept;
+    this.#unusedReserved += lane.unusedReserved;
     this.#used += count;
     share.held += count;
-    this.#count(share);
-    this.#offer();
+    this.#updateActive(share);
+    this.#notifyWaiting();
   }
 
   #want(share: Share, yes: boolean): void {
     share.wanting = yes;
-    this.#count(share);
+    this.#updateActive(share);
     if (!yes) this.#dequeue(share);
     else {
-      share.told = this.#freeOf(share) > 0;
-      if (!share.told && !this.#queue.includes(share)) this.#enqueue(share);
+      share.notified = this.#freeOf(share) > 0;
+      if (!share.notified && !this.#queue.includes(share)) this.#enqueue(share);
     }
-    this.#offer();
+    this.#notifyWaiting();
   }
 
   /** Updates the counts of active buckets. A bucket is active while it holds or wants slots. */
-  #count(share: Share): void {
+  #updateActive(share: Share): void {
     const active = share.held > 0 || share.wanting;
     if (active === share.active) return;
     share.active = active;
@@ -156,57 +156,57 @@ export class NodeSlots {
   }
 
   #dequeue(share: Share): void {
-    const place = this.#queue.indexOf(share);
-    if (place >= 0) this.#queue.splice(place, 1);
+    const index = this.#queue.indexOf(share);
+    if (index >= 0) this.#queue.splice(index, 1);
   }
 
   /** Notifies the waiting buckets for which slots have become free. */
-  #offer(): void {
+  #notifyWaiting(): void {
     if (this.#queue.length === 0 || this.#used >= this.capacity) return;
     for (const share of [...this.#queue]) {
-      if (share.told || this.#freeOf(share) === 0) continue;
-      share.told = true;
-      share.onRoom();
+      if (share.notified || this.#freeOf(share) === 0) continue;
+      share.notified = true;
+      share.onSlotsFree();
     }
   }
 
   #freeOf(share: Share): number {
     const { lane } = share;
-    const keptForOthers = this.#kept - lane.kept;
-    const room = Math.min(lane.concurrency - lane.used, this.capacity - this.#used - keptForOthers);
-    if (room <= 0) return 0;
-    return this.#queue.length === 0 ? room : this.#fairPart(share, room);
+    const reservedForOthers = this.#unusedReserved - lane.unusedReserved;
+    const available = Math.min(lane.concurrency - lane.used, this.capacity - this.#used - reservedForOthers);
+    if (available <= 0) return 0;
+    return this.#queue.length === 0 ? available : this.#fairPart(share, available);
   }
 
   /** Returns how many of the available slots a bucket may take while some buckets are waiting. */
-  #fairPart(share: Share, room: number): number {
+  #fairPart(share: Share, available: number): number {
     const { lane } = share;
     const missing = this.#fairShare(share) - share.held;
     let others = false;
     /** The number of waiting buckets that have less than their fair share and get slots before this bucket. */
     let before = 0;
-    let beforeOfLane = 0;
+    let beforeInLane = 0;
     let passed = false;
-    for (const one of this.#queue) {
-      passed ||= one === share || (share.first && !one.first);
-      const rivals = one.lane === lane || one.lane.used < one.lane.concurrency;
-      if (one === share || !rivals || one.held >= this.#fairShare(one)) continue;
+    for (const other of this.#queue) {
+      passed ||= other === share || (share.first && !other.first);
+      const competes = other.lane === lane || other.lane.used < other.lane.concurrency;
+      if (other === share || !competes || other.held >= this.#fairShare(other)) continue;
       others = true;
       if (passed && missing > 0) continue;
       before += 1;
-      if (one.lane === lane) beforeOfLane += 1;
+      if (other.lane === lane) beforeInLane += 1;
     }
-    if (!others) return room;
-    const fair = missing > 0 ? Math.min(room - before, missing) : 0;
+    if (!others) return available;
+    const fair = missing > 0 ? Math.min(available - before, missing) : 0;
     // The lane's reserved slots are available beyond the fair share, because no other lane can use them.
-    const reserved = Math.min(room, lane.kept - beforeOfLane);
+    const reserved = Math.min(available, lane.unusedReserved - beforeInLane);
     return Math.max(0, fair, reserved);
   }
 
   #fairShare({ lane }: Share): number {
-    const ofNode = Math.floor(this.capacity / this.#active);
-    const ofLane = Math.floor(lane.concurrency / lane.active);
-    return Math.max(1, Math.min(ofNode, ofLane));
+    const nodeShare = Math.floor(this.capacity / this.#active);
+    const laneShare = Math.floor(lane.concurrency / lane.active);
+    return Math.max(1, Math.min(nodeShare, laneShare));
   }
 }
 
@@ -219,7 +219,7 @@ class Lane {
     readonly reserved: number,
   ) {}
 
-  get kept(): number {
+  get unusedReserved(): number {
     return Math.max(0, this.reserved - this.used);
   }
 }
@@ -229,12 +229,12 @@ class Share {
   wanting = false;
   active = false;
   /** True if the bucket already knows that slots are free for it. */
-  told = false;
+  notified = false;
 
   constructor(
     readonly lane: Lane,
     readonly first: boolean,
-    readonly onRoom: () => void,
+    readonly onSlotsFree: () => void,
   ) {}
 }
 
@@ -248,7 +248,7 @@ const SUSPECT_CRASHES = 2;
  */
 export class Suspects {
   #running = 0;
-  #asking = false;
+  #claimInFlight = false;
 
   /** @param onFree - Called when no suspect is running any more, so that any bucket may claim the next one. */
   constructor(private readonly onFree: () => void) {}
@@ -261,18 +261,18 @@ export class Suspects {
    * Returns true if the caller's claim may include one suspect. Only one claim at a time gets this permission, and only
    * while no suspect is running. The caller must then call `endClaim`.
    */
-  ask(): boolean {
-    if (this.#running > 0 || this.#asking) return false;
-    this.#asking = true;
+  beginClaim(): boolean {
+    if (this.#running > 0 || this.#claimInFlight) return false;
+    this.#claimInFlight = true;
     return true;
   }
 
   /** Notes that the claim that was allowed to include a suspect has ended. */
-  asked(): void {
-    this.#asking = false;
+  endClaim(): void {
+    this.#claimInFlight = false;
   }
 
-  began(): void {
+  started(): void {
     this.#running += 1;
   }
 

@@ -80,7 +80,7 @@ export class StoreRetries {
   }
 
   /** Awaits background work whose error no caller could handle. The error is logged, unless the node is stopping. */
-  async logged(what: string, work: Promise<unknown>): Promise<void> {
+  async logFailure(what: string, work: Promise<unknown>): Promise<void> {
     await work.catch((error: unknown) => {
       if (!(error instanceof NodeStopping)) this.faults.failed(what, error);
     });

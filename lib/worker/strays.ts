@@ -11,22 +11,25 @@ import { PeriodicTask } from '../support/timing/periodic-task.js';
 import type { WorkerBucket } from './bucket.js';
 import type { NodeBasics } from './node-basics.js';
 
-const LOOK_EVERY_MS = 60_000;
+const SCAN_INTERVAL_MS = 60_000;
 
-export interface StraysParts extends Pick<NodeBasics, 'clock' | 'events' | 'debug' | 'logger' | 'faults'> {
+export interface OrphanedClaimsParts extends Pick<
+  NodeBasics,
+  'clock' | 'events' | 'debug' | 'logger' | 'faults'
+> {
   readonly queue: Pick<JobQueue, 'reconcile'>;
 }
 
-export class Strays {
+export class OrphanedClaims {
   readonly watch: PeriodicTask;
 
   constructor(
-    private readonly parts: StraysParts,
+    private readonly parts: OrphanedClaimsParts,
     private readonly all: ReadonlySet<WorkerBucket>,
   ) {
     this.watch = new PeriodicTask({
       clock: parts.clock,
-      everyMs: LOOK_EVERY_MS,
+      everyMs: SCAN_INTERVAL_MS,
       run: () => this.#scan(),
       onError: (error) => void parts.faults.failed('reconcile', error),
     });
@@ -38,18 +41,18 @@ export class Strays {
    */
   async adopt(bucket: WorkerBucket): Promise<void> {
     const { clock, events, logger } = this.parts;
-    const { unsure: cause = 'interval', ref } = bucket;
+    const { reconcileReason: cause = 'interval', ref } = bucket;
     bucket.beginRequest(0, true);
     try {
       const { strays } = await this.reconcile([bucket], ref.id);
       bucket.claimFailures.worked('reconcile');
-      bucket.unsure = undefined;
+      bucket.reconcileReason = undefined;
 
       const jobs = strays.map(({ job }) => job);
       bucket.accept(jobs.filter(({ turns }) => !turns));
       // Jobs with limits are released and not run. The permits were granted a while ago, so the starts may no longer
       // count against a rate limit, and a limit may have been paused since.
-      bucket.giveBack(jobs.filter(({ turns }) => turns));
+      bucket.releaseUnstarted(jobs.filter(({ turns }) => turns));
       // The adopted jobs may have been paused while the node did not know about them.
       bucket.buffer.requireCheck();
       events.emit('reconciled', { cause, buckets: 1, strays: jobs.length, recorded: 0, lost: 0 });
@@ -76,7 +79,7 @@ export class Strays {
   ): Promise<ReconcileAnswer> {
     const { queue, debug } = this.parts;
     await debug.reach('reconcile.sending', who);
-    const known = buckets.flatMap((bucket) => bucket.known());
+    const known = buckets.flatMap((bucket) => bucket.knownClaims());
     const answer = await queue.reconcile({ buckets: buckets.map(({ ref }) => ref), known, unsettled });
     await debug.reach('reconcile.answered', who);
     for (const bucket of buckets) if (answer.deposed.includes(bucket.ref.id)) bucket.lose();
@@ -91,10 +94,10 @@ export class Strays {
   async #scan(): Promise<void> {
     const buckets = [...this.all];
     if (buckets.length === 0) return;
-    const look = async (): Promise<ReconcileAnswer['strays']> =>
+    const findOrphans = async (): Promise<ReconcileAnswer['strays']> =>
       (await this.reconcile(buckets, 'interval')).strays;
-    const first = new Set((await look()).map(({ job }) => job.id));
-    const strays = first.size === 0 ? [] : (await look()).filter(({ job }) => first.has(job.id));
+    const first = new Set((await findOrphans()).map(({ job }) => job.id));
+    const strays = first.size === 0 ? [] : (await findOrphans()).filter(({ job }) => first.has(job.id));
     if (strays.length === 0)
       this.parts.events.emit('reconciled', {
         cause: 'interval',
@@ -106,7 +109,7 @@ export class Strays {
     for (const bucket of buckets) {
       if (bucket.hasEnded && bucket.isIdle) continue;
       if (!strays.some(({ bucketId }) => bucketId === bucket.ref.id)) continue;
-      bucket.unsure ??= 'interval';
+      bucket.reconcileReason ??= 'interval';
       bucket.changed();
     }
   }

@@ -26,8 +26,8 @@ import type { NodeBasics } from './node-basics.js';
 /** A probe that is faster than this did not have to read past many dead index entries. */
 export const FAST_PROBE_MS = 1;
 /** A scan cursor is set after this many slow probes in a row. */
-const SLOW_BEFORE_FLOOR = 2;
-const LEAST_INTERVAL_MS = 1_000;
+const SLOW_PROBES_BEFORE_CURSOR = 2;
+const MIN_PROBE_INTERVAL_MS = 1_000;
 /**
  * Each claimed job leaves a dead index entry. After this many jobs, a bucket without scan cursors probes without
  * waiting for `MIN_PROBE_INTERVAL_MS`.
@@ -36,22 +36,22 @@ const JOBS_BEFORE_PROBE = 3_000;
 /** The pause after a probe is at least this many times its duration, so probes use at most about 5 % of the time. */
 const INTERVAL_BY_DURATION = 20;
 
-export type Places = Partial<Record<PriorityRank, StreamPlace>>;
+export type Positions = Partial<Record<PriorityRank, StreamPlace>>;
 
 /**
  * The scan cursors (`floors`) that a claim uses. `generation` rises whenever a probe moves a cursor back, so that a
  * claim that was sent earlier cannot move the cursor forward again.
  */
-export interface FloorsInUse {
-  readonly floors: Places;
+export interface CursorsInUse {
+  readonly floors: Positions;
   readonly generation: number;
 }
 
-export interface FloorProbe {
+export interface CursorProbe {
   readonly streams: readonly { readonly priority: PriorityRank; readonly upTo: StreamPlace }[];
 }
 
-export interface FloorChange {
+export interface CursorChange {
   readonly priority: PriorityRank;
   readonly change: 'raised' | 'lowered' | 'dropped';
   readonly place: StreamPlace | undefined;
@@ -59,14 +59,14 @@ export interface FloorChange {
 
 interface Stream {
   /** The position of the last job that was claimed from this stream. */
-  noted: StreamPlace;
+  lastClaimed: StreamPlace;
   /** The position at which claims start to scan, or `undefined` if they start at the head of the stream. */
-  floor: StreamPlace | undefined;
+  cursor: StreamPlace | undefined;
   /**
    * The position that claims had reached when the cursor was moved back. Probes read up to here, so that they can move
    * the cursor forward again.
    */
-  high: StreamPlace | undefined;
+  highWaterMark: StreamPlace | undefined;
   slowInRow: number;
 }
 
@@ -84,7 +84,7 @@ interface Stream {
  * Only a fast probe drops the cursor. A claim that finds few jobs does not: at low load every claim finds few jobs, and
  * each claim would have to read past the dead entries again.
  */
-export class Floors {
+export class ScanCursors {
   readonly #streams = new Map<PriorityRank, Stream>();
   #generation = 0;
   #claimedSinceProbe = false;
@@ -94,33 +94,38 @@ export class Floors {
   #lastEndMs = Number.NEGATIVE_INFINITY;
   #lastTookMs = 0;
 
-  inUse(): FloorsInUse {
-    const floors: Places = {};
+  inUse(): CursorsInUse {
+    const floors: Positions = {};
     for (const [priority, stream] of this.#streams)
-      if (stream.floor !== undefined) floors[priority] = stream.floor;
+      if (stream.cursor !== undefined) floors[priority] = stream.cursor;
     return { floors, generation: this.#generation };
   }
 
   /** Notes the reply to a claim. `last` has the position of the last claimed job in each stream. */
-  claimed(used: FloorsInUse, last: Places, jobs = 0): void {
+  claimed(used: CursorsInUse, last: Positions, jobs = 0): void {
     this.#jobsSinceProbe += jobs;
     for (const [priority, place] of entries(last)) {
       const stream = this.#streams.get(priority);
       this.#claimedSinceProbe = true;
       if (!stream)
-        this.#streams.set(priority, { noted: place, floor: undefined, high: undefined, slowInRow: 0 });
+        this.#streams.set(priority, {
+          lastClaimed: place,
+          cursor: undefined,
+          highWaterMark: undefined,
+          slowInRow: 0,
+        });
       else {
-        stream.noted = place;
+        stream.lastClaimed = place;
         // A claim that was sent before the cursor was moved back has not seen the job at the new position, so it must
         // not move the cursor forward.
-        if (stream.floor !== undefined && used.generation === this.#generation) stream.floor = place;
+        if (stream.cursor !== undefined && used.generation === this.#generation) stream.cursor = place;
       }
     }
   }
 
   /** Requests a probe as soon as possible, because a job before a scan cursor may have become claimable. */
   behind(): void {
-    if (this.#floored()) this.#behind = true;
+    if (this.#hasCursor()) this.#behind = true;
   }
 
   /** Returns the milliseconds until the next probe is due, or `undefined` while no probe is needed. */
@@ -130,19 +135,22 @@ export class Floors {
     // Even an urgent probe waits as long as the last probe took, so that probes use the connection at most half of the
     // time.
     if (this.#behind) return Math.max(0, this.#lastTookMs - since);
-    if (!this.#claimedSinceProbe && !this.#floored()) return undefined;
-    const leastMs = this.#jobsSinceProbe >= JOBS_BEFORE_PROBE && !this.#floored() ? 0 : LEAST_INTERVAL_MS;
-    return Math.max(0, Math.max(leastMs, INTERVAL_BY_DURATION * this.#lastTookMs) - since);
+    if (!this.#claimedSinceProbe && !this.#hasCursor()) return undefined;
+    const minMs = this.#jobsSinceProbe >= JOBS_BEFORE_PROBE && !this.#hasCursor() ? 0 : MIN_PROBE_INTERVAL_MS;
+    return Math.max(0, Math.max(minMs, INTERVAL_BY_DURATION * this.#lastTookMs) - since);
   }
 
   /** Begins a probe. The caller must pass the reply to `probed`, or call `probeFailed`. */
-  beginProbe(): FloorProbe {
+  beginProbe(): CursorProbe {
     this.#probing = true;
     this.#jobsSinceProbe = 0;
     this.#claimedSinceProbe = false;
     this.#behind = false;
     return {
-      streams: [...this.#streams].map(([priority, { high, noted }]) => ({ priority, upTo: high ?? noted })),
+      streams: [...this.#streams].map(([priority, { highWaterMark: high, lastClaimed: noted }]) => ({
+        priority,
+        upTo: high ?? noted,
+      })),
     };
   }
 
@@ -152,7 +160,7 @@ export class Floors {
     this.#claimedSinceProbe = true;
   }
 
-  probed(probe: FloorProbe, answer: ProbeAnswer, nowMs: number): readonly FloorChange[] {
+  probed(probe: CursorProbe, answer: ProbeAnswer, nowMs: number): readonly CursorChange[] {
     this.#probing = false;
     this.#lastEndMs = nowMs;
     this.#lastTookMs = answer.tookMs;
@@ -161,31 +169,31 @@ export class Floors {
       const stream = this.#streams.get(priority);
       if (!stream) return [];
       return fast
-        ? this.#calm(priority, stream)
-        : this.#slow(priority, stream, upTo, answer.oldest[priority]);
+        ? this.#afterFastProbe(priority, stream)
+        : this.#afterSlowProbe(priority, stream, upTo, answer.oldest[priority]);
     });
   }
 
-  #calm(priority: PriorityRank, stream: Stream): readonly FloorChange[] {
-    const stood = stream.floor !== undefined;
+  #afterFastProbe(priority: PriorityRank, stream: Stream): readonly CursorChange[] {
+    const hadCursor = stream.cursor !== undefined;
     stream.slowInRow = 0;
-    stream.floor = undefined;
-    stream.high = undefined;
-    return stood ? [{ priority, change: 'dropped', place: undefined }] : [];
+    stream.cursor = undefined;
+    stream.highWaterMark = undefined;
+    return hadCursor ? [{ priority, change: 'dropped', place: undefined }] : [];
   }
 
-  #slow(
+  #afterSlowProbe(
     priority: PriorityRank,
     stream: Stream,
     upTo: StreamPlace,
     oldest: StreamPlace | undefined,
-  ): FloorChange[] {
+  ): CursorChange[] {
     stream.slowInRow += 1;
-    if (stream.slowInRow < SLOW_BEFORE_FLOOR) return [];
-    const before = stream.floor;
+    if (stream.slowInRow < SLOW_PROBES_BEFORE_CURSOR) return [];
+    const before = stream.cursor;
     if (oldest !== undefined) {
-      stream.floor = oldest;
-      stream.high ??= upTo;
+      stream.cursor = oldest;
+      stream.highWaterMark ??= upTo;
       this.#generation += 1;
       return before === oldest
         ? []
@@ -193,18 +201,19 @@ export class Floors {
     }
     // The probe found no job up to `upTo`, so the cursor can move there. But claims that ran in the meantime may
     // already have moved the cursor further, and then it stays.
-    if (before === undefined || stream.high === upTo || stream.noted === upTo) stream.floor = upTo;
-    stream.high = undefined;
-    return before === stream.floor ? [] : [{ priority, change: 'raised', place: stream.floor }];
+    if (before === undefined || stream.highWaterMark === upTo || stream.lastClaimed === upTo)
+      stream.cursor = upTo;
+    stream.highWaterMark = undefined;
+    return before === stream.cursor ? [] : [{ priority, change: 'raised', place: stream.cursor }];
   }
 
-  #floored(): boolean {
-    for (const { floor } of this.#streams.values()) if (floor !== undefined) return true;
+  #hasCursor(): boolean {
+    for (const { cursor: floor } of this.#streams.values()) if (floor !== undefined) return true;
     return false;
   }
 }
 
-function entries(places: Places): [PriorityRank, StreamPlace][] {
+function entries(places: Positions): [PriorityRank, StreamPlace][] {
   return Object.entries(places).map(([priority, place]) => [Number(priority) as PriorityRank, place]);
 }
 
@@ -214,17 +223,17 @@ function entries(places: Places): [PriorityRank, StreamPlace][] {
  */
 export const PASS_OVER_MS = 30_000;
 /** Every claim is followed within this time by a scan for jobs that this node cannot run. */
-const LOOK_EVERY_MS = 1_000;
+const SCAN_INTERVAL_MS = 1_000;
 /**
  * The shortest interval between scans, used when claims get fewer jobs than requested while jobs that this node cannot
  * run are in the way.
  */
-const LOOK_AGAIN_MS = 100;
+const MIN_SCAN_INTERVAL_MS = 100;
 /**
  * A scan from the head of the streams is repeated only after this many times the scan's duration. Until then, further
  * scans continue from the last position.
  */
-const LOOK_AGAIN_FACTOR = 20;
+const RESCAN_FACTOR = 20;
 
 /**
  * Computes where claims start in order to skip the jobs that this node has no handler for. Many such jobs would slow
@@ -232,19 +241,19 @@ const LOOK_AGAIN_FACTOR = 20;
  * are at the head of each stream. This class uses no clock and no database.
  */
 export class PassOver {
-  #places: Places = {};
+  #positions: Positions = {};
   #hidden = 0;
   #untilMs = Number.NEGATIVE_INFINITY;
-  #lookedMs = Number.NEGATIVE_INFINITY;
-  #gapAfterShortMs = LOOK_EVERY_MS;
+  #lastScanMs = Number.NEGATIVE_INFINITY;
+  #gapAfterShortMs = SCAN_INTERVAL_MS;
   #fromHeadsAtMs = Number.NEGATIVE_INFINITY;
   /** Where the scan in progress has started: at the head of the streams, or where the previous scan ended. */
-  #look: 'from_heads' | 'onward' = 'from_heads';
+  #scan: 'from_heads' | 'onward' = 'from_heads';
 
   /** Returns the positions at which claims start in order to skip other nodes' jobs, or none if they have expired. */
-  places(nowMs: number): Places {
+  positions(nowMs: number): Positions {
     if (nowMs >= this.#untilMs) this.#forget();
-    return this.#places;
+    return this.#positions;
   }
 
   /** The number of extra rows that a claim must read before it reaches jobs that this node can run. */
@@ -256,57 +265,59 @@ export class PassOver {
    * Returns the time for the scan that follows a claim. A full claim needs a scan too, because a single stream may have
    * filled the claim while another stream is blocked.
    */
-  lookAtMs(short: boolean): number {
-    return this.#lookedMs + (short ? this.#gapAfterShortMs : LOOK_EVERY_MS);
+  nextScanAtMs(short: boolean): number {
+    return this.#lastScanMs + (short ? this.#gapAfterShortMs : SCAN_INTERVAL_MS);
   }
 
   /** Begins a scan, and returns the positions at which it starts. */
-  beginLook(nowMs: number): Places {
-    this.#lookedMs = nowMs;
-    this.#look = nowMs >= this.#fromHeadsAtMs ? 'from_heads' : 'onward';
-    return this.#look === 'onward' ? { ...this.places(nowMs) } : {};
+  beginScan(nowMs: number): Positions {
+    this.#lastScanMs = nowMs;
+    this.#scan = nowMs >= this.#fromHeadsAtMs ? 'from_heads' : 'onward';
+    return this.#scan === 'onward' ? { ...this.positions(nowMs) } : {};
   }
 
   /** Applies the result of a scan. Returns true if a new claim may find more jobs than the last claim did. */
-  looked(streams: readonly ForeignStream[], nowMs: number, tookMs: number): boolean {
-    const before = { ...this.#places };
-    const worthMs = LOOK_AGAIN_FACTOR * tookMs;
-    if (this.#look === 'from_heads') {
+  scanned(streams: readonly ForeignStream[], nowMs: number, tookMs: number): boolean {
+    const before = { ...this.#positions };
+    const worthMs = RESCAN_FACTOR * tookMs;
+    if (this.#scan === 'from_heads') {
       this.#forget();
       this.#untilMs = nowMs + PASS_OVER_MS;
       // If `clear` was called during this scan, this time stays in the past, so the next scan starts at the head again.
-      this.#fromHeadsAtMs = this.#lookedMs + Math.min(worthMs, PASS_OVER_MS);
+      this.#fromHeadsAtMs = this.#lastScanMs + Math.min(worthMs, PASS_OVER_MS);
     }
     for (const stream of streams) {
-      this.#places[stream.priority] = stream.resumeAt;
+      this.#positions[stream.priority] = stream.resumeAt;
       this.#hidden = Math.max(this.#hidden, stream.hidden);
     }
     this.#gapAfterShortMs =
-      streams.length === 0 ? LOOK_EVERY_MS : Math.min(LOOK_EVERY_MS, Math.max(LOOK_AGAIN_MS, worthMs));
-    return streams.some(({ own }) => own) || !isDeepStrictEqual(this.#places, before);
+      streams.length === 0
+        ? SCAN_INTERVAL_MS
+        : Math.min(SCAN_INTERVAL_MS, Math.max(MIN_SCAN_INTERVAL_MS, worthMs));
+    return streams.some(({ own }) => own) || !isDeepStrictEqual(this.#positions, before);
   }
 
   /** Moves the start positions forward to the last claimed jobs. */
-  claimed(last: Places): void {
+  claimed(last: Positions): void {
     for (const [priority, place] of entries(last)) {
-      if (this.#places[priority] !== undefined) this.#places[priority] = place;
+      if (this.#positions[priority] !== undefined) this.#positions[priority] = place;
     }
   }
 
   /** Forgets the start positions, because a job that this node can run may be among the skipped jobs. */
   clear(): void {
     this.#forget();
-    this.#lookedMs = Number.NEGATIVE_INFINITY;
+    this.#lastScanMs = Number.NEGATIVE_INFINITY;
     this.#fromHeadsAtMs = Number.NEGATIVE_INFINITY;
   }
 
   #forget(): void {
-    this.#places = {};
+    this.#positions = {};
     this.#hidden = 0;
   }
 }
 
-export interface StreamPlacesParts extends Pick<
+export interface StreamCursorsParts extends Pick<
   NodeBasics,
   'clock' | 'events' | 'debug' | 'logger' | 'faults'
 > {
@@ -317,16 +328,16 @@ export interface StreamPlacesParts extends Pick<
 }
 
 /** Combines `ScanCursors` and `PassOver` for a bucket, and sends the probes and scans apart from the claims. */
-export class StreamPlaces {
-  readonly #floors = new Floors();
+export class StreamCursors {
+  readonly #cursors = new ScanCursors();
   readonly #passOver = new PassOver();
   readonly #probeAlarm: Alarm;
-  readonly #lookAlarm: Alarm;
+  readonly #scanAlarm: Alarm;
   /**
    * Set while claims have not been followed by a scan yet. The value is `short` if any such claim got fewer jobs than
    * requested.
    */
-  #owed: 'short' | 'full' | undefined;
+  #pendingScan: 'short' | 'full' | undefined;
   /** True if the last scan found no jobs in the way that this node cannot run. */
   #isClear = false;
   /**
@@ -334,23 +345,23 @@ export class StreamPlaces {
    * due time.
    */
   readonly #lastClaimed = new Map<PriorityRank, { id: string; place: StreamPlace; generation: number }>();
-  #looking = false;
+  #scanning = false;
   #stopped = false;
 
   /** @param onChange - Called when the start positions have changed, so that another claim may find jobs. */
   constructor(
-    private readonly parts: StreamPlacesParts,
+    private readonly parts: StreamCursorsParts,
     private readonly bucket: BucketRef,
     private readonly onChange: () => void,
   ) {
     this.#probeAlarm = new Alarm(parts.clock);
-    this.#lookAlarm = new Alarm(parts.clock);
+    this.#scanAlarm = new Alarm(parts.clock);
   }
 
   /** Returns where the next claim starts, and how many jobs it may have to read past. */
-  inUse(): FloorsInUse & Pick<ExchangeRequest, 'floorIds' | 'readPast' | 'readAll'> {
-    const { floors: own, generation } = this.#floors.inUse();
-    const floors = { ...own, ...this.#passOver.places(this.#nowMs()) };
+  inUse(): CursorsInUse & Pick<ExchangeRequest, 'floorIds' | 'readPast' | 'readAll'> {
+    const { floors: own, generation } = this.#cursors.inUse();
+    const floors = { ...own, ...this.#passOver.positions(this.#nowMs()) };
     const floorIds: Partial<Record<PriorityRank, string>> = {};
     for (const [priority, last] of this.#lastClaimed) {
       // The last claimed id is valid only until a probe finds a job before the cursor, which raises `generation`.
@@ -364,34 +375,34 @@ export class StreamPlaces {
    * Notes the reply to a claim, and plans the next probe and the next scan for jobs that this node cannot run. A scan
    * that would come too soon is delayed, but never skipped.
    */
-  claimed(used: FloorsInUse, claimed: readonly ClaimedJob[], short: boolean): void {
+  claimed(used: CursorsInUse, claimed: readonly ClaimedJob[], short: boolean): void {
     // A suspect (a job that was running in repeated crashes) must not move a cursor. A suspect can be claimed from
     // anywhere in the stream, so earlier jobs may still be pending.
-    const ofStream = new Map<PriorityRank, ClaimedJob>();
-    for (const job of claimed) if (!Suspects.is(job)) ofStream.set(job.priority, job);
-    const last: Places = {};
-    for (const [priority, { id, place }] of ofStream) {
+    const lastByPriority = new Map<PriorityRank, ClaimedJob>();
+    for (const job of claimed) if (!Suspects.is(job)) lastByPriority.set(job.priority, job);
+    const last: Positions = {};
+    for (const [priority, { id, place }] of lastByPriority) {
       this.#lastClaimed.set(priority, { id, place, generation: used.generation });
       last[priority] = place;
     }
-    this.#floors.claimed(used, last, claimed.length);
+    this.#cursors.claimed(used, last, claimed.length);
     this.#passOver.claimed(last);
-    if (this.#owed !== 'short') this.#owed = short ? 'short' : 'full';
+    if (this.#pendingScan !== 'short') this.#pendingScan = short ? 'short' : 'full';
     this.#planProbe();
-    this.#planLook();
+    this.#planScan();
   }
 
   /** Notes that a job before the current start positions may have become claimable. */
   behind(): void {
     this.#passOver.clear();
-    this.#floors.behind();
+    this.#cursors.behind();
     this.#planProbe();
   }
 
   stop(): void {
     this.#stopped = true;
     this.#probeAlarm.clear();
-    this.#lookAlarm.clear();
+    this.#scanAlarm.clear();
   }
 
   #nowMs(): number {
@@ -400,7 +411,7 @@ export class StreamPlaces {
 
   #planProbe(): void {
     if (!this.parts.queue.probe) return;
-    const inMs = this.#floors.nextProbeInMs(this.#nowMs());
+    const inMs = this.#cursors.nextProbeInMs(this.#nowMs());
     if (inMs !== undefined && !this.#stopped) this.#probeAlarm.setIfSooner(inMs, () => void this.#probe());
   }
 
@@ -408,43 +419,43 @@ export class StreamPlaces {
     const { queue, runnable: handlers, events, debug, faults } = this.parts;
     const { id: bucket, lane } = this.bucket;
     if (!queue.probe) return;
-    const probe = this.#floors.beginProbe();
+    const probe = this.#cursors.beginProbe();
     try {
       const answer = await queue.probe({ lane, handlers, streams: probe.streams });
       await debug.reach('probe.answered', bucket);
       if (this.#stopped) return;
-      const changes = this.#floors.probed(probe, answer, this.#nowMs());
+      const changes = this.#cursors.probed(probe, answer, this.#nowMs());
       events.emit('probe', { bucket, lane, streams: probe.streams.length, tookMs: answer.tookMs });
       for (const change of changes) events.emit('floor', { bucket, lane, ...change });
       // Claim again even if no cursor has moved: a job can have the cursor's due time but an id before the cursor's id.
-      const behind = Object.keys(answer.oldest).some((priority) => priority in this.#floors.inUse().floors);
+      const behind = Object.keys(answer.oldest).some((priority) => priority in this.#cursors.inUse().floors);
       if (behind || changes.some(({ change }) => change !== 'raised')) this.onChange();
     } catch (error) {
-      this.#floors.probeFailed(this.#nowMs());
+      this.#cursors.probeFailed(this.#nowMs());
       faults.failed('probe', error);
     }
     this.#planProbe();
   }
 
-  #planLook(): void {
-    if (this.#owed === undefined || this.#looking || this.#stopped) return;
-    const inMs = this.#passOver.lookAtMs(this.#owed === 'short') - this.#nowMs();
-    if (inMs > 0) this.#lookAlarm.setIfSooner(inMs, () => void this.#look());
-    else void this.#look();
+  #planScan(): void {
+    if (this.#pendingScan === undefined || this.#scanning || this.#stopped) return;
+    const inMs = this.#passOver.nextScanAtMs(this.#pendingScan === 'short') - this.#nowMs();
+    if (inMs > 0) this.#scanAlarm.setIfSooner(inMs, () => void this.#scan());
+    else void this.#scan();
   }
 
-  async #look(): Promise<void> {
+  async #scan(): Promise<void> {
     const { queue, runnable: handlers, faults } = this.parts;
     const { lane, priority } = this.bucket;
-    this.#lookAlarm.clear();
-    this.#owed = undefined;
+    this.#scanAlarm.clear();
+    this.#pendingScan = undefined;
     if (!queue.foreign) return;
-    this.#looking = true;
+    this.#scanning = true;
     try {
       const beganMs = this.#nowMs();
-      const from = this.#passOver.beginLook(beganMs);
+      const from = this.#passOver.beginScan(beganMs);
       const fromHeads = Object.keys(from).length === 0;
-      const floors = { ...this.#floors.inUse().floors, ...from };
+      const floors = { ...this.#cursors.inUse().floors, ...from };
       const streams = await queue.foreign({
         lane,
         handlers,
@@ -453,17 +464,17 @@ export class StreamPlaces {
       });
       if (this.#stopped) return;
       const nowMs = this.#nowMs();
-      if (this.#passOver.looked(streams, nowMs, nowMs - beganMs)) this.onChange();
+      if (this.#passOver.scanned(streams, nowMs, nowMs - beganMs)) this.onChange();
       this.#isClear = streams.length === 0 && fromHeads;
-      if (streams.length > 0) this.#tellPassedOver(streams);
+      if (streams.length > 0) this.#reportPassedOver(streams);
     } catch (error) {
       faults.failed('scan for jobs without a handler', error);
     }
-    this.#looking = false;
-    this.#planLook();
+    this.#scanning = false;
+    this.#planScan();
   }
 
-  #tellPassedOver(streams: readonly ForeignStream[]): void {
+  #reportPassedOver(streams: readonly ForeignStream[]): void {
     const { events, logger, passedOver } = this.parts;
     const { lane } = this.bucket;
     const names = [...new Set(streams.flatMap((stream) => stream.names))];

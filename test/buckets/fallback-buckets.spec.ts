@@ -1,6 +1,6 @@
 import { beforeEach, describe, expect, it } from '@jest/globals';
 import { FallbackBuckets, type FallbackHost } from '../../lib/worker/buckets/fallback-buckets.js';
-import { type Bucket } from '../../lib/worker/buckets/owned-bucket.js';
+import { type OwnedBucket } from '../../lib/worker/buckets/owned-bucket.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type FallbackNeed, type StarvingStream } from '../../lib/store/upkeep.js';
 import { FakeClock } from '../support/fake-clock.js';
@@ -9,23 +9,23 @@ import { laneWatch } from '../support/lane-watch.js';
 const NODE = { id: 'a', epoch: '1' };
 
 class Host implements FallbackHost {
-  buckets: Bucket[] = [];
-  readonly retired: Bucket[] = [];
-  readonly working = new Set<Bucket>();
+  buckets: OwnedBucket[] = [];
+  readonly retired: OwnedBucket[] = [];
+  readonly working = new Set<OwnedBucket>();
 
   get known(): readonly string[] {
     return [...this.buckets, ...this.retired].map(({ ref }) => ref.id);
   }
 
-  busy(bucket: Bucket): boolean {
+  isBusy(bucket: OwnedBucket): boolean {
     return this.working.has(bucket);
   }
 
-  open(bucket: Bucket): void {
+  open(bucket: OwnedBucket): void {
     this.buckets.push(bucket);
   }
 
-  retire(bucket: Bucket): void {
+  retire(bucket: OwnedBucket): void {
     this.buckets = this.buckets.filter((one) => one !== bucket);
     this.retired.push(bucket);
   }
@@ -97,7 +97,7 @@ describe('FallbackBuckets', () => {
       lanes: laneWatch({ logger: { warn: (line) => lines.push(line) } }),
       onFault: (error) => faults.push(error),
     });
-    watch.attend(NODE);
+    watch.startChecks(NODE);
   });
 
   it('looks every 30 s or so, and opens a bucket for a lane that starves in two looks in a row', async () => {

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
-import { Bucket } from '../../lib/worker/buckets/owned-bucket.js';
+import { OwnedBucket } from '../../lib/worker/buckets/owned-bucket.js';
 import { EngineEvents } from '../../lib/events/engine-events.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { BUCKET_TRANSITIONS, mayMove } from '../../lib/store/bucket-transitions.js';
@@ -62,7 +62,7 @@ describe('Bucket', () => {
     const events = new EngineEvents();
     const steps: string[] = [];
     events.on('bucket', ({ from, to }) => steps.push(`${from} ${to}`));
-    const bucket = new Bucket(
+    const bucket = new OwnedBucket(
       await store.openBucket(await registerTestNode(store), 'default'),
       store,
       events,
@@ -79,7 +79,7 @@ describe('Bucket', () => {
   });
 
   it('notices that somebody else moved it, and refuses a step that the table does not have', async () => {
-    const bucket = new Bucket(
+    const bucket = new OwnedBucket(
       await store.openBucket(await registerTestNode(store), 'default'),
       store,
       new EngineEvents(),
@@ -108,7 +108,7 @@ describe('Bucket', () => {
   });
 
   it('is not removed while it holds a job, and stays where lost work is looked for', async () => {
-    const bucket = new Bucket(
+    const bucket = new OwnedBucket(
       await store.openBucket(await registerTestNode(store), 'default'),
       store,
       new EngineEvents(),

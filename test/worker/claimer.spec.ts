@@ -1,8 +1,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import { SystemClock } from '../../lib/support/timing/clock.js';
-import { MOST_CLAIMS } from '../../lib/worker/claimer.js';
-import { MOST_UNRECORDED } from '../../lib/worker/outbox.js';
+import { MAX_JOBS_PER_CLAIM } from '../../lib/worker/claimer.js';
+import { MAX_UNRECORDED } from '../../lib/worker/outbox.js';
 import { type ExchangeAnswer } from '../../lib/store/exchange.js';
 import { newJob } from '../support/store.js';
 import { deferred, holdAt } from '../support/engine-node.js';
@@ -169,7 +169,7 @@ describe('the claimer', () => {
     const settled = one.count('settled', 1_200);
     await one.runtime.start();
     await settled;
-    expect(Math.max(...claims)).toBe(MOST_CLAIMS);
+    expect(Math.max(...claims)).toBe(MAX_JOBS_PER_CLAIM);
   });
 
   it('asks for nothing while all slots are taken, whatever it hears', async () => {
@@ -187,7 +187,7 @@ describe('the claimer', () => {
   it('goes on while the recorder is held, until the bound of what is not recorded', async () => {
     let ran = 0;
     const concurrency = 50;
-    const jobs = MOST_UNRECORDED + 300;
+    const jobs = MAX_UNRECORDED + 300;
     const one = await fixture.node({
       settings: claimingAhead({ concurrency, bufferSize: 500 }),
       parts: { clock: new StoppedClock() },
@@ -196,7 +196,7 @@ describe('the claimer', () => {
     const recorder = holdAt(one.debug, 'record.sending');
     await one.enqueue(...many(jobs));
     // A claim that would not fit is not sent.
-    await Promise.all([one.count('claimed', MOST_UNRECORDED - 500 - concurrency), one.runtime.start()]);
+    await Promise.all([one.count('claimed', MAX_UNRECORDED - 500 - concurrency), one.runtime.start()]);
     let claiming = false as boolean;
     one.debug.at('claim.sending', () => void (claiming = true));
     one.events.on('turn', () => (claiming = false));
@@ -205,7 +205,7 @@ describe('the claimer', () => {
       await nextTurn();
       expect(await fixture.other.jobs(ENDED)).toEqual([]);
     }
-    expect(ran).toBeLessThanOrEqual(MOST_UNRECORDED);
+    expect(ran).toBeLessThanOrEqual(MAX_UNRECORDED);
     recorder.goOn();
     await one.count('settled', jobs);
     expect(ran).toBe(jobs);

@@ -3,8 +3,8 @@ import fc from 'fast-check';
 import { type Settlement } from '../../lib/store/exchange.js';
 import {
   type Batch,
-  MOST_SENT_BYTES,
-  MOST_UNRECORDED,
+  MAX_BATCH_BYTES,
+  MAX_UNRECORDED,
   Outbox,
   type Outcome,
   PARKED_MS,
@@ -12,7 +12,7 @@ import {
 } from '../../lib/worker/outbox.js';
 import { claimed } from './executor-fixture.js';
 
-const BIG = 'x'.repeat(MOST_SENT_BYTES * 0.6);
+const BIG = 'x'.repeat(MAX_BATCH_BYTES * 0.6);
 
 function add(outbox: Outbox, id: string, given: Partial<Settlement> = {}): Outcome {
   const settlement: Settlement = { id, claimSeq: '1', outcome: 'succeeded', ...given };
@@ -23,14 +23,14 @@ function add(outbox: Outbox, id: string, given: Partial<Settlement> = {}): Outco
 function sent(...given: Parameters<typeof add>): Outcome {
   const [outbox] = given;
   const outcome = add(...given);
-  outbox.landed(outbox.take(0)!);
+  outbox.endBatch(outbox.take(0)!);
   return outcome;
 }
 
 function* batches(outbox: Outbox, nowMs = 0): Generator<Batch> {
   for (let batch = outbox.take(nowMs); batch; batch = outbox.take(nowMs)) {
     yield batch;
-    outbox.landed(batch);
+    outbox.endBatch(batch);
   }
 }
 
@@ -114,7 +114,7 @@ describe('the batches of an outbox', () => {
     outbox.skipped([c], 0);
     expect(outbox.take(0)).toBeUndefined();
     expect([...batches(outbox, 1_000)]).toMatchObject([{ kind: 'usual', outcomes: [b, c] }]);
-    outbox.landed(wait);
+    outbox.endBatch(wait);
     outbox.skipped([b, c], 1_000);
     expect(outbox.take(1_000)).toMatchObject({ kind: 'locked', outcomes: [b, c] });
   });
@@ -122,7 +122,7 @@ describe('the batches of an outbox', () => {
   it('neither spin nor wait again for half a minute after a wait in vain', () => {
     const outbox = new Outbox();
     const held = sent(outbox, 'a');
-    outbox.waitedInVain(0);
+    outbox.noteLockTimeout(0);
     let nowMs = 0;
     let batch: Batch | undefined;
     while (batch?.kind !== 'locked' && held.skips < 50) {
@@ -177,7 +177,7 @@ describe('refused outcomes', () => {
     const outcome = sent(outbox, 'a');
     let tries = 1;
     let nowMs = 0;
-    for (; outbox.rest(outcome, mayBeGeneral, nowMs); tries += 1) {
+    for (; outbox.backOff(outcome, mayBeGeneral, nowMs); tries += 1) {
       if (beside) add(outbox, 'b', { outcome: beside });
       expect(flush(outbox, nowMs)).toEqual(beside ? [['b']] : []);
       nowMs = outbox.dueAtMs();
@@ -200,7 +200,7 @@ describe('refused outcomes', () => {
     const resting = sent(outbox, 'b');
     outbox.beginLastFlush();
     expect(flush(outbox)).toEqual([['a']]);
-    outbox.rest(resting, true, 0);
+    outbox.backOff(resting, true, 0);
     expect([parked, resting].map(({ settlement }) => settlement.outcome)).toEqual(['released', 'released']);
   });
 });
@@ -211,15 +211,15 @@ describe('the room of an outbox', () => {
   it.each<[number, string, (outbox: Outbox, id: string) => unknown]>([
     [4_000, 'outcomes', add],
     [16, 'megabytes', (outbox, id) => add(outbox, id, megabyte)],
-    [100, 'that rest', (outbox, id) => outbox.rest(sent(outbox, id), true, 0)],
+    [100, 'that rest', (outbox, id) => outbox.backOff(sent(outbox, id), true, 0)],
     [1_000, 'that are parked, whatever their results were', (outbox, id) => park(outbox, id, megabyte)],
   ])('ends at %i %s, and comes back when they are recorded', (most, _, fill) => {
     const outbox = new Outbox();
     for (let round = 0; round < 2; round += 1) {
-      for (let n = 0; n <= most && outbox.room > 0; n += 1) fill(outbox, String(n));
+      for (let n = 0; n <= most && outbox.capacity > 0; n += 1) fill(outbox, String(n));
       expect(outbox.size).toBe(most);
       flush(outbox, PARKED_MS);
-      expect(outbox.room).toBe(MOST_UNRECORDED);
+      expect(outbox.capacity).toBe(MAX_UNRECORDED);
     }
   });
 });

@@ -29,7 +29,7 @@ function idleWaits(pace: PollPace, fromMs: number, looks: number, situation = FR
   return Array.from({ length: looks }, () => {
     const waitMs = pace.nextInMs(nowMs, situation) as number;
     nowMs += waitMs;
-    pace.looked(nowMs, false);
+    pace.polled(nowMs, false);
     return Math.round(waitMs);
   });
 }
@@ -65,7 +65,7 @@ describe('PollPace', () => {
   it('looks at once, then goes from burst to idle to deep idle', () => {
     const pace = new PollPace(DEFAULT, () => 0);
     expect(pace.nextInMs(0, FREE)).toBe(0);
-    pace.looked(0, false);
+    pace.polled(0, false);
     expect(idleWaits(pace, 0, 45)).toEqual([
       ...[500, 500, 500, 2_000, 3_500, 7_000],
       ...Array<number>(30).fill(10_000),
@@ -76,8 +76,8 @@ describe('PollPace', () => {
 
   it('is not in deep idle while no wakeup can be expected, from the moment that it knows', () => {
     const pace = new PollPace(DEFAULT, () => 0);
-    pace.looked(0, false);
-    pace.looked(1_000_000, false);
+    pace.polled(0, false);
+    pace.polled(1_000_000, false);
     expect(pace.nextInMs(1_000_000, FREE)).toBe(60_000);
     expect(pace.nextInMs(1_004_000, { ...FREE, wakeupsExpected: false })).toBe(6_000);
     expect(pace.nextInMs(1_020_000, { ...FREE, wakeupsExpected: false })).toBe(0);
@@ -92,10 +92,10 @@ describe('PollPace', () => {
         fc.boolean(),
         (settings, quietMs, found, wakeupsExpected) => {
           const pace = new PollPace(settings);
-          pace.looked(0, false);
-          pace.looked(quietMs, false);
-          if (found) pace.looked(quietMs + 1, true);
-          else pace.sign();
+          pace.polled(0, false);
+          pace.polled(quietMs, false);
+          if (found) pace.polled(quietMs + 1, true);
+          else pace.noteActivity();
           expect(pace.now({ ...FREE, wakeupsExpected }).state).toBe('burst');
           expect(pace.nextInMs(quietMs + 1, FREE)).toBeLessThanOrEqual(settings.burstMs);
         },
@@ -107,10 +107,10 @@ describe('PollPace', () => {
     fc.assert(
       fc.property(anySettings, anyQuiet, (settings, fullMs) => {
         const pace = new PollPace(settings);
-        pace.looked(0, true);
+        pace.polled(0, true);
         const full = { ...FREE, freeSlots: 0 };
         expect(pace.now(full)).toEqual({ state: 'saturated', waitMs: undefined });
-        pace.looked(fullMs, false);
+        pace.polled(fullMs, false);
         expect(pace.nextInMs(fullMs, full)).toBeUndefined();
         expect(pace.now(FREE)).toEqual({ state: 'burst', waitMs: settings.burstMs });
       }),
@@ -131,8 +131,8 @@ describe('PollPace', () => {
         fc.double({ min: 0, max: 1, noNaN: true }),
         (settings, quietMs, random) => {
           const pace = new PollPace(settings, () => random);
-          pace.looked(0, true);
-          pace.looked(quietMs, false);
+          pace.polled(0, true);
+          pace.polled(quietMs, false);
           const { waitMs = 0 } = pace.now(FREE);
           expect(pace.nextInMs(quietMs, FREE)).toBeCloseTo(waitMs * (1 - random / 10), 3);
         },
@@ -140,7 +140,7 @@ describe('PollPace', () => {
     );
     const steps = [0, 0.5, 1].map((random) => {
       const pace = new PollPace(DEFAULT, () => random);
-      pace.looked(0, true);
+      pace.polled(0, true);
       return idleWaits(pace, 0, 20).reduce((sum, ms) => sum + ms, 0);
     });
     expect(new Set(steps).size).toBe(3);
@@ -153,7 +153,7 @@ describe('Poll', () => {
   it('looks when something is due', () => {
     const poll = new Poll(DEFAULT);
     expect(poll.dueInMs(0)).toBe(Infinity);
-    poll.looked(0, { ...short, nextDueInMs: 300 });
+    poll.polled(0, { ...short, nextDueInMs: 300 });
     expect(poll.nextInMs(0, FREE)).toBe(301);
     poll.dueIn(0, 100);
     poll.wakeIfDue(99, FREE);
@@ -165,19 +165,19 @@ describe('Poll', () => {
   it('keeps what it was told while a claim was under way, whose answer cannot know it', () => {
     const poll = new Poll(DEFAULT);
     poll.dueIn(0, 50);
-    poll.looking();
+    poll.beginPoll();
     poll.dueIn(0, 300);
     poll.wake();
-    poll.looked(100, short);
+    poll.polled(100, short);
     expect([poll.dueInMs(100), poll.mayHaveWork]).toEqual([200, true]);
-    poll.looking();
-    poll.looked(400, short);
+    poll.beginPoll();
+    poll.polled(400, short);
     expect([poll.dueInMs(400), poll.mayHaveWork]).toEqual([Infinity, false]);
   });
 
   it('does not look while saturated or held, whatever is due', () => {
     const poll = new Poll(DEFAULT);
-    poll.looked(0, { ...short, nextDueInMs: 10 });
+    poll.polled(0, { ...short, nextDueInMs: 10 });
     expect(poll.nextInMs(20, { ...FREE, freeSlots: 0 })).toBe(Infinity);
     expect(poll.nextInMs(20, { ...FREE, claiming: false })).toBe(Infinity);
   });

@@ -18,7 +18,7 @@ class Loop {
     readonly lane: string,
     first = false,
   ) {
-    this.slots = node.of(lane, { first, onRoom: () => (this.woken = true) });
+    this.slots = node.forBucket(lane, { first, onSlotsFree: () => (this.woken = true) });
   }
 
   get held(): number {
@@ -48,7 +48,7 @@ class Loop {
   end(): void {
     if (this.running === 0) return;
     this.running -= 1;
-    this.slots.giveBack();
+    this.slots.release();
     this.look();
   }
 }
@@ -228,17 +228,17 @@ describe('the slots of a node', () => {
       { lane: 'a', concurrency: 10, reserved: 0 },
       { lane: 'b', concurrency: 4, reserved: 3 },
     ]);
-    const slots = node.of('a', { onRoom: () => undefined });
+    const slots = node.forBucket('a', { onSlotsFree: () => undefined });
     expect(slots.free).toBe(7);
     expect(slots.reserve(500)).toBe(7);
     expect(slots.free).toBe(0);
     slots.unreserve(7);
     for (let n = 0; n < 12; n += 1) slots.take();
     expect(slots.free).toBe(0);
-    for (let n = 0; n < 12; n += 1) slots.giveBack();
+    for (let n = 0; n < 12; n += 1) slots.release();
     expect(slots.free).toBe(7);
-    expect(node.of('b', { onRoom: () => undefined }).free).toBe(4);
-    expect(node.of('unplanned', { onRoom: () => undefined }).free).toBe(7);
+    expect(node.forBucket('b', { onSlotsFree: () => undefined }).free).toBe(4);
+    expect(node.forBucket('unplanned', { onSlotsFree: () => undefined }).free).toBe(7);
   });
 
   it('that one who was short leaves over are told to those who waited behind it', () => {
@@ -295,17 +295,17 @@ describe('the slots of a node', () => {
 
   it('stay taken by bodies that outlive their bucket', () => {
     const node = new NodeSlots(3, [{ lane: 'a', concurrency: 3, reserved: 0 }]);
-    const old = node.of('a', { onRoom: () => undefined });
+    const old = node.forBucket('a', { onSlotsFree: () => undefined });
     old.take();
     old.take();
     old.wants(false);
     let told = 0;
-    const next = node.of('a', { onRoom: () => (told += 1) });
+    const next = node.forBucket('a', { onSlotsFree: () => (told += 1) });
     expect(next.free).toBe(1);
     next.take();
     next.wants(true);
     expect(told).toBe(0);
-    old.giveBack();
+    old.release();
     expect([told, next.free]).toEqual([1, 1]);
   });
 });
@@ -320,16 +320,16 @@ describe('Suspects', () => {
   it('lets one exchange at a time ask, and none while one runs', () => {
     let freed = 0;
     const suspects = new Suspects(() => (freed += 1));
-    expect(suspects.ask()).toBe(true);
-    expect(suspects.ask()).toBe(false);
-    suspects.began();
-    suspects.asked();
-    expect(suspects.ask()).toBe(false);
-    suspects.began(); // An adopted claim may overfill.
+    expect(suspects.beginClaim()).toBe(true);
+    expect(suspects.beginClaim()).toBe(false);
+    suspects.started();
+    suspects.endClaim();
+    expect(suspects.beginClaim()).toBe(false);
+    suspects.started(); // An adopted claim may overfill.
     suspects.ended();
     expect(freed).toBe(0);
     suspects.ended();
     expect(freed).toBe(1);
-    expect(suspects.ask()).toBe(true);
+    expect(suspects.beginClaim()).toBe(true);
   });
 });

@@ -1,9 +1,9 @@
 import { describe, expect, it } from '@jest/globals';
 import {
   FAST_PROBE_MS,
-  Floors,
-  type FloorProbe,
-  type FloorsInUse,
+  ScanCursors,
+  type CursorProbe,
+  type CursorsInUse,
   PASS_OVER_MS,
   PassOver,
 } from '../../lib/worker/stream-places.js';
@@ -14,8 +14,8 @@ const P = 2;
 const place = (n: number): string => String(n).padStart(8, '0');
 
 /** A floor after two slow probes at the last claimed place. */
-function floored(at: number): Floors {
-  const floors = new Floors();
+function floored(at: number): ScanCursors {
+  const floors = new ScanCursors();
   floors.claimed(floors.inUse(), { [P]: place(at) });
   for (let round = 0; round < 2; round += 1)
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: SLOW }, round);
@@ -24,7 +24,7 @@ function floored(at: number): Floors {
 
 describe('Floors', () => {
   it('uses none while probes are fast, nor after one slow probe', () => {
-    const floors = new Floors();
+    const floors = new ScanCursors();
     floors.claimed(floors.inUse(), { [P]: place(5) });
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.4 }, 0);
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: SLOW }, 0);
@@ -36,7 +36,7 @@ describe('Floors', () => {
 
   it('sets it after two slow ones: at the noted place, or at the row that stands before it', () => {
     expect(floored(5).inUse().floors).toEqual({ [P]: place(5) });
-    const behind = new Floors();
+    const behind = new ScanCursors();
     behind.claimed(behind.inUse(), { [P]: place(5) });
     for (let round = 0; round < 2; round += 1) {
       behind.probed(behind.beginProbe(), { oldest: { [P]: place(3) }, tookMs: SLOW }, 0);
@@ -73,7 +73,7 @@ describe('Floors', () => {
   });
 
   it('probes after turns that claimed, at most once a second or twenty times its duration, and never when idle', () => {
-    const floors = new Floors();
+    const floors = new ScanCursors();
     expect(floors.nextProbeInMs(0)).toBeUndefined();
     floors.claimed(floors.inUse(), { [P]: place(1) });
     expect(floors.nextProbeInMs(0)).toBe(0);
@@ -87,11 +87,11 @@ describe('Floors', () => {
   });
 
   it('probes early after 3 000 jobs, within its share of the time, unless a floor stands', () => {
-    const waitAfter = (floors: Floors, jobs: number): number | undefined => {
+    const waitAfter = (floors: ScanCursors, jobs: number): number | undefined => {
       floors.claimed(floors.inUse(), { [P]: place(9) }, jobs);
       return floors.nextProbeInMs(1);
     };
-    const floors = new Floors();
+    const floors = new ScanCursors();
     for (let round = 0; round < 2; round += 1) {
       floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.5 }, 1);
       expect([waitAfter(floors, 2_999), waitAfter(floors, 1)]).toEqual([1_000, 10]);
@@ -131,11 +131,11 @@ describe('Floors', () => {
         fc.array(step, { maxLength: 120 }),
         fc.uniqueArray(fc.nat({ max: 60 })),
         (steps, latecomers) => {
-          const floors = new Floors();
+          const floors = new ScanCursors();
           const rows = new Set<number>();
-          let exchange: { used: FloorsInUse; taken: number[] } | undefined;
-          let probe: { asked: FloorProbe; oldest: number | undefined } | undefined;
-          const claim = (used: FloorsInUse): number[] => {
+          let exchange: { used: CursorsInUse; taken: number[] } | undefined;
+          let probe: { asked: CursorProbe; oldest: number | undefined } | undefined;
+          const claim = (used: CursorsInUse): number[] => {
             const from = used.floors[P] ?? '';
             const taken = [...rows]
               .filter((row) => place(row) >= from)
@@ -207,31 +207,31 @@ describe('PassOver', () => {
 
   it('holds for a while, goes along with the claims, and is cleared by what comes behind', () => {
     const over = new PassOver();
-    expect(over.lookAtMs(true)).toBeLessThan(0);
-    over.beginLook(0);
-    expect(over.lookAtMs(true)).toBe(1_000);
-    expect(over.looked([stream], 10, 5)).toBe(true);
+    expect(over.nextScanAtMs(true)).toBeLessThan(0);
+    over.beginScan(0);
+    expect(over.nextScanAtMs(true)).toBe(1_000);
+    expect(over.scanned([stream], 10, 5)).toBe(true);
     expect(over.hidden).toBe(40);
-    expect(over.places(20)).toEqual({ 2: 'p9' });
+    expect(over.positions(20)).toEqual({ 2: 'p9' });
     over.claimed({ 1: 'q1', 2: 'q2' });
-    expect(over.places(20)).toEqual({ 2: 'q2' });
-    expect(over.places(10 + PASS_OVER_MS)).toEqual({});
+    expect(over.positions(20)).toEqual({ 2: 'q2' });
+    expect(over.positions(10 + PASS_OVER_MS)).toEqual({});
     expect(over.hidden).toBe(0);
-    over.looked([stream], 0, 5);
-    expect(over.places(1)).toEqual({ 2: 'p9' });
+    over.scanned([stream], 0, 5);
+    expect(over.positions(1)).toEqual({ 2: 'p9' });
     over.clear();
-    expect(over.places(1)).toEqual({});
-    expect(over.lookAtMs(true)).toBeLessThan(1);
+    expect(over.positions(1)).toEqual({});
+    expect(over.nextScanAtMs(true)).toBeLessThan(1);
   });
 
   it('looks again within a second, and walks from the heads for a twentieth of the time at most', () => {
     const over = new PassOver();
-    over.beginLook(0);
-    over.looked([stream], 300, 300);
-    expect(over.lookAtMs(true)).toBe(1_000);
-    expect(over.beginLook(5_999)).toEqual({ 2: 'p9' });
-    expect(over.looked([stream], 6_000, 1)).toBe(false);
-    expect(over.lookAtMs(true)).toBe(6_099);
-    expect(over.beginLook(6_099)).toEqual({});
+    over.beginScan(0);
+    over.scanned([stream], 300, 300);
+    expect(over.nextScanAtMs(true)).toBe(1_000);
+    expect(over.beginScan(5_999)).toEqual({ 2: 'p9' });
+    expect(over.scanned([stream], 6_000, 1)).toBe(false);
+    expect(over.nextScanAtMs(true)).toBe(6_099);
+    expect(over.beginScan(6_099)).toEqual({});
   });
 });

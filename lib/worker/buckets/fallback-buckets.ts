@@ -10,29 +10,29 @@ import type { NodeRegistry } from '../../store/node-registry.js';
 import { PeriodicTask } from '../../support/timing/periodic-task.js';
 import { spread } from '../../support/timing/retry.js';
 import type { LaneWatch } from '../../cluster/lane-watch.js';
-import { Bucket } from './owned-bucket.js';
+import { OwnedBucket } from './owned-bucket.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /** A node checks for unserved lanes five times within `afterMs`, and at least every 30 seconds. */
-const LONGEST_WAIT_MS = 30_000;
-const LOOKS = 5;
+const MAX_CHECK_INTERVAL_MS = 30_000;
+const CHECKS_PER_PERIOD = 5;
 /** The fraction of the interval that is random, so that nodes that started together do not check together. */
 const JITTER = 0.2;
 /** A fallback bucket is closed after this many checks in a row have found no job for it. */
-const IDLE_LOOKS = 3;
+const MAX_IDLE_CHECKS = 3;
 
 /** Runs the jobs of fallback buckets. `NodeBuckets` implements it. */
 export interface FallbackHost {
   /** The fallback buckets that still claim jobs. */
-  readonly buckets: readonly Bucket[];
+  readonly buckets: readonly OwnedBucket[];
   /** The ids of all fallback buckets that are not removed yet, including buckets that only finish their jobs. */
   readonly known: readonly string[];
   /** Returns true if the bucket has running jobs or unrecorded outcomes. */
-  busy(bucket: Bucket): boolean;
+  isBusy(bucket: OwnedBucket): boolean;
   /** Starts to claim jobs into the bucket. */
-  open(bucket: Bucket): void;
+  open(bucket: OwnedBucket): void;
   /** Stops claiming, lets the running jobs finish, and then removes the bucket. */
-  retire(bucket: Bucket): void;
+  retire(bucket: OwnedBucket): void;
 }
 
 export interface FallbackBucketsParts extends Pick<NodeBasics, 'clock' | 'events'> {
@@ -57,45 +57,45 @@ export interface FallbackBucketsParts extends Pick<NodeBasics, 'clock' | 'events
  */
 export class FallbackBuckets {
   #node: NodeRef | undefined;
-  readonly #looks: PeriodicTask;
+  readonly #checks: PeriodicTask;
   #stopped = false;
   /** For each bucket id, the number of checks in a row that found no job for the bucket. */
-  readonly #idleLooks = new Map<string, number>();
+  readonly #idleChecks = new Map<string, number>();
 
   constructor(private readonly parts: FallbackBucketsParts) {
-    this.#looks = new PeriodicTask({
+    this.#checks = new PeriodicTask({
       clock: parts.clock,
-      everyMs: () => spread(Math.min(LONGEST_WAIT_MS, parts.afterMs / LOOKS), JITTER),
-      run: () => this.#look(),
+      everyMs: () => spread(Math.min(MAX_CHECK_INTERVAL_MS, parts.afterMs / CHECKS_PER_PERIOD), JITTER),
+      run: () => this.#check(),
       onError: (error) => this.#failed(error),
       background: true,
     });
   }
 
   /** Starts the periodic checks. It is called again when the node has registered under a new id. */
-  attend(node: NodeRef): void {
+  startChecks(node: NodeRef): void {
     this.#node = node;
-    if (!this.#stopped) this.#looks.start();
+    if (!this.#stopped) this.#checks.start();
   }
 
   /** Stops the periodic checks. Resolves when the check in progress has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    await this.#looks.stop();
+    await this.#checks.stop();
   }
 
   /** Runs one check. Never rejects. */
   runOnce(): Promise<void> {
-    return this.#looks.runOnce();
+    return this.#checks.runOnce();
   }
 
-  async #look(): Promise<void> {
+  async #check(): Promise<void> {
     const { store, host, handlers, lanes, afterMs, events } = this.parts;
     const node = this.#node;
     if (!node) return;
     // Errors are caught for each bucket and lane, so that one failure does not skip the rest of the check.
     const failed = (error: unknown): void => this.#failed(error);
-    for (const bucket of host.buckets) await this.#judge(bucket).catch(failed);
+    for (const bucket of host.buckets) await this.#retireIfUnneeded(bucket).catch(failed);
     const answer = await store.starving({ node, handlers, afterMs, known: host.known });
     const { now, still } = lanes.starving(answer);
     for (const lane of still) await this.#open(node, lane, answer).catch(failed);
@@ -111,27 +111,27 @@ export class FallbackBuckets {
     if (this.#stopped) return;
     const ref = await store.openFallback({ node, lane, known: host.known });
     if (!ref) return;
-    const bucket = new Bucket(ref, store, events);
+    const bucket = new OwnedBucket(ref, store, events);
     events.emit('fallback', { bucket: ref.id, lane, change: 'opened' });
     lanes.logFallback(lane, answer);
     host.open(bucket);
   }
 
-  async #judge(bucket: Bucket): Promise<void> {
+  async #retireIfUnneeded(bucket: OwnedBucket): Promise<void> {
     const { store, host, handlers } = this.parts;
     const { id } = bucket.ref;
     const need = await store.fallbackNeeded({ bucket: bucket.ref, handlers });
     // A bucket with running jobs does not count as idle, because those jobs may come back for a retry.
-    const idleLooks = need === 'idle' && !host.busy(bucket) ? (this.#idleLooks.get(id) ?? 0) + 1 : 0;
-    this.#idleLooks.set(id, idleLooks);
+    const idleChecks = need === 'idle' && !host.isBusy(bucket) ? (this.#idleChecks.get(id) ?? 0) + 1 : 0;
+    this.#idleChecks.set(id, idleChecks);
     if (need === 'served') this.#retire(bucket, 'a live node serves the lane again');
-    if (idleLooks >= IDLE_LOOKS) this.#retire(bucket, 'no jobs are left to run');
+    if (idleChecks >= MAX_IDLE_CHECKS) this.#retire(bucket, 'no jobs are left to run');
   }
 
-  #retire(bucket: Bucket, why: string): void {
+  #retire(bucket: OwnedBucket, why: string): void {
     const { host, events, logger } = this.parts;
     const { id, lane } = bucket.ref;
-    this.#idleLooks.delete(id);
+    this.#idleChecks.delete(id);
     if (this.#stopped) return;
     events.emit('fallback', { bucket: id, lane, change: 'retired' });
     logger.log(`This node is closing its fallback bucket for lane "${lane}", because ${why}.`);

@@ -9,7 +9,7 @@ import type { BucketRef, BucketStatus } from '../../store/membership.js';
 import type { NodeRegistry } from '../../store/node-registry.js';
 
 /** A bucket that this node owns, with the database key and the last status that this node has set. */
-export class Bucket {
+export class OwnedBucket {
   #status: BucketStatus = 'active';
   #removal: Promise<boolean> | undefined;
 
@@ -41,7 +41,7 @@ export class Bucket {
    * Notes that the bucket was drained by hand, so the stored status is `completing`. No event is emitted, because the
    * process that changed the status has already emitted the event.
    */
-  completesByHand(): void {
+  markDrainedByHand(): void {
     if (this.#status === 'active') this.#status = 'completing';
   }
 

@@ -22,13 +22,13 @@ export interface RescuerParts extends Pick<NodeBasics, 'clock' | 'events'> {
 }
 
 /** Advice for the log when a node has stopped without releasing its jobs. */
-export const NO_DRAIN_CAUSES =
+export const NO_DRAIN_ADVICE =
   'If this happens at every deploy, the process exits before it can drain. ' +
   'Call app.enableShutdownHooks(), and do not call process.exit() earlier in a signal handler. ' +
   'Start node directly, without a shell or npm, and wait longer than drainTimeout before SIGKILL.';
 
 /** The error about jobs that cannot be rescued is logged at most once in this time. */
-const STUCK_LINE_EVERY_MS = 60_000;
+const STUCK_LOG_INTERVAL_MS = 60_000;
 
 /**
  * Runs one round of rescues at a time. A call during a round schedules one more round. If some jobs of a bucket cannot
@@ -40,10 +40,10 @@ export class Rescuer {
   #round: Promise<void> | undefined;
   #again = false;
   #mayDeclare = false;
-  readonly #stuckLines: Throttle;
+  readonly #stuckLogThrottle: Throttle;
 
   constructor(private readonly parts: RescuerParts) {
-    this.#stuckLines = new Throttle({ clock: parts.clock, gapMs: STUCK_LINE_EVERY_MS });
+    this.#stuckLogThrottle = new Throttle({ clock: parts.clock, gapMs: STUCK_LOG_INTERVAL_MS });
   }
 
   /**
@@ -68,61 +68,66 @@ export class Rescuer {
   async #rounds(): Promise<void> {
     do {
       this.#again = false;
-      await this.#once(this.#node as NodeRef);
-    } while (this.#isAskedAgain());
+      await this.#runRound(this.#node as NodeRef);
+    } while (this.#needsAnotherRound());
   }
 
-  #isAskedAgain(): boolean {
+  #needsAnotherRound(): boolean {
     return this.#again && !this.#stopping.signal.aborted;
   }
 
-  async #once(node: NodeRef): Promise<void> {
+  async #runRound(node: NodeRef): Promise<void> {
     const { store, graceMs, maxCrashRedeliveries, onFault } = this.parts;
     const { signal } = this.#stopping;
     try {
       const grace = this.#mayDeclare ? { graceMs } : {};
-      this.#tell(await store.rescueLost({ node, maxCrashRedeliveries, ...grace }, signal));
+      this.#report(await store.rescueLost({ node, maxCrashRedeliveries, ...grace }, signal));
     } catch (error) {
       if (!signal.aborted) onFault(error);
     }
   }
 
-  #tell({ dead, drained, faults }: LostReport): void {
+  #report({ dead, drained, faults }: LostReport): void {
     const { events, logger, onWork, onFault } = this.parts;
     for (const { id, epoch, host, pid, heartbeatAgeMs } of dead) {
       events.emit('node_dead', { node: id, epoch, heartbeatAgeMs });
       logger.warn(
         `Node ${id} (host ${host}, pid ${pid}) sent no heartbeat for ${Math.round(heartbeatAgeMs / 1_000)} s. ` +
           'It was declared dead, and its jobs are being rescued. ' +
-          `The node either cannot reach the database or stopped without a drain. ${NO_DRAIN_CAUSES}`,
+          `The node either cannot reach the database or stopped without a drain. ${NO_DRAIN_ADVICE}`,
       );
     }
-    for (const bucket of drained) this.#tellBucket(bucket);
+    for (const bucket of drained) this.#reportBucket(bucket);
     const [fault] = faults;
     if (fault) onFault(fault.error);
-    this.#tellStuck(drained);
-    const worked = drained.filter((bucket) => taken(bucket) > 0);
+    this.#logStuck(drained);
+    const worked = drained.filter((bucket) => countRescued(bucket) > 0);
     if (worked.length > 0) onWork([...new Set(worked.map(({ lane }) => lane))]);
   }
 
-  #tellBucket(bucket: DrainedBucket): void {
+  #reportBucket(bucket: DrainedBucket): void {
     const { events, logger } = this.parts;
     const { id, lane, node, was, recovered, failed, unbegun = 0, buried, stuck } = bucket;
     // This attempt rescued none of the bucket's stuck jobs, so there is no change to report.
-    if (taken(bucket) === 0 && stuck.length > 0) return;
-    const way = [...(was ? [was] : []), 'lost', 'draining', stuck.length > 0 ? 'lost' : 'ready_to_delete'];
-    for (const [index, to] of way.slice(1).entries()) {
-      events.emit('bucket', { bucket: id, lane, from: way[index] as string, to });
+    if (countRescued(bucket) === 0 && stuck.length > 0) return;
+    const statuses = [
+      ...(was ? [was] : []),
+      'lost',
+      'draining',
+      stuck.length > 0 ? 'lost' : 'ready_to_delete',
+    ];
+    for (const [index, to] of statuses.slice(1).entries()) {
+      events.emit('bucket', { bucket: id, lane, from: statuses[index] as string, to });
     }
-    if (taken(bucket) === 0) return;
+    if (countRescued(bucket) === 0) return;
     const counts = { recovered, failed, ...(unbegun > 0 ? { unbegun } : {}) };
-    tellRescued(events, { buckets: 1, ...counts, buried });
-    logger.warn(`Rescued bucket ${id} of lane "${lane}" from node ${node.id}. ${rescuedLine(counts)}.`);
+    emitRescued(events, { buckets: 1, ...counts, buried });
+    logger.warn(`Rescued bucket ${id} of lane "${lane}" from node ${node.id}. ${describeRescued(counts)}.`);
   }
 
-  #tellStuck(drained: readonly DrainedBucket[]): void {
+  #logStuck(drained: readonly DrainedBucket[]): void {
     const stuck = drained.flatMap((bucket) => bucket.stuck);
-    if (stuck.length === 0 || !this.#stuckLines.allows()) return;
+    if (stuck.length === 0 || !this.#stuckLogThrottle.allows()) return;
     this.parts.logger.error(
       `Could not rescue ${counted(stuck.length, 'job')} from stopped nodes (${stuck.slice(0, 3).join(', ')}). ` +
         'Either an open transaction has locked the rows, or the rows are damaged. ' +
@@ -134,20 +139,21 @@ export class Rescuer {
 type Counts = Pick<RescueReport, 'recovered' | 'failed' | 'unbegun'>;
 
 /** Returns the number of jobs that a rescue has made pending again or moved to the dead letter. */
-export const taken = ({ recovered, failed, unbegun = 0 }: Counts): number => recovered + failed + unbegun;
+export const countRescued = ({ recovered, failed, unbegun = 0 }: Counts): number =>
+  recovered + failed + unbegun;
 
 /** Describes for the log what happened to the rescued jobs. The caller adds the final full stop. */
-export function rescuedLine({ recovered, failed, unbegun = 0 }: Counts): string {
-  const waited =
+export function describeRescued({ recovered, failed, unbegun = 0 }: Counts): string {
+  const claimedAhead =
     unbegun > 0 ? `. ${counted(unbegun, 'job')} claimed ahead will also run, without counting a crash` : '';
   return (
     `${counted(recovered, 'job')} will run again, and ${counted(failed, 'job')} ` +
-    `exceeded maxCrashRedeliveries and went to the dead letter${waited}`
+    `exceeded maxCrashRedeliveries and went to the dead letter${claimedAhead}`
   );
 }
 
 /** Emits the events of a rescue. Every kind of rescue calls this, including a node's rescue of its own old jobs. */
-export function tellRescued(events: EngineEvents, { buried = [], ...counts }: RescueReport): void {
+export function emitRescued(events: EngineEvents, { buried = [], ...counts }: RescueReport): void {
   events.emit('rescued', counts);
   for (const { id, executions, node, undoing, ...job } of buried) {
     if (undoing)

@@ -3,7 +3,7 @@
  * and stops the tasks, and each task runs under its own lease.
  */
 import type { LaneWatch } from '../../cluster/lane-watch.js';
-import { taken, tellRescued } from '../buckets/rescuer.js';
+import { countRescued, emitRescued } from '../buckets/rescuer.js';
 import { counted } from '../../errors/wording.js';
 import type { BucketStore } from '../../store/bucket-store.js';
 import type { JobRecords } from '../../store/job-records.js';
@@ -117,9 +117,9 @@ export class Maintenance {
     const { nodes, events, logger, maxCrashRedeliveries } = this.parts;
     const report = await nodes.rescueOrphans(maxCrashRedeliveries, signal);
     const { buckets, recovered, failed, unbegun = 0 } = report;
-    const found = taken(report);
+    const found = countRescued(report);
     if (found === 0) return;
-    tellRescued(events, report);
+    emitRescued(events, report);
     logger.error(
       `Found ${counted(found, 'running job')} in ${counted(buckets, 'bucket')} whose database row is missing. ` +
         `${counted(recovered + unbegun, 'job')} will run again, and ${counted(failed, 'job')} exceeded ` +

@@ -6,7 +6,7 @@
 import { uuidv7 } from 'uuidv7';
 import type { NodeRegistry } from '../../store/node-registry.js';
 import type { FallbackHost } from '../buckets/fallback-buckets.js';
-import { Bucket } from '../buckets/owned-bucket.js';
+import { OwnedBucket } from '../buckets/owned-bucket.js';
 import { describeError } from '../../errors/describe-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { PlannedBucket, ServedLane } from '../../settings/lanes.js';
@@ -55,7 +55,7 @@ export class NodeBuckets implements FallbackHost {
    * The buckets that are open in the store but claim no jobs, because the app is still booting or the node is shutting
    * down.
    */
-  readonly #unused = new Map<Bucket, Place>();
+  readonly #unused = new Map<OwnedBucket, Place>();
   /** The buckets that have ended, but that the store has not removed yet. */
   readonly #retiring = new Set<WorkerBucket>();
   /** The store requests in flight that open, update or remove a bucket. `leave` waits for them. */
@@ -157,7 +157,7 @@ export class NodeBuckets implements FallbackHost {
 
   // The following members implement FallbackHost, which FallbackBuckets uses.
 
-  get buckets(): readonly Bucket[] {
+  get buckets(): readonly OwnedBucket[] {
     return this.all.flatMap(({ isFallback, row, hasEnded }) => (isFallback && !hasEnded ? [row] : []));
   }
 
@@ -167,15 +167,15 @@ export class NodeBuckets implements FallbackHost {
     );
   }
 
-  busy(row: Bucket): boolean {
+  isBusy(row: OwnedBucket): boolean {
     return this.all.some((bucket) => bucket.row === row && bucket.running.size + bucket.outbox.size > 0);
   }
 
-  open(row: Bucket): void {
+  open(row: OwnedBucket): void {
     this.#use(row, undefined);
   }
 
-  retire(row: Bucket): void {
+  retire(row: OwnedBucket): void {
     const { retries } = this.parts;
     const bucket = this.all.find((one) => one.row === row);
     if (!bucket || bucket.hasEnded) return;
@@ -183,7 +183,7 @@ export class NodeBuckets implements FallbackHost {
     // Mark the bucket as `completing`. While the store shows it as `active`, no other node opens a fallback bucket for
     // the same jobs.
     const complete = async (): Promise<unknown> => row.status !== 'active' || row.moveTo('completing');
-    const completed = retries.logged(
+    const completed = retries.logFailure(
       'end of a bucket',
       retries.until('end of a bucket', complete, row.ref.id),
     );
@@ -200,13 +200,13 @@ export class NodeBuckets implements FallbackHost {
     }
     if (this.#drainedLine.forget())
       logger.log('The node was undrained. It opens buckets and claims jobs again.');
-    const row = new Bucket(ref, nodes, events);
+    const row = new OwnedBucket(ref, nodes, events);
     if (this.#state === 'serving') this.#use(row, place);
     else this.#unused.set(row, place);
   }
 
   #fillInBackground(place: Place): void {
-    void this.#track(this.parts.retries.logged('opening of a bucket', this.#fill(place)));
+    void this.#track(this.parts.retries.logFailure('opening of a bucket', this.#fill(place)));
   }
 
   /**
@@ -236,7 +236,7 @@ export class NodeBuckets implements FallbackHost {
    * Starts to claim jobs into a bucket. A bucket without a plan entry is a fallback bucket, which has no buffer and is
    * not replaced when it ends.
    */
-  #use(row: Bucket, place: Place | undefined): void {
+  #use(row: OwnedBucket, place: Place | undefined): void {
     const bucket: WorkerBucket = this.parts.createBucket({
       row,
       isFallback: !place,
@@ -288,7 +288,7 @@ export class NodeBuckets implements FallbackHost {
     this.#retiring.delete(bucket);
   }
 
-  async #removeOnce(row: Bucket): Promise<boolean> {
+  async #removeOnce(row: OwnedBucket): Promise<boolean> {
     if (this.#state === 'stopped') return false;
     return row.remove().catch((error: unknown) => {
       // After the stop, this error is expected, because the connections are closed. The shutdown logs that the node's

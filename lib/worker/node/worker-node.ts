@@ -9,7 +9,13 @@ import type { NodeRegistry } from '../../store/node-registry.js';
 import type { StoreUpkeep } from '../../store/store-upkeep.js';
 import type { PeriodicTask } from '../../support/timing/periodic-task.js';
 import type { FallbackBuckets } from '../buckets/fallback-buckets.js';
-import { NO_DRAIN_CAUSES, rescuedLine, type Rescuer, taken, tellRescued } from '../buckets/rescuer.js';
+import {
+  NO_DRAIN_ADVICE,
+  describeRescued,
+  type Rescuer,
+  countRescued,
+  emitRescued,
+} from '../buckets/rescuer.js';
 import type { Claimer } from '../claimer.js';
 import type { Executor } from '../execution/execution.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
@@ -307,7 +313,7 @@ export class WorkerNode {
     events.emit('failover', { wentBackInTime, released: released.length });
     if (!wentBackInTime || this.#state !== 'serving') return;
     // Declare the limits and schedules again, because the commits that declared them at startup may have been lost.
-    void retries.logged(
+    void retries.logFailure(
       'declaration of limits',
       retries.until('declaration of limits', () => limits.declare()),
     );
@@ -326,7 +332,7 @@ export class WorkerNode {
 
   #restoreSchedules(): void {
     const { recurring, retries } = this.parts;
-    if (recurring) void retries.logged('registration of schedules', recurring.restore(retries.until));
+    if (recurring) void retries.logFailure('registration of schedules', recurring.restore(retries.until));
   }
 
   async #open(): Promise<void> {
@@ -343,10 +349,10 @@ export class WorkerNode {
       nodes.rescueOwn(node, settings.maxCrashRedeliveries),
     );
     await debug.reach('start.rescued', node.id);
-    tellRescued(events, rescued);
-    if (taken(rescued) > 0) {
+    emitRescued(events, rescued);
+    if (countRescued(rescued) > 0) {
       logger.warn(
-        `An earlier process of node ${node.id} stopped without a drain. ${rescuedLine(rescued)}. ${NO_DRAIN_CAUSES}`,
+        `An earlier process of node ${node.id} stopped without a drain. ${describeRescued(rescued)}. ${NO_DRAIN_ADVICE}`,
       );
     }
     await retries.until('declaration of limits', () => this.parts.limits.declare());
@@ -367,7 +373,7 @@ export class WorkerNode {
     this.#maintenance = createMaintenance(ref);
     this.#maintenance.start();
     recurring?.startAs(ref);
-    fallback?.attend(ref);
+    fallback?.startChecks(ref);
     awaitedEnds.start();
     blocked.task.start();
     limits.task.startNow();
@@ -440,7 +446,7 @@ export class WorkerNode {
         'This node aborts its running handlers with the reason "lost", and registers again.',
     );
     for (const bucket of this.parts.buckets.all) bucket.lose();
-    void this.parts.retries.logged('registration', this.parts.registration.instead(node, undefined));
+    void this.parts.retries.logFailure('registration', this.parts.registration.instead(node, undefined));
   }
 
   #sum(count: (bucket: WorkerBucket) => number): number {
