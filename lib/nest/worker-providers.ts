@@ -3,10 +3,10 @@
  * includes this list.
  */
 import type { Provider } from '@nestjs/common';
-import { beaterOf } from '../worker/heartbeat/worker-thread-beater.js';
+import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { ResolvedOptions } from './resolve-options.js';
-import { NodeTally } from '../worker/node/node-tally.js';
+import { NodeCounters } from '../worker/node/node-tally.js';
 import type { NodeView } from '../store/membership.js';
 import type { StoreConnection } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -86,7 +86,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const { clock, events, logs, transactions, intake, coordinator, handlers } = services;
   const settings = options.engine;
   // The counters use real time instead of the replaceable clock, because the database uses real time too.
-  const tally = connection.tallies && new NodeTally(connection.tallies, realTime, events);
+  const tally = connection.tallies && new NodeCounters(connection.tallies, realTime, events);
   const ownCoordinator = isCreatedByModule(ports.coordinator) ? coordinator : undefined;
   const disconnect = { close: async () => connection.disconnect?.() };
   // These services may still write to the store while closing, so the store is closed after them.
@@ -103,7 +103,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     version: PACKAGE_VERSION,
     drainsFirst: options.handlerTransactions !== undefined,
     resources: resources.filter((resource) => resource !== undefined),
-    createBeater: () => beaterOf(connection, clock, settings.heartbeat.stallMs),
+    createBeater: () => createBeater(connection, clock, settings.heartbeat.stallMs),
     createExecutor: (holdLimit) =>
       new Executor({ ...execution, nodeId, outages, holdLimit, steps: steps ? nodeSteps(steps) : undefined }),
   });

@@ -37,9 +37,9 @@ import { Maintenance } from './maintenance/maintenance.js';
 import { NodeLimits } from './node-limits.js';
 import { BlockedLanes } from './node/blocked-lanes.js';
 import { NodeBuckets } from './node/node-buckets.js';
-import type { NodeTally } from './node/node-tally.js';
+import type { NodeCounters } from './node/node-tally.js';
 import { describeNode, Registration } from './node/registration.js';
-import { Vitals } from './node/vitals.js';
+import { NodeStatsCollector } from './node/vitals.js';
 import { WorkerNode } from './node/worker-node.js';
 import { Recorder } from './recorder.js';
 import type { ParentWaker } from './running.js';
@@ -64,7 +64,7 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   /** Wakes jobs that wait at a step. It is `undefined` if the store does not support steps. */
   readonly waker: (ParentWaker & { readonly sweep: PeriodicTask }) | undefined;
   /** Counts outcomes for the statistics. It is `undefined` if the store keeps no such counters. */
-  readonly tally: NodeTally | undefined;
+  readonly tally: NodeCounters | undefined;
   /** The version of this package. */
   readonly version: string;
   readonly createExecutor: (holdLimit: HoldLimit) => Executor;
@@ -213,11 +213,12 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     ...membership,
     ...work,
     ...background,
-    strayWatch: orphanedClaims.watch,
+    orphanedClaimWatch: orphanedClaims.watch,
     fallback: runnable.length > 0 ? fallback : undefined,
     awaitedEnds: new AwaitedEnds(basics),
     blocked: new BlockedLanes({ ...basics, ...watched }),
-    createVitals: () => new Vitals({ clock, store, settings, coordinator, executor, transactions }),
+    createStatsCollector: () =>
+      new NodeStatsCollector({ clock, store, settings, coordinator, executor, transactions }),
   });
   queue.watchFailovers?.({
     jobIdsInTransaction: () => transactions.openJobIds(),

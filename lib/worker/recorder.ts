@@ -16,7 +16,7 @@ import type { WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
 import { toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from './node-limits.js';
-import type { NodeTally } from './node/node-tally.js';
+import type { NodeCounters } from './node/node-tally.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
 import { type ParentWaker, emitLost, emitSettled } from './running.js';
 import type { OrphanedClaims } from './strays.js';
@@ -45,7 +45,7 @@ export interface RecorderParts extends Pick<
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
   readonly orphanedClaims: OrphanedClaims;
-  readonly tally: NodeTally | undefined;
+  readonly tally: NodeCounters | undefined;
   readonly waker: ParentWaker | undefined;
 }
 

@@ -15,7 +15,7 @@ import type { Execution, ExecutionListener, Executor } from './execution/executi
 import { logFailure, outcomeOf } from './execution/outcome.js';
 import { type LateCause, toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from './node-limits.js';
-import type { NodeTally } from './node/node-tally.js';
+import type { NodeCounters } from './node/node-tally.js';
 import type { JobFacts, Outbox, Outcome } from './outbox.js';
 import { type BucketSlots, Suspects } from './slots.js';
 import type { NodeBasics } from './node-basics.js';
@@ -39,7 +39,7 @@ export interface RunningParts extends Pick<NodeBasics, 'clock' | 'events'> {
   readonly suspects: Suspects;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
-  readonly tally: NodeTally | undefined;
+  readonly tally: NodeCounters | undefined;
   readonly waker: ParentWaker | undefined;
 }
 
@@ -142,7 +142,7 @@ export class RunningJobs implements ExecutionListener {
     const heldClaims = this.#interruptible().filter((execution) => this.#isHeld(execution));
     for (const execution of heldClaims) {
       const { job, beganMs } = execution;
-      execution.handedBack();
+      execution.markReleased();
       this.#claims.set(execution, this.outbox.add(job, releaseOf(job, this.bucket), beganMs));
     }
     return heldClaims.length;

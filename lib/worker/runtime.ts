@@ -24,7 +24,7 @@ import { type Clock, Waiters, within } from '../support/timing/clock.js';
 import type { LogKeeper } from './execution/log-keeper.js';
 import { watchRejections } from './execution/rejections.js';
 import type { AppBoot } from './node/app-boot.js';
-import { DrainDeadline, DrainSignals, onUnheardSignal, type StepLimit } from './node/shutdown.js';
+import { DrainDeadline, DrainSignals, onUnhandledSignal, type StepLimit } from './node/shutdown.js';
 import { snapshotOf } from './node/snapshot.js';
 import type { WorkerIntake, WorkerNode } from './node/worker-node.js';
 import { NodeStopping } from './store-retries.js';
@@ -74,12 +74,12 @@ export interface WorkerParts {
  * Most of those 2 s are for releasing jobs.
  */
 const STEP_LIMITS = {
-  opening: { mostMs: 1_000, overtimeMs: 1_000 },
-  wait: { mostMs: Number.POSITIVE_INFINITY, overtimeMs: 0 },
-  release: { mostMs: 3_000, overtimeMs: 1_400 },
-  abort: { mostMs: 500, overtimeMs: 1_200 },
-  leave: { mostMs: 3_000, overtimeMs: 1_550 },
-  close: { mostMs: 1_500, overtimeMs: 1_750 },
+  opening: { maxMs: 1_000, overtimeMs: 1_000 },
+  wait: { maxMs: Number.POSITIVE_INFINITY, overtimeMs: 0 },
+  release: { maxMs: 3_000, overtimeMs: 1_400 },
+  abort: { maxMs: 500, overtimeMs: 1_200 },
+  leave: { maxMs: 3_000, overtimeMs: 1_550 },
+  close: { maxMs: 1_500, overtimeMs: 1_750 },
 } satisfies Record<string, StepLimit>;
 
 /**
@@ -292,7 +292,7 @@ export class RatchetRuntime
   async #start(): Promise<void> {
     this.#parts.boot.forgetReminders();
     if (this.#parts.settings.shutdownSignals)
-      this.#unwatchSignals = onUnheardSignal((signal) => this.#shutDown(signal));
+      this.#unwatchSignals = onUnhandledSignal((signal) => this.#shutDown(signal));
     if (!this.#parts.settings.worker) {
       this.#state = 'running';
       return;
@@ -392,7 +392,7 @@ export class RatchetRuntime
     this.#step('wait', beganMs);
     await debug.reach('drain.releasing', node.ref?.id ?? '');
     const unfinished = node.running > 0;
-    this.#release(node, beganMs, signals.heard);
+    this.#release(node, beganMs, signals.received);
     const recorded = await deadline.wait(node.whenRecorded(), STEP_LIMITS.release);
     this.#step('release', beganMs, unfinished && recorded);
     node.abort();
@@ -474,7 +474,7 @@ export class RatchetRuntime
     await Promise.all([
       deadline.wait(stopped, STEP_LIMITS.close),
       // Save the jobs that the last HTTP requests enqueued after the drain.
-      this.#saveOrAbandon(deadline, { ...STEP_LIMITS.release, mostMs: Number.POSITIVE_INFINITY }),
+      this.#saveOrAbandon(deadline, { ...STEP_LIMITS.release, maxMs: Number.POSITIVE_INFINITY }),
     ]);
     for (const resource of resources) {
       await deadline.wait(this.#closeOne(resource), STEP_LIMITS.close);

@@ -81,7 +81,7 @@ class Subject {
       limits: { baseMs: 10_000, graceMs: GRACE_MS },
       logger: { warn: line, error: line, log: line },
       onFault: tell('fault'),
-      onWell: tell('well'),
+      onRecovered: tell('well'),
       listener: {
         load: () => ({ running: this.running, backlog: this.running }),
         recentHandlers: () => this.names.splice(0),

@@ -8,7 +8,7 @@ import { type StoreConnection } from '../../lib/store/store.js';
 import { SystemClock } from '../../lib/support/timing/clock.js';
 import { standaloneContext } from '../../lib/store/standalone-context.js';
 import { MainThreadBeater } from '../../lib/worker/heartbeat/beater.js';
-import { beaterOf } from '../../lib/worker/heartbeat/worker-thread-beater.js';
+import { createBeater } from '../../lib/worker/heartbeat/worker-thread-beater.js';
 import { captureLogs, createEngineNode, type EngineNode } from '../support/engine-node.js';
 import { createTestStore, type TestStore } from '../support/test-store.js';
 
@@ -103,7 +103,9 @@ describe("an app's own JobStore", () => {
       [expect.stringMatching(/^the connection settings have functions.*: heartbeats are sent by the main/)],
     ],
   ])('beats in the main thread, %s', async (_how, methods, lines) => {
-    expect(await beaterOf(await adapted(methods), new SystemClock(), 1_000)).toBeInstanceOf(MainThreadBeater);
+    expect(await createBeater(await adapted(methods), new SystemClock(), 1_000)).toBeInstanceOf(
+      MainThreadBeater,
+    );
     expect(logs.map(({ line }) => line)).toEqual(lines);
   });
 });

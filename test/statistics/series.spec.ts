@@ -15,7 +15,7 @@ import { MIGRATIONS } from '../../lib/stores/postgres/migrations/index.js';
 import { migrationTableSql, stepSql } from '../../lib/stores/postgres/migrations/migration-sql.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresStatisticsStore } from '../../lib/stores/postgres/postgres-statistics-store.js';
-import { NodeTally } from '../../lib/worker/node/node-tally.js';
+import { NodeCounters } from '../../lib/worker/node/node-tally.js';
 import { Apps, ended } from '../module/app.js';
 import { admin, createTestDatabase, type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';
@@ -86,7 +86,7 @@ describe('series, under a role that got its rights before there were tallies', (
 
   function node() {
     const clock = new FakeClock();
-    const tally = new NodeTally(tallies, clock, new EngineEvents());
+    const tally = new NodeCounters(tallies, clock, new EngineEvents());
     const run = (waitedMs = 0, tookMs = 0): void => {
       tally.started('default', waitedMs);
       tally.settled('default', 'succeeded', tookMs);

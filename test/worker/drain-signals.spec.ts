@@ -25,12 +25,12 @@ describe('signals during a drain', () => {
     const on = new Process();
     on.on('SIGTERM', () => {});
     const signals = on.drain();
-    expect(signals.heard).toBeUndefined();
+    expect(signals.received).toBeUndefined();
     on.emit('SIGTERM', 'SIGTERM');
     await signals.hurried;
     on.emit('SIGTERM', 'SIGTERM');
     signals.end();
-    expect(signals.heard).toBe('SIGTERM');
+    expect(signals.received).toBe('SIGTERM');
     expect(on.listening).toBe(1);
     expect(on.killed).toEqual([]);
   });

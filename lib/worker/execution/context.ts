@@ -103,7 +103,7 @@ export class ExecutionContext
   readonly #parts: ContextParts;
   readonly #progress: ExecutionProgress;
   readonly #log: ExecutionLog;
-  readonly #kept: KeptLog | undefined;
+  readonly #keptLog: KeptLog | undefined;
   readonly #owner: StepsOwner;
   /**
    * Caches the schedule data from the job's metadata. Undefined means not read yet, and null means that the job has no
@@ -117,7 +117,7 @@ export class ExecutionContext
   #cleanups: Cleanups | undefined;
   #hasEnded = false;
   #hasRefusedCall = false;
-  #warned = false;
+  #hasWarnedOfLateSnooze = false;
 
   constructor(
     job: ClaimedJob,
@@ -132,7 +132,7 @@ export class ExecutionContext
     this.#parts = parts;
     this.#progress = progress;
     this.#log = log;
-    this.#kept = kept;
+    this.#keptLog = kept;
     this.#owner = owner;
     this.idempotencyKey = job.idempotencyKey;
   }
@@ -195,10 +195,10 @@ export class ExecutionContext
       // the listeners cannot leak, because the signal lives only as long as the execution.
       setMaxListeners(Number.POSITIVE_INFINITY, this.#controller.signal);
       guardListeners(this.#controller.signal, (error) => {
-        const [place = ''] = /(?<=\n {3}) at .*/.exec(describeError(error).stack ?? '') ?? [];
+        const [callSite = ''] = /(?<=\n {3}) at .*/.exec(describeError(error).stack ?? '') ?? [];
         this.#log.error(
           'A listener on ctx.signal failed. This does not change the outcome of the job. ' +
-            `${redactedHeadline(error)}${redactSecrets(place)}`,
+            `${redactedHeadline(error)}${redactSecrets(callSite)}`,
         );
       });
       if (this.#abortReason) this.#controller.abort(this.#abortReason);
@@ -207,7 +207,7 @@ export class ExecutionContext
   }
 
   override get logger(): LoggerService {
-    return (this.#logger ??= new JobLogger(this, this.#parts.nodeId, this.#kept, (write) => {
+    return (this.#logger ??= new JobLogger(this, this.#parts.nodeId, this.#keptLog, (write) => {
       const { steps } = this.#owner;
       if (steps && !this.currentStep()) steps.log(write);
       else write();
@@ -240,11 +240,11 @@ export class ExecutionContext
   override limit(limit: string | LimitDefinition): JobLimit {
     const { turns = [] } = this.#job;
     const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
-    const turn = turns.find((one) => one.limit === name);
+    const turn = turns.find((permit) => permit.limit === name);
     if (!turn)
       throw new LimitNotFoundError(
         name,
-        turns.map((one) => one.limit),
+        turns.map((permit) => permit.limit),
         this.name,
       );
     return {
@@ -366,9 +366,9 @@ export class ExecutionContext
     } catch (error) {
       // From the second failed call on, reject in a later tick. Otherwise a handler that catches the error and calls
       // again in a loop would block the event loop.
-      const turn = this.#hasRefusedCall ? new Promise(setImmediate) : Promise.resolve();
+      const tick = this.#hasRefusedCall ? new Promise(setImmediate) : Promise.resolve();
       this.#hasRefusedCall = true;
-      return turn.then(() => {
+      return tick.then(() => {
         throw error;
       });
     }
@@ -406,8 +406,8 @@ export class ExecutionContext
 
   /** Logs a warning instead of throwing, because the handler may be cleaning up after its signal was aborted. */
   #warnOfLateSnooze(): void {
-    if (this.#warned) return;
-    this.#warned = true;
+    if (this.#hasWarnedOfLateSnooze) return;
+    this.#hasWarnedOfLateSnooze = true;
     this.#log.warn(
       'ctx.snooze() has no effect, because it was called after the execution had ended or was aborted. ' +
         'Await everything that the handler starts.',
@@ -469,8 +469,8 @@ export class NodeRunContext extends ExecutionContext {
   }
 
   override enqueue<Result>(): Promise<JobHandle<Result>> {
-    const mend = 'inject JobScheduler and enqueue with that';
-    return Promise.reject(new NodeRunError('enqueue', this.scheduleId, mend));
+    const fix = 'inject JobScheduler and enqueue with that';
+    return Promise.reject(new NodeRunError('enqueue', this.scheduleId, fix));
   }
 }
 
@@ -516,7 +516,7 @@ export class ExecutionProgress {
       );
     }
     if (this.#holdCount > 0 || this.#alarm?.isSet) this.#pending = true;
-    else this.#hand();
+    else this.#sendReport();
   }
 
   /**
@@ -527,7 +527,7 @@ export class ExecutionProgress {
     this.#holdCount += 1;
     return () => {
       this.#holdCount -= 1;
-      if (this.#holdCount === 0 && this.#pending && !this.#stopped && !this.#alarm?.isSet) this.#hand();
+      if (this.#holdCount === 0 && this.#pending && !this.#stopped && !this.#alarm?.isSet) this.#sendReport();
     };
   }
 
@@ -540,12 +540,12 @@ export class ExecutionProgress {
     this.#alarm?.clear();
   }
 
-  #hand(): void {
+  #sendReport(): void {
     this.#pending = false;
     if (this.#last) this.report(this.#last.text);
     this.#alarm ??= new Alarm(this.clock, { background: true });
     this.#alarm.set(REPORT_EVERY_MS, () => {
-      if (this.#pending && this.#holdCount === 0) this.#hand();
+      if (this.#pending && this.#holdCount === 0) this.#sendReport();
     });
   }
 }

@@ -40,7 +40,7 @@ import type { StepTransactionSource } from './handler-transactions.js';
 import type { KeptLog, LogKeeper } from './log-keeper.js';
 import { ExecutionLog, type ExecutionSettings, outcomeOf, SettlementMaker } from './outcome.js';
 import { type Affected, Setbacks } from './setbacks.js';
-import { Stragglers } from './stragglers.js';
+import { HungHandlerWatch } from './stragglers.js';
 
 const NOT_IN_TRANSACTION =
   'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +
@@ -107,7 +107,7 @@ export class Executor {
   constructor(parts: ExecutorParts) {
     this.#parts = {
       ...parts,
-      stragglers: new Stragglers(parts.clock),
+      hungHandlers: new HungHandlerWatch(parts.clock),
       setbacks: new Setbacks(parts.clock),
       isDrainHalfOver: () => this.#drain?.isHalfOver === true,
     };
@@ -118,8 +118,8 @@ export class Executor {
     this.#drain = deadline;
   }
 
-  get stragglers(): Pick<Stragglers, 'report'> {
-    return this.#parts.stragglers;
+  get hungHandlers(): Pick<HungHandlerWatch, 'report'> {
+    return this.#parts.hungHandlers;
   }
 
   /** Creates an execution without starting it, so that the caller can register it before calling `run()`. */
@@ -167,7 +167,7 @@ function missingHandler(job: ClaimedJob): RegisteredHandler {
 }
 
 type ExecutionParts = ExecutorParts & {
-  readonly stragglers: Stragglers;
+  readonly hungHandlers: HungHandlerWatch;
   readonly setbacks: Setbacks;
   readonly isDrainHalfOver: () => boolean;
 };
@@ -197,14 +197,14 @@ export class Execution {
   readonly #progress: ExecutionProgress;
   readonly #outcome: SettlementMaker;
   readonly #log: ExecutionLog;
-  readonly #kept: KeptLog | undefined;
+  readonly #keptLog: KeptLog | undefined;
   readonly #timeoutMs: number | undefined;
   #state: 'open' | 'settled' | 'cut' = 'open';
   /**
    * The state of the handler. `waiting` means that the handler has not been called, because its transaction has not
    * started.
    */
-  #body: 'waiting' | 'running' | 'ended' = 'waiting';
+  #handlerState: 'waiting' | 'running' | 'ended' = 'waiting';
   #commit: Execution['commit'];
   #abortReason: Error | undefined;
   #trace: ExecutionTrace | undefined;
@@ -237,8 +237,8 @@ export class Execution {
         : ExecutionContext;
     this.beganMs = clock.monotonicMs();
     if ((definition.keepLogs ?? settings.keepLogs) && !handler.ofNode)
-      this.#kept = parts.logs.open(job, definition);
-    this.#context = new Context(job, parts, progress, log, this.#kept, this);
+      this.#keptLog = parts.logs.open(job, definition);
+    this.#context = new Context(job, parts, progress, log, this.#keptLog, this);
     this.#progress = progress;
     this.#outcome = new SettlementMaker(job, definition, settings, retryPolicy, log);
     this.#log = log;
@@ -263,7 +263,7 @@ export class Execution {
   }
 
   get awaitsTransaction(): boolean {
-    return this.#body === 'waiting';
+    return this.#handlerState === 'waiting';
   }
 
   /** Starts the execution. The listener is notified of the end asynchronously, in the async context of this call. */
@@ -272,15 +272,15 @@ export class Execution {
     this.#trace = this.parts.events.tracer?.execute(this.job);
     context.traceId = this.#trace?.traceId;
     if (context instanceof TransactionalExecutionContext) {
-      void this.#inJob(() => this.#runWithin(context))
+      void this.#inJob(() => this.#runInTransaction(context))
         .finally(() => context.cleanUp())
         .then((late) => this.#notifyEnded(late));
       return;
     }
-    this.#bodyBegins();
+    this.#markHandlerStarted();
     if (this.#hasRecords() && this.parts.steps)
-      this.#inJob(() => this.stepsFor('step').resume(() => this.#runBody()));
-    else this.#runBody();
+      this.#inJob(() => this.stepsFor('step').resume(() => this.#runHandler()));
+    else this.#runHandler();
   }
 
   /**
@@ -322,7 +322,7 @@ export class Execution {
       onEnd: (end) => this.#end(end),
     });
     // The first step can be called after the handler has ended or the claim was released. Such a step must not run.
-    if (this.#body === 'ended') this.#steps.handlerEnded({ result: undefined }, false);
+    if (this.#handlerState === 'ended') this.#steps.handlerEnded({ result: undefined }, false);
     else if (this.#state !== 'open')
       this.#steps.abort(this.#abortReason ?? new RatchetAbort('shutdown', job.name, job.id));
     return this.#steps;
@@ -330,7 +330,7 @@ export class Execution {
 
   /** Aborts the handler's signal. Nothing is recorded, because this execution no longer holds the claim. */
   abort(kind: AbortKind): void {
-    if (this.#body === 'ended') return;
+    if (this.#handlerState === 'ended') return;
     this.#cut();
     this.#stop(kind);
   }
@@ -339,8 +339,8 @@ export class Execution {
    * Notes that the claim is being released. The handler may run until it is aborted, but its transaction will not
    * commit.
    */
-  handedBack(): void {
-    if (this.#body !== 'ended') this.#cut();
+  markReleased(): void {
+    if (this.#handlerState !== 'ended') this.#cut();
   }
 
   /**
@@ -351,20 +351,20 @@ export class Execution {
     return this.job.version > this.handler.definition.version && this.job.version > HASHED_KEYS_MARK;
   }
 
-  #runBody(): void {
-    const over = (how: HandlerEnd): void => {
+  #runHandler(): void {
+    const onHandlerEnd = (how: HandlerEnd): void => {
       if (this.#steps) this.#steps.handlerEnded(how, this.#context.snoozeMs !== undefined);
       else this.#end(how);
     };
     this.#inJob(() => this.#invoke()).then(
-      (result) => over({ result }),
-      (error: unknown) => over({ error }),
+      (result) => onHandlerEnd({ result }),
+      (error: unknown) => onHandlerEnd({ error }),
     );
   }
 
   #end(how: ReplayEnd): void {
-    if (this.#body === 'ended') return;
-    this.#bodyDone();
+    if (this.#handlerState === 'ended') return;
+    this.#markHandlerEnded();
     this.#steps?.close();
     // Run the cleanups before the settlement, so that the job's next execution does not find a lock that is still held.
     const cleaning = this.#context.cleanUp();
@@ -373,7 +373,7 @@ export class Execution {
   }
 
   #report(how: ReplayEnd): void {
-    if (!('left' in how)) return this.#notifyEnded(this.#ended(how));
+    if (!('left' in how)) return this.#notifyEnded(this.#settleHandlerEnd(how));
     if (this.#state === 'open') this.#record(this.#settlementOfLeft(how));
     this.#notifyEnded(undefined);
   }
@@ -431,19 +431,19 @@ export class Execution {
     }
   }
 
-  #ended(end: HandlerEnd): LateOutcome | undefined {
-    if (this.#state !== 'open') return this.#late(end);
+  #settleHandlerEnd(end: HandlerEnd): LateOutcome | undefined {
+    if (this.#state !== 'open') return this.#lateOutcomeOf(end);
     this.#record(this.#settlementOf(end));
     return undefined;
   }
 
-  async #runWithin(context: TransactionalExecutionContext): Promise<LateOutcome | undefined> {
-    const transaction = await this.#begin();
+  async #runInTransaction(context: TransactionalExecutionContext): Promise<LateOutcome | undefined> {
+    const transaction = await this.#beginTransaction();
     if (!transaction) return undefined;
     this.#transaction = transaction;
     context.enter(transaction.begun);
     if (transaction.begun.isStrict) this.#progress.hold();
-    this.#bodyBegins();
+    this.#markHandlerStarted();
     const invoked = this.#invoke();
     this.listener.began?.(this);
     const end: HandlerEnd = await invoked.then(
@@ -451,14 +451,14 @@ export class Execution {
       (error: unknown) => ({ error }),
     );
     if (this.#state === 'open' && 'result' in end) return this.#complete(end, transaction, context);
-    return this.#undo(end, transaction);
+    return this.#rollBackAndSettle(end, transaction);
   }
 
   /**
    * Starts the handler's transaction. Returns undefined if the handler must not run, for example because the claim is
    * lost.
    */
-  async #begin(): Promise<HandlerTransaction | undefined> {
+  async #beginTransaction(): Promise<HandlerTransaction | undefined> {
     const { transactions } = this.parts;
     try {
       const transaction = await transactions.begin(this.job, this.handler, this.#context.signal);
@@ -470,7 +470,7 @@ export class Execution {
         this.#record(this.#outage("the job's transaction could not be started", error));
       else if (this.#state === 'open') this.#record(this.#outcome.failed(error));
     }
-    this.#bodyDone();
+    this.#markHandlerEnded();
     return undefined;
   }
 
@@ -481,15 +481,15 @@ export class Execution {
   ): Promise<LateOutcome | undefined> {
     let settlement = this.#settlementOf(end);
     const missed = await unlessAborted(context.signal, context.missedRefusal());
-    if (missed || this.#isCut()) return this.#undo(missed ?? end, transaction);
+    if (missed || this.#isClosed()) return this.#rollBackAndSettle(missed ?? end, transaction);
     try {
       const completed = await transaction.complete(() => {
-        if (this.#isCut()) throw new ClaimLostError(this.job.id, this.job.claimSeq);
+        if (this.#isClosed()) throw new ClaimLostError(this.job.id, this.job.claimSeq);
         this.#commit = 'pending';
-        this.#bodyDone();
+        this.#markHandlerEnded();
         this.#progress.stop();
         settlement = this.#withProgress(settlement);
-        return this.#withRun(settlement as SettlementWithin);
+        return this.#withRunTime(settlement as SettlementWithin);
       });
       this.#commit = completed === 'recorded' ? 'done' : 'none';
       if (completed === 'recorded') {
@@ -499,44 +499,47 @@ export class Execution {
         inOwnContext(() => this.listener.decided(this, settlement));
         return undefined;
       }
-      if (completed !== 'lost') return this.#givenBack(completed.excused);
+      if (completed !== 'lost') return this.#release(completed.excused);
     } catch (error) {
       // The node is stopping and will never learn whether the commit succeeded, so `commit` stays `pending`.
       if (error instanceof NodeStopping) return undefined;
       this.#commit = 'none';
-      this.#bodyDone();
-      const serverFault = this.#isCut() ? undefined : await transaction.serverFault(error);
-      if (this.#isCut()) return this.#late(end);
+      this.#markHandlerEnded();
+      const serverFault = this.#isClosed() ? undefined : await transaction.serverFault(error);
+      if (this.#isClosed()) return this.#lateOutcomeOf(end);
       this.#record(serverFault ? this.#outage(serverFault, error) : this.#outcome.failed(error));
       return undefined;
     }
     this.#cut();
-    return this.#late(end);
+    return this.#lateOutcomeOf(end);
   }
 
-  async #undo(end: HandlerEnd, transaction: HandlerTransaction): Promise<LateOutcome | undefined> {
-    this.#bodyDone();
+  async #rollBackAndSettle(
+    end: HandlerEnd,
+    transaction: HandlerTransaction,
+  ): Promise<LateOutcome | undefined> {
+    this.#markHandlerEnded();
     // Roll back before the failure is recorded, so that the next execution does not wait for this transaction's locks.
     await transaction.rollBack();
     this.#commit = 'none';
-    if (this.#isCut() || !('error' in end)) return this.#ended(end);
-    if (await transaction.excuses(end.error)) return this.#givenBack(end.error);
+    if (this.#isClosed() || !('error' in end)) return this.#settleHandlerEnd(end);
+    if (await transaction.excuses(end.error)) return this.#release(end.error);
     const serverFault = await transaction.serverFault(end.error);
-    if (this.#isCut() || !serverFault) return this.#ended(end);
+    if (this.#isClosed() || !serverFault) return this.#settleHandlerEnd(end);
     this.#record(this.#outage(serverFault, end.error));
     return undefined;
   }
 
   /** Releases the job after an error that the handler did not cause. The job is due immediately, and uses no retry. */
-  #givenBack(cause: unknown): undefined {
+  #release(cause: unknown): undefined {
     this.#log.warn(
       `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(cause)}`,
     );
     this.#record(this.#outcome.released(cause));
   }
 
-  #bodyBegins(): void {
-    this.#body = 'running';
+  #markHandlerStarted(): void {
+    this.#handlerState = 'running';
     const { clock } = this.parts;
     const timeoutMs = this.#timeoutMs;
     if (timeoutMs === undefined) return;
@@ -559,14 +562,14 @@ export class Execution {
    * True if the state is no longer `open`. This is a method because TypeScript would keep `#state` narrowed across an
    * `await`.
    */
-  #isCut(): boolean {
+  #isClosed(): boolean {
     return this.#state !== 'open';
   }
 
   /** Notes that the handler has ended, or will never be called. */
-  #bodyDone(): void {
-    this.#body = 'ended';
-    this.#kept?.end();
+  #markHandlerEnded(): void {
+    this.#handlerState = 'ended';
+    this.#keptLog?.end();
     this.#unwatch?.();
   }
 
@@ -591,7 +594,7 @@ export class Execution {
   }
 
   /** Adds the run time to the settlement, if the database has no start time for the job. */
-  #withRun(settlement: SettlementWithin): SettlementWithin {
+  #withRunTime(settlement: SettlementWithin): SettlementWithin {
     return this.job.begun
       ? settlement
       : { ...settlement, ranMs: this.parts.clock.monotonicMs() - this.beganMs };
@@ -619,7 +622,7 @@ export class Execution {
    * Returns the late outcome of a handler whose execution is already closed. The retry policy is not called, because
    * the job has moved on.
    */
-  #late(end: HandlerEnd): LateOutcome {
+  #lateOutcomeOf(end: HandlerEnd): LateOutcome {
     const { job } = this;
     const claim = { jobId: job.id, claimSeq: job.claimSeq };
     if ('error' in end) return { ...claim, outcome: 'failed', error: this.#outcome.errorOf(end.error) };
@@ -649,8 +652,8 @@ export class Execution {
   #stop(kind: AbortKind): void {
     this.#unwatch?.();
     // Only a running handler can hang. A handler that still waits for its transaction will never be called.
-    if (this.#body === 'running')
-      this.#unwatch = this.parts.stragglers.watch({ job: this.job, kind, owner: this.handler.owner });
+    if (this.#handlerState === 'running')
+      this.#unwatch = this.parts.hungHandlers.watch({ job: this.job, kind, owner: this.handler.owner });
     if (kind === 'timeout' || kind === 'canceled') this.#warnWhenPermitsExpire();
     // Abort in the job's async context, so that listeners on the signal run as part of the job and not of the caller.
     const reason = new RatchetAbort(kind, this.job.name, this.job.id);

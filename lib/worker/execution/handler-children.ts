@@ -6,21 +6,21 @@
 export class HandlerChildren {
   readonly #pending = new Set<Promise<unknown>>();
   readonly #refused: { readonly child: Child<unknown>; readonly error: unknown }[] = [];
-  #over = false;
+  #hasHandlerEnded = false;
 
   /** Tracks one `ctx.enqueue` call, and returns the promise to give to the handler. */
   watch<T>(enqueued: Promise<T>): Promise<T> {
     // The handler has already ended, so this call is not tracked. A rejection is logged like any other unhandled
     // rejection of a job.
-    if (this.#over) return enqueued;
+    if (this.#hasHandlerEnded) return enqueued;
     const child = new Child<T>((resolve, reject) => {
       enqueued.then(resolve, reject);
     });
-    const watched = child.quietly().then(
+    const watched = child.observe().then(
       () => void this.#pending.delete(watched),
       (error: unknown) => {
         this.#pending.delete(watched);
-        if (!child.isLookedAt) this.#refused.push({ child, error });
+        if (!child.isHandled) this.#refused.push({ child, error });
       },
     );
     this.#pending.add(watched);
@@ -32,9 +32,9 @@ export class HandlerChildren {
    * after the handler has ended.
    */
   async missedRefusal(): Promise<{ readonly error: unknown } | undefined> {
-    this.#over = true;
+    this.#hasHandlerEnded = true;
     await Promise.all(this.#pending);
-    return this.#refused.find(({ child }) => !child.isLookedAt);
+    return this.#refused.find(({ child }) => !child.isHandled);
   }
 }
 
@@ -47,18 +47,18 @@ class Child<T> extends Promise<T> {
     return Promise;
   }
 
-  isLookedAt = false;
+  isHandled = false;
 
   override then<A = T, B = never>(
     onFulfilled?: ((value: T) => A | PromiseLike<A>) | null,
     onRejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
-    if (onRejected) this.isLookedAt = true;
+    if (onRejected) this.isHandled = true;
     return super.then(onFulfilled, onRejected);
   }
 
   /** Returns a promise with the same result, without marking the rejection as handled. */
-  quietly(): Promise<T> {
+  observe(): Promise<T> {
     return super.then((value) => value);
   }
 }

@@ -40,7 +40,7 @@ export interface HandlerTransactionParts {
   readonly store: Pick<StoreConnection, 'transactions' | 'repairFor'>;
   readonly debug: DebugPoints;
   readonly retries: StoreRetries;
-  readonly uncharged: UnchargedTries;
+  readonly excusedTries: ExcusedTries;
   readonly trouble: TransactionTrouble;
   /** Called once, when the transaction's connection is free again. */
   readonly onEnd: () => void;
@@ -52,7 +52,7 @@ export interface HandlerTransactionParts {
  * still held, and the COMMIT follows immediately.
  */
 export class HandlerTransaction {
-  #over = false;
+  #hasEnded = false;
 
   constructor(private readonly parts: HandlerTransactionParts) {}
 
@@ -76,8 +76,8 @@ export class HandlerTransaction {
   }
 
   #ended(): void {
-    if (this.#over) return;
-    this.#over = true;
+    if (this.#hasEnded) return;
+    this.#hasEnded = true;
     this.parts.onEnd();
   }
 
@@ -90,11 +90,11 @@ export class HandlerTransaction {
    * @throws NodeStopping if the node stops before the result of the commit is known.
    */
   async complete(settlementOf: () => SettlementWithin): Promise<Completed> {
-    const { job, uncharged } = this.parts;
+    const { job, excusedTries } = this.parts;
     let fault: { readonly error: unknown } | undefined;
     try {
       const completed = await this.#commit(settlementOf, (error) => (fault = { error }));
-      uncharged.forget(job.id);
+      excusedTries.forget(job.id);
       if (completed === 'recorded') this.parts.trouble.worked('commit');
       return completed;
     } catch (error) {
@@ -104,8 +104,8 @@ export class HandlerTransaction {
         (await this.#excuses(error, EXCUSED))
       )
         return { excused: error };
-      uncharged.forget(job.id);
-      throw this.#named(error);
+      excusedTries.forget(job.id);
+      throw this.#toUserError(error);
     }
   }
 
@@ -132,7 +132,7 @@ export class HandlerTransaction {
       else if (end !== 'refused') this.parts.trouble.failed('commit', end.inDoubt);
       return end === 'committed';
     } catch (error) {
-      throw this.#named(error);
+      throw this.#toUserError(error);
     }
   }
 
@@ -142,11 +142,11 @@ export class HandlerTransaction {
    * the rollback.
    */
   async excuses(error: unknown): Promise<boolean> {
-    const { uncharged, job } = this.parts;
+    const { excusedTries, job } = this.parts;
     // The transaction was writable at its start, so a read-only error has two possible causes. Either the handler ran
     // SET TRANSACTION READ ONLY, which waiting cannot fix, or it wrote through another connection that still leads to
     // an old primary. A few extra tries cover the second case.
-    if (this.#faultIn(error) === 'read_only') return uncharged.take(job.id);
+    if (this.#faultIn(error) === 'read_only') return excusedTries.take(job.id);
     return this.#excuses(error, []);
   }
 
@@ -214,13 +214,13 @@ export class HandlerTransaction {
     }
     if (end === 'refused') return 'lost';
     if (end === 'committed') source.noteCommitted?.(settlement);
-    return end === 'committed' ? 'recorded' : this.#fate(settlement, end.inDoubt);
+    return end === 'committed' ? 'recorded' : this.#resolveInDoubt(settlement, end.inDoubt);
   }
 
   async #excuses(error: unknown, kinds: readonly StoreFaultKind[]): Promise<boolean> {
-    const { store, uncharged, job } = this.parts;
+    const { store, excusedTries, job } = this.parts;
     const repair = store.repairFor?.(error);
-    if (!(repair || kinds.includes(faultKindOf(error))) || !uncharged.take(job.id)) return false;
+    if (!(repair || kinds.includes(faultKindOf(error))) || !excusedTries.take(job.id)) return false;
     // The repair must run after the rollback, because it may need a lock that this transaction held.
     await repair?.run('minimal').catch(() => undefined);
     return true;
@@ -234,7 +234,7 @@ export class HandlerTransaction {
    * Finds out what happened to a commit that got no reply. The store waits for the lock on the job's row, and then
    * reads whether the outcome was recorded.
    */
-  async #fate({ id, claimSeq, drop }: Settlement, cause: unknown): Promise<'recorded' | 'lost'> {
+  async #resolveInDoubt({ id, claimSeq, drop }: Settlement, cause: unknown): Promise<'recorded' | 'lost'> {
     const { retries, source, owner } = this.parts;
     const claim = { id, claimSeq, ...(drop ? { drop } : {}) };
     const fate = await retries.until('commit of a handler', () => source.fateOf(claim), `${id}/${claimSeq}`);
@@ -242,7 +242,7 @@ export class HandlerTransaction {
     return fate;
   }
 
-  #named(error: unknown): unknown {
+  #toUserError(error: unknown): unknown {
     const { owner } = this.parts;
     if (describeError(error).code === 'TRANSACTION_NOT_ACTIVE')
       return new TransactionEndedByHandlerError(owner, 'a manual COMMIT or ROLLBACK');
@@ -255,28 +255,28 @@ export class HandlerTransaction {
  * The number of times in a row that a job can be released for an error that its handler did not cause. The next error
  * uses a retry.
  */
-export const UNCHARGED_TRIES = 3;
+export const MAX_EXCUSED_TRIES = 3;
 /**
  * The maximum number of jobs to track. A cap is needed because this node never learns that a job has ended on another
  * node.
  */
-const MOST_JOBS = 1_000;
+const MAX_TRACKED_JOBS = 1_000;
 
 /**
  * Counts how many times in a row each job was released without using a retry. The count keeps a job from repeating for
  * ever when conflicts do not stop. It does not need to be exact, so each node counts separately.
  */
-export class UnchargedTries {
+export class ExcusedTries {
   readonly #tries = new Map<string, number>();
 
   /** Counts one more excused try. Returns false if the job has used up its excused tries. */
   take(jobId: string): boolean {
     const tries = (this.#tries.get(jobId) ?? 0) + 1;
     this.#tries.delete(jobId);
-    if (tries > UNCHARGED_TRIES) return false;
+    if (tries > MAX_EXCUSED_TRIES) return false;
     this.#tries.set(jobId, tries);
     const [oldest] = this.#tries.keys();
-    if (this.#tries.size > MOST_JOBS && oldest !== undefined) this.#tries.delete(oldest);
+    if (this.#tries.size > MAX_TRACKED_JOBS && oldest !== undefined) this.#tries.delete(oldest);
     return true;
   }
 

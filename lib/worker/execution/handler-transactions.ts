@@ -23,15 +23,15 @@ import { isReadOnlyFault } from '../../store/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { NodeStopping, StoreRetries } from '../store-retries.js';
-import { HandlerTransaction, UnchargedTries } from './handler-transaction.js';
+import { HandlerTransaction, ExcusedTries } from './handler-transaction.js';
 import { TransactionTrouble } from './transaction-trouble.js';
 
 /**
  * The number of pool connections that transactional handlers leave free. If the handlers held all connections, handlers
  * that each need a second connection would deadlock.
  */
-const LEFT_TO_OTHERS = 2;
-const LEAST_POOL_SIZE = LEFT_TO_OTHERS + 1;
+const RESERVED_CONNECTIONS = 2;
+const MIN_POOL_SIZE = RESERVED_CONNECTIONS + 1;
 /** While the pool has no writable connection, a search of the whole pool starts at most once in this time. */
 const SEARCH_GAP_MS = 1_000;
 
@@ -58,7 +58,7 @@ export class HandlerTransactions implements OnModuleInit {
   readonly #source: AppTransactions | undefined;
   readonly #retries: StoreRetries;
   readonly #trouble: TransactionTrouble;
-  readonly #uncharged = new UnchargedTries();
+  readonly #excusedTries = new ExcusedTries();
   readonly #open = new Map<HandlerTransaction, ClaimedJob>();
   #permits: Permits | undefined;
 
@@ -131,10 +131,10 @@ export class HandlerTransactions implements OnModuleInit {
         isolation: transactional?.isolation,
       });
       if (!transaction) {
-        permits.giveBack();
+        permits.release();
         return undefined;
       }
-      const begun: HandlerTransaction = new HandlerTransaction({
+      const started: HandlerTransaction = new HandlerTransaction({
         job,
         owner,
         transaction,
@@ -142,18 +142,18 @@ export class HandlerTransactions implements OnModuleInit {
         store,
         debug,
         retries: this.#retries,
-        uncharged: this.#uncharged,
+        excusedTries: this.#excusedTries,
         trouble: this.#trouble,
         onEnd: () => {
-          this.#open.delete(begun);
-          permits.giveBack();
+          this.#open.delete(started);
+          permits.release();
         },
       });
-      this.#open.set(begun, job);
+      this.#open.set(started, job);
       this.#trouble.worked('begin');
-      return begun;
+      return started;
     } catch (error) {
-      permits.giveBack();
+      permits.release();
       if (describeError(error).code === 'STORE_FAULT') this.#trouble.failed('begin', error);
       throw error;
     }
@@ -210,14 +210,14 @@ export class HandlerTransactions implements OnModuleInit {
       );
     }
     const { poolSize, option } = source.pool;
-    if (poolSize < LEAST_POOL_SIZE)
-      throw new TransactionalPoolTooSmallError(owners, poolSize, LEAST_POOL_SIZE, option);
+    if (poolSize < MIN_POOL_SIZE)
+      throw new TransactionalPoolTooSmallError(owners, poolSize, MIN_POOL_SIZE, option);
     return source;
   }
 }
 
 function atOnceOf({ poolSize }: TransactionPool): number {
-  return Math.max(1, poolSize - LEFT_TO_OTHERS);
+  return Math.max(1, poolSize - RESERVED_CONNECTIONS);
 }
 
 function transactionalOf(handlers: HandlerRegistry): readonly RegisteredHandler[] {
@@ -254,7 +254,7 @@ export class Permits {
     });
   }
 
-  giveBack(): void {
+  release(): void {
     const [next] = this.#waiting;
     if (!next) {
       this.#free += 1;

@@ -10,11 +10,11 @@ import { neverThrowing } from '../../support/logging/line-logger.js';
 import type { JobLogLevel } from '../../store/job-logs.js';
 import type { KeptLog } from './log-keeper.js';
 
-type Said = [message: unknown, ...more: unknown[]];
+type LogArguments = [message: unknown, ...more: unknown[]];
 
 export class JobLogger extends Logger {
   readonly #traceId: string | undefined;
-  readonly #kept: KeptLog | undefined;
+  readonly #keptLog: KeptLog | undefined;
   readonly #unlessRepeated: (write: () => void) => void;
 
   /** @param unlessRepeated - calls `write`, except when a replay repeats a line that was already logged. */
@@ -28,41 +28,41 @@ export class JobLogger extends Logger {
       `RatchetJob ${name} ${jobId} execution=${execution} node=${node}${traceId ? ` trace=${traceId}` : ''}`,
     );
     this.#traceId = traceId;
-    this.#kept = kept;
+    this.#keptLog = kept;
     this.#unlessRepeated = unlessRepeated;
   }
 
-  override verbose(...said: Said): void {
-    this.#say('verbose', said);
+  override verbose(...args: LogArguments): void {
+    this.#logUnlessRepeated('verbose', args);
   }
-  override debug(...said: Said): void {
-    this.#say('debug', said);
+  override debug(...args: LogArguments): void {
+    this.#logUnlessRepeated('debug', args);
   }
-  override log(...said: Said): void {
-    this.#say('log', said);
+  override log(...args: LogArguments): void {
+    this.#logUnlessRepeated('log', args);
   }
-  override warn(...said: Said): void {
-    this.#say('warn', said);
+  override warn(...args: LogArguments): void {
+    this.#logUnlessRepeated('warn', args);
   }
-  override error(...said: Said): void {
-    this.#say('error', said);
+  override error(...args: LogArguments): void {
+    this.#logUnlessRepeated('error', args);
   }
-  override fatal(...said: Said): void {
-    this.#say('fatal', said);
-  }
-
-  #say(level: JobLogLevel, said: Said): void {
-    this.#unlessRepeated(() => this.#write(level, said));
+  override fatal(...args: LogArguments): void {
+    this.#logUnlessRepeated('fatal', args);
   }
 
-  #write(level: JobLogLevel, said: Said): void {
-    this.#kept?.add(level, said.map(textOf).join(' '), this.#traceId);
+  #logUnlessRepeated(level: JobLogLevel, args: LogArguments): void {
+    this.#unlessRepeated(() => this.#write(level, args));
+  }
+
+  #write(level: JobLogLevel, args: LogArguments): void {
+    this.#keptLog?.add(level, args.map(textOf).join(' '), this.#traceId);
     try {
-      super[level](...said);
+      super[level](...args);
     } catch {
       // The app's logger may throw on a circular object or a BigInt. That must not fail the job, so log a plain string
       // instead.
-      neverThrowing(() => super[level](said.map(textOf).join(' ')))();
+      neverThrowing(() => super[level](args.map(textOf).join(' ')))();
     }
   }
 }

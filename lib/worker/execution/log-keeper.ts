@@ -46,10 +46,10 @@ export interface KeptLog {
 
 const WRITE_AFTER_MS = 500;
 /** The maximum time for which `read` and `close` wait until the buffered lines are written. */
-const PATIENCE_MS = { read: 2_000, close: 250 };
-const LONGEST_LINE_BYTES = 16_000;
+const FLUSH_TIMEOUT_MS = { read: 2_000, close: 250 };
+const MAX_LINE_BYTES = 16_000;
 /** The approximate size of a line without its message. */
-const LINE_BYTES = 250;
+const LINE_OVERHEAD_BYTES = 250;
 /** The limits for one write request. */
 const BATCH = { executions: 250, bytes: 1_000_000 };
 /**
@@ -72,9 +72,9 @@ export class LogKeeper {
   /** The buffered lines of each execution, which the next round of writes will send. */
   #waiting = new Map<KeptLog, Tail>();
   /** The jobs whose logs or step records the next round of writes will delete. */
-  #gone: Leftovers = { logs: [], steps: [] };
+  #toDelete: Leftovers = { logs: [], steps: [] };
   /** The size of all lines that are buffered or being written. */
-  #heldBytes = 0;
+  #bufferedBytes = 0;
   #lastRound: Promise<void> = Promise.resolve();
   #roundIsQueued = false;
 
@@ -93,7 +93,7 @@ export class LogKeeper {
     const log: KeptLog = {
       add: (level, text, traceId) => {
         number += 1;
-        const maxBytes = Math.min(LONGEST_LINE_BYTES, limits.logBytes);
+        const maxBytes = Math.min(MAX_LINE_BYTES, limits.logBytes);
         // Truncate again after redacting, because `[redacted]` can be longer than the password that it replaces.
         const message = cleanText(withoutUrlCredentials(cleanText(text, maxBytes)), maxBytes);
         const line = {
@@ -108,7 +108,7 @@ export class LogKeeper {
           message,
           traceId,
         };
-        gap = this.#hold(log, line) ? 0 : gap + 1;
+        gap = this.#buffer(log, line) ? 0 : gap + 1;
       },
       end: () => {
         if (this.#waiting.has(log)) void this.flush();
@@ -119,7 +119,7 @@ export class LogKeeper {
 
   /** Returns the stored lines of a job, oldest first. A warning line is inserted wherever lines were dropped. */
   async read(id: string): Promise<JobLogLine[]> {
-    if (this.#heldBytes > 0) await within(realTime, PATIENCE_MS.read, this.flush());
+    if (this.#bufferedBytes > 0) await within(realTime, FLUSH_TIMEOUT_MS.read, this.flush());
     const lines = await this.parts.store.logs(id);
     return lines.flatMap(({ at, execution, node, level, message, traceId, gap }): JobLogLine[] => {
       const line = defined({ at, execution, node, level, message, traceId });
@@ -145,28 +145,28 @@ export class LogKeeper {
   }
 
   async close(): Promise<void> {
-    await within(realTime, PATIENCE_MS.close, this.flush());
+    await within(realTime, FLUSH_TIMEOUT_MS.close, this.flush());
     this.#closed.abort();
-    if (this.#heldBytes > 0) this.#warn('close', 'The app closed before the lines could be written.');
+    if (this.#bufferedBytes > 0) this.#warn('close', 'The app closed before the lines could be written.');
   }
 
   /** Buffers a line. Returns false if the line was dropped, because the buffer is full or the keeper is closed. */
-  #hold(log: KeptLog, line: StoredLogLine): boolean {
+  #buffer(log: KeptLog, line: StoredLogLine): boolean {
     if (this.#closed.signal.aborted) return false;
-    const isTight = this.#heldBytes > MEMORY_BYTES.tight;
+    const isTight = this.#bufferedBytes > MEMORY_BYTES.tight;
     if (isTight)
       this.#warn(
         'memory',
         `More than ${MEMORY_BYTES.tight / 1e6} MB of lines are waiting to be written. ` +
           'If the database is available, log less.',
       );
-    if (this.#heldBytes > MEMORY_BYTES.full) return false;
+    if (this.#bufferedBytes > MEMORY_BYTES.full) return false;
     const { logLines, logBytes } = this.parts.limits;
     const tail = this.#waiting.get(log) ?? new LogTail<StoredLogLine>();
     this.#waiting.set(log, tail);
-    this.#heldBytes -= weightOf(tail);
+    this.#bufferedBytes -= weightOf(tail);
     tail.add(line, isTight ? 1 : logLines, logBytes);
-    this.#heldBytes += weightOf(tail);
+    this.#bufferedBytes += weightOf(tail);
     this.#flushSoon();
     return true;
   }
@@ -180,7 +180,7 @@ export class LogKeeper {
       this.parts.events.on('settled', ({ jobId, name, outcome }) => {
         const left = outcome === 'succeeded' && this.#dropping.get(name);
         if (!left) return;
-        for (const kind of left) this.#gone[kind].push(jobId);
+        for (const kind of left) this.#toDelete[kind].push(jobId);
         this.#flushSoon();
       });
     }
@@ -194,17 +194,17 @@ export class LogKeeper {
   async #round(): Promise<void> {
     const { store, limits } = this.parts;
     const tails = [...this.#waiting.values()];
-    const gone = this.#gone;
+    const toDelete = this.#toDelete;
     this.#waiting = new Map();
-    this.#gone = { logs: [], steps: [] };
+    this.#toDelete = { logs: [], steps: [] };
     this.#roundIsQueued = false;
     while (tails.length > 0) {
       const { lines, bytes } = takeBatch(tails);
       await this.#send(() => store.appendLogs(lines, limits));
-      this.#heldBytes -= bytes;
+      this.#bufferedBytes -= bytes;
     }
-    if (gone.logs.length > 0) await this.#send(() => store.deleteLogs(gone.logs));
-    if (gone.steps.length > 0) await this.#send(() => store.deleteSteps(gone.steps));
+    if (toDelete.logs.length > 0) await this.#send(() => store.deleteLogs(toDelete.logs));
+    if (toDelete.steps.length > 0) await this.#send(() => store.deleteSteps(toDelete.steps));
   }
 
   /**
@@ -234,7 +234,7 @@ export class LogKeeper {
 }
 
 function weightOf({ lines, bytes }: Tail): number {
-  return bytes + lines.length * LINE_BYTES;
+  return bytes + lines.length * LINE_OVERHEAD_BYTES;
 }
 
 function takeBatch(tails: Tail[]): { lines: StoredLogLine[]; bytes: number } {

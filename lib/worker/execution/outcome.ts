@@ -33,7 +33,7 @@ export type ExecutionSettings = Pick<
  * The codes of errors that are never retried. These errors come from a step record or from the handler's code, so every
  * replay would throw them again.
  */
-const ALWAYS_AGAIN = new Set([
+const NEVER_RETRIED_CODES = new Set([
   'STEP_FAILED',
   'BATCH_FAILED',
   'INVALID_STEP',
@@ -182,7 +182,7 @@ export class SettlementMaker {
   }
 
   #nextDelayMs(error: unknown, failuresBefore: number, step?: RetrySettings): number | undefined {
-    if (ALWAYS_AGAIN.has(describeError(error).code ?? '')) return undefined;
+    if (NEVER_RETRIED_CODES.has(describeError(error).code ?? '')) return undefined;
     const { job, definition, settings } = this;
     const failure: FailedExecution = {
       name: job.name,
@@ -248,18 +248,18 @@ export class ExecutionLog {
   constructor(private readonly job: Pick<ClaimedJob, 'id' | 'name'>) {}
 
   error(line: string, stack?: string): void {
-    this.#say('error', line, stack);
+    this.#write('error', line, stack);
   }
 
   warn(line: string): void {
-    this.#say('warn', line);
+    this.#write('warn', line);
   }
 
   debug(line: string): void {
-    this.#say('debug', line);
+    this.#write('debug', line);
   }
 
-  #say(level: keyof LineLogger, line: string, stack?: string): void {
+  #write(level: keyof LineLogger, line: string, stack?: string): void {
     ExecutionLog.#logger[level](`Job "${this.job.name}" (${this.job.id}): ${line}`, stack);
   }
 }

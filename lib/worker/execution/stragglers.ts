@@ -12,14 +12,14 @@ import { Alarm, type Clock } from '../../support/timing/clock.js';
  * The time for which an aborted handler may run before the first warning, and the minimum time between two warnings.
  * The wait doubles after each warning about a handler.
  */
-const FIRST_MS = 5_000;
+const FIRST_WARNING_MS = 5_000;
 /**
  * The time for which an aborted handler may run at shutdown before the warning. That warning is not repeated, because a
  * stopped node needs no slots.
  */
-const AT_SHUTDOWN_MS = 400;
+const SHUTDOWN_WARNING_MS = 400;
 /** Handlers whose warnings are due within this time of each other share one log line. */
-const TOGETHER_MS = 300;
+const GROUP_WITHIN_MS = 300;
 
 /** An execution whose signal was aborted while its handler was running. */
 export interface Aborted {
@@ -28,7 +28,7 @@ export interface Aborted {
   readonly kind: AbortKind;
 }
 
-interface Straggler extends Aborted {
+interface HungHandler extends Aborted {
   readonly abortedMs: number;
   dueMs: number;
 }
@@ -37,9 +37,9 @@ interface Straggler extends Aborted {
  * Warns about the handlers of a node that keep running after their signal was aborted. One log line covers any number
  * of handlers.
  */
-export class Stragglers {
+export class HungHandlerWatch {
   readonly #logger = loggerOf('RatchetExecutor');
-  readonly #all = new Set<Straggler>();
+  readonly #all = new Set<HungHandler>();
   readonly #alarm: Alarm;
 
   constructor(private readonly clock: Clock) {
@@ -49,18 +49,18 @@ export class Stragglers {
   /** Starts to watch an aborted handler. Returns the function to call when the handler has ended. */
   watch(aborted: Aborted): () => void {
     const abortedMs = this.clock.monotonicMs();
-    const dueMs = abortedMs + (aborted.kind === 'shutdown' ? AT_SHUTDOWN_MS : FIRST_MS);
-    const straggler = { ...aborted, abortedMs, dueMs };
-    this.#all.add(straggler);
+    const dueMs = abortedMs + (aborted.kind === 'shutdown' ? SHUTDOWN_WARNING_MS : FIRST_WARNING_MS);
+    const hungHandler = { ...aborted, abortedMs, dueMs };
+    this.#all.add(hungHandler);
     this.#reportBy(dueMs);
     return () => {
-      this.#all.delete(straggler);
+      this.#all.delete(hungHandler);
       if (this.#all.size === 0) this.#alarm.clear();
     };
   }
 
   /** Returns the handlers that were aborted at least `agoMs` ago and are still running, grouped by lane. */
-  report(agoMs = FIRST_MS): HungHandlers[] {
+  report(agoMs = FIRST_WARNING_MS): HungHandlers[] {
     const nowMs = this.clock.monotonicMs();
     const lanes = new Map<string, HungHandlers>();
     for (const { job, abortedMs } of this.#all) {
@@ -85,20 +85,21 @@ export class Stragglers {
 
   #report(): void {
     const nowMs = this.clock.monotonicMs();
-    const due = [...this.#all].filter(({ dueMs }) => dueMs <= nowMs + TOGETHER_MS);
+    const due = [...this.#all].filter(({ dueMs }) => dueMs <= nowMs + GROUP_WITHIN_MS);
     const [first] = due;
     if (first) this.#logger.warn(lineOf(first, due, nowMs));
-    for (const straggler of due) {
-      if (straggler.kind === 'shutdown') this.#all.delete(straggler);
-      else straggler.dueMs = nowMs + (nowMs - straggler.abortedMs) + FIRST_MS;
+    for (const hungHandler of due) {
+      if (hungHandler.kind === 'shutdown') this.#all.delete(hungHandler);
+      else hungHandler.dueMs = nowMs + (nowMs - hungHandler.abortedMs) + FIRST_WARNING_MS;
     }
-    for (const { dueMs } of this.#all) this.#reportBy(first ? Math.max(dueMs, nowMs + FIRST_MS) : dueMs);
+    for (const { dueMs } of this.#all)
+      this.#reportBy(first ? Math.max(dueMs, nowMs + FIRST_WARNING_MS) : dueMs);
   }
 }
 
 function lineOf(
-  { job, owner, kind, abortedMs }: Straggler,
-  all: readonly Straggler[],
+  { job, owner, kind, abortedMs }: HungHandler,
+  all: readonly HungHandler[],
   nowMs: number,
 ): string {
   const when =
@@ -108,7 +109,7 @@ function lineOf(
         'and still occupies a slot';
   const others =
     all.length > 1
-      ? ` In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((one) => one.owner))}.`
+      ? ` In total, ${all.length} handlers are ignoring their signal: ${listWithCounts(all.map((hung) => hung.owner))}.`
       : '';
   return (
     `Job "${job.name}" (${job.id}): ${owner} is still running ${when}. ` +

@@ -44,7 +44,7 @@ export interface Beater {
 }
 
 /** The part that all warnings about a missing or failing heartbeat thread share. */
-export const MAIN_THREAD_BEATS =
+export const MAIN_THREAD_WARNING =
   'Heartbeats are sent from the main thread instead, so this node will look dead to other nodes ' +
   'if a handler blocks the event loop for longer than heartbeat.grace.';
 

@@ -22,14 +22,14 @@ export interface HeartbeatLimits {
  * The minimum interval, unless a third of the grace period is shorter. More frequent heartbeats are not worth the
  * requests.
  */
-const SHORTEST_MS = 5_000;
+const MIN_INTERVAL_MS = 5_000;
 /** The smallest value that the option `heartbeat.grace` accepts. */
-const LEAST_GRACE_MS = 1_000;
+const MIN_GRACE_MS = 1_000;
 /**
  * The minimum number of heartbeats in each grace period. Two can be lost, with a third in flight, before a node counts
  * as dead.
  */
-const PARTS_OF_GRACE = 3;
+const HEARTBEATS_PER_GRACE = 3;
 
 /**
  * Calculates how long a node waits between two heartbeats. The interval gets shorter with more nodes, and with more
@@ -43,10 +43,10 @@ export class DynamicHeartbeatCalculator {
 
   intervalMs({ nodes, backlog }: HeartbeatConditions): number {
     const { baseMs, graceMs } = this.limits;
-    const longest = graceMs / PARTS_OF_GRACE;
-    const shortest = Math.min(SHORTEST_MS, longest);
-    const wished = baseMs * byNodes(nodes) * byBacklog(backlog);
-    return Math.min(longest, Math.max(shortest, wished));
+    const longest = graceMs / HEARTBEATS_PER_GRACE;
+    const shortest = Math.min(MIN_INTERVAL_MS, longest);
+    const scaledMs = baseMs * byNodes(nodes) * byBacklog(backlog);
+    return Math.min(longest, Math.max(shortest, scaledMs));
   }
 
   /**
@@ -55,24 +55,24 @@ export class DynamicHeartbeatCalculator {
    */
   adjustment(): { readonly level: 'log' | 'warn'; readonly line: string } | undefined {
     const { baseMs, graceMs } = this.limits;
-    const least = Math.round(this.intervalMs({ nodes: Infinity, backlog: Infinity }));
-    const most = Math.round(this.intervalMs({ nodes: 1, backlog: 0 }));
-    if (least === baseMs && most === baseMs) return undefined;
-    const beats = `This node sends a heartbeat every ${least === most ? least : `${least} to ${most}`} ms.`;
-    if (least <= baseMs && baseMs <= most) {
+    const minMs = Math.round(this.intervalMs({ nodes: Infinity, backlog: Infinity }));
+    const maxMs = Math.round(this.intervalMs({ nodes: 1, backlog: 0 }));
+    if (minMs === baseMs && maxMs === baseMs) return undefined;
+    const beats = `This node sends a heartbeat every ${minMs === maxMs ? minMs : `${minMs} to ${maxMs}`} ms.`;
+    if (minMs <= baseMs && baseMs <= maxMs) {
       return {
         level: 'log',
         line: `heartbeat.interval (${baseMs} ms) is adjusted to the cluster's size and backlog. ${beats}`,
       };
     }
-    const fitting = baseMs * PARTS_OF_GRACE;
+    const fitting = baseMs * HEARTBEATS_PER_GRACE;
     return {
       level: 'warn',
       line:
         `heartbeat.interval (${baseMs} ms) is outside the usable range. ${beats} ` +
         `The interval is at most a third of the grace period of ${graceMs} ms, ` +
-        `and at least ${SHORTEST_MS} ms unless that third is shorter. Remove heartbeat.interval` +
-        (fitting < LEAST_GRACE_MS ? '.' : `, or set heartbeat.grace to ${fitting} ms.`),
+        `and at least ${MIN_INTERVAL_MS} ms unless that third is shorter. Remove heartbeat.interval` +
+        (fitting < MIN_GRACE_MS ? '.' : `, or set heartbeat.grace to ${fitting} ms.`),
     };
   }
 }

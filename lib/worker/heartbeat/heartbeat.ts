@@ -59,7 +59,7 @@ export interface HeartbeatParts extends Pick<NodeBasics, 'clock' | 'events' | 'l
   readonly listener: HeartbeatListener;
   readonly onFault: (error: unknown) => void;
   /** Called for the first heartbeat that succeeds after a failure. */
-  readonly onWell: () => void;
+  readonly onRecovered: () => void;
 }
 
 const TICK_MS = 1_000;
@@ -68,11 +68,11 @@ const TICK_MS = 1_000;
  * nodes dead. After a database outage or a pause of the machine, the last heartbeat of every node is old. The first
  * node to recover must give the others time to recover too.
  */
-const STEADY_PART = 1 / 2;
+const STEADY_FRACTION = 1 / 2;
 /** A gap between two heartbeat replies counts as a pause if it is longer than this fraction of the grace period. */
-const PAUSE_PART = 2 / 3;
+const PAUSE_FRACTION = 2 / 3;
 /** The minimum event loop lag that is logged. */
-const LAG_WORTH_A_LINE_MS = 1_000;
+const MIN_LOGGED_LAG_MS = 1_000;
 const LAG_LINE_EVERY_MS = 10_000;
 
 /**
@@ -89,13 +89,13 @@ export class Heartbeat {
    * The time at which the node got its current id and epoch. The first registration counts as a heartbeat, but later
    * ones do not.
    */
-  #namedMs: number;
+  #registeredMs: number;
   #renamed = false;
   #nodes = 1;
   #worstLagMs = 0;
   #held = true;
   /** True if the loss of the lease was logged. The recovery is logged only in that case. */
-  #toldLoss = false;
+  #hasLoggedLoss = false;
   #dead = false;
   #faults = 0;
   /** The time since which every heartbeat has succeeded without a pause. */
@@ -109,7 +109,7 @@ export class Heartbeat {
     this.#calculator = new DynamicHeartbeatCalculator(parts.limits);
     this.#lag = new LoopLag(parts.clock, Math.min(TICK_MS, parts.limits.graceMs / 10));
     this.#lagLines = new Throttle({ clock: parts.clock, gapMs: LAG_LINE_EVERY_MS });
-    this.#namedMs = parts.clock.monotonicMs();
+    this.#registeredMs = parts.clock.monotonicMs();
   }
 
   /** True if a heartbeat was acknowledged within the grace period, as of the last check. */
@@ -158,7 +158,7 @@ export class Heartbeat {
     this.#node = node;
     this.#dead = false;
     this.#renamed = true;
-    this.#namedMs = this.#parts.clock.monotonicMs();
+    this.#registeredMs = this.#parts.clock.monotonicMs();
     this.#update();
     this.#checkLease();
     this.#parts.beater.beatNow();
@@ -172,7 +172,7 @@ export class Heartbeat {
   #tick(lagMs: number): void {
     this.#worstLagMs = Math.max(this.#worstLagMs, lagMs);
     this.#worst.note(this.#parts.clock.monotonicMs(), lagMs);
-    this.#tellLag(lagMs);
+    this.#reportLag(lagMs);
     this.#update();
     this.#checkLease();
   }
@@ -194,14 +194,14 @@ export class Heartbeat {
   /** Returns true if a heartbeat with the node's current id and epoch was acknowledged within the grace period. */
   #isAcknowledged(): boolean {
     const { beater, clock, limits } = this.#parts;
-    const atMs = beater.acknowledgedAtMs ?? (this.#renamed ? -Infinity : this.#namedMs);
+    const atMs = beater.acknowledgedAtMs ?? (this.#renamed ? -Infinity : this.#registeredMs);
     return clock.monotonicMs() - atMs <= limits.graceMs;
   }
 
   #checkLease(): void {
     const { listener, events } = this.#parts;
     const held = this.#isAcknowledged();
-    this.#tellLease(held);
+    this.#logLease(held);
     if (held === this.#held) return;
     this.#held = held;
     events.emit('lease', { node: this.#node.id, held });
@@ -212,17 +212,17 @@ export class Heartbeat {
    * Logs the loss or recovery of the lease. A node that has just registered again has no lease yet. That is normal, and
    * is logged only once the grace period is over.
    */
-  #tellLease(held: boolean): void {
+  #logLease(held: boolean): void {
     const { beater, clock, limits, logger } = this.#parts;
-    if (held && this.#toldLoss) {
+    if (held && this.#hasLoggedLoss) {
       logger.log(
         `Node ${this.#node.id}: Heartbeats are acknowledged again, so the node resumes claiming jobs.`,
       );
-      this.#toldLoss = false;
+      this.#hasLoggedLoss = false;
     }
-    const ageMs = clock.monotonicMs() - (beater.acknowledgedAtMs ?? this.#namedMs);
-    if (held || this.#toldLoss || ageMs <= limits.graceMs) return;
-    this.#toldLoss = true;
+    const ageMs = clock.monotonicMs() - (beater.acknowledgedAtMs ?? this.#registeredMs);
+    if (held || this.#hasLoggedLoss || ageMs <= limits.graceMs) return;
+    this.#hasLoggedLoss = true;
     logger.warn(
       `Node ${this.#node.id}: The database has not acknowledged a heartbeat for ${Math.round(ageMs)} ms ` +
         `(heartbeat.grace is ${limits.graceMs} ms). The node claims no jobs until a heartbeat succeeds, ` +
@@ -231,9 +231,9 @@ export class Heartbeat {
   }
 
   #answered({ alive, nodes, lost, notices, scheduleInMs, ...answer }: BeatAnswer): void {
-    const { listener, events, onWell } = this.#parts;
+    const { listener, events, onRecovered } = this.#parts;
     events.emit('beat', { node: this.#node.id, alive, nodes });
-    if (this.#faults > 0) onWell();
+    if (this.#faults > 0) onRecovered();
     this.#faults = 0;
     this.#worstLagMs = 0;
     this.#noteSteady();
@@ -255,7 +255,8 @@ export class Heartbeat {
   #noteSteady(): void {
     const { clock, limits } = this.#parts;
     const nowMs = clock.monotonicMs();
-    const paused = this.#answeredMs !== undefined && nowMs - this.#answeredMs > limits.graceMs * PAUSE_PART;
+    const paused =
+      this.#answeredMs !== undefined && nowMs - this.#answeredMs > limits.graceMs * PAUSE_FRACTION;
     if (paused) this.#steadySinceMs = undefined;
     this.#steadySinceMs ??= nowMs;
     this.#answeredMs = nowMs;
@@ -264,7 +265,7 @@ export class Heartbeat {
   #mayDeclare(): boolean {
     const { clock, limits } = this.#parts;
     const sinceMs = this.#steadySinceMs ?? clock.monotonicMs();
-    return clock.monotonicMs() - sinceMs >= limits.graceMs * STEADY_PART;
+    return clock.monotonicMs() - sinceMs >= limits.graceMs * STEADY_FRACTION;
   }
 
   #failed(error: unknown): void {
@@ -282,10 +283,10 @@ export class Heartbeat {
     );
   }
 
-  #tellLag(lagMs: number): void {
+  #reportLag(lagMs: number): void {
     const { listener, events, logger } = this.#parts;
     const handlers = listener.recentHandlers();
-    if (lagMs < LAG_WORTH_A_LINE_MS) return;
+    if (lagMs < MIN_LOGGED_LAG_MS) return;
     events.emit('loop_lag', { node: this.#node.id, lagMs: Math.round(lagMs), handlers });
     if (!this.#lagLines.allows()) return;
     const which =

@@ -17,7 +17,7 @@ import {
   type Beater,
   type BeatListener,
   type BeatState,
-  MAIN_THREAD_BEATS,
+  MAIN_THREAD_WARNING,
   MainThreadBeater,
 } from './beater.js';
 
@@ -58,17 +58,17 @@ const RESTART_MS = 1_000;
 /** A thread that is still not running this long after its start is terminated. */
 const START_MS = 10_000;
 /** After this many failed thread starts in a row, the main thread takes over permanently. */
-const MOST_LIFELESS = 3;
+const MAX_FAILED_STARTS = 3;
 /**
  * The error codes after which another start is pointless: the script or the driver is missing, or threads are
  * forbidden.
  */
-const HOPELESS = /MODULE_NOT_FOUND|ERR_ACCESS_DENIED/;
+const PERMANENT_START_ERRORS = /MODULE_NOT_FOUND|ERR_ACCESS_DENIED/;
 /**
  * A warning is logged after the main thread has replaced this many failed heartbeats in a row. A single success proves
  * nothing about the worker thread, because an outage may just have ended.
  */
-const COVERED_WORTH_A_LINE = 3;
+const WARN_AFTER_COVERED = 3;
 /**
  * If a request for the connection settings hangs for this long, for example in a password function, a new request is
  * allowed.
@@ -87,13 +87,13 @@ interface FromWorker {
  * Creates the beater for a store. It uses a worker thread if the store supplies a script, and otherwise the main
  * thread.
  */
-export async function beaterOf(store: StoreConnection, clock: Clock, stallMs: number): Promise<Beater> {
+export async function createBeater(store: StoreConnection, clock: Clock, stallMs: number): Promise<Beater> {
   const program = await store.heartbeatThread?.();
   const fallback = new MainThreadBeater(store.nodes, clock);
   if (!program || 'reason' in program) {
     if (program)
       loggerOf('RatchetCluster').warn(
-        `The heartbeat cannot run in a worker thread: ${program.reason}. ${MAIN_THREAD_BEATS}`,
+        `The heartbeat cannot run in a worker thread: ${program.reason}. ${MAIN_THREAD_WARNING}`,
       );
     return fallback;
   }
@@ -118,7 +118,7 @@ export class WorkerThreadBeater implements Beater {
   /** Times either the check that a new thread has started running, or the restart of a thread that has ended. */
   readonly #alarm: Alarm;
   #starts = 0;
-  #lifeless = 0;
+  #failedStarts = 0;
   /**
    * The number of times that the node's epoch has changed. The thread stores this number with each acknowledged
    * heartbeat.
@@ -130,7 +130,7 @@ export class WorkerThreadBeater implements Beater {
   /** The time at which the main thread sent its last acknowledged heartbeat in place of the worker thread. */
   #coveredAtMs: number | undefined;
   #fallenBack = false;
-  #asking = false;
+  #isFetchingSettings = false;
   #stopped = false;
   #exit: Promise<void> = Promise.resolve();
 
@@ -139,12 +139,12 @@ export class WorkerThreadBeater implements Beater {
   }
 
   get acknowledgedAtMs(): number | undefined {
-    const times = [this.#ofThreadAtMs(), this.#coveredAtMs, this.options.fallback.acknowledgedAtMs];
+    const times = [this.#threadAcknowledgedAtMs(), this.#coveredAtMs, this.options.fallback.acknowledgedAtMs];
     const known = times.filter((atMs) => atMs !== undefined);
     return known.length === 0 ? undefined : Math.max(...known);
   }
 
-  #ofThreadAtMs(): number | undefined {
+  #threadAcknowledgedAtMs(): number | undefined {
     const { clock } = this.options;
     const acknowledged = Atomics.load(this.#shared, ACKNOWLEDGED);
     if (acknowledged === 0n || acknowledged >> TIME_BITS !== BigInt(this.#naming)) return undefined;
@@ -218,7 +218,7 @@ export class WorkerThreadBeater implements Beater {
     });
     this.#worker = worker;
     worker.unref();
-    worker.on('message', (message: FromWorker) => inOwnContext(() => this.#heard(message)));
+    worker.on('message', (message: FromWorker) => inOwnContext(() => this.#onMessage(message)));
     let cause: ErrorDescription | undefined;
     worker.on('error', (error) => {
       cause = describeError(error);
@@ -231,10 +231,10 @@ export class WorkerThreadBeater implements Beater {
         resolve();
       });
     });
-    const endIfLifeless = (): void => {
+    const endIfNotRunning = (): void => {
       if (!this.#isLive()) void worker.terminate();
     };
-    this.#alarm.set(START_MS, endIfLifeless, { background: true });
+    this.#alarm.set(START_MS, endIfNotRunning, { background: true });
   }
 
   /**
@@ -248,10 +248,10 @@ export class WorkerThreadBeater implements Beater {
   #ended(cause: ErrorDescription | undefined): void {
     this.#alarm.clear();
     if (this.#stopped || !this.#state) return;
-    this.#lifeless = this.#isLive() ? 0 : this.#lifeless + 1;
+    this.#failedStarts = this.#isLive() ? 0 : this.#failedStarts + 1;
     // Keep only the first line. In an error about a missing module, the other lines list where Node searched.
     const why = cause?.message.split('\n')[0] ?? 'the thread does not respond';
-    if (this.#lifeless >= MOST_LIFELESS || HOPELESS.test(cause?.code ?? '')) {
+    if (this.#failedStarts >= MAX_FAILED_STARTS || PERMANENT_START_ERRORS.test(cause?.code ?? '')) {
       this.#fallBack(this.#state, why);
       return;
     }
@@ -264,7 +264,7 @@ export class WorkerThreadBeater implements Beater {
   #fallBack(state: BeatState, why: string): void {
     const { fallback } = this.options;
     this.#listener?.changed(
-      `The heartbeat's worker thread cannot be started (${redactSecrets(why)}). ${MAIN_THREAD_BEATS} ` +
+      `The heartbeat's worker thread cannot be started (${redactSecrets(why)}). ${MAIN_THREAD_WARNING} ` +
         'If you bundle the app, mark nestjs-ratchet as external.',
     );
     this.#fallenBack = true;
@@ -272,7 +272,7 @@ export class WorkerThreadBeater implements Beater {
     fallback.update(state);
   }
 
-  #heard(message: FromWorker): void {
+  #onMessage(message: FromWorker): void {
     if (message.type === 'settings?') {
       void this.#answerSettings();
       return;
@@ -310,10 +310,10 @@ export class WorkerThreadBeater implements Beater {
     this.#setCovered(answer ? this.#covered + 1 : 0);
     if (!answer) return;
     if (answer.alive) this.#coveredAtMs = sentAtMs;
-    if (this.#covered === COVERED_WORTH_A_LINE) {
+    if (this.#covered === WARN_AFTER_COVERED) {
       this.#listener?.changed(
         `The heartbeat's worker thread keeps failing (${redactSecrets(why)}), although other connections work. ` +
-          `${MAIN_THREAD_BEATS} This lasts until the thread works again. The thread needs one connection of its own, ` +
+          `${MAIN_THREAD_WARNING} This lasts until the thread works again. The thread needs one connection of its own, ` +
           `and does not see any patches that the app has applied to ${program.driver}, dns or tls.`,
       );
     }
@@ -323,7 +323,7 @@ export class WorkerThreadBeater implements Beater {
   #setCovered(beats: number): void {
     if (beats === this.#covered) return;
     this.#covered = beats;
-    this.#post({ type: 'covered', covered: beats >= COVERED_WORTH_A_LINE });
+    this.#post({ type: 'covered', covered: beats >= WARN_AFTER_COVERED });
   }
 
   /**
@@ -331,9 +331,9 @@ export class WorkerThreadBeater implements Beater {
    * previous settings, or reports that it has none.
    */
   async #answerSettings(): Promise<void> {
-    if (this.#asking) return;
-    this.#asking = true;
-    const free = (): void => void (this.#asking = false);
+    if (this.#isFetchingSettings) return;
+    this.#isFetchingSettings = true;
+    const free = (): void => void (this.#isFetchingSettings = false);
     const cancel = this.options.clock.timer(SETTINGS_MS, free, true);
     try {
       this.#post({ type: 'settings', settings: await this.options.program.settings() });
@@ -368,7 +368,7 @@ function vitalsOf({ vitals }: BeatState): BeatState['vitals'] {
 
 const PRELOAD = /^(-r|--require|--import|--loader|--experimental-loader)$/;
 /** Matches the preload files of Yarn's Plug'n'Play, without which the thread could not import any package. */
-const OF_YARN = /(^|[/\\])\.pnp\.[^/\\]+$/;
+const YARN_PNP_FILE = /(^|[/\\])\.pnp\.[^/\\]+$/;
 const SWITCH =
   /^--(preserve-symlinks|tls-(min|max)-v1\.\d|no-(network-family-autoselection|warnings|deprecation))$/;
 
@@ -383,7 +383,9 @@ function threadFlags(): { execArgv: string[]; env: NodeJS.ProcessEnv } {
     const [name = '', value = words[index + 1] ?? ''] = word.split(/=(.*)/);
     const flag = name.replaceAll('_', '-');
     if (SWITCH.test(flag)) return [flag];
-    return flag === '--dns-result-order' || (PRELOAD.test(flag) && OF_YARN.test(value)) ? [flag, value] : [];
+    return flag === '--dns-result-order' || (PRELOAD.test(flag) && YARN_PNP_FILE.test(value))
+      ? [flag, value]
+      : [];
   });
   return { execArgv, env: { ...process.env, NODE_OPTIONS: '' } };
 }

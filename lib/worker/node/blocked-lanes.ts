@@ -18,7 +18,7 @@ import type { NodeBasics } from '../node-basics.js';
 
 /** A lane counts as blocked if jobs are due and none of its slots has become free for this long. */
 const BLOCKED_AFTER_MS = 5 * 60_000;
-const LOOK_EVERY_MS = 10_000;
+const CHECK_EVERY_MS = 10_000;
 
 export interface BlockedLanesParts extends Pick<NodeBasics, 'clock' | 'events' | 'logger' | 'faults'> {
   readonly jobs: Pick<JobRecords, 'now' | 'find'>;
@@ -43,8 +43,8 @@ export class BlockedLanes {
   constructor(private readonly parts: BlockedLanesParts) {
     this.task = new PeriodicTask({
       clock: parts.clock,
-      everyMs: LOOK_EVERY_MS,
-      run: () => this.#look(),
+      everyMs: CHECK_EVERY_MS,
+      run: () => this.#check(),
       onError: (error) => void parts.faults.failed('check for blocked lanes', error),
     });
   }
@@ -59,11 +59,11 @@ export class BlockedLanes {
     });
   }
 
-  async #look(): Promise<void> {
+  async #check(): Promise<void> {
     for (const lane of this.parts.lanes) {
       const holders = this.#blockers(lane);
       if (holders.length === 0 || !(await this.#hasDueWork(lane))) this.#blocked.delete(lane);
-      else if (!this.#blocked.has(lane)) this.#tell(lane, holders);
+      else if (!this.#blocked.has(lane)) this.#reportBlocked(lane, holders);
     }
   }
 
@@ -74,11 +74,11 @@ export class BlockedLanes {
     const old = this.parts.buckets.all
       .flatMap(({ running }) => running.holders())
       .filter(({ ageMs }) => ageMs >= BLOCKED_AFTER_MS);
-    const of = (name: string): SlotHolder[] => old.filter(({ job }) => job.lane === name);
-    if (of(lane).length >= concurrency) return of(lane);
+    const oldInLane = (name: string): SlotHolder[] => old.filter(({ job }) => job.lane === name);
+    if (oldInLane(lane).length >= concurrency) return oldInLane(lane);
     const keptForOthers = this.parts.lanes
       .filter((other) => other.lane !== lane)
-      .reduce((sum, other) => sum + Math.max(0, other.reserved - of(other.lane).length), 0);
+      .reduce((sum, other) => sum + Math.max(0, other.reserved - oldInLane(other.lane).length), 0);
     return old.length + keptForOthers >= this.parts.settings.concurrency ? old : [];
   }
 
@@ -87,7 +87,7 @@ export class BlockedLanes {
     // A lane that is drained or paused is not blocked, because its jobs would not start even with a free slot.
     const active = buckets.all.filter(({ ref, row }) => ref.lane === lane && row.status === 'active');
     if (active.length === 0) return false;
-    if ((await bucketStore?.lanes())?.some((one) => one.name === lane && one.pausedAt)) return false;
+    if ((await bucketStore?.lanes())?.some((stored) => stored.name === lane && stored.pausedAt)) return false;
 
     const names = handlers.all().map(({ definition }) => definition.name);
     const scheduled = { until: await jobs.now() };
@@ -99,7 +99,7 @@ export class BlockedLanes {
     return startable.some((name) => names.includes(name));
   }
 
-  #tell(lane: LaneSlots, holders: readonly SlotHolder[]): void {
+  #reportBlocked(lane: LaneSlots, holders: readonly SlotHolder[]): void {
     const { events, logger } = this.parts;
     const blocked = eventOf(lane, holders);
     this.#blocked.add(lane);

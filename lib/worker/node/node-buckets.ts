@@ -22,7 +22,7 @@ import type { NodeBasics } from '../node-basics.js';
 /**
  * The minimum time between two extra heartbeats with which a manually drained node checks whether it is still drained.
  */
-const ASK_EVERY_MS = 1_000;
+const CHECK_EVERY_MS = 1_000;
 
 export interface NodeBucketsParts extends Pick<
   NodeBasics,
@@ -40,7 +40,7 @@ export interface NodeBucketsParts extends Pick<
 }
 
 /** One entry in the node's plan of buckets. When the entry's bucket ends, a new bucket replaces it. */
-interface Place extends PlannedBucket {
+interface PlanEntry extends PlannedBucket {
   readonly name: string;
   readonly bufferSize: number;
 }
@@ -55,16 +55,16 @@ export class NodeBuckets implements FallbackHost {
    * The buckets that are open in the store but claim no jobs, because the app is still booting or the node is shutting
    * down.
    */
-  readonly #unused = new Map<OwnedBucket, Place>();
+  readonly #unused = new Map<OwnedBucket, PlanEntry>();
   /** The buckets that have ended, but that the store has not removed yet. */
   readonly #retiring = new Set<WorkerBucket>();
   /** The store requests in flight that open, update or remove a bucket. `leave` waits for them. */
   readonly #pending = new Set<Promise<unknown>>();
   readonly #undrained = new Waiters();
   readonly #drainedLine = new Throttle();
-  readonly #askAlarm: Alarm;
+  readonly #checkAlarm: Alarm;
   #unregister: (() => void) | undefined;
-  #askedMs = -Infinity;
+  #checkedMs = -Infinity;
   #drainedByHand = false;
   #held = false;
   #state: 'opening' | 'serving' | 'leaving' | 'stopped' = 'opening';
@@ -77,7 +77,7 @@ export class NodeBuckets implements FallbackHost {
     private readonly parts: NodeBucketsParts,
     private readonly members: Set<WorkerBucket>,
   ) {
-    this.#askAlarm = new Alarm(parts.clock);
+    this.#checkAlarm = new Alarm(parts.clock);
   }
 
   get all(): readonly WorkerBucket[] {
@@ -105,7 +105,7 @@ export class NodeBuckets implements FallbackHost {
 
   serve(): void {
     this.#state = 'serving';
-    for (const [row, place] of this.#unused) this.#use(row, place);
+    for (const [row, entry] of this.#unused) this.#use(row, entry);
     this.#unused.clear();
     this.parts.claimer.listen();
   }
@@ -117,7 +117,7 @@ export class NodeBuckets implements FallbackHost {
   }
 
   /** Takes from a heartbeat's reply whether an operator has drained the node. */
-  heardDrained(drained: boolean): void {
+  setDrainedByHand(drained: boolean): void {
     this.#drainedByHand = drained;
     if (!drained) this.#endWaitForUndrain();
   }
@@ -177,7 +177,7 @@ export class NodeBuckets implements FallbackHost {
 
   retire(row: OwnedBucket): void {
     const { retries } = this.parts;
-    const bucket = this.all.find((one) => one.row === row);
+    const bucket = this.all.find((member) => member.row === row);
     if (!bucket || bucket.hasEnded) return;
     bucket.finish();
     // Mark the bucket as `completing`. While the store shows it as `active`, no other node opens a fallback bucket for
@@ -190,30 +190,30 @@ export class NodeBuckets implements FallbackHost {
     void this.#removeWhenIdle(bucket, this.#track(completed));
   }
 
-  async #fill(place: Place): Promise<void> {
+  async #fill(entry: PlanEntry): Promise<void> {
     const { nodes, events, logger } = this.parts;
-    const ref = await this.#track(this.#openRow(place));
+    const ref = await this.#track(this.#openRow(entry));
     this.#drainedByHand = ref === undefined;
     if (!ref) {
-      void this.#whenUndrained().then(() => this.#fillInBackground(place));
+      void this.#whenUndrained().then(() => this.#fillInBackground(entry));
       return;
     }
     if (this.#drainedLine.forget())
       logger.log('The node was undrained. It opens buckets and claims jobs again.');
     const row = new OwnedBucket(ref, nodes, events);
-    if (this.#state === 'serving') this.#use(row, place);
-    else this.#unused.set(row, place);
+    if (this.#state === 'serving') this.#use(row, entry);
+    else this.#unused.set(row, entry);
   }
 
-  #fillInBackground(place: Place): void {
-    void this.#track(this.parts.retries.logFailure('opening of a bucket', this.#fill(place)));
+  #fillInBackground(entry: PlanEntry): void {
+    void this.#track(this.parts.retries.logFailure('opening of a bucket', this.#fill(entry)));
   }
 
   /**
    * Opens a bucket in the store. If the node's registration is no longer valid, the node registers again first. Returns
    * undefined if an operator has drained the node.
    */
-  async #openRow({ lane, priority, name }: Place): Promise<BucketRef | undefined> {
+  async #openRow({ lane, priority, name }: PlanEntry): Promise<BucketRef | undefined> {
     const { retries, registration } = this.parts;
     for (let renames = 0; ; renames += 1) {
       const node = registration.node as NodeRef;
@@ -228,7 +228,7 @@ export class NodeBuckets implements FallbackHost {
       // The new node id should never be taken as well. If that happens anyway, pause so that this loop does not flood
       // the database.
       if (renames > 0) await retries.pause(renames);
-      await registration.instead(node, answer.by);
+      await registration.replace(node, answer.by);
     }
   }
 
@@ -236,19 +236,19 @@ export class NodeBuckets implements FallbackHost {
    * Starts to claim jobs into a bucket. A bucket without a plan entry is a fallback bucket, which has no buffer and is
    * not replaced when it ends.
    */
-  #use(row: OwnedBucket, place: Place | undefined): void {
+  #use(row: OwnedBucket, entry: PlanEntry | undefined): void {
     const bucket: WorkerBucket = this.parts.createBucket({
       row,
-      isFallback: !place,
-      bufferSize: place?.bufferSize ?? 0,
-      onEnded: (how) => this.#ended(bucket, how, place),
+      isFallback: !entry,
+      bufferSize: entry?.bufferSize ?? 0,
+      onEnded: (how) => this.#ended(bucket, how, entry),
     });
     this.members.add(bucket);
     if (this.#state === 'serving') bucket.hold(this.#held);
     else bucket.finish();
   }
 
-  #ended(bucket: WorkerBucket, how: 'lost' | 'drained', place: Place | undefined): void {
+  #ended(bucket: WorkerBucket, how: 'lost' | 'drained', entry: PlanEntry | undefined): void {
     if (this.#retiring.has(bucket) || !this.members.has(bucket)) return;
     void this.#removeWhenIdle(bucket);
     if (this.#state !== 'serving') return;
@@ -258,9 +258,9 @@ export class NodeBuckets implements FallbackHost {
         ? `taken away from node ${node.id}. Its running jobs were aborted.`
         : 'drained manually. Its running jobs will finish.';
     this.parts.logger.warn(
-      `Bucket ${id} of lane "${lane}" was ${what}${place ? ' A new bucket will replace it.' : ''}`,
+      `Bucket ${id} of lane "${lane}" was ${what}${entry ? ' A new bucket will replace it.' : ''}`,
     );
-    if (place) this.#fillInBackground(place);
+    if (entry) this.#fillInBackground(entry);
   }
 
   /** Waits until a bucket that has ended is idle, and then removes it from the store. Never rejects. */
@@ -312,9 +312,9 @@ export class NodeBuckets implements FallbackHost {
       );
     }
     this.#unregister ??= messages.onWakeup((wakeup) => {
-      if (this.#askAlarm.isSet || !lanes.some(({ lane }) => lane === wakeup.lane)) return;
-      this.#askAlarm.set(Math.max(0, this.#askedMs + ASK_EVERY_MS - clock.monotonicMs()), () => {
-        this.#askedMs = clock.monotonicMs();
+      if (this.#checkAlarm.isSet || !lanes.some(({ lane }) => lane === wakeup.lane)) return;
+      this.#checkAlarm.set(Math.max(0, this.#checkedMs + CHECK_EVERY_MS - clock.monotonicMs()), () => {
+        this.#checkedMs = clock.monotonicMs();
         beatNow();
       });
     });
@@ -324,7 +324,7 @@ export class NodeBuckets implements FallbackHost {
   #endWaitForUndrain(): void {
     this.#unregister?.();
     this.#unregister = undefined;
-    this.#askAlarm.clear();
+    this.#checkAlarm.clear();
     this.#undrained.notify();
   }
 

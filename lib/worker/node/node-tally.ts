@@ -19,7 +19,7 @@ const CLOSE_MS = 250;
  * The statistics counters of one node. Starts and outcomes are reported by direct calls, because events would allocate
  * two objects for each job.
  */
-export class NodeTally {
+export class NodeCounters {
   readonly #logger = loggerOf('RatchetStatistics');
   readonly #lanes = new Map<string, LaneTally>();
   readonly #alarm: Alarm;
@@ -66,7 +66,9 @@ export class NodeTally {
   /** Writes the current counts, after any write that is already in flight. Never rejects. */
   flush(): Promise<void> {
     this.#alarm.clear();
-    this.#writing = this.#writing.then(() => this.#write()).catch((error: unknown) => this.#tell(error));
+    this.#writing = this.#writing
+      .then(() => this.#write())
+      .catch((error: unknown) => this.#logFailure(error));
     return this.#writing;
   }
 
@@ -114,16 +116,16 @@ export class NodeTally {
    * Logs a failed write, at most once an hour. An unreachable database is not logged here, because the worker's loops
    * already log that.
    */
-  #tell(error: unknown): void {
+  #logFailure(error: unknown): void {
     const isLocked = isLockTimeout(error);
-    const isAway = !isLocked && isUnanswered(error);
-    if (this.#leaving || isAway || !this.#hourly.allows('warn')) return;
-    const mend = isLocked
+    const isUnreachable = !isLocked && isUnanswered(error);
+    if (this.#leaving || isUnreachable || !this.#hourly.allows('warn')) return;
+    const fix = isLocked
       ? 'End the transaction that locks the table "tally" or "job".'
       : 'Apply the migrations, and give the database role the same privileges on the table "tally" as on "job".';
     this.#logger.warn(
       'This node could not save its statistics. Jobs still run, but their counts are missing from the charts. ' +
-        `${mend} Cause: ${redactedMessage(error)}`,
+        `${fix} Cause: ${redactedMessage(error)}`,
     );
   }
 }

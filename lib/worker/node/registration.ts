@@ -57,7 +57,7 @@ export class Registration {
     return this.#node ? [...this.#past, this.#node] : this.#past;
   }
 
-  async first(): Promise<NodeRef> {
+  async register(): Promise<NodeRef> {
     this.#node = await this.#register(this.parts.id);
     return this.#node;
   }
@@ -66,15 +66,15 @@ export class Registration {
    * Replaces the registration `old`, which is no longer valid, and returns the new one. The node registers only once
    * for each `old`, even if many buckets report the loss, or report it late.
    */
-  instead(old: NodeRef, by: OtherProcess): Promise<NodeRef> {
+  replace(old: NodeRef, by: OtherProcess): Promise<NodeRef> {
     if (this.#node && old !== this.#node) return Promise.resolve(this.#node);
     this.#renaming ??= this.#rename(old, by).finally(() => (this.#renaming = undefined));
     return this.#renaming;
   }
 
   async #rename(old: NodeRef, by: OtherProcess): Promise<NodeRef> {
-    const again = by ? undefined : await this.#return(old.id);
-    const node = again ?? (await this.#register(ownId(old.id)));
+    const again = by ? undefined : await this.#registerAgain(old.id);
+    const node = again ?? (await this.#register(uniqueIdFrom(old.id)));
     this.#past.push(old);
     this.#node = node;
     const { logger, onRenamed } = this.parts;
@@ -82,13 +82,13 @@ export class Registration {
       logger.warn(
         `Node ${old.id} has registered again, because it had been declared dead or deleted from the database.`,
       );
-    else void this.#tellClash(old, node, by);
+    else void this.#logIdConflict(old, node, by);
     onRenamed(node);
     return node;
   }
 
   /** Logs that another process uses the same node id. Never rejects, because the caller does not await this. */
-  async #tellClash(old: NodeRef, node: NodeRef, by: OtherProcess): Promise<void> {
+  async #logIdConflict(old: NodeRef, node: NodeRef, by: OtherProcess): Promise<void> {
     const other = by ?? (await this.#holderOf(old.id));
     const who = other ? ` (host ${other.host}, pid ${other.pid})` : '';
     this.parts.logger.error(
@@ -111,7 +111,7 @@ export class Registration {
   }
 
   /** Registers again with the same id. Returns undefined if another process has that id. */
-  async #return(id: string): Promise<NodeRef | undefined> {
+  async #registerAgain(id: string): Promise<NodeRef | undefined> {
     const { store, retries } = this.parts;
     const node = await retries.until('registration', () => store.returnNode(this.#registrationOf(id)));
     return node && this.#registered(node);
@@ -162,7 +162,7 @@ export function describeNode(
   };
 }
 
-function ownId(id: string): string {
+function uniqueIdFrom(id: string): string {
   const tail = `~${randomBytes(4).toString('hex')}`;
   return id.replace(/~[0-9a-f]{8}$/, '').slice(0, NODE_ID_LENGTH - tail.length) + tail;
 }

@@ -7,7 +7,7 @@ import { Alarm, type Clock } from '../../support/timing/clock.js';
 
 /** The time limits for one step of the shutdown. */
 export interface StepLimit {
-  readonly mostMs: number;
+  readonly maxMs: number;
   /** The time by which the step may run past the drain's deadline. */
   readonly overtimeMs: number;
 }
@@ -47,9 +47,9 @@ export class DrainDeadline {
    * Waits for `work`, and returns true if it resolves or rejects in time. Returns false if the time runs out, but does
    * not stop the work.
    */
-  wait(work: Promise<unknown>, { mostMs, overtimeMs }: StepLimit): Promise<boolean> {
+  wait(work: Promise<unknown>, { maxMs, overtimeMs }: StepLimit): Promise<boolean> {
     const alarm = new Alarm(this.clock);
-    const latestMs = this.clock.monotonicMs() + mostMs;
+    const latestMs = this.clock.monotonicMs() + maxMs;
     return new Promise((resolve) => {
       const end = (inTime: boolean) => (): void => {
         alarm.clear();
@@ -71,7 +71,7 @@ const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 type Signal = NodeJS.Signals;
 
 /** The signal listeners of all Ratchet runtimes in this process. They do not count as listeners of the app. */
-const ours = new WeakSet<object>();
+const ownListeners = new WeakSet<object>();
 
 /** The shape of the objects on which versions 3 and 4 of the package signal-exit count their listeners. */
 type ExitEmitters = Record<string | symbol, { readonly count?: number } | undefined>;
@@ -84,11 +84,11 @@ function othersListen(on: NodeJS.Process, signal: Signal): boolean {
   const bystanders =
     ((globalThis as unknown as ExitEmitters)[Symbol.for('signal-exit emitter')]?.count ?? 0) +
     ((on as unknown as ExitEmitters)['__signal_exit_emitter__']?.count ?? 0);
-  return on.listeners(signal).filter((listener) => !ours.has(listener)).length > bystanders;
+  return on.listeners(signal).filter((listener) => !ownListeners.has(listener)).length > bystanders;
 }
 
 /** Returns true if the app handles the signal itself, as it does after `enableShutdownHooks()`. */
-export const appHears = (signal: Signal): boolean => othersListen(process, signal);
+export const appListensFor = (signal: Signal): boolean => othersListen(process, signal);
 
 /**
  * The callbacks to await before a signal ends the process. Each runtime that has not started to drain has one callback.
@@ -99,7 +99,7 @@ const shutdowns = new Set<(signal: Signal) => Promise<void>>();
  * Handles a signal for which the app has no listener: awaits `shutDown`, and then sends the signal again, so that the
  * process ends as it would without Ratchet. Returns a function that unregisters `shutDown`.
  */
-export function onUnheardSignal(shutDown: (signal: Signal) => Promise<void>): () => void {
+export function onUnhandledSignal(shutDown: (signal: Signal) => Promise<void>): () => void {
   shutdowns.add(shutDown);
   listenIfNeeded();
   return () => {
@@ -110,19 +110,19 @@ export function onUnheardSignal(shutDown: (signal: Signal) => Promise<void>): ()
 
 function listenIfNeeded(): void {
   for (const signal of SIGNALS) {
-    if (shutdowns.size === 0) process.off(signal, hear);
+    if (shutdowns.size === 0) process.off(signal, onSignal);
     // Prepend the listener, so that it can still see the app's `process.once` listeners. Node removes those as it calls
     // them.
-    else if (!process.listeners(signal).includes(hear)) process.prependListener(signal, hear);
+    else if (!process.listeners(signal).includes(onSignal)) process.prependListener(signal, onSignal);
   }
-  ours.add(hear);
+  ownListeners.add(onSignal);
 }
 
-function hear(signal: Signal): void {
+function onSignal(signal: Signal): void {
   if (othersListen(process, signal)) {
     // Remove this listener while the others run, because some listeners end the process only if they are the last one
     // registered.
-    process.off(signal, hear);
+    process.off(signal, onSignal);
     void Promise.resolve().then(listenIfNeeded);
     return;
   }
@@ -143,29 +143,29 @@ export class DrainSignals {
   /** Resolves when the first signal arrives during the drain. */
   readonly hurried: Promise<void>;
   readonly #listener: (signal: Signal) => void;
-  #heard: Signal | undefined;
-  #again: Signal | undefined;
+  #received: Signal | undefined;
+  #toResend: Signal | undefined;
 
   constructor(private readonly on: NodeJS.Process = process) {
     let hurry: () => void = () => {};
     this.hurried = new Promise((resolve) => (hurry = resolve));
     this.#listener = (signal) => {
-      if (!othersListen(on, signal)) this.#again = signal;
-      this.#heard ??= signal;
+      if (!othersListen(on, signal)) this.#toResend = signal;
+      this.#received ??= signal;
       hurry();
     };
-    ours.add(this.#listener);
+    ownListeners.add(this.#listener);
     for (const signal of SIGNALS) on.prependListener(signal, this.#listener);
   }
 
   /** The first signal that arrived during the drain, if any. */
-  get heard(): Signal | undefined {
-    return this.#heard;
+  get received(): Signal | undefined {
+    return this.#received;
   }
 
   /** Stops listening after the drain, and sends a signal again if the app had no listener for it. */
   end(): void {
     for (const signal of SIGNALS) this.on.off(signal, this.#listener);
-    if (this.#again) this.on.kill(this.on.pid, this.#again);
+    if (this.#toResend) this.on.kill(this.on.pid, this.#toResend);
   }
 }

@@ -106,9 +106,9 @@ export function laneSnapshot(
   };
 }
 
-function attempt<T, U>(look: () => T, otherwise: (message: string) => U): T | U {
+function attempt<T, U>(read: () => T, otherwise: (message: string) => U): T | U {
   try {
-    return look();
+    return read();
   } catch (error) {
     return otherwise(describeError(error).message);
   }

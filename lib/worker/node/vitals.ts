@@ -15,24 +15,24 @@ import { type Clock, realTime } from '../../support/timing/clock.js';
 import type { Executor } from '../execution/execution.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { SlotHolder } from '../running.js';
-import { appHears } from './shutdown.js';
+import { appListensFor } from './shutdown.js';
 import { coordinatorHealth, type NodeReport } from './snapshot.js';
 
 /**
  * A job is listed in the node stats only after it has run for this long. The run time of a shorter job is of no
  * interest.
  */
-const LONG_MS = 1_000;
-const MOST_LONG_JOBS = 200;
+const LONG_JOB_MS = 1_000;
+const MAX_LONG_JOBS = 200;
 /**
  * The pool counts as exhausted once callers have been waiting for connections for this long. A shorter wait is only a
  * burst.
  */
 const EXHAUSTED_AFTER_MS = 3_000;
 const SLOW_BOOT_MS = 10_000;
-const MOST_FAULT_LENGTH = 1_000;
+const MAX_FAULT_LENGTH = 1_000;
 
-export interface VitalsParts {
+export interface NodeStatsCollectorParts {
   readonly store: Pick<StoreConnection, 'load'>;
   readonly transactions: Pick<HandlerTransactions, 'exhaustedPool' | 'limit'>;
   readonly settings: WorkerSettings;
@@ -41,12 +41,12 @@ export interface VitalsParts {
   readonly clock: Clock;
 }
 
-export class Vitals {
+export class NodeStatsCollector {
   readonly #beganMs: number;
   #poolFreeMs: number;
   #news: string | undefined;
 
-  constructor(private readonly parts: VitalsParts) {
+  constructor(private readonly parts: NodeStatsCollectorParts) {
     this.#beganMs = this.#poolFreeMs = parts.clock.monotonicMs();
   }
 
@@ -63,17 +63,17 @@ export class Vitals {
     const load = store.load?.();
     const { state, broker, detail = 'no reason given' } = coordinatorHealth(coordinator);
     const long = (counts: (holder: SlotHolder) => boolean): SlotHolder[] =>
-      holders.filter((one) => one.ageMs >= LONG_MS && counts(one)).slice(0, MOST_LONG_JOBS);
+      holders.filter((holder) => holder.ageMs >= LONG_JOB_MS && counts(holder)).slice(0, MAX_LONG_JOBS);
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
       pooled: load?.pooled ?? false,
       transactional: transactions.limit,
       clockMs: clock.now().getTime(),
       runningMs: Object.fromEntries(
-        long(({ job }) => !job.begun).map((one) => [keyOf(one), Math.round(one.ageMs)]),
+        long(({ job }) => !job.begun).map((holder) => [keyOf(holder), Math.round(holder.ageMs)]),
       ),
-      awaitingTransaction: long((one) => one.awaitsTransaction).map(keyOf),
-      aborted: executor.stragglers.report(0),
+      awaitingTransaction: long((holder) => holder.awaitsTransaction).map(keyOf),
+      aborted: executor.hungHandlers.report(0),
       hung: report.hung ?? [],
       blocked: report.blocked ?? [],
       lagMs: report.eventLoop?.worstMs ?? 0,
@@ -83,7 +83,7 @@ export class Vitals {
       coordinatorFault: state === 'down' ? textOf(detail) : undefined,
       broker: broker && textOf(broker),
       exhaustedPool: this.#exhausted(transactions.exhaustedPool ?? load?.pool),
-      diesOnSignal: !settings.shutdownSignals && !appHears('SIGTERM'),
+      diesOnSignal: !settings.shutdownSignals && !appListensFor('SIGTERM'),
     };
     return {
       vitals: { text: asciiJson(vitals), takenMs: realTime.monotonicMs() },
@@ -130,8 +130,8 @@ const keyOf = ({ job }: SlotHolder): string => `${job.id}/${job.claimSeq}`;
  * Returns a redacted and truncated string for a value from the coordinator. A coordinator can be the app's own code,
  * and may pass on an error object that it caught.
  */
-function textOf(said: unknown): string {
-  return redactSecrets(describeError(said).message).slice(0, MOST_FAULT_LENGTH);
+function textOf(value: unknown): string {
+  return redactSecrets(describeError(value).message).slice(0, MAX_FAULT_LENGTH);
 }
 
 /**

@@ -33,7 +33,7 @@ import type { BlockedLanes } from './blocked-lanes.js';
 import type { NodeBuckets } from './node-buckets.js';
 import type { Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
-import type { Vitals } from './vitals.js';
+import type { NodeStatsCollector } from './vitals.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
@@ -57,7 +57,7 @@ export interface WorkerNodeParts extends NodeBasics {
   readonly retries: StoreRetries;
   readonly buckets: NodeBuckets;
   readonly claimer: Claimer;
-  readonly strayWatch: PeriodicTask;
+  readonly orphanedClaimWatch: PeriodicTask;
   readonly executor: Executor;
   readonly limits: NodeLimits;
   readonly lateOutcomes: LateOutcomes;
@@ -75,7 +75,7 @@ export interface WorkerNodeParts extends NodeBasics {
   readonly intake: WorkerIntake;
   readonly transactions: Pick<HandlerTransactions, 'fault' | 'abandonAll'>;
   readonly createBeater: () => Promise<Beater>;
-  readonly createVitals: () => Vitals;
+  readonly createStatsCollector: () => NodeStatsCollector;
 }
 
 /**
@@ -91,7 +91,7 @@ export class WorkerNode {
   #beater: Beater | undefined;
   #heartbeat: Heartbeat | undefined;
   #unregister: (() => void) | undefined;
-  #ranAtLastLook: readonly string[] = [];
+  #runningAtLastCheck: readonly string[] = [];
   #state: 'opening' | 'ready' | 'serving' | 'leaving' | 'stopped' = 'opening';
 
   constructor(private readonly parts: WorkerNodeParts) {
@@ -133,7 +133,7 @@ export class WorkerNode {
     const { ref } = this;
     const heartbeat = this.#heartbeat;
     const buckets = this.parts.buckets.all.map(bucketSnapshot);
-    const hung = executor.stragglers.report();
+    const hung = executor.hungHandlers.report();
     const blocked = this.parts.blocked.report();
     const transactions = this.parts.transactions.fault;
     return {
@@ -186,7 +186,7 @@ export class WorkerNode {
     const { intake, messages } = this.parts;
     this.#state = 'serving';
     this.parts.buckets.serve();
-    this.parts.strayWatch.start();
+    this.parts.orphanedClaimWatch.start();
     intake.offerTo(this.parts.claimer);
     // If cluster messages may have been missed, send a heartbeat immediately. Its reply delivers any missed cancels.
     this.#unregister = messages.onCatchUp(() => this.beatNow());
@@ -209,9 +209,9 @@ export class WorkerNode {
   async announceDrain(): Promise<void> {
     const { ref } = this;
     if (!ref) return;
-    await this.#quietly(() => this.parts.nodes.setNodeState(ref, 'draining'));
+    await this.#tryAndLog(() => this.parts.nodes.setNodeState(ref, 'draining'));
     const active = this.parts.buckets.all.filter(({ row }) => row.status === 'active');
-    await Promise.all(active.map(({ row }) => this.#quietly(() => row.moveTo('completing'))));
+    await Promise.all(active.map(({ row }) => this.#tryAndLog(() => row.moveTo('completing'))));
   }
 
   /**
@@ -219,9 +219,9 @@ export class WorkerNode {
    * delay the drain.
    */
   async stopTimers(): Promise<void> {
-    const { strayWatch, recurring, fallback, blocked, limits, sweep, rescuer } = this.parts;
+    const { orphanedClaimWatch, recurring, fallback, blocked, limits, sweep, rescuer } = this.parts;
     const tasks = [
-      strayWatch,
+      orphanedClaimWatch,
       this.#maintenance,
       recurring,
       fallback,
@@ -285,7 +285,7 @@ export class WorkerNode {
     void this.#heartbeat?.stop();
     if (this.#state === 'stopped' || !(await this.parts.buckets.leave())) return false;
     for (const node of this.parts.registration.all)
-      await this.#quietly(() => this.parts.nodes.removeNode(node));
+      await this.#tryAndLog(() => this.parts.nodes.removeNode(node));
     return true;
   }
 
@@ -337,7 +337,7 @@ export class WorkerNode {
 
   async #open(): Promise<void> {
     const { debug, nodes, settings, events, logger, retries } = this.parts;
-    const node = await this.parts.registration.first();
+    const node = await this.parts.registration.register();
     // A shutdown may have stopped waiting for the registration. Do not start a heartbeat that would outlive that
     // shutdown.
     retries.throwIfStopped();
@@ -382,7 +382,7 @@ export class WorkerNode {
 
   async #startHeartbeat(node: NodeRef): Promise<void> {
     const { settings, clock, events, logger, faults, rescuer, recurring, buckets } = this.parts;
-    const vitals = this.parts.createVitals();
+    const vitals = this.parts.createStatsCollector();
     this.#beater = await this.parts.createBeater();
     this.#heartbeat = new Heartbeat(node, {
       beater: this.#beater,
@@ -391,7 +391,7 @@ export class WorkerNode {
       limits: settings.heartbeat,
       logger,
       onFault: (error) => void faults.failed('heartbeat', error),
-      onWell: () => faults.worked('heartbeat'),
+      onRecovered: () => faults.worked('heartbeat'),
       listener: {
         load: () => {
           const holders = buckets.all.flatMap((bucket) => bucket.running.holders());
@@ -411,7 +411,7 @@ export class WorkerNode {
             if (!this.parts.claimer.cancel(id, claimSeq)) this.parts.limits.releaseKept({ id, claimSeq });
           }
         },
-        cordoned: (drained) => buckets.heardDrained(drained),
+        cordoned: (drained) => buckets.setDrainedByHand(drained),
         scheduled: (inMs) => recurring?.dueIn(inMs),
         declaredDead: (dead) => this.#declaredDead(dead),
         lease: (acknowledged) => {
@@ -432,8 +432,8 @@ export class WorkerNode {
     const running = this.parts.buckets.all.flatMap((bucket) =>
       bucket.running.holders().map(({ job }) => job.name),
     );
-    const names = new Set([...this.#ranAtLastLook, ...this.parts.executor.takeStarted(), ...running]);
-    this.#ranAtLastLook = running;
+    const names = new Set([...this.#runningAtLastCheck, ...this.parts.executor.takeStarted(), ...running]);
+    this.#runningAtLastCheck = running;
     return [...names];
   }
 
@@ -446,7 +446,7 @@ export class WorkerNode {
         'This node aborts its running handlers with the reason "lost", and registers again.',
     );
     for (const bucket of this.parts.buckets.all) bucket.lose();
-    void this.parts.retries.logFailure('registration', this.parts.registration.instead(node, undefined));
+    void this.parts.retries.logFailure('registration', this.parts.registration.replace(node, undefined));
   }
 
   #sum(count: (bucket: WorkerBucket) => number): number {
@@ -457,7 +457,7 @@ export class WorkerNode {
    * Runs a store request and logs its error instead of throwing. Does nothing after the node has stopped, because the
    * store may be closed.
    */
-  async #quietly(work: () => Promise<unknown>): Promise<void> {
+  async #tryAndLog(work: () => Promise<unknown>): Promise<void> {
     if (this.#state === 'stopped') return;
     await work().catch((error: unknown) => {
       if (this.#state !== 'stopped') this.parts.faults.failed('drain', error);
