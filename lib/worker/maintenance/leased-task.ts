@@ -32,16 +32,16 @@ export interface LeasedTaskParts extends UpkeepTask {
 export class LeasedTask {
   readonly #rounds: PeriodicTask;
   #stopped = false;
-  #calling: AbortController | undefined;
+  #abortController: AbortController | undefined;
   /** True if the node has kept the lease after its last run (see `keepMs`). */
-  #kept = false;
+  #isLeaseKept = false;
 
   constructor(private readonly parts: LeasedTaskParts) {
     this.#rounds = new PeriodicTask({
       clock: parts.clock,
       everyMs: parts.everyMs,
       run: () => this.#run(),
-      onError: (error) => this.#failed(error),
+      onError: (error) => this.#reportFailure(error),
       background: true,
     });
   }
@@ -53,12 +53,12 @@ export class LeasedTask {
   /** Stops scheduling runs, aborts the current run, and resolves when that run has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#calling?.abort(new Error('The node is stopping.'));
+    this.#abortController?.abort(new Error('The node is stopping.'));
     // Send the release before the first `await`, because the caller may start a new task right away that needs the same
     // lease.
-    const given = this.#rounds.isRunning ? undefined : this.#giveUpKept();
+    const releasing = this.#rounds.isRunning ? undefined : this.#releaseKeptLease();
     await this.#rounds.stop();
-    await (given ?? this.#giveUpKept());
+    await (releasing ?? this.#releaseKeptLease());
   }
 
   /** Runs the task once. Never rejects. */
@@ -73,37 +73,38 @@ export class LeasedTask {
       events.emit('maintenance', { task: name, outcome: 'elsewhere' });
       return;
     }
-    const calling = new AbortController();
-    this.#calling = calling;
-    if (this.#stopped) calling.abort(new Error('The node is stopping.'));
-    const renewals = this.#keepLease(calling);
+    const controller = new AbortController();
+    this.#abortController = controller;
+    if (this.#stopped) controller.abort(new Error('The node is stopping.'));
+    const renewals = this.#startRenewals(controller);
     try {
-      await work(calling.signal);
+      await work(controller.signal);
       done = true;
     } finally {
       void renewals.stop();
-      if (done && keepMs !== undefined && !this.#stopped) this.#kept = await locks.renew(name, keepMs, node);
+      if (done && keepMs !== undefined && !this.#stopped)
+        this.#isLeaseKept = await locks.renew(name, keepMs, node);
       else await locks.release(name, node);
     }
     events.emit('maintenance', { task: name, outcome: 'done' });
   }
 
-  #failed(error: unknown): void {
+  #reportFailure(error: unknown): void {
     const { name, events, onError } = this.parts;
     // Errors are expected when a shutdown interrupts the run, so they are not logged.
     if (!this.#stopped) onError(name, error);
     events.emit('maintenance', { task: name, outcome: 'failed' });
   }
 
-  async #giveUpKept(): Promise<void> {
-    if (!this.#kept) return;
-    this.#kept = false;
+  async #releaseKeptLease(): Promise<void> {
+    if (!this.#isLeaseKept) return;
+    this.#isLeaseKept = false;
     const { name, node, locks } = this.parts;
     // A failed release does no harm, because the lease expires by itself.
     await locks.release(name, node).catch(() => undefined);
   }
 
-  #keepLease(calling: AbortController): PeriodicTask {
+  #startRenewals(controller: AbortController): PeriodicTask {
     const { name, node, locks, clock } = this.parts;
     const renewals = new PeriodicTask({
       clock,
@@ -111,7 +112,7 @@ export class LeasedTask {
       run: async () => {
         if (await locks.renew(name, LEASE_MS, node)) return;
         void renewals.stop();
-        calling.abort(new Error('Another node has taken over the lease.'));
+        controller.abort(new Error('Another node has taken over the lease.'));
       },
       // A database error does not mean that the lease is lost. If another node takes the lease, a later renewal detects
       // that.

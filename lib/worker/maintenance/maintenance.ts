@@ -21,7 +21,7 @@ const HOUR_MS = 60 * MINUTE_MS;
  * How long a node keeps the lease after a sweep. This is slightly less than the sweep interval, so that if this node
  * dies, the lease has expired by the time the next sweep is due.
  */
-const SWEEP_KEPT_MS = 0.9 * MINUTE_MS;
+const SWEEP_LEASE_KEEP_MS = 0.9 * MINUTE_MS;
 
 /**
  * A failure handler is unregistered when no node has had it for this long. The time must be longer than the downtime of
@@ -64,7 +64,7 @@ export class Maintenance {
         // Daily retention would be too rare, because a burst of jobs can exceed `retention.historyBytes` within hours.
         everyMs: HOUR_MS,
         work: (signal) =>
-          inTurn(
+          runAllInOrder(
             () => this.#retain(signal),
             async () => parts.schedules?.forget(signal),
           ),
@@ -74,11 +74,11 @@ export class Maintenance {
         // All sweeps share one lease, which one node keeps between runs, so that idle nodes send few queries.
         name: 'ratchet:sweeps',
         everyMs: MINUTE_MS,
-        keepMs: SWEEP_KEPT_MS,
+        keepMs: SWEEP_LEASE_KEEP_MS,
         work: (signal) =>
-          inTurn(
+          runAllInOrder(
             () => parts.lanes.sweep(),
-            () => this.#orphans(signal),
+            () => this.#rescueOrphans(signal),
             async () => parts.buckets?.agreeOnPriorities(),
             async () => parts.schedules?.run(),
           ),
@@ -113,7 +113,7 @@ export class Maintenance {
    * Rescues running jobs whose bucket no longer exists. Ratchet never deletes a bucket that holds jobs, so this is a
    * safety net. No other check would find these jobs.
    */
-  async #orphans(signal: AbortSignal): Promise<void> {
+  async #rescueOrphans(signal: AbortSignal): Promise<void> {
     const { nodes, events, logger, maxCrashRedeliveries } = this.parts;
     const report = await nodes.rescueOrphans(maxCrashRedeliveries, signal);
     const { buckets, recovered, failed, unbegun = 0 } = report;
@@ -142,7 +142,7 @@ export class Maintenance {
 }
 
 /** Runs all functions one after another, even if some fail, and then throws the first error. */
-async function inTurn(...steps: (() => Promise<unknown>)[]): Promise<void> {
+async function runAllInOrder(...steps: (() => Promise<unknown>)[]): Promise<void> {
   const failures: unknown[] = [];
   for (const step of steps) await step().catch((error: unknown) => void failures.push(error));
   if (failures.length > 0) throw failures[0];

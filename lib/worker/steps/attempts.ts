@@ -67,7 +67,7 @@ const MAX_MESSAGE_BYTES = 2_000;
  * The share of the job's timeout that an execution may spend sleeping between the attempts of its steps. Once this
  * share is used up, the job leaves its handler and frees its slot until the next attempt is due.
  */
-const PAUSES_OF_TIMEOUT = 0.1;
+const MAX_PAUSE_SHARE_OF_TIMEOUT = 0.1;
 
 const isAscii = (text: string): boolean => Buffer.byteLength(text) === text.length;
 
@@ -130,7 +130,7 @@ export class Attempts {
     this.#requireMayStart(step, !known && kind === 'new');
     const compensates = step.compensate !== undefined;
     let record = known ? { ...known, needsCommit: false } : records.begin(name, 'step', compensates);
-    if (record.state !== 'open') record = await this.#reopened(record);
+    if (record.state !== 'open') record = await this.#reopen(record);
     // Check the name before the step runs. If the database rejected the record afterwards, the step would repeat its
     // effect in every execution.
     if (!known && !isAscii(name)) await node.store.requireStorable(job.name, name);
@@ -144,8 +144,8 @@ export class Attempts {
     // step. A transactional step does not need this, because its effect and its record commit together.
     if (compensates && !transactional && !known) await replay.write({ records: [record], undo });
     if (replay.isOver()) throw new Halt();
-    const waited = retryOf(name, record.tries);
-    const forget = record.tries > 0 && records.get(waited) ? [waited] : [];
+    const retryWaitName = retryOf(name, record.tries);
+    const forget = record.tries > 0 && records.get(retryWaitName) ? [retryWaitName] : [];
     // A step inside the app's transaction may still be rolled back, so it must not reset the job's failure count.
     // Otherwise a handler that always fails would never run out of retries.
     return this.#callAndRecord(step, record, key, { forget, undo, advances: !entered }, entered);
@@ -188,13 +188,13 @@ export class Attempts {
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       const failing = { ...record, tookMs: tookMs() };
       return entered
-        ? this.#failedInTransaction(step, failing, error, write.forget, entered)
-        : this.#failed(step, failing, error, write.forget);
+        ? this.#recordFailureInTransaction(step, failing, error, write.forget, entered)
+        : this.#recordFailure(step, failing, error, write.forget);
     }
     if (!entered) return replay.writeAnswer(succeeded, write);
     const wroteRows = await entered
       .hasWritten()
-      .catch((error: unknown) => (this.#transactionBroke(error), true));
+      .catch((error: unknown) => (this.#endForBrokenTransaction(error), true));
     return replay.writeAnswer({ ...succeeded, wroteRows }, write);
   }
 
@@ -209,7 +209,7 @@ export class Attempts {
    * Records the failure of a step that ran inside the app's transaction. If the failure has aborted that transaction,
    * the execution ends, because the database would reject all later statements and turn the commit into a rollback.
    */
-  async #failedInTransaction(
+  async #recordFailureInTransaction(
     step: Step,
     record: StepRecord,
     error: unknown,
@@ -220,19 +220,19 @@ export class Attempts {
     this.#hasFailedInTransaction = true;
     const isBroken = await entered.hasWritten().then(
       () => false,
-      (fault: unknown) => (this.#transactionBroke(fault), true),
+      (fault: unknown) => (this.#endForBrokenTransaction(fault), true),
     );
     // Only the step that aborted the transaction uses a retry. A step that failed because the transaction was already
     // aborted does not.
     if (isBroken && !isFirstFailure && this.parts.node.surrounding.isAborted(error)) throw new Halt();
-    return this.#failed(step, record, error, forget);
+    return this.#recordFailure(step, record, error, forget);
   }
 
   /**
    * Ends the execution because the app's transaction is unusable. If a step has failed in that transaction, the job is
    * released and continues in a new transaction. Any other cause is passed to `Replay.fail`.
    */
-  #transactionBroke(error: unknown): void {
+  #endForBrokenTransaction(error: unknown): void {
     const why = 'a failed step aborted the transaction around the handler';
     if (this.#hasFailedInTransaction) this.replay.end({ left: 'released', why });
     else this.replay.fail(error);
@@ -242,7 +242,7 @@ export class Attempts {
    * Returns an open record for a step that was rolled back and must run again. `tries` is increased, because the store
    * overwrites a succeeded record only with a record that has more tries.
    */
-  async #reopened(record: StepRecord): Promise<StepRecord> {
+  async #reopen(record: StepRecord): Promise<StepRecord> {
     const { value } = await this.loader().withResult(record);
     const note: AttemptNote = { earlier: { value } };
     return {
@@ -291,7 +291,7 @@ export class Attempts {
     const entered = await node.surrounding
       .enter(surroundingTransaction, job, name)
       .catch((error: unknown) => {
-        this.#transactionBroke(error);
+        this.#endForBrokenTransaction(error);
         throw new Halt();
       });
     if (entered === 'impossible' && isFirstWarning(node, job.name, 'foreign transaction')) {
@@ -332,7 +332,7 @@ export class Attempts {
    * last failure is recorded like a result, because a replay that ran the step again could succeed and take a different
    * path through the handler.
    */
-  async #failed(
+  async #recordFailure(
     step: Step,
     record: StepRecord,
     error: unknown,
@@ -373,7 +373,8 @@ export class Attempts {
     const { delayMs } = next;
     const note: AttemptNote = { outageMs: next.isOutage ? outageMs + delayMs : undefined, earlier };
     const value = next.isOutage || earlier ? JSON.stringify(note) : undefined;
-    const leaves = delayMs > Math.min(node.inPlaceMs, timeoutMs * PAUSES_OF_TIMEOUT - this.#pausedMs);
+    const leaves =
+      delayMs > Math.min(node.inPlaceMs, timeoutMs * MAX_PAUSE_SHARE_OF_TIMEOUT - this.#pausedMs);
     if (!leaves) this.#pausedMs += delayMs;
     const wait = leaves
       ? this.waits().opening(retryOf(step.name, failed.tries), [{ branch: 'time', delayMs }])

@@ -66,7 +66,7 @@ export class JobSteps {
   /** The promise of the write for the most recent `ctx.commit`. */
   #committing: Promise<unknown> | undefined;
   /** True once `ctx.changed` has found that an older version of the handler started this job. */
-  #metOlderCode = false;
+  #wasStartedByOlderCode = false;
 
   constructor(private readonly parts: JobStepsParts) {
     const replay = new Replay(parts);
@@ -125,7 +125,7 @@ export class JobSteps {
    */
   handlerEnded(end: HandlerEnd, isSnoozed: boolean): void {
     if (this.#undo) return this.#undo.handlerEnded(end);
-    this.#warnings.wentOn('error' in end ? 'threw an error' : 'returned');
+    this.#warnings.handlerContinued('error' in end ? 'threw an error' : 'returned');
     if (!this.#replay.isEnding) {
       this.#lines?.flush();
       if ('error' in end) this.#noteEscaped(failedStepsIn(end.error));
@@ -161,8 +161,8 @@ export class JobSteps {
       this.#undo?.reached(step);
       const answer =
         record && (this.#undo ? replay.records.answerInUndo(record) : !needsRun(record) && record);
-      if (answer) return this.#replayed(request, answer, resultOf);
-      return this.#fresh(request, resultOf, () =>
+      if (answer) return this.#answerFromRecord(request, answer, resultOf);
+      return this.#startNewWork(request, resultOf, () =>
         record?.isRolledBack
           ? replay.rerun(() => this.#attempts.run(step, 'rerun'))
           : this.#attempts.run(step, 'new'),
@@ -180,9 +180,9 @@ export class JobSteps {
       const { name, label, record } = request;
       const branches = branchesOf(label);
       const answerOf: AnswerOf<T> = (ended) => result(resultOf(ended) as Parameters<WaitResult<T>>[0]);
-      if (record?.state === 'succeeded') return this.#replayed(request, record, answerOf);
+      if (record?.state === 'succeeded') return this.#answerFromRecord(request, record, answerOf);
       this.#warnings.waitsFor(name, branches);
-      return this.#fresh(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
+      return this.#startNewWork(request, answerOf, () => this.#openWaits().wait(name, branches, 'new'));
     });
   }
 
@@ -190,23 +190,23 @@ export class JobSteps {
     return this.#call('commit', givenName, 'commit', (request) => {
       const replay = this.#replay;
       const nothing = (): void => undefined;
-      if (request.record) return this.#replayed(request, request.record, nothing);
+      if (request.record) return this.#answerFromRecord(request, request.record, nothing);
       const write = (): Promise<StepRecord> => {
         const undo = replay.records.openBatches().length > 0 ? undefined : 'none';
         const record: StepRecord = { ...replay.records.begin(request.name, 'commit'), state: 'succeeded' };
         return replay.writeAnswer(record, { undo, advances: true });
       };
       // Later steps wait for this commit to be written, even if the handler does not await `ctx.commit`.
-      return this.#fresh(request, nothing, () => (this.#committing = replay.busy(write)));
+      return this.#startNewWork(request, nothing, () => (this.#committing = replay.busy(write)));
     });
   }
 
   changed(givenName: unknown): Promise<boolean> {
     return this.#call('changed', givenName, 'changed', (request) => {
       const answerOf: AnswerOf<boolean> = ({ value }) => value === 'true';
-      if (request.record) return this.#replayed(request, request.record, answerOf);
-      if (this.#undo && this.#replay.records.firstUnmet !== undefined) return Promise.resolve(false);
-      return this.#fresh(request, answerOf, () =>
+      if (request.record) return this.#answerFromRecord(request, request.record, answerOf);
+      if (this.#undo && this.#replay.records.firstUnreached !== undefined) return Promise.resolve(false);
+      return this.#startNewWork(request, answerOf, () =>
         this.#replay.busy(() => this.#recordChange(request.name), 'own'),
       );
     });
@@ -222,8 +222,8 @@ export class JobSteps {
       const { name, label, record } = request;
       const send = this.parts.node.batches.prepare(label, definition, payloads, options);
       const answerOf: AnswerOf<BatchResult> = (ended) => this.#batches.resultOf(ended);
-      if (record && record.state !== 'open') return this.#replayed(request, record, answerOf);
-      return this.#fresh(request, answerOf, async () => {
+      if (record && record.state !== 'open') return this.#answerFromRecord(request, record, answerOf);
+      return this.#startNewWork(request, answerOf, async () => {
         const ended = await this.#batches.run(name, send);
         this.parts.onEnded(ended);
         return ended;
@@ -275,7 +275,7 @@ export class JobSteps {
     // A call inside a step must throw below instead of being parked. The execution waits for that step, which would
     // then never end.
     if (replay.calls.isStopped && !outer) {
-      this.#warnings.wentOn(`called ctx.${method}`);
+      this.#warnings.handlerContinued(`called ctx.${method}`);
       return this.#refuse(callKind);
     }
     const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
@@ -286,7 +286,7 @@ export class JobSteps {
         'Move this call into the handler itself.';
       throw new InvalidStepError(label, 'name', name, allowed);
     }
-    const record = this.#meet(name, label);
+    const record = this.#useName(name, label);
     if (!record || record.kind === kind) return answer({ ...callKind, name, label, record });
     replay.changed(name, `calls ctx.${method} in place of`);
     return this.#refuse(callKind);
@@ -303,7 +303,7 @@ export class JobSteps {
    *
    * @throws InvalidStepError if the name was already used, or the job has too many steps.
    */
-  #meet(name: string, label: string): StepRecord | undefined {
+  #useName(name: string, label: string): StepRecord | undefined {
     if (this.#names.has(name))
       throw new InvalidStepError(
         label,
@@ -312,10 +312,10 @@ export class JobSteps {
         'cannot be used twice in one job. In a loop, add the index or an id to the name.',
       );
     this.#names.add(name);
-    const isNewGround = !this.#replay.isCatchingUp && !this.#replay.records.get(name) && !this.#undo;
-    if (isNewGround) this.#lines?.flush();
+    const isNewCall = !this.#replay.isCatchingUp && !this.#replay.records.get(name) && !this.#undo;
+    if (isNewCall) this.#lines?.flush();
     else this.#lines?.forget();
-    const record = this.#replay.meet(name);
+    const record = this.#replay.markReached(name);
     if (record || this.#undo) return record;
     const fix = 'Use ctx.all, or enqueue another job for the remaining work.';
     if (this.#recordCount >= MAX_RECORDS)
@@ -334,7 +334,7 @@ export class JobSteps {
   }
 
   /** Answers a call from its record, in the recorded order. */
-  #replayed<T>(request: Request, record: StepRecord, answerOf: AnswerOf<T>): Promise<T> {
+  #answerFromRecord<T>(request: Request, record: StepRecord, answerOf: AnswerOf<T>): Promise<T> {
     const { calls } = this.#replay;
     if (this.#undo?.hasSeenEnough) return calls.open<T>(request).promise;
     if (record.answerNo === undefined && !this.#loader?.isPiecewise && record.unloadedBytes === undefined) {
@@ -354,7 +354,7 @@ export class JobSteps {
    * not get that error. The error is not recorded, so a `catch` block could take a path that the next replay does not
    * take.
    */
-  #fresh<T>(request: Request, answerOf: AnswerOf<T>, work: () => Promise<StepRecord>): Promise<T> {
+  #startNewWork<T>(request: Request, answerOf: AnswerOf<T>, work: () => Promise<StepRecord>): Promise<T> {
     const replay = this.#replay;
     const call = replay.calls.open<T>(request);
     if (this.#undo) this.#undo.blocked();
@@ -365,12 +365,12 @@ export class JobSteps {
     } else {
       (this.#committing ? this.#committing.then(work) : work()).then(
         (record) => {
-          this.#lines?.goOn();
+          this.#lines?.onNewAnswer();
           this.#warnings.answered();
           this.#warnings.checkSize();
           this.#give(call, record, answerOf);
         },
-        (error: unknown) => this.#stopped(call, error),
+        (error: unknown) => this.#haltAfterError(call, error),
       );
     }
     return call.promise;
@@ -384,7 +384,7 @@ export class JobSteps {
         .withResult(record)
         .then(
           (whole) => void (loaded = whole),
-          (error: unknown) => this.#stopped(call, error),
+          (error: unknown) => this.#haltAfterError(call, error),
         );
     const isTaken = answers.give(record.answerNo, {
       load: record.unloadedBytes === undefined ? undefined : load,
@@ -393,7 +393,7 @@ export class JobSteps {
     if (!isTaken) this.#replay.halt(call);
   }
 
-  #stopped<T>(call: Call<T>, error: unknown): void {
+  #haltAfterError<T>(call: Call<T>, error: unknown): void {
     if (!(error instanceof Halt)) this.#replay.fail(error);
     this.#replay.halt(call);
   }
@@ -405,7 +405,7 @@ export class JobSteps {
    */
   async #recordChange(name: string): Promise<StepRecord> {
     const replay = this.#replay;
-    const isNew = await replay.catchesUp(!this.#metOlderCode);
+    const isNew = await replay.catchesUp(!this.#wasStartedByOlderCode);
     if (replay.isEnding) throw new Halt();
     const record: StepRecord = {
       ...replay.records.begin(name, 'changed'),
@@ -414,7 +414,7 @@ export class JobSteps {
     };
     if (isNew) return replay.writeAnswer(record);
     // A false result is delivered ahead of answers that are already recorded, so it gets no answer number.
-    this.#metOlderCode = true;
+    this.#wasStartedByOlderCode = true;
     await replay.write({ records: [record] });
     return record;
   }
@@ -471,6 +471,6 @@ function failedStepsIn(error: unknown, depth = 5): string[] {
   const inner = [propertyOf(error, 'cause'), ...(Array.isArray(errors) ? (errors as unknown[]) : [])];
   return [
     ...(typeof step === 'string' ? [step] : []),
-    ...inner.flatMap((one) => failedStepsIn(one, depth - 1)),
+    ...inner.flatMap((innerError) => failedStepsIn(innerError, depth - 1)),
   ];
 }

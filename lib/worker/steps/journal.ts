@@ -25,7 +25,7 @@ import { Loop } from '../../support/timing/loop.js';
 import { faultDelayMs } from '../../support/timing/retry.js';
 
 /** No more requests are added to a round trip once it has reached this size. */
-const MOST_BYTES = 1_000_000;
+const MAX_ROUND_TRIP_BYTES = 1_000_000;
 /**
  * The estimated size of a record, for `MAX_ROUND_TRIP_BYTES`. The next two constants are the estimates for a wait and a
  * load.
@@ -37,12 +37,12 @@ const LOAD_BYTES = 5_000;
  * The delays between retries while another session has locked the job's row. Waking or canceling a job holds that lock
  * briefly.
  */
-const WHILE_HELD_MS = [1, 2, 5, 20, 100];
+const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 20, 100];
 /**
  * After this many tries, a request that the server keeps rejecting is sent alone. The server may lack resources only
  * for a large request in the same round trip.
  */
-const SERVER_FAULTS_TOGETHER = 4;
+const MAX_SHARED_TRIES = 4;
 const WARN_EVERY_MS = 10_000;
 
 /**
@@ -54,8 +54,8 @@ export interface JobWrite extends ClaimRef {
   readonly write: Omit<StepWrite, keyof ClaimRef>;
 }
 
-interface Request<Asked extends ClaimRef, Answer> {
-  readonly asked: Asked;
+interface Request<Input extends ClaimRef, Answer> {
+  readonly asked: Input;
   /** Returns true if the execution has ended, so that the request need not be retried. */
   readonly isOver: () => boolean;
   readonly resolve: (answer: Answer | typeof LOST) => void;
@@ -70,36 +70,36 @@ interface Request<Asked extends ClaimRef, Answer> {
   awaitsServer?: boolean;
 }
 
-interface SharedStatement<Asked> {
-  readonly first: Asked;
+interface SharedStatement<Input> {
+  readonly first: Input;
   names?: Set<string>;
 }
 
-interface QueueOptions<Asked> {
-  readonly bytesOf: (asked: Asked) => number;
+interface QueueOptions<Input> {
+  readonly bytesOf: (asked: Input) => number;
   /**
    * Returns the names of the records that a request touches. Requests of one job share a round trip only if they touch
    * different records. Without this function, a round trip has at most one request for each job.
    */
-  readonly namesOf?: (asked: Asked) => readonly string[];
+  readonly namesOf?: (asked: Input) => readonly string[];
 }
 
 /**
  * Batches and retries requests of one kind. Every request must be safe to repeat. The requests of each job are sent in
  * order.
  */
-class Queue<Asked extends ClaimRef, Answer> {
-  #waiting: Request<Asked, Answer>[] = [];
-  #sent: readonly Request<Asked, Answer>[] = [];
+class Queue<Input extends ClaimRef, Answer> {
+  #waiting: Request<Input, Answer>[] = [];
+  #sent: readonly Request<Input, Answer>[] = [];
   readonly #warnings = new Throttle({ clock: realTime, gapMs: WARN_EVERY_MS });
 
   constructor(
     private readonly clock: Clock,
-    private readonly send: (asked: Asked[]) => Promise<Unserved & { answerOf(id: string): Answer }>,
-    private readonly options: QueueOptions<Asked>,
+    private readonly send: (asked: Input[]) => Promise<Unserved & { answerOf(id: string): Answer }>,
+    private readonly options: QueueOptions<Input>,
   ) {}
 
-  add(asked: Asked, isOver: () => boolean): Promise<Answer | typeof LOST> {
+  add(asked: Input, isOver: () => boolean): Promise<Answer | typeof LOST> {
     return new Promise((resolve, reject) =>
       this.#waiting.push({ asked, isOver, resolve, reject, tries: 0, notBeforeMs: 0, goesAlone: false }),
     );
@@ -117,18 +117,18 @@ class Queue<Asked extends ClaimRef, Answer> {
    */
   round(nowMs: number): Promise<void> | number {
     if (this.#waiting.length === 0) return Infinity;
-    const taken: Request<Asked, Answer>[] = [];
-    const left: Request<Asked, Answer>[] = [];
+    const taken: Request<Input, Answer>[] = [];
+    const left: Request<Input, Answer>[] = [];
     /**
      * For each job, the requests that are in this round trip. Null means that one of the job's requests must wait, so
      * its later requests must wait too.
      */
-    const jobs = new Map<string, SharedStatement<Asked> | null>();
+    const jobs = new Map<string, SharedStatement<Input> | null>();
     let bytes = 0;
     let restMs = Infinity;
     for (const request of this.#waiting) {
       const { asked, notBeforeMs, goesAlone } = request;
-      const fits = taken.length === 0 || (!goesAlone && !taken[0]?.goesAlone && bytes < MOST_BYTES);
+      const fits = taken.length === 0 || (!goesAlone && !taken[0]?.goesAlone && bytes < MAX_ROUND_TRIP_BYTES);
       const earlier = jobs.get(asked.id);
       if (request.tries > 0 && request.isOver()) request.resolve(LOST);
       else if (fits && notBeforeMs <= nowMs && (earlier === undefined || this.#joins(earlier, asked))) {
@@ -145,7 +145,7 @@ class Queue<Asked extends ClaimRef, Answer> {
     return taken.length > 0 ? this.#serve(taken) : restMs;
   }
 
-  #joins(shared: SharedStatement<Asked> | null, asked: Asked): boolean {
+  #joins(shared: SharedStatement<Input> | null, asked: Input): boolean {
     const { namesOf } = this.options;
     if (!shared || !namesOf || shared.first.claimSeq !== asked.claimSeq) return false;
     const touched = (shared.names ??= new Set(namesOf(shared.first)));
@@ -167,9 +167,9 @@ class Queue<Asked extends ClaimRef, Answer> {
   }
 
   /** Sends one round trip, and then resolves, rejects or requeues each request. Never rejects. */
-  async #serve(requests: readonly Request<Asked, Answer>[]): Promise<void> {
-    const again: Request<Asked, Answer>[] = [];
-    const later = (request: Request<Asked, Answer>, ms: number): void => {
+  async #serve(requests: readonly Request<Input, Answer>[]): Promise<void> {
+    const again: Request<Input, Answer>[] = [];
+    const later = (request: Request<Input, Answer>, ms: number): void => {
       request.tries += 1;
       request.notBeforeMs = this.clock.monotonicMs() + ms;
       again.push(request);
@@ -180,7 +180,7 @@ class Queue<Asked extends ClaimRef, Answer> {
       const [lost, skipped] = [new Set(answer.lost), new Set(answer.skipped)];
       for (const request of requests) {
         const { id } = request.asked;
-        if (skipped.has(id)) later(request, WHILE_HELD_MS[request.tries] ?? 500);
+        if (skipped.has(id)) later(request, LOCKED_RETRY_DELAYS_MS[request.tries] ?? 500);
         else request.resolve(lost.has(id) ? LOST : answer.answerOf(id));
       }
     } catch (error) {
@@ -188,7 +188,7 @@ class Queue<Asked extends ClaimRef, Answer> {
       const isClosed = error instanceof RatchetError && !(error instanceof StoreError);
       for (const request of requests) {
         request.awaitsServer = isServerFault(error);
-        if (request.awaitsServer && (error as StoreError).refused && request.tries >= SERVER_FAULTS_TOGETHER)
+        if (request.awaitsServer && (error as StoreError).refused && request.tries >= MAX_SHARED_TRIES)
           request.goesAlone = true;
         if (isClosed) request.resolve(LOST);
         else if (isOutage(error)) later(request, faultDelayMs(request.tries + 1));
@@ -229,11 +229,11 @@ export class Journal extends Loop {
       const { values, ...unserved } = await store.endWaits(jobs);
       return { ...unserved, answerOf: (id: string) => values.get(id) ?? new Map<string, string>() };
     };
-    this.#loads = new Queue(clock, async (claims) => readFor(claims, await store.load(claims)), {
+    this.#loads = new Queue(clock, async (claims) => replyOfRead(claims, await store.load(claims)), {
       bytesOf: () => LOAD_BYTES,
     });
     this.#writes = new Queue(clock, write, { bytesOf: bytesOfWrite, namesOf: namesOfWrite });
-    this.#checks = new Queue(clock, async (checks) => readFor(checks, await store.checkWaits(checks)), {
+    this.#checks = new Queue(clock, async (checks) => replyOfRead(checks, await store.checkWaits(checks)), {
       bytesOf: ({ signalsAhead = 0 }) => WAIT_BYTES + signalsAhead * RECORD_BYTES,
     });
     this.#endings = new Queue(clock, endWaits, { bytesOf: ({ endings }) => endings.length * WAIT_BYTES });
@@ -284,7 +284,7 @@ export class Journal extends Loop {
  * Converts the result of a read into the reply format of `Queue`. A job that is missing from the result has lost its
  * claim.
  */
-function readFor<Answer>(
+function replyOfRead<Answer>(
   claims: readonly ClaimRef[],
   answers: ReadonlyMap<string, Answer>,
 ): Unserved & { answerOf(id: string): Answer } {
@@ -311,15 +311,15 @@ function namesOfWrite({
  */
 function mergedByJob(all: readonly JobWrite[]): StepWrite[] {
   const byJob = new Map<string, JobWrite[]>();
-  for (const one of all) {
-    const ofJob = byJob.get(one.id);
-    if (ofJob) ofJob.push(one);
-    else byJob.set(one.id, [one]);
+  for (const jobWrite of all) {
+    const jobWrites = byJob.get(jobWrite.id);
+    if (jobWrites) jobWrites.push(jobWrite);
+    else byJob.set(jobWrite.id, [jobWrite]);
   }
-  return [...byJob.values()].map((ofJob) => {
-    const { id, claimSeq, write: first } = ofJob[0] as JobWrite;
-    if (ofJob.length === 1) return { id, claimSeq, ...first };
-    const writes = ofJob.map(({ write }) => write);
+  return [...byJob.values()].map((jobWrites) => {
+    const { id, claimSeq, write: first } = jobWrites[0] as JobWrite;
+    if (jobWrites.length === 1) return { id, claimSeq, ...first };
+    const writes = jobWrites.map(({ write }) => write);
     return {
       id,
       claimSeq,

@@ -76,19 +76,19 @@ function arrivalsOf(
   for (const branch of branches) {
     if (branch.came) arrivals.push({ moment: branch.came, branches: [branch] });
     if (branch.source === undefined) continue;
-    const ofSource = bySource.get(branch.source) ?? [];
-    bySource.set(branch.source, ofSource);
-    ofSource.push(branch);
+    const sourceBranches = bySource.get(branch.source) ?? [];
+    bySource.set(branch.source, sourceBranches);
+    sourceBranches.push(branch);
   }
-  for (const [source, ofSource] of bySource) {
-    ofSource.reverse();
+  for (const [source, sourceBranches] of bySource) {
+    sourceBranches.reverse();
     const identities = new Set<string>();
     for (const signal of sources.get(source)?.signals ?? []) {
       // Each wait takes at most one signal, so more signals than branches are never needed.
       if (identities.size === branches.length) break;
       if (taken.has(signal.identity) || identities.has(signal.identity)) continue;
       identities.add(signal.identity);
-      arrivals.push({ moment: signal, branches: ofSource, signal });
+      arrivals.push({ moment: signal, branches: sourceBranches, signal });
     }
   }
   return arrivals.sort((a, b) => byTime(a.moment, b.moment));

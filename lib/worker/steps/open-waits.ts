@@ -11,7 +11,7 @@ import { Alarm, realTime } from '../../support/timing/clock.js';
 import { LOST } from './journal.js';
 import { completeUntil, type Match, matchWaits } from './match-waits.js';
 import type { NodeSteps } from './node-steps.js';
-import { isOwn } from './records.js';
+import { isInternal } from './records.js';
 import { Halt, type Replay, type ReplayParts, type WorkKind } from './replay.js';
 import type { Branch } from './step-arguments.js';
 
@@ -228,7 +228,7 @@ export class OpenWaits {
     const { node, job, onAdvance } = this.parts;
     const endings = matches.map(({ branch: { step, branch }, signal }) => {
       if (signal) this.#readAhead?.taken.add(signal.identity);
-      const answerNo = isOwn({ name: step }) ? undefined : answers.reserve();
+      const answerNo = isInternal({ name: step }) ? undefined : answers.reserve();
       return { step, branch, signalRef: signal?.ref, answerNo };
     });
     const values = await node.journal.endWaits(
@@ -242,7 +242,7 @@ export class OpenWaits {
       if (!record || value === undefined) continue;
       const ended: StepRecord = { ...record, state: 'succeeded', value, answerNo };
       records.putWritten(ended);
-      if (!isOwn(record)) onAdvance();
+      if (!isInternal(record)) onAdvance();
       this.#waiting.delete(step);
       resolve?.(ended);
     }

@@ -58,7 +58,7 @@ export class LargeReplays {
    * Runs the reads of large replays one at a time, because they use the same connection as rescues and must not delay
    * those.
    */
-  inTurn<T>(read: () => Promise<T>): Promise<T> {
+  runExclusive<T>(read: () => Promise<T>): Promise<T> {
     return this.#reads.run(this, () => inOwnContext(read));
   }
 }
@@ -161,7 +161,7 @@ export class RecordLoader {
 
   async #fetchPiece(first: string, firstBytes: number): Promise<void> {
     const { job, node } = this.parts;
-    this.#requireRoom();
+    this.#requireFreeHeap();
     const names = [first];
     let bytes = firstBytes;
     this.#unfetched.delete(first);
@@ -180,7 +180,7 @@ export class RecordLoader {
    * Fails the job if its replay is about to fill the heap. A handler that keeps all results in memory would otherwise
    * crash the process, together with all other jobs of the node.
    */
-  #requireRoom(): void {
+  #requireFreeHeap(): void {
     const { heap_size_limit: limit, used_heap_size: used } = getHeapStatistics();
     const usable = Math.max(limit - YOUNG_HEAP_BYTES, limit / 2);
     if (this.#fetchedBytes < usable / 10 || used < usable * MAX_HEAP_USE || this.#unfetched.size === 0)
@@ -199,7 +199,7 @@ export class RecordLoader {
   async #read<T>(read: () => Promise<T | undefined>): Promise<T> {
     const { replay } = this;
     const unlessOver = (): Promise<T | undefined> => (replay.isOver() ? Promise.reject(new Halt()) : read());
-    const answer = await retry(() => this.parts.node.largeReplays.inTurn(unlessOver), {
+    const answer = await retry(() => this.parts.node.largeReplays.runExclusive(unlessOver), {
       clock: realTime,
       delayMs: (error, failures) => (isOutage(error) ? faultDelayMs(failures) : undefined),
     });

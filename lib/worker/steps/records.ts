@@ -51,12 +51,12 @@ const MAX_KEPT_RESULT_LENGTH = 1_000;
 export type UndoCause = { readonly canceled: true } | { readonly error: string; readonly crashed?: true };
 
 /** Returns true for Ratchet's internal records, which a handler never asks for. */
-export const isOwn = ({ name }: Pick<StepRecord, 'name'>): boolean => name.startsWith('@');
+export const isInternal = ({ name }: Pick<StepRecord, 'name'>): boolean => name.startsWith('@');
 
 export class Records {
   readonly #all = new Map<string, StepRecord>();
   /** The names of the loaded records that the handler must reach in this replay, but has not reached yet. */
-  readonly #unmet = new Set<string>();
+  readonly #unreached = new Set<string>();
   #lastNo = 0;
   #lastCommitNo = 0;
   #lastAnswerNo = 0;
@@ -69,7 +69,7 @@ export class Records {
     const unorderedUntil = Math.max(0, ...loaded.filter(isOfOlderRelease).map(({ endedAt = 0 }) => endedAt));
     const lastWaitNo = Math.max(
       0,
-      ...loaded.filter((one) => one.kind === 'wait' && !isOwn(one)).map(({ no }) => no),
+      ...loaded.filter((record) => record.kind === 'wait' && !isInternal(record)).map(({ no }) => no),
     );
     for (let record of loaded.toSorted((a, b) => a.no - b.no)) {
       const { answerNo = 0, endedAt = Infinity, isRolledBack, wroteRows, state, no } = record;
@@ -103,8 +103,8 @@ export class Records {
   }
 
   /** The name of the first record that the replay has not reached yet, or undefined if it has reached all records. */
-  get firstUnmet(): string | undefined {
-    return this.#unmet.size === 0 ? undefined : this.#unmet.values().next().value;
+  get firstUnreached(): string | undefined {
+    return this.#unreached.size === 0 ? undefined : this.#unreached.values().next().value;
   }
 
   get undoCause(): UndoCause | undefined {
@@ -133,7 +133,7 @@ export class Records {
     const answers: RecordedAnswer[] = [];
     for (const record of this.#all.values()) {
       const { answerNo: no, state, isRolledBack } = record;
-      if (no !== undefined && !isOwn(record) && (state !== 'open' || isRolledBack))
+      if (no !== undefined && !isInternal(record) && (state !== 'open' || isRolledBack))
         answers.push({ no, isOptional: isOptional(record, round) });
     }
     return { answers: answers.sort((a, b) => a.no - b.no), lastNo: this.#lastAnswerNo };
@@ -149,8 +149,8 @@ export class Records {
   }
 
   /** Marks a record as reached by the handler, and returns the record. */
-  meet(name: string): StepRecord | undefined {
-    this.#unmet.delete(name);
+  markReached(name: string): StepRecord | undefined {
+    this.#unreached.delete(name);
     return this.#all.get(name);
   }
 
@@ -189,7 +189,7 @@ export class Records {
    */
   isUndoable(record: StepRecord): boolean {
     const { kind, state, no } = record;
-    if (kind !== 'step' || no <= this.#lastCommitNo || isOwn(record)) return false;
+    if (kind !== 'step' || no <= this.#lastCommitNo || isInternal(record)) return false;
     return state !== 'failed' || attemptNoteOf(record).earlier !== undefined;
   }
 
@@ -241,8 +241,8 @@ export class Records {
       ({ kind, state, name }) => kind === 'wait' && state === 'open' && !kept.has(name),
     );
     if (open.length === 0) return undefined;
-    const forget = open.filter((name) => isOwn({ name }));
-    return { records: [], forget, unawait: open.filter((name) => !isOwn({ name })) };
+    const forget = open.filter((name) => isInternal({ name }));
+    return { records: [], forget, unawait: open.filter((name) => !isInternal({ name })) };
   }
 
   /**
@@ -259,37 +259,40 @@ export class Records {
     const before = new Set(this.#all.keys());
     const { round } = this;
     const lastNo = this.#lastNo;
-    const undoGoesOn = this.#all.has(NOTES.undo) && !this.#all.has(NOTES.undone);
+    const undoContinues = this.#all.has(NOTES.undo) && !this.#all.has(NOTES.undone);
     // Delete the open waits, because the store deleted their branches when the job went to the dead letter.
     const gone = [NOTES.redriven, ...this.#names(({ kind, state }) => kind === 'wait' && state === 'open')];
     const records: StepRecord[] = [];
-    if (undoGoesOn)
+    if (undoContinues)
       gone.push(...this.#names(({ name, state }) => name.startsWith(undoOf('')) && state === 'failed'));
     else {
-      const own = [...this.#all.values()].filter((record) => !isOwn(record));
+      const handlerRecords = [...this.#all.values()].filter((record) => !isInternal(record));
       const undoneFrom = Math.min(
-        ...own.filter(({ name }) => this.#all.has(undoOf(name))).map(({ no }) => no),
+        ...handlerRecords.filter(({ name }) => this.#all.has(undoOf(name))).map(({ no }) => no),
       );
-      const lastGood = Math.max(0, ...own.filter(({ state }) => state === 'succeeded').map(({ no }) => no));
+      const lastGood = Math.max(
+        0,
+        ...handlerRecords.filter(({ state }) => state === 'succeeded').map(({ no }) => no),
+      );
       const escaped = (this.valueOf(ESCAPED) ?? []) as string[];
-      const failed = own.filter(
+      const failed = handlerRecords.filter(
         ({ state, no, name }) =>
           state === 'failed' && no < undoneFrom && (no > lastGood || escaped.includes(name)),
       );
       // A failed batch is reopened and keeps its child jobs, which the user redrives separately. A batch that an undo
       // has stopped is enqueued again from scratch.
-      const again = failed.filter(({ kind }) => kind === 'batch');
+      const reopenedBatches = failed.filter(({ kind }) => kind === 'batch');
       const stopped = this.#all.has(NOTES.undone) ? this.openBatches() : [];
-      const anew = [
-        ...own.filter(({ no }) => no >= undoneFrom),
+      const toRunAgain = [
+        ...handlerRecords.filter(({ no }) => no >= undoneFrom),
         ...failed.filter(({ kind }) => kind !== 'batch'),
         ...stopped,
       ];
       gone.push(
-        ...anew.map(({ name }) => name),
-        ...this.#names((record) => isOwn(record) && record.name !== ROUND),
+        ...toRunAgain.map(({ name }) => name),
+        ...this.#names((record) => isInternal(record) && record.name !== ROUND),
       );
-      const firstGone = Math.min(...anew.map(({ no }) => no), ...again.map(({ no }) => no));
+      const firstGone = Math.min(...toRunAgain.map(({ no }) => no), ...reopenedBatches.map(({ no }) => no));
       const isRestart = undoneFrom < Infinity;
       const forgotten = new Set(gone);
       const next: Round = {
@@ -299,7 +302,7 @@ export class Records {
         keptKeys: isRestart ? [] : round.keptKeys?.filter((name) => !forgotten.has(name)),
       };
       records.push(
-        ...again.map((record): StepRecord => ({
+        ...reopenedBatches.map((record): StepRecord => ({
           ...record,
           state: 'open',
           error: undefined,
@@ -325,13 +328,13 @@ export class Records {
    * again and may return different results, which can lead the handler along a different path.
    */
   #expectAll(): void {
-    this.#unmet.clear();
+    this.#unreached.clear();
     this.#lastCommitNo = 0;
     const { round } = this;
     for (const record of this.#all.values()) {
       const { no, name, kind, isRolledBack } = record;
       if (kind === 'commit') this.#lastCommitNo = Math.max(this.#lastCommitNo, no);
-      if (!isOwn(record) && !isRolledBack && !isOptional(record, round)) this.#unmet.add(name);
+      if (!isInternal(record) && !isRolledBack && !isOptional(record, round)) this.#unreached.add(name);
     }
   }
 
@@ -363,7 +366,10 @@ function isOptional({ no }: StepRecord, { optional }: Round): boolean {
  */
 function isOfOlderRelease(record: StepRecord): boolean {
   return (
-    record.answerNo === undefined && record.state !== 'open' && record.kind !== 'changed' && !isOwn(record)
+    record.answerNo === undefined &&
+    record.state !== 'open' &&
+    record.kind !== 'changed' &&
+    !isInternal(record)
   );
 }
 

@@ -36,7 +36,7 @@ export class RepeatedLines {
   }
 
   /** Called when the handler gets an answer that no earlier execution has received. */
-  goOn(): void {
+  onNewAnswer(): void {
     if (this.#awaitsNewAnswer) this.forget();
     this.#awaitsNewAnswer = false;
   }

@@ -115,7 +115,7 @@ export class Replay {
   /** The number of pieces of new work that are waiting for the replay to reach all records. */
   #waitingWorkCount = 0;
   /** The callbacks of the `ctx.changed` calls that are waiting for the replay to reach all records. */
-  #questions: ((hasCaughtUp: boolean) => void)[] = [];
+  #pendingChangeChecks: ((hasCaughtUp: boolean) => void)[] = [];
   /** The result of a handler that returned before the replay had reached all records. */
   #returned: HandlerEnd | undefined;
   #caughtUp: Waiters | undefined;
@@ -143,7 +143,7 @@ export class Replay {
 
   /** True while the handler is still repeating what an earlier execution has done. */
   get isCatchingUp(): boolean {
-    return this.records.firstUnmet !== undefined || this.answers.hasRecorded;
+    return this.records.firstUnreached !== undefined || this.answers.hasRecorded;
   }
 
   get busyCount(): number {
@@ -165,7 +165,7 @@ export class Replay {
    * reached all records.
    */
   get mayEndWaits(): boolean {
-    return this.records.firstUnmet === undefined || this.#rerunCount > 0 || this.records.isUndoing;
+    return this.records.firstUnreached === undefined || this.#rerunCount > 0 || this.records.isUndoing;
   }
 
   /**
@@ -248,7 +248,7 @@ export class Replay {
    */
   handlerEnded(end: HandlerEnd, isComplete: boolean): void {
     this.handler = 'not awaited';
-    if (isComplete && !this.isEnding && this.records.firstUnmet !== undefined) this.#returned = end;
+    if (isComplete && !this.isEnding && this.records.firstUnreached !== undefined) this.#returned = end;
     else if (!this.#end && !this.calls.hasRejected) this.#endByHandler(end);
     this.advance();
   }
@@ -257,7 +257,7 @@ export class Replay {
    * Returns one promise for each earlier execution of this job that still runs steps on this node, for example after a
    * cancel or a timeout. Each promise resolves when those steps have ended.
    */
-  stragglers(): Promise<void>[] {
+  earlierExecutions(): Promise<void>[] {
     const { node, job } = this.parts;
     return [...node.busy.keys()]
       .filter((other) => other !== this && other.parts.job.id === job.id)
@@ -270,13 +270,13 @@ export class Replay {
   }
 
   /** Notes that the handler has reached the step or wait with this name, and returns its record if there is one. */
-  meet(name: string): StepRecord | undefined {
-    const record = this.records.meet(name);
+  markReached(name: string): StepRecord | undefined {
+    const record = this.records.markReached(name);
     this.#progress?.notify();
     if (!record) return undefined;
     this.#stall?.clear();
     // Continue in a microtask, so that the caller can first queue the recorded answer or start the step.
-    void Promise.resolve().then(() => this.#met());
+    void Promise.resolve().then(() => this.#afterRecordReached());
     return record;
   }
 
@@ -286,10 +286,10 @@ export class Replay {
    */
   async catchesUp(isPatient: boolean): Promise<boolean> {
     if (!isPatient) await new Promise(setImmediate);
-    const hasCaughtUp = this.records.firstUnmet === undefined;
+    const hasCaughtUp = this.records.firstUnreached === undefined;
     if (hasCaughtUp || !isPatient || this.isEnding) return hasCaughtUp;
     return new Promise((resolve) => {
-      this.#questions.push(resolve);
+      this.#pendingChangeChecks.push(resolve);
       this.advance();
     });
   }
@@ -304,7 +304,8 @@ export class Replay {
     busy.set(this, true);
     this.changes += 1;
     try {
-      if (kind === 'new' && this.records.firstUnmet !== undefined && !this.isEnding) await this.#catchUp();
+      if (kind === 'new' && this.records.firstUnreached !== undefined && !this.isEnding)
+        await this.#catchUp();
       if (kind !== 'own' && this.isEnding) throw new Halt();
       return await work();
     } finally {
@@ -395,11 +396,11 @@ export class Replay {
     this.#waitingWorkCount -= 1;
   }
 
-  #met(): void {
-    if (this.records.firstUnmet === undefined && !this.isEnding) {
+  #afterRecordReached(): void {
+    if (this.records.firstUnreached === undefined && !this.isEnding) {
       if (this.#returned) this.#endByHandler(this.#returned);
       this.#caughtUp?.notify();
-      for (const answer of this.#questions.splice(0)) answer(true);
+      for (const answer of this.#pendingChangeChecks.splice(0)) answer(true);
     }
     this.advance();
   }
@@ -421,14 +422,14 @@ export class Replay {
     this.heldUp.set(false);
     this.#stall?.clear();
     this.#caughtUp?.notify();
-    for (const answer of this.#questions.splice(0)) answer(false);
+    for (const answer of this.#pendingChangeChecks.splice(0)) answer(false);
     this.advance();
   }
 
   #watchForStall(): void {
-    const holdsBack = this.#questions.length > 0 || this.answers.isHolding;
+    const holdsBack = this.#pendingChangeChecks.length > 0 || this.answers.isHolding;
     const waitsForHandler = this.#waitingWorkCount > 0 || this.#returned || this.waits?.size;
-    const isBehind = waitsForHandler && this.records.firstUnmet !== undefined && !this.records.isUndoing;
+    const isBehind = waitsForHandler && this.records.firstUnreached !== undefined && !this.records.isUndoing;
     const isStalled = (holdsBack || isBehind) && this.#rerunCount === 0 && !this.answers.isFlowing;
     this.heldUp.set(holdsBack && isStalled === true);
     if (!isStalled) return this.#stall?.clear();
@@ -440,9 +441,10 @@ export class Replay {
    * pending `ctx.changed` calls with false, or else give up the recorded order, or else fail the job.
    */
   #stalled(): void {
-    const { firstUnmet } = this.records;
+    const { firstUnreached: firstUnmet } = this.records;
     const { node, log } = this.parts;
-    if (this.#questions.length > 0) for (const answer of this.#questions.splice(0)) answer(false);
+    if (this.#pendingChangeChecks.length > 0)
+      for (const answer of this.#pendingChangeChecks.splice(0)) answer(false);
     else if (this.answers.isHolding) {
       log.warn(
         'The handler did not call its steps in the recorded order, so this replay returns their results in the order ' +

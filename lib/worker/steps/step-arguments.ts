@@ -20,7 +20,7 @@ import type { Step } from './step.js';
 
 export type Branch = Omit<WaitBranch, 'step'>;
 
-const MOST_BRANCHES = 100;
+const MAX_BRANCHES = 100;
 
 const readFunction = accept.when(
   (value): value is (...given: unknown[]) => unknown => typeof value === 'function',
@@ -74,8 +74,8 @@ export function readTimer(call: string, time: unknown): TimerWait {
 export function readBranches(call: string, waits: unknown): Branch[] {
   return readStepInput(call, 'waits', waits, (input) => {
     const names = isPlainObject(waits) ? Object.keys(waits) : [];
-    if (names.length === 0 || names.length > MOST_BRANCHES)
-      input.refuse(`an object with 1 to ${MOST_BRANCHES} named signals or timers`);
+    if (names.length === 0 || names.length > MAX_BRANCHES)
+      input.refuse(`an object with 1 to ${MAX_BRANCHES} named signals or timers`);
     return names.map((name) => ({
       branch: accept.text(JOB_LIMITS.nameLength)(input.at(name, name)),
       ...readWait(input.at(name)),

@@ -21,7 +21,7 @@ import type { StepsContext, StepScope } from './step.js';
  * The delays before an attempt is repeated without using a retry. When the list is used up, the next error counts as a
  * failure of the step.
  */
-const UNCHARGED_DELAYS_MS = [5, 10, 20, 50, 100, 200, 400, 800];
+const FREE_RETRY_DELAYS_MS = [5, 10, 20, 50, 100, 200, 400, 800];
 
 export interface StepTransactionParts {
   readonly job: ClaimedJob;
@@ -66,7 +66,7 @@ export class StepTransactions {
    */
   async run(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { transactions, context, job } = this.parts;
-    if (!transactions.mayBeStrict?.(attempt.settings)) return this.#untilCharged(attempt);
+    if (!transactions.mayBeStrict?.(attempt.settings)) return this.#runWithFreeRetries(attempt);
     // Above READ COMMITTED, writing the record fails if another session changes the job's row during the transaction.
     // Under SERIALIZABLE, a change by the transaction itself conflicts with other jobs. So update the row only before
     // and after the transaction, and hold back progress reports in between.
@@ -74,7 +74,7 @@ export class StepTransactions {
     const releaseProgress = context.holdProgress();
     try {
       if (undo || this.replay.records.size === 0) await this.replay.write({ records: [], undo });
-      const record = await this.#untilCharged({ ...attempt, write: {} });
+      const record = await this.#runWithFreeRetries({ ...attempt, write: {} });
       const write = { records: [], forget, advances };
       const forgetsFailures = !this.#hasCommitted && job.failures + job.crashes > 0;
       this.#hasCommitted = true;
@@ -100,12 +100,12 @@ export class StepTransactions {
   }
 
   /** Repeats the attempt until it succeeds, or fails with an error that uses a retry. */
-  async #untilCharged(attempt: TransactionalAttempt): Promise<StepRecord> {
+  async #runWithFreeRetries(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { log, context } = this.parts;
     for (let tries = 1; ; tries += 1) {
-      const ended = await this.#once(attempt);
+      const ended = await this.#runOnce(attempt);
       if (!(ended instanceof Excused)) return ended;
-      const delayMs = listedDelayMs(UNCHARGED_DELAYS_MS, tries);
+      const delayMs = listedDelayMs(FREE_RETRY_DELAYS_MS, tries);
       if (delayMs === undefined) throw ended.error;
       log.debug(
         `Step "${attempt.name}" was rolled back and will run again. This does not use a retry. ` +
@@ -116,7 +116,7 @@ export class StepTransactions {
     }
   }
 
-  async #once(attempt: TransactionalAttempt): Promise<StepRecord | Excused> {
+  async #runOnce(attempt: TransactionalAttempt): Promise<StepRecord | Excused> {
     const { signal } = this.parts.context;
     const transaction = await this.#begin(attempt);
     // Roll back as soon as the job is aborted. The step's function may keep running, and its locks must not block the

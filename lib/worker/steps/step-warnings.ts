@@ -85,7 +85,7 @@ export class StepWarnings {
    * Called when the handler returns, throws or calls `ctx` after a stop. Warns if the job has already left the handler,
    * because async work outside any step must then still have been running.
    */
-  wentOn(what: string): void {
+  handlerContinued(what: string): void {
     if (!this.#hasLeft) return;
     this.#warnOnce(
       'cut off',

@@ -40,7 +40,7 @@ export class Undo {
    * True after crashes. The handler's own code may be what crashes the process, so the replay stops at the last step
    * that must be undone.
    */
-  readonly #isWary: boolean;
+  readonly #stopsReplayEarly: boolean;
   #handlerEnd: HandlerEnd | undefined;
   #isBlocked = false;
   #sawTransaction = false;
@@ -53,7 +53,7 @@ export class Undo {
     private readonly batches: BatchSteps,
     private readonly loader: RecordLoader,
   ) {
-    this.#isWary = 'crashed' in cause || parts.job.crashes > 1;
+    this.#stopsReplayEarly = 'crashed' in cause || parts.job.crashes > 1;
     this.#missing = new Set(
       replay.records
         .owed()
@@ -64,7 +64,7 @@ export class Undo {
 
   /** True if the replay must stop early and has found all compensations. The handler then gets no further answers. */
   get hasSeenEnough(): boolean {
-    return this.#isWary && this.#missing.size === 0;
+    return this.#stopsReplayEarly && this.#missing.size === 0;
   }
 
   /**
@@ -105,7 +105,7 @@ export class Undo {
     const endOfWaits = records.endWaitsBesideUndo();
     if (endOfWaits) await this.#write(endOfWaits);
     for (const { name } of records.openBatches()) await this.batches.stop(name);
-    await this.#awaitStragglers();
+    await this.#awaitEarlierExecutions();
     if (!this.hasSeenEnough && records.hasUndoableSteps()) await this.#replayHandler(invokeHandler);
     replay.answers.close();
     this.loader.close();
@@ -127,11 +127,11 @@ export class Undo {
    * Waits for steps that earlier executions of the job are still running on this node. Otherwise those steps could have
    * their effects after the compensations have run.
    */
-  async #awaitStragglers(): Promise<void> {
+  async #awaitEarlierExecutions(): Promise<void> {
     const { replay } = this;
-    const stragglers = replay.stragglers();
-    if (stragglers.length === 0) return;
-    await within(realTime, replay.patienceMs, Promise.all(stragglers));
+    const earlierExecutions = replay.earlierExecutions();
+    if (earlierExecutions.length === 0) return;
+    await within(realTime, replay.patienceMs, Promise.all(earlierExecutions));
     this.#haltIfEnding();
   }
 
