@@ -21,7 +21,7 @@ export interface MemoryNode extends NodeRef {
   /** When an operator drained the node manually. */
   drainedAt: Date | undefined;
   heartbeatAt: Date;
-  lastBeat: BeatRequest | undefined;
+  lastHeartbeat: BeatRequest | undefined;
   readonly notices: Notice[];
 }
 
@@ -98,7 +98,7 @@ export class ClusterTable {
   }
 
   /** Returns the ownership flags for the reply to a claim, and whether the bucket may claim jobs now. */
-  standingOf(ref: BucketRef): { owned: boolean; completing: boolean; paused: boolean; mayClaim: boolean } {
+  ownershipOf(ref: BucketRef): { owned: boolean; completing: boolean; paused: boolean; mayClaim: boolean } {
     const status = this.bucket(ref)?.status;
     const isActive = status === 'active';
     const completing = status === 'completing';

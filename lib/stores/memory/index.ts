@@ -8,7 +8,7 @@ import type { Store } from '../../store/store.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { MemoryStore } from './memory-store.js';
 
-const IN_PRODUCTION =
+const PRODUCTION_WARNING =
   'NODE_ENV is "production", but this app uses memoryStore(). All jobs are lost when the process ends, ' +
   'and every replica runs each schedule separately. To keep jobs in PostgreSQL, ' +
   'use the option connection or dataSource instead of store.';
@@ -26,7 +26,7 @@ export function memoryStore(): Store {
   const store = new MemoryStore();
   return {
     connect(context) {
-      if (process.env['NODE_ENV'] === 'production') loggerOf('RatchetStore').warn(IN_PRODUCTION);
+      if (process.env['NODE_ENV'] === 'production') loggerOf('RatchetStore').warn(PRODUCTION_WARNING);
       return store.connect(context);
     },
   };

@@ -10,7 +10,7 @@ import { afterReplacement, checkKeys } from '../../store/rules/keys.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
-import { noteSupersededBatches } from './steps/workflows.js';
+import { markSupersededBatches } from './steps/workflows.js';
 
 export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date): readonly Inserted[] {
   const { jobs, cluster } = data;
@@ -20,29 +20,29 @@ export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date
     const known = jobs.idempotencyKeys.get(key);
     return known && known.expiresAtMs > now.getTime() ? known.id : undefined;
   };
-  const answers = checkKeys(given, { holderOf: (key) => jobs.holderOf(key), ownerOf });
-  const refusals = given.map(({ lane, priority }, index): Inserted => {
-    const nodes = answers[index]?.outcome === 'created' ? cluster.disabledBy(lane, priority) : [];
+  const results = checkKeys(given, { holderOf: (key) => jobs.holderOf(key), ownerOf });
+  const rejections = given.map(({ lane, priority }, index): Inserted => {
+    const nodes = results[index]?.outcome === 'created' ? cluster.disabledBy(lane, priority) : [];
     return nodes.length > 0 ? { outcome: 'disabled', nodes } : { outcome: 'left_out' };
   });
-  if (refusals.some(({ outcome }) => outcome === 'disabled')) return refusals;
-  if (answers.some(({ outcome }) => outcome === 'held')) return allOrNothing(answers);
-  const repeated = given.find(({ id }, index) => answers[index]?.outcome === 'created' && jobs.get(id));
+  if (rejections.some(({ outcome }) => outcome === 'disabled')) return rejections;
+  if (results.some(({ outcome }) => outcome === 'held')) return allOrNothing(results);
+  const repeated = given.find(({ id }, index) => results[index]?.outcome === 'created' && jobs.get(id));
   if (repeated)
     throw new StoreError('bad_row', `A job with the id ${repeated.id} already exists.`, undefined);
 
   for (const [index, job] of given.entries()) {
-    const answer = answers[index];
+    const result = results[index];
     const key = job.idempotencyKey;
-    if (!answer || !('id' in answer)) continue;
+    if (!result || !('id' in result)) continue;
     if (key && ownerOf(key.key) === undefined)
-      jobs.idempotencyKeys.set(key.key, { id: answer.id, expiresAtMs: now.getTime() + key.expiresInMs });
-    if (answer.outcome !== 'created') continue;
-    const replaced = answer.replaced && jobs.get(answer.replaced);
+      jobs.idempotencyKeys.set(key.key, { id: result.id, expiresAtMs: now.getTime() + key.expiresInMs });
+    if (result.outcome !== 'created') continue;
+    const replaced = result.replaced && jobs.get(result.replaced);
     if (replaced) jobs.apply(replaced, { state: afterReplacement(replaced.state, job.id, now) });
     jobs.add(job, now);
   }
-  return answers;
+  return results;
 }
 
 /**
@@ -67,8 +67,8 @@ export function actOn(
   owner?.notices.push({ jobId: id, claimSeq, reason: 'canceled' });
   data.limits.keepPermits(job, owner?.registration.profile?.permitGraceMs, now);
   jobs.apply(job, change);
-  data.steps.actedOn(job, action.kind, now);
-  if (action.kind === 'redrive') noteSupersededBatches(data, job);
+  data.steps.updateAfterAction(job, action.kind, now);
+  if (action.kind === 'redrive') markSupersededBatches(data, job);
   return {
     id,
     name,

@@ -41,7 +41,7 @@ export function* matchingJobs(
 export function matches(stored: MemoryJob, query: JobQuery, now: Date): boolean {
   const { job, state } = stored;
   const { tags = [], parentId, batchId, errorGroups, limit, limitKey } = query;
-  const turn = state.limits?.turns.find((one) => one.limit === limit);
+  const turn = state.limits?.turns.find((candidate) => candidate.limit === limit);
   return (
     isOneOf(stored.statusAt(now), query.statuses) &&
     isOneOf(job.name, query.names) &&

@@ -101,7 +101,7 @@ export class JobTable {
     const job = new MemoryJob(deepCopy(given), now);
     this.#byId.set(job.id, job);
     this.all.add(job);
-    this.#enter(job);
+    this.#addToLive(job);
     this.#enqueue(job);
     for (const watcher of this.#watchers) watcher(job, undefined, { state: job.state });
     return job;
@@ -121,8 +121,8 @@ export class JobTable {
     this.#dequeue(job);
     job.state = state;
     this.#enqueue(job);
-    if (wasLive && !job.isLive) this.#leave(job);
-    if (!wasLive && job.isLive) this.#enter(job);
+    if (wasLive && !job.isLive) this.#removeFromLive(job);
+    if (!wasLive && job.isLive) this.#addToLive(job);
     if (execution) job.executions.push(undoCause ? { ...execution, beganUndo: true } : execution);
     for (const watcher of this.#watchers) watcher(job, before, change);
     const handler = wasLive && state.status === 'failed' && this.failureHandlers.get(job.job.name);
@@ -138,18 +138,18 @@ export class JobTable {
   /** Deletes a job with its executions and logs. */
   delete(job: MemoryJob): void {
     this.#dequeue(job);
-    if (job.isLive) this.#leave(job);
+    if (job.isLive) this.#removeFromLive(job);
     this.#byId.delete(job.id);
     this.all.delete(job);
     for (const watcher of this.#watchers) watcher(job, job.state, undefined);
   }
 
-  #enter(job: MemoryJob): void {
+  #addToLive(job: MemoryJob): void {
     this.live.add(job);
     if (job.job.businessKey !== undefined) this.#byBusinessKey.set(job.job.businessKey, job);
   }
 
-  #leave(job: MemoryJob): void {
+  #removeFromLive(job: MemoryJob): void {
     this.live.delete(job);
     if (job.job.businessKey !== undefined) this.#byBusinessKey.delete(job.job.businessKey);
   }
@@ -191,10 +191,10 @@ export function backlogOf(
   let due = 0;
   let oldestMs = 0;
   for (const { name, jobs } of streams) {
-    const enough = due + MAX_COUNTED;
+    const maxDue = due + MAX_COUNTED;
     for (const { scheduledAt } of jobs) {
       const dueMs = now.getTime() - scheduledAt.getTime();
-      if (dueMs < afterMs || due === enough) break;
+      if (dueMs < afterMs || due === maxDue) break;
       names.add(name);
       due += 1;
       oldestMs = Math.max(oldestMs, dueMs);

@@ -11,7 +11,7 @@ export class LeaseTable {
     return lease && lease.expiresAtMs > now.getTime() ? lease.owner : undefined;
   }
 
-  leftMs(name: string, now: Date): number {
+  remainingMs(name: string, now: Date): number {
     return Math.max(0, (this.#leases.get(name)?.expiresAtMs ?? 0) - now.getTime());
   }
 

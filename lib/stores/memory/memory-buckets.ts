@@ -37,7 +37,7 @@ export class MemoryBuckets extends BucketStore {
         .sort((one, other) => one.ref.lane.localeCompare(other.ref.lane))
         .map(({ ref: { id, lane, priority, kind = 'standard', node }, status, createdAt, statusAt }) => {
           const running = this.#jobs.runningIn(id);
-          const begunMs = running.flatMap(({ state }) => (state.begunAt ? ageMs(state.begunAt, now) : []));
+          const startedMs = running.flatMap(({ state }) => (state.begunAt ? ageMs(state.begunAt, now) : []));
           return defined({
             id,
             lane,
@@ -49,9 +49,9 @@ export class MemoryBuckets extends BucketStore {
             statusAt: new Date(statusAt),
             ageMs: ageMs(createdAt, now),
             statusAgeMs: ageMs(statusAt, now),
-            begun: begunMs.length,
-            buffered: running.length - begunMs.length,
-            oldestBegunMs: begunMs.sort((one, other) => other - one)[0],
+            begun: startedMs.length,
+            buffered: running.length - startedMs.length,
+            oldestBegunMs: startedMs.sort((one, other) => other - one)[0],
             lanePaused: this.#cluster.pausedLanes.has(lane),
           });
         }),
@@ -62,8 +62,13 @@ export class MemoryBuckets extends BucketStore {
     const cluster = this.#cluster;
     return this.session.run(() => {
       const served = [...cluster.nodes.values()].flatMap(({ registration }) => registration.lanes);
-      const ofBuckets = [...cluster.buckets.values()].map(({ ref }) => ref.lane);
-      const names = new Set([...this.#jobs.lanes(), ...served, ...ofBuckets, ...cluster.pausedLanes.keys()]);
+      const bucketLanes = [...cluster.buckets.values()].map(({ ref }) => ref.lane);
+      const names = new Set([
+        ...this.#jobs.lanes(),
+        ...served,
+        ...bucketLanes,
+        ...cluster.pausedLanes.keys(),
+      ]);
       return [...names].sort().map((name) => {
         const pausedAt = cluster.pausedLanes.get(name);
         const nodes = cluster.nodesOf(name).map(({ id }) => id);
@@ -72,7 +77,7 @@ export class MemoryBuckets extends BucketStore {
           ...(pausedAt && { pausedAt: new Date(pausedAt) }),
           disabled: PRIORITY_RANKS.filter((priority) => cluster.disabledBy(name, priority).length > 0),
           nodes: nodes.sort(),
-          buckets: ofBuckets.filter((lane) => lane === name).length,
+          buckets: bucketLanes.filter((lane) => lane === name).length,
         };
       });
     });
@@ -112,11 +117,11 @@ export class MemoryBuckets extends BucketStore {
     return this.session.run(() => this.#markDrained(id, undefined));
   }
 
-  override moveObstacles({ from, to, priority: asked }: LaneMove): Promise<readonly SwitchedOff[]> {
+  override moveObstacles({ from, to, priority: requested }: LaneMove): Promise<readonly SwitchedOff[]> {
     return this.session.run(() =>
-      (asked === undefined
+      (requested === undefined
         ? PRIORITY_RANKS.filter((rank) => this.#jobs.streams(from, rank).length > 0)
-        : [asked]
+        : [requested]
       )
         .map((priority) => ({ priority, nodes: this.#cluster.disabledBy(to, priority) }))
         .filter(({ nodes }) => nodes.length > 0),
@@ -137,8 +142,8 @@ export class MemoryBuckets extends BucketStore {
     return Promise.resolve();
   }
 
-  #drain(isMeant: (ref: BucketRef) => boolean, now: Date): Drained {
-    const buckets = this.#cluster.bucketsWhere((ref, { status }) => status === 'active' && isMeant(ref));
+  #drain(shouldDrain: (ref: BucketRef) => boolean, now: Date): Drained {
+    const buckets = this.#cluster.bucketsWhere((ref, { status }) => status === 'active' && shouldDrain(ref));
     for (const bucket of buckets) Object.assign(bucket, { status: 'completing', statusAt: now });
     const { limits } = this.session.data;
     limits.kept = limits.kept.filter(({ bucketId }) => !buckets.some(({ ref }) => ref.id === bucketId));

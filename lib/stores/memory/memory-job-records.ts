@@ -39,7 +39,7 @@ import { countWorkflows, isLeftOut } from './steps/workflows.js';
  * The maximum number of jobs that one call of `control` changes. This cap does not apply to a redrive or to a query by
  * ids.
  */
-const CONTROL_CHUNK = 500;
+const MAX_CHUNK_JOBS = 500;
 
 export class MemoryJobRecords implements JobRecords {
   readonly features = { errorGroups: true, limits: true, steps: true };
@@ -117,14 +117,14 @@ export class MemoryJobRecords implements JobRecords {
     });
   }
 
-  control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
+  control(action: ControlAction, query: JobQuery, cursor?: ControlPlace): Promise<ControlStep> {
     return this.session.run((now) => {
       // A redrive handles all jobs in one call, so that no parent can run again before its failed children are
       // redriven.
       const { matched, next } =
         query.ids || action.kind === 'redrive'
           ? { matched: this.#controllable(action.kind, query, now), next: undefined }
-          : this.#nextChunk(action.kind, query, place, now);
+          : this.#nextChunk(action.kind, query, cursor, now);
       const taken = matched.filter((job) => action.kind !== 'redrive' || !isLeftOut(this.session.data, job));
       const leftOut = matched.length - taken.length;
       const changed = taken.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
@@ -183,10 +183,10 @@ export class MemoryJobRecords implements JobRecords {
    * job id at the start of the action. Newer jobs are skipped, so that the action finishes even while jobs keep
    * arriving.
    */
-  #nextChunk(action: ControlAction['kind'], query: JobQuery, place: ControlPlace | undefined, now: Date) {
+  #nextChunk(action: ControlAction['kind'], query: JobQuery, cursor: ControlPlace | undefined, now: Date) {
     const { live } = this.#jobs;
     const { batchId } = query;
-    const { after, asOf } = place ?? {
+    const { after, asOf } = cursor ?? {
       after: batchId ?? '',
       asOf: batchId ? childId(batchId, MAX_BATCH_JOBS - 1) : (live.last?.id ?? ''),
     };
@@ -194,7 +194,7 @@ export class MemoryJobRecords implements JobRecords {
     for (const job of live.from(({ id }) => id > after)) {
       if (job.id > asOf) break;
       if (isControllable(job.state, action) && matches(job, query, now)) matched.push(job);
-      if (matched.length === CONTROL_CHUNK) return { matched, next: { after: job.id, asOf } };
+      if (matched.length === MAX_CHUNK_JOBS) return { matched, next: { after: job.id, asOf } };
     }
     return { matched, next: undefined };
   }

@@ -104,12 +104,12 @@ export class MemoryJob {
   addLogLine(given: StoredLogLine, { logLines, logBytes }: LogLimits): void {
     const line = { ...given, at: new Date(given.at) };
     const known = (this.log ??= new LogTail()).lines;
-    const index = known.findLastIndex((one) => compareLines(one, line) <= 0);
+    const index = known.findLastIndex((existing) => compareLines(existing, line) <= 0);
     if (known[index] && compareLines(known[index], line) === 0) return;
     if (index === known.length - 1) return this.log.add(line, logLines, logBytes);
     // Lines from a lost claim can arrive after the lines of the next claim. Rebuild the log to keep the lines in order.
     this.log = new LogTail();
-    for (const one of known.toSpliced(index + 1, 0, line)) this.log.add(one, logLines, logBytes);
+    for (const existing of known.toSpliced(index + 1, 0, line)) this.log.add(existing, logLines, logBytes);
   }
 
   /** Lists the job's executions, oldest first, including the execution that is currently running. */

@@ -69,7 +69,8 @@ export class MemoryNodes implements NodeRegistry {
       return {
         alive: node !== undefined,
         nodes: this.#cluster.nodes.size,
-        lost: others.some((one) => isStale(one, request.graceMs, now)) || this.#unowned().length > 0,
+        lost:
+          others.some((other) => isStale(other, request.graceMs, now)) || this.#unownedBuckets().length > 0,
         notices: node?.notices.splice(0) ?? [],
         scheduleInMs: schedules.promotable().length > 0 ? 0 : schedules.nextInMs(now),
         cordoned: node?.drainedAt !== undefined,
@@ -146,7 +147,7 @@ export class MemoryNodes implements NodeRegistry {
         .filter(
           (lane) => !this.#cluster.nodesOf(lane).some((node) => node.state === 'running' && !node.drainedAt),
         )
-        .map((lane) => ({ lane, ...backlogOf(this.#pending(lane), 0, now) }))
+        .map((lane) => ({ lane, ...backlogOf(this.#pendingStreams(lane), 0, now) }))
         .filter(({ due }) => due > 0),
     );
   }
@@ -160,12 +161,14 @@ export class MemoryNodes implements NodeRegistry {
         return PRIORITY_RANKS.toReversed()
           .filter((priority) => !this.#isServed(lane, priority))
           .map((priority) => {
-            const runnable = this.#pending(lane, priority).filter((stream) => canRun(handlers, stream));
+            const runnable = this.#pendingStreams(lane, priority).filter((stream) =>
+              canRun(handlers, stream),
+            );
             return { lane, priority, ...backlogOf(runnable, afterMs, now) };
           })
           .filter(({ due }) => due > 0);
       });
-      return { streams, served: [...new Set(this.#serving().map(({ lane }) => lane))] };
+      return { streams, served: [...new Set(this.#servingBuckets().map(({ lane }) => lane))] };
     });
   }
 
@@ -181,7 +184,7 @@ export class MemoryNodes implements NodeRegistry {
 
   fallbackNeeded({ bucket: { lane }, handlers }: FallbackNeedRequest): Promise<FallbackNeed> {
     return this.session.run(() => {
-      const runnable = this.#pending(lane).filter((stream) => canRun(handlers, stream));
+      const runnable = this.#pendingStreams(lane).filter((stream) => canRun(handlers, stream));
       if (runnable.length === 0) return 'idle';
       return runnable.every(({ priority }) => this.#isServed(lane, priority)) ? 'served' : 'starving';
     });
@@ -190,7 +193,7 @@ export class MemoryNodes implements NodeRegistry {
   rescueOwn(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport> {
     return this.session.run((now) => {
       const own = this.#cluster.node(node)
-        ? this.#unowned().filter(({ ref }) => ref.node.id === node.id)
+        ? this.#unownedBuckets().filter(({ ref }) => ref.node.id === node.id)
         : [];
       return { buckets: own.length, ...this.#rescue(own, maxCrashRedeliveries, now) };
     });
@@ -204,23 +207,25 @@ export class MemoryNodes implements NodeRegistry {
       signal?.throwIfAborted();
       const { nodes } = this.#cluster;
       const dead = [...nodes.values()]
-        .filter((one) => one.id !== node.id && isStale(one, graceMs, now))
-        .map((one) => nodeViewOf(one, now))
+        .filter((other) => other.id !== node.id && isStale(other, graceMs, now))
+        .map((other) => nodeViewOf(other, now))
         .map(({ id, epoch, host, pid, heartbeatAgeMs }) => ({ id, epoch, host, pid, heartbeatAgeMs }));
       for (const { id } of dead) this.#cluster.deleteNode(id, now);
       // A node that has itself been declared dead must not rescue any bucket.
-      const drained = (this.#cluster.node(node) ? this.#unowned() : []).map((bucket): DrainedBucket => {
-        const { ref, status: was } = bucket;
-        const rescued = this.#rescue([bucket], maxCrashRedeliveries, now);
-        return {
-          id: ref.id,
-          lane: ref.lane,
-          node: ref.node,
-          ...(was !== 'lost' && { was }),
-          ...rescued,
-          stuck: [],
-        };
-      });
+      const drained = (this.#cluster.node(node) ? this.#unownedBuckets() : []).map(
+        (bucket): DrainedBucket => {
+          const { ref, status: was } = bucket;
+          const rescued = this.#rescue([bucket], maxCrashRedeliveries, now);
+          return {
+            id: ref.id,
+            lane: ref.lane,
+            node: ref.node,
+            ...(was !== 'lost' && { was }),
+            ...rescued,
+            stuck: [],
+          };
+        },
+      );
       return { dead, drained, faults: [] };
     });
   }
@@ -252,7 +257,7 @@ export class MemoryNodes implements NodeRegistry {
       state: 'running',
       drainedAt: registration.cordoned ? now : undefined,
       heartbeatAt: now,
-      lastBeat: undefined,
+      lastHeartbeat: undefined,
       notices: [],
     });
     return ref;
@@ -267,7 +272,7 @@ export class MemoryNodes implements NodeRegistry {
     return this.#jobs.runningIn(id).length === 0 && this.#cluster.buckets.delete(id);
   }
 
-  #unowned(): MemoryBucket[] {
+  #unownedBuckets(): MemoryBucket[] {
     return this.#cluster.bucketsWhere(({ node }) => !this.#cluster.node(node));
   }
 
@@ -296,19 +301,19 @@ export class MemoryNodes implements NodeRegistry {
     return { ...others, ...(unbegun > 0 && { unbegun }), ...(buried.length > 0 && { buried }) };
   }
 
-  #pending(lane: string, priority?: PriorityRank): Stream[] {
+  #pendingStreams(lane: string, priority?: PriorityRank): Stream[] {
     return this.#jobs.streams(lane, priority).filter(({ kind }) => kind !== 'paused');
   }
 
   /** Lists the active buckets of all running nodes, without fallback buckets. */
-  #serving(): BucketRef[] {
+  #servingBuckets(): BucketRef[] {
     return this.#cluster
       .bucketsWhere(({ kind }, { status }) => kind !== 'fallback' && status === 'active')
       .flatMap(({ ref }) => (this.#cluster.node(ref.node)?.state === 'running' ? ref : []));
   }
 
   #isServed(lane: string, priority: PriorityRank): boolean {
-    return this.#serving().some((ref) => ref.lane === lane && (ref.priority ?? priority) === priority);
+    return this.#servingBuckets().some((ref) => ref.lane === lane && (ref.priority ?? priority) === priority);
   }
 
   #fallbackOf(lane: string): BucketRef | undefined {
@@ -344,7 +349,7 @@ function nodeViewOf(node: MemoryNode, now: Date): NodeView {
     heartbeatAt: new Date(node.heartbeatAt),
     heartbeatAgeMs: ageMs(node.heartbeatAt, now),
     graceMs,
-    running: node.lastBeat?.running ?? 0,
-    lagMs: Math.round(node.lastBeat?.lagMs ?? 0),
+    running: node.lastHeartbeat?.running ?? 0,
+    lagMs: Math.round(node.lastHeartbeat?.lagMs ?? 0),
   };
 }

@@ -41,21 +41,21 @@ export class MemoryQueue implements JobQueue {
     return this.session.run((now) => {
       const { bucket, check = [] } = request;
       const { cluster } = this.session.data;
-      const { mayClaim, ...standing } = cluster.standingOf(bucket);
-      const mayBegin = standing.owned && !cluster.pausedLanes.has(bucket.lane);
+      const { mayClaim, ...ownership } = cluster.ownershipOf(bucket);
+      const mayStart = ownership.owned && !cluster.pausedLanes.has(bucket.lane);
       const gone = check.filter(
-        (claim) => !mayBegin || this.#held(claim, bucket)?.state.pauseRequested !== false,
+        (claim) => !mayStart || this.#held(claim, bucket)?.state.pauseRequested !== false,
       );
       // Claim before settling, so that a job that this request retries is not claimed again by the same request.
       const claimed = this.#claim(request, mayClaim, now);
-      return { ...standing, gone: gone.map(({ id }) => id), ...claimed, ...this.#settle(request, now) };
+      return { ...ownership, gone: gone.map(({ id }) => id), ...claimed, ...this.#settle(request, now) };
     });
   }
 
   insertClaimed(bucket: BucketRef, given: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
     return this.session.run((now) => {
       const { cluster, jobs } = this.session.data;
-      if (!cluster.standingOf(bucket).mayClaim || given.some(({ parent }) => parent && !jobs.held(parent)))
+      if (!cluster.ownershipOf(bucket).mayClaim || given.some(({ parent }) => parent && !jobs.held(parent)))
         return [];
       return given.map((job) => jobs.claim(jobs.add(job, now), bucket, now));
     });
@@ -98,7 +98,9 @@ export class MemoryQueue implements JobQueue {
       const lost: string[] = [];
       for (const { id, claimSeq, drop } of unsettled.filter((claim) => !jobs.held(claim))) {
         const job = jobs.get(id);
-        const execution = job?.executions.findLast((one) => one.claimSeq === claimSeq && wasSettled(one));
+        const execution = job?.executions.findLast(
+          (candidate) => candidate.claimSeq === claimSeq && wasSettled(candidate),
+        );
         const wasDropped = !job && drop && deposed.length === 0;
         (execution || wasDropped ? recorded : lost).push(id);
         if (execution?.beganUndo) undoing.push(id);
@@ -111,7 +113,7 @@ export class MemoryQueue implements JobQueue {
     return this.session.run((at) => {
       const execution = this.session.data.jobs
         .get(jobId)
-        ?.executions.findLast((one) => one.claimSeq === claimSeq);
+        ?.executions.findLast((candidate) => candidate.claimSeq === claimSeq);
       if (!execution || execution.late || !acceptsLateOutcome(execution)) return false;
       execution.late = { outcome, error, at };
       return true;
@@ -176,25 +178,27 @@ export class MemoryQueue implements JobQueue {
  */
 export function dueJobs(jobs: JobTable, request: ClaimRequest, count: number, now: Date): MemoryJob[] {
   const due: MemoryJob[] = [];
-  for (const stream of claimedStreams(jobs, request.bucket).filter((one) => canRun(request.handlers, one))) {
-    const enough = due.length + count;
+  for (const stream of claimableStreams(jobs, request.bucket).filter((candidate) =>
+    canRun(request.handlers, candidate),
+  )) {
+    const maxLength = due.length + count;
     for (const job of stream.jobs) {
-      if (due.length === enough || job.scheduledAt > now) break;
-      if (isAmong(job, request)) due.push(job);
+      if (due.length === maxLength || job.scheduledAt > now) break;
+      if (passesOnlyFilter(job, request)) due.push(job);
     }
   }
   return inClaimOrder(due, request, now).slice(0, count);
 }
 
-export function claimedStreams(jobs: JobTable, { lane, priority }: BucketRef): Stream[] {
+export function claimableStreams(jobs: JobTable, { lane, priority }: BucketRef): Stream[] {
   return jobs.streams(lane, priority).filter(({ kind }) => kind === 'plain' || kind === 'suspect');
 }
 
 function nextDueInMs(jobs: JobTable, request: ClaimRequest, now: Date): number | undefined {
   let nextMs = Infinity;
-  for (const stream of claimedStreams(jobs, request.bucket)) {
+  for (const stream of claimableStreams(jobs, request.bucket)) {
     for (const job of stream.jobs.from(({ scheduledAt }) => scheduledAt > now)) {
-      if (!isAmong(job, request)) continue;
+      if (!passesOnlyFilter(job, request)) continue;
       nextMs = Math.min(nextMs, job.scheduledAt.getTime());
       break;
     }
@@ -203,6 +207,6 @@ function nextDueInMs(jobs: JobTable, request: ClaimRequest, now: Date): number |
 }
 
 /** True if the request has no `only` list, or if that list contains the id of the job or of its parent. */
-export function isAmong({ job }: MemoryJob, { only }: Pick<ClaimRequest, 'only'>): boolean {
+export function passesOnlyFilter({ job }: MemoryJob, { only }: Pick<ClaimRequest, 'only'>): boolean {
   return !only || only.includes(job.id) || only.includes(parentIdOf(job) ?? '');
 }

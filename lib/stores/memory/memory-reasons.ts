@@ -67,7 +67,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
         outageAt,
         orphaned: status === 'running' && !(owner && cluster.node(owner)),
         ahead: status === 'pending' && job.scheduledAt <= now ? this.#countAhead(job, now) : undefined,
-        cluster: this.#cluster([job.job.name], now),
+        cluster: this.#clusterFacts([job.job.name], now),
       });
     });
     return facts && { ...facts, cycle: await findCycleOf(this.waitGraph, facts.job) };
@@ -76,7 +76,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
   nodes(): Promise<NodesFacts> {
     return this.session.run((now) => ({
       now,
-      cluster: this.#cluster([], now),
+      cluster: this.#clusterFacts([], now),
       crashed: this.#data.cluster.departures
         .filter(({ crashed, seenAt }) => crashed && ageMs(seenAt, now) < RECENTLY_MS)
         .map(({ node, seenAt, draining }) => ({ node, seenAt, draining })),
@@ -89,7 +89,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
   async jobs(): Promise<JobsFacts> {
     const { jobs, limits, schedules, batches } = this.#data;
     const { parentIds, ...facts } = await this.session.run((now) => {
-      const waiting = this.#waiting(now);
+      const waiting = this.#groupWaitingJobs(now);
       const failed = new Map<string, number>();
       const recently = { from: new Date(now.getTime() - RECENTLY_MS) };
       for (const { job } of [...matchingJobs(jobs, { statuses: ['failed'], ended: recently }, now)].slice(
@@ -101,7 +101,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
       return {
         now,
         waiting,
-        cluster: this.#cluster([...new Set(waiting.map(({ name }) => name))], now),
+        cluster: this.#clusterFacts([...new Set(waiting.map(({ name }) => name))], now),
         backlog: waiting.some(({ limited, dueAt }) => limited && dueAt <= now)
           ? countBacklog(this.#data, now)
           : undefined,
@@ -139,7 +139,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
    * Groups the pending jobs by lane, name, version and priority, and describes each group by its oldest job. If a limit
    * blocks that job, a second entry with the count 0 describes the oldest job that only needs a free slot.
    */
-  #waiting(now: Date): WaitingJobs[] {
+  #groupWaitingJobs(now: Date): WaitingJobs[] {
     const { jobs, limits } = this.#data;
     const startable = new Set(limits.startable(now));
     const groups = jobs.lanes().flatMap((lane) =>
@@ -156,9 +156,9 @@ export class MemoryReasons extends ReasonStore implements Examination {
           cause: job.scheduledAt <= now ? limits.waitingFor(job, now)?.cause : undefined,
         });
         const oldest = pending[0] && groupOf(pending[0], pending.length);
-        const hidden = pending.find((job) => startable.has(job));
+        const firstStartable = pending.find((job) => startable.has(job));
         if (!oldest) return [];
-        return hidden && oldest.cause !== 'claim' ? [oldest, groupOf(hidden, 0)] : [oldest];
+        return firstStartable && oldest.cause !== 'claim' ? [oldest, groupOf(firstStartable, 0)] : [oldest];
       }),
     );
     return groups.sort((one, other) => one.dueAt.getTime() - other.dueAt.getTime());
@@ -202,11 +202,11 @@ export class MemoryReasons extends ReasonStore implements Examination {
     });
   }
 
-  #cluster(names: readonly string[], now: Date): ClusterFacts {
+  #clusterFacts(names: readonly string[], now: Date): ClusterFacts {
     const { nodes, pausedLanes, departures } = this.#data.cluster;
     return {
       nodes: [...nodes.values()]
-        .map((node) => this.#node(node, now))
+        .map((node) => this.#nodeFacts(node, now))
         .sort((one, other) => (one.id < other.id ? -1 : 1)),
       pausedLanes: [...pausedLanes].map(([lane, pausedAt]) => ({ lane, pausedAt })),
       lastHandlers: names.flatMap((name) => {
@@ -216,10 +216,10 @@ export class MemoryReasons extends ReasonStore implements Examination {
     };
   }
 
-  #node(node: MemoryNode, now: Date): NodeFacts {
+  #nodeFacts(node: MemoryNode, now: Date): NodeFacts {
     const { id, state, drainedAt, heartbeatAt, registration } = node;
     const { lanes, handlers, disabled, profile, graceMs } = registration;
-    const { vitals } = node.lastBeat ?? {};
+    const { vitals } = node.lastHeartbeat ?? {};
     const buckets = this.#data.cluster.bucketsWhere((ref) => isSameNode(ref.node, node));
     return defined({
       id,

@@ -23,7 +23,7 @@ import { BatchTable } from './steps/batch-table.js';
 import { StepTable } from './steps/step-table.js';
 
 /** The job statistics for one time interval, which starts at `atMs` and lasts `stepMs`. */
-export interface TallyStep {
+export interface CounterInterval {
   readonly stepMs: number;
   readonly atMs: number;
   readonly lanes: Map<string, LaneTally>;
@@ -47,7 +47,7 @@ export class MemoryData {
   readonly batches = new BatchTable(this.jobs, () => this.now);
   readonly limits = new LimitTable(this.jobs, this.cluster);
   readonly schedules = new ScheduleTable(this.jobs, this.cluster);
-  readonly tallies = new Map<string, TallyStep>();
+  readonly tallies = new Map<string, CounterInterval>();
   /** Ratchet's own leases and the app's locks are in separate tables, so that their names cannot collide. */
   readonly leases = new LeaseTable();
   readonly appLocks = new LeaseTable();
@@ -75,14 +75,14 @@ export class MemorySession {
    * Runs one request, and returns a deep copy of its result. `work` must be synchronous, so that no other request can
    * see a half-finished change.
    */
-  async run<Answer>(work: (now: Date) => Answer): Promise<Answer> {
+  async run<Result>(work: (now: Date) => Result): Promise<Result> {
     if (this.#isClosed) throw new StoreClosedError();
     this.data.now = this.now;
-    const answer = deepCopy(work(this.data.now));
+    const result = deepCopy(work(this.data.now));
     // Yield to the event loop. Otherwise a busy worker or a polling caller would run an endless chain of promises, and
     // no timer could fire.
     if (this.isRealTime) await setImmediate();
-    return answer;
+    return result;
   }
 
   close(): Promise<void> {

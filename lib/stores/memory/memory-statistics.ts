@@ -26,10 +26,10 @@ import {
 import { defined } from '../../support/collections/defined.js';
 import { ageMs } from './cluster-table.js';
 import { errorGroupOf, firstLine, matchingJobs } from './job-queries.js';
-import type { MemoryData, MemorySession, TallyStep } from './memory-session.js';
+import type { MemoryData, MemorySession, CounterInterval } from './memory-session.js';
 
-const SUMS = ['succeeded', 'failed', 'retried', 'started', 'waitMs', 'timed', 'durationMs'] as const;
-const NOTHING = {
+const SUMMED_FIELDS = ['succeeded', 'failed', 'retried', 'started', 'waitMs', 'timed', 'durationMs'] as const;
+const ZERO_COUNTERS = {
   succeeded: 0,
   failed: 0,
   retried: 0,
@@ -39,7 +39,7 @@ const NOTHING = {
   timed: 0,
   durationMs: 0,
 };
-const LEFT_OUT = { payload: undefined, result: undefined, progress: undefined, metadata: undefined };
+const OMITTED_FIELDS = { payload: undefined, result: undefined, progress: undefined, metadata: undefined };
 
 export class MemoryStatistics extends StatisticsStore implements TallyStore {
   constructor(
@@ -63,7 +63,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
           .flatMap(({ lanes }) =>
             [...lanes.values()].filter((tally) => lane === undefined || tally.lane === lane),
           )
-          .reduce(merged, NOTHING);
+          .reduce(mergeCounters, ZERO_COUNTERS);
         const samples = steps.flatMap(({ backlogs }) =>
           backlogs.size > 0 ? (backlogs.get(lane ?? '') ?? 0) : [],
         );
@@ -103,7 +103,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
   override async search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {
     const { jobs, more } = await this.jobs.find(query, page);
     return {
-      jobs: jobs.map((job) => ({ ...job, ...LEFT_OUT, error: job.error && firstLine(job.error) })),
+      jobs: jobs.map((job) => ({ ...job, ...OMITTED_FIELDS, error: job.error && firstLine(job.error) })),
       before: more ? jobs.at(-1)?.id : undefined,
       partial: false,
     };
@@ -116,10 +116,10 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
 
   add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }> {
     return this.session.run((now) => {
-      for (const { lanes } of this.#currentSteps(now))
+      for (const { lanes } of this.#currentIntervals(now))
         for (const tally of tallies)
-          lanes.set(tally.lane, merged({ ...tally }, lanes.get(tally.lane) ?? NOTHING));
-      const isRecent = ({ stepMs, atMs }: TallyStep): boolean =>
+          lanes.set(tally.lane, mergeCounters({ ...tally }, lanes.get(tally.lane) ?? ZERO_COUNTERS));
+      const isRecent = ({ stepMs, atMs }: CounterInterval): boolean =>
         stepMs === TALLY_STEPS_MS[0] && atMs > now.getTime() - BACKLOG_SAMPLE_MS && atMs <= now.getTime();
       return {
         sampled: [...this.session.data.tallies.values()].some(
@@ -134,7 +134,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
   }
 
   async forget(): Promise<void> {
-    await this.session.run((now) => this.#currentSteps(now));
+    await this.session.run((now) => this.#currentIntervals(now));
   }
 
   #sample(now: Date, own?: readonly DeclaredLimit[]): BacklogView[] {
@@ -142,7 +142,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
     const dueByLane = new Map([['', 0]]);
     for (const { lane, due } of backlog)
       for (const name of [lane, '']) dueByLane.set(name, (dueByLane.get(name) ?? 0) + due);
-    for (const { backlogs } of this.#currentSteps(now))
+    for (const { backlogs } of this.#currentIntervals(now))
       for (const [lane, due] of dueByLane) backlogs.set(lane, Math.max(due, backlogs.get(lane) ?? 0));
     return backlog;
   }
@@ -151,7 +151,7 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
    * Returns the current interval for each interval length, and creates it if necessary. Also deletes the intervals that
    * are too old for any time series.
    */
-  #currentSteps(now: Date): TallyStep[] {
+  #currentIntervals(now: Date): CounterInterval[] {
     const { tallies } = this.session.data;
     for (const [key, { stepMs, atMs }] of tallies)
       if (atMs < now.getTime() - stepMs * TALLY_SLOTS) tallies.delete(key);
@@ -207,8 +207,8 @@ export function countBacklog(
     }));
 }
 
-function merged<Tally extends typeof NOTHING>(one: Tally, other: typeof NOTHING): Tally {
+function mergeCounters<Tally extends typeof ZERO_COUNTERS>(one: Tally, other: typeof ZERO_COUNTERS): Tally {
   const sum = { ...one, maxWaitMs: Math.max(one.maxWaitMs, other.maxWaitMs) };
-  for (const field of SUMS) (sum as typeof NOTHING)[field] += other[field];
+  for (const field of SUMMED_FIELDS) (sum as typeof ZERO_COUNTERS)[field] += other[field];
   return sum;
 }

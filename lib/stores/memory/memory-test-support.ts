@@ -6,13 +6,13 @@
 import { parentIdOf } from '../../store/rules/claims.js';
 import type { TestSupport, TestTraces } from '../../store/test-support.js';
 import { ageMs, type MemoryNode } from './cluster-table.js';
-import { turnId } from './limits/key-queues.js';
+import { limitKeyId } from './limits/key-queues.js';
 import type { MemoryData, MemorySession } from './memory-session.js';
 import { identityOf } from './steps/step-table.js';
 
 export function memoryTestSupport(session: MemorySession): TestSupport {
   const { data } = session;
-  const run = <Answer>(work: (now: Date) => Answer): Promise<Answer> =>
+  const run = <Result>(work: (now: Date) => Result): Promise<Result> =>
     session.run((travelled) => work(new Date(travelled.getTime() - session.offsetMs)));
   const isTester = ({ registration }: MemoryNode): boolean => !registration.graceMs;
   const liveNodes = (now: Date): MemoryNode[] =>
@@ -83,22 +83,22 @@ function erase({ jobs, steps, batches, limits }: MemoryData, traces: Partial<Tes
   const all = traces === 'all';
   const { jobIds = [], signals = [], batchIds = [], limitKeys = [] } = all ? {} : traces;
   const family = new Set(jobIds);
-  const isMeant = (jobId = ''): boolean => all || family.has(jobId);
+  const shouldErase = (jobId = ''): boolean => all || family.has(jobId);
   for (let known = 0; known < family.size;) {
     known = family.size;
-    for (const { job } of jobs.all) if (isMeant(parentIdOf(job))) family.add(job.id);
+    for (const { job } of jobs.all) if (shouldErase(parentIdOf(job))) family.add(job.id);
   }
-  for (const job of [...jobs.all]) if (isMeant(job.id)) jobs.delete(job);
-  for (const [key, { id }] of jobs.idempotencyKeys) if (isMeant(id)) jobs.idempotencyKeys.delete(key);
+  for (const job of [...jobs.all]) if (shouldErase(job.id)) jobs.delete(job);
+  for (const [key, { id }] of jobs.idempotencyKeys) if (shouldErase(id)) jobs.idempotencyKeys.delete(key);
   for (const [id, { state }] of batches.byId) {
-    if (!isMeant(state.parentId) && !batchIds.includes(id)) continue;
+    if (!shouldErase(state.parentId) && !batchIds.includes(id)) continue;
     batches.byId.delete(id);
     batches.openIds.delete(id);
   }
   const identities = new Set(signals.map(identityOf));
   steps.deleteSignals(({ identity }) => all || identities.has(identity));
-  limits.kept = limits.kept.filter(({ id }) => !isMeant(id));
-  const turns = new Set(limitKeys.map(({ limit, key }) => turnId(limit, key)));
+  limits.kept = limits.kept.filter(({ id }) => !shouldErase(id));
+  const turns = new Set(limitKeys.map(({ limit, key }) => limitKeyId(limit, key)));
   for (const byTurn of [limits.starts, limits.holdsMs])
     for (const turn of byTurn.keys()) if (all || turns.has(turn)) byTurn.delete(turn);
   limits.queues.relistAll();

@@ -19,8 +19,11 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   for (const job of [...jobs.all]) {
     const { status, endedAt, claimSeq } = job.state;
     // Keep the failed jobs of an open batch, because the batch still needs to count them at the end.
-    const isCounted = status === 'failed' && data.batches.openIds.has(job.job.batch?.id ?? '');
-    if (!isCounted && isOlder(endedAt, status === 'failed' ? request.deadLetterMs : request.historyMs)) {
+    const isNeededByBatch = status === 'failed' && data.batches.openIds.has(job.job.batch?.id ?? '');
+    if (
+      !isNeededByBatch &&
+      isOlder(endedAt, status === 'failed' ? request.deadLetterMs : request.historyMs)
+    ) {
       jobs.delete(job);
       if (status === 'failed') deadLettersDeleted += 1;
       continue;
@@ -28,10 +31,12 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
     if (endedAt && status !== 'failed') history.push(job);
     // Old executions are deleted, but the execution that ended a job is kept as long as the job itself.
     job.executions = job.executions.filter(
-      (one) => !isOlder(one.endedAt, request.executionMs) || (endedAt && one.claimSeq === String(claimSeq)),
+      (execution) =>
+        !isOlder(execution.endedAt, request.executionMs) ||
+        (endedAt && execution.claimSeq === String(claimSeq)),
     );
   }
-  const oldestDays = daysBeyond(request.historyBytes ?? Infinity, history, now);
+  const oldestDays = daysToDelete(request.historyBytes ?? Infinity, history, now);
   for (const job of history) if (oldestDays.includes(dayOf(job.state.endedAt))) jobs.delete(job);
   const expired = [...jobs.idempotencyKeys].filter(([, { expiresAtMs }]) => expiresAtMs <= now.getTime());
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
@@ -49,7 +54,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
  * Returns the oldest days whose jobs must be deleted so that the history fits in `maxBytes`. The current day is never
  * returned.
  */
-function daysBeyond(maxBytes: number, history: readonly MemoryJob[], now: Date): string[] {
+function daysToDelete(maxBytes: number, history: readonly MemoryJob[], now: Date): string[] {
   const bytesByDay = new Map<string, number>();
   for (const { job, state } of history) {
     const day = dayOf(state.endedAt);

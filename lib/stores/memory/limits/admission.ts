@@ -20,9 +20,9 @@ import {
 import { canRun, isSuspect } from '../../../store/rules/claims.js';
 import type { Contender } from '../cluster-table.js';
 import type { MemoryJob } from '../memory-job.js';
-import { claimedStreams, dueJobs, isAmong } from '../memory-queue.js';
+import { claimableStreams, dueJobs, passesOnlyFilter } from '../memory-queue.js';
 import type { MemoryData } from '../memory-session.js';
-import { isResumed, later, type Listed, type QueueStream } from './key-queues.js';
+import { isResumed, laterPosition, type ListedQueue, type QueueStream } from './key-queues.js';
 
 /** While jobs wait for running jobs to free a permit, the bucket polls at this interval, even if no wakeup arrives. */
 const POLL_MS = 1_000;
@@ -51,8 +51,8 @@ interface QueuedCandidate extends Candidate {
 
 export function admit(data: MemoryData, request: AdmissionRequest, now: Date): AdmissionAnswer {
   const { bucket: ref, want, wantAhead, handlers, limits, priorityBoostMs } = request;
-  const { mayClaim, ...standing } = data.cluster.standingOf(ref);
-  const nothing = { ...standing, claimed: [], cutOff: false, counted: false, busy: false };
+  const { mayClaim, ...ownership } = data.cluster.ownershipOf(ref);
+  const emptyReply = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
   const bucket = data.cluster.bucket(ref);
   const nowMs = now.getTime();
   // By now, the node has called the handlers of the bucket's last admission, so their start can be confirmed. Counting
@@ -60,18 +60,18 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const last = bucket?.contender?.start;
   if (last && !last.isConfirmed)
     Object.assign(last, { atMs: Math.min(nowMs, last.atMs + UNCONFIRMED_MS), isConfirmed: true });
-  if (!bucket || !mayClaim) return { ...nothing, nextDueInMs: undefined, pendingInMs: undefined };
-  const unlimited = claimedStreams(data.jobs, ref);
+  if (!bucket || !mayClaim) return { ...emptyReply, nextDueInMs: undefined, pendingInMs: undefined };
+  const unlimited = claimableStreams(data.jobs, ref);
   let pendingMs = Math.min(...unlimited.map(({ jobs }) => jobs.first?.scheduledAt.getTime() ?? Infinity));
   const inMs = (ms: number): number | undefined => (ms === Infinity ? undefined : ms - nowMs);
-  if (want + wantAhead === 0) return { ...nothing, nextDueInMs: 0, pendingInMs: inMs(pendingMs) };
+  if (want + wantAhead === 0) return { ...emptyReply, nextDueInMs: 0, pendingInMs: inMs(pendingMs) };
 
   const own = (bucket.contender ??= {
     request,
     kind: JSON.stringify([ref.lane, ref.priority, handlers, limits, priorityBoostMs]),
     slots: 0,
   });
-  const search = new Search(data, request, now);
+  const search = new CandidateSearch(data, request, now);
   let choice = search.choose(() => rivalsOf(data, own, now));
   for (
     let round = 1;
@@ -96,21 +96,21 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
     return data.jobs.claim(job, ref, now, { isAhead: !begun });
   });
 
-  const hasLeft = search.leftPermits.size > 0;
+  const hasLeftPermits = search.leftPermits.size > 0;
   const missedOffer = nowMs - (own.offeredAtMs ?? nowMs) >= OFFER_MS;
   // A bucket that claims ahead has fast handlers and will soon have a free slot. So if the buffer is not full, count at
   // least one slot as free.
-  const hasBufferRoom = want + wantAhead > Math.max(want, claimed.length);
-  own.slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferRoom ? 1 : 0);
-  if (claimed.length > 0 || missedOffer || !(hadPermits || hasLeft)) own.offeredAtMs = undefined;
+  const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
+  own.slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferCapacity ? 1 : 0);
+  if (claimed.length > 0 || missedOffer || !(hadPermits || hasLeftPermits)) own.offeredAtMs = undefined;
   // A bucket that has missed an offered permit reserves its slots for a while. Otherwise, less urgent jobs without
   // limits would fill the slots before the next permit is free.
   if (hadPermits || !search.hasDueQueues) own.reservedUntilMs = undefined;
   else if (missedOffer) own.reservedUntilMs = nowMs + RESERVE_MS;
   if (pendingMs <= nowMs && (own.reservedUntilMs ?? 0) > nowMs) pendingMs = own.reservedUntilMs ?? pendingMs;
 
-  const nextMs = hadPermits ? nowMs : Math.min(search.nextMs, hasLeft ? nowMs + RECHECK_MS : Infinity);
-  return { ...nothing, claimed, cutOff, counted, nextDueInMs: inMs(nextMs), pendingInMs: inMs(pendingMs) };
+  const nextMs = hadPermits ? nowMs : Math.min(search.nextMs, hasLeftPermits ? nowMs + RECHECK_MS : Infinity);
+  return { ...emptyReply, claimed, cutOff, counted, nextDueInMs: inMs(nextMs), pendingInMs: inMs(pendingMs) };
 }
 
 /**
@@ -126,21 +126,21 @@ function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[
       !rival?.slots ||
       rival.kind === own.kind ||
       !polls(rival.request) ||
-      !cluster.standingOf(ref).mayClaim
+      !cluster.ownershipOf(ref).mayClaim
     )
       continue;
     if (now.getTime() - (rival.offeredAtMs ?? Infinity) >= OFFER_MS) continue;
     if (!rival.request.limits.some(({ name }) => own.request.limits.some((limit) => limit.name === name)))
       continue;
     const request = { ...rival.request, want: rival.slots, wantAhead: 0, suspect: true, alone: false };
-    for (const { job } of new Search(data, request, now).choose(() => []).chosen)
-      if (!isFor(own.request, job.job)) found.set(job.id, { ...job, rival });
+    for (const { job } of new CandidateSearch(data, request, now).choose(() => []).chosen)
+      if (!canRunJob(own.request, job.job)) found.set(job.id, { ...job, rival });
   }
   return [...found.values()];
 }
 
 /** Finds the jobs that a bucket could admit. A search may park and unpark key queues, but never changes a job. */
-class Search {
+class CandidateSearch {
   /** The earliest time at which another search might find more jobs. */
   nextMs = Infinity;
   hasDueQueues = false;
@@ -162,7 +162,7 @@ class Search {
   choose(findRivals: () => QueuedCandidate[]): Admissions<QueuedCandidate> {
     const { data, request, now } = this;
     const queues = [...data.limits.queues.streams.values()]
-      .filter(({ of }) => isServed(request, of))
+      .filter(({ work: of }) => isServed(request, of))
       .flatMap((stream) => this.#search(stream));
     const [unlimited, rivals] =
       queues.length > 0
@@ -183,23 +183,23 @@ class Search {
     for (;;) {
       const hasUnparked = this.#unpark(stream);
       const found: QueuedCandidate[][] = [];
-      const toPark: [Listed, Permit][] = [];
-      let enough = this.#max;
+      const toPark: [ListedQueue, Permit][] = [];
+      let maxQueues = this.#max;
       for (const listed of stream.ready) {
         if (listed.atMs > nowMs) this.nextMs = Math.min(this.nextMs, listed.atMs);
-        if (listed.atMs > nowMs || found.length >= enough) break;
+        if (listed.atMs > nowMs || found.length >= maxQueues) break;
         this.hasDueQueues = true;
         const permits = this.#permitsOf(listed.head);
-        const lacking = permits.find(({ capacity: room }) => room === 0);
+        const lacking = permits.find(({ capacity }) => capacity === 0);
         if (lacking) toPark.push([listed, lacking]);
         const jobs = lacking ? [] : this.#firstJobs(listed, permits, found.length + 1);
         if (jobs.length > 0) found.push(jobs);
         if (!lacking) this.nextMs = Math.min(this.nextMs, nowMs + POLL_MS);
         // If all queues need the same permit, the capacity of that permit caps how many queues are worth reading.
         if (jobs.length > 0)
-          enough = Math.min(
-            enough,
-            ...permits.map(({ capacity: room, isShared }) => (isShared ? room : Infinity)),
+          maxQueues = Math.min(
+            maxQueues,
+            ...permits.map(({ capacity, isShared }) => (isShared ? capacity : Infinity)),
           );
       }
       for (const [listed, permit] of toPark) stream.put(listed, permit);
@@ -230,11 +230,11 @@ class Search {
     for (const gate of gates) {
       const head = gate.queues.first?.head;
       const permit = head && this.#permitsOf(head).find(({ id }) => id === gate.id);
-      if (permit && (permit.freeAtMs ?? 0) !== gate.atMs) stream.rest(gate, permit);
+      if (permit && (permit.freeAtMs ?? 0) !== gate.atMs) stream.updateGateTime(gate, permit);
       for (
-        let room = Math.min(permit?.capacity ?? Infinity, this.#max);
-        room > 0 && gate.queues.first;
-        room -= 1
+        let capacity = Math.min(permit?.capacity ?? Infinity, this.#max);
+        capacity > 0 && gate.queues.first;
+        capacity -= 1
       ) {
         stream.put(gate.queues.first);
         hasUnparked = true;
@@ -248,7 +248,7 @@ class Search {
    * returned. For other queues, the number of jobs is capped by the free permits, and shrinks as `rank` (the queue's
    * position in the search) grows.
    */
-  #firstJobs({ queue, head }: Listed, permits: readonly Permit[], rank: number): QueuedCandidate[] {
+  #firstJobs({ queue, head }: ListedQueue, permits: readonly Permit[], rank: number): QueuedCandidate[] {
     const { data, request, now } = this;
     const { turns = [], order } = head.state.limits ?? {};
     const isOrdered = order !== 'none';
@@ -257,7 +257,7 @@ class Search {
     const count = Math.min(
       this.#max,
       Math.floor((3 * this.#max) / rank) + 1,
-      ...permits.map(({ capacity: room }) => room),
+      ...permits.map(({ capacity }) => capacity),
     );
     const isFairRound = turns.some(
       ({ limit }) => (data.limits.wokenInARow.get(limit) ?? 0) >= FAIR_ROUND_EVERY - 1,
@@ -265,14 +265,14 @@ class Search {
     const found: QueuedCandidate[] = [];
     for (const { job, atMs } of queue.jobs) {
       if (atMs > now.getTime()) break;
-      if (!isAmong(job, request)) continue;
+      if (!passesOnlyFilter(job, request)) continue;
       const { state } = job;
       const isLikeHead = !isOrdered || job === head || isDeepStrictEqual(state.limits?.turns, turns);
       const mayStart =
         state.status === 'pending' && state.scheduledAt <= now && (request.suspect || !isSuspect(state));
-      if (mayStart && isLikeHead && isFor(request, job)) {
+      if (mayStart && isLikeHead && canRunJob(request, job)) {
         const due = dueJobOf(job);
-        const since = later(due, queue.served);
+        const since = laterPosition(due, queue.served);
         const first =
           isResumed(job) && goesFirst({ ...due, isOrdered, wasQueueServed: since !== due }, isFairRound);
         found.push({ ...due, job, since, permits, goesFirst: first, isSuspect: isSuspect(state) });
@@ -289,7 +289,7 @@ class Search {
   }
 }
 
-function isServed({ bucket, handlers }: AdmissionRequest, work: QueueStream['of']): boolean {
+function isServed({ bucket, handlers }: AdmissionRequest, work: QueueStream['work']): boolean {
   return (
     work.lane === bucket.lane &&
     (bucket.priority ?? work.priority) === work.priority &&
@@ -297,7 +297,7 @@ function isServed({ bucket, handlers }: AdmissionRequest, work: QueueStream['of'
   );
 }
 
-function isFor(
+function canRunJob(
   request: AdmissionRequest,
   { job: { name, version, priority }, state: { lane } }: MemoryJob,
 ): boolean {

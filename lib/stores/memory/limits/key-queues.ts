@@ -29,11 +29,11 @@ export interface KeyQueue {
    */
   served?: Position | undefined;
   /** The queue's entry in its stream. A queue that is empty, or blocked by a failed or paused job, has no entry. */
-  listed?: Listed | undefined;
+  listed?: ListedQueue | undefined;
 }
 
 /** The entry of a key queue in its stream. `atMs` is the earliest time at which the queue could start a job. */
-export interface Listed extends Position {
+export interface ListedQueue extends Position {
   readonly queue: KeyQueue;
   readonly head: MemoryJob;
   readonly stream: QueueStream;
@@ -47,7 +47,7 @@ export interface Listed extends Position {
 interface Gate {
   readonly id: string;
   atMs: number;
-  readonly queues: SortedList<Listed>;
+  readonly queues: SortedList<ListedQueue>;
 }
 
 /**
@@ -55,17 +55,17 @@ interface Gate {
  * have separate streams.
  */
 export class QueueStream {
-  readonly ready = new SortedList<Listed>(compareListed);
+  readonly ready = new SortedList<ListedQueue>(compareListed);
   readonly gates = new SortedList<Gate>(byPosition);
   readonly #gatesById = new Map<string, Gate>();
 
   constructor(
     readonly key: string,
-    readonly of: { name: string; version: number; lane: string; priority: PriorityRank },
+    readonly work: { name: string; version: number; lane: string; priority: PriorityRank },
   ) {}
 
   /** Parks a queue at the gate of the permit that it lacks. Without `permit`, moves the queue to the ready list. */
-  put(listed: Listed, permit?: Permit): void {
+  put(listed: ListedQueue, permit?: Permit): void {
     this.remove(listed);
     if (!permit) return this.ready.add(listed);
     const gate = this.#gatesById.get(permit.id) ?? {
@@ -74,19 +74,19 @@ export class QueueStream {
       queues: new SortedList(compareListed),
     };
     this.#gatesById.set(gate.id, gate);
-    this.rest(gate, permit);
+    this.updateGateTime(gate, permit);
     gate.queues.add(listed);
     listed.gate = gate;
   }
 
-  remove(listed: Listed): void {
+  remove(listed: ListedQueue): void {
     const { gate } = listed;
     (gate?.queues ?? this.ready).delete(listed);
     listed.gate = undefined;
     if (gate?.queues.size === 0 && this.#gatesById.delete(gate.id)) this.gates.delete(gate);
   }
 
-  rest(gate: Gate, { freeAtMs = 0 }: Permit): void {
+  updateGateTime(gate: Gate, { freeAtMs = 0 }: Permit): void {
     this.gates.delete(gate);
     gate.atMs = freeAtMs;
     this.gates.add(gate);
@@ -120,7 +120,7 @@ export class KeyQueues {
   }
 
   ordered(limit: string, key: string): KeyQueue | undefined {
-    return this.byId.get(turnId(limit, key));
+    return this.byId.get(limitKeyId(limit, key));
   }
 
   /**
@@ -138,7 +138,7 @@ export class KeyQueues {
   relist(queue: KeyQueue, always = false): void {
     const { listed: before, served } = queue;
     const first = blockerOf(queue) ? undefined : queue.jobs.first;
-    const listed = first && this.#listed(first, served);
+    const listed = first && this.#createListing(first, served);
     const isSame =
       listed &&
       before?.head === listed.head &&
@@ -154,15 +154,18 @@ export class KeyQueues {
     if (queue.jobs.size + queue.failed.size === 0) this.byId.delete(queue.id);
   }
 
-  #listed({ job: head, queue, atMs: placeMs }: Entry, served: Position | undefined): Listed {
+  #createListing({ job: head, queue, atMs: positionMs }: Entry, served: Position | undefined): ListedQueue {
     const { name, version, priority } = head.job;
     const { lane, limits, scheduledAt } = head.state;
     const key = JSON.stringify([name, version, lane, priority, isResumed(head)]);
     const stream = this.streams.get(key) ?? new QueueStream(key, { name, version, lane, priority });
     this.streams.set(key, stream);
-    const mayBePassed = !this.isStrict(limits?.turns[0]?.limit ?? '');
-    const due = { atMs: Math.min(scheduledAt.getTime(), mayBePassed ? placeMs : Infinity), id: head.id };
-    return { ...later(due, served), queue, head, stream };
+    const mayBeOvertaken = !this.isStrict(limits?.turns[0]?.limit ?? '');
+    const due = {
+      atMs: Math.min(scheduledAt.getTime(), mayBeOvertaken ? positionMs : Infinity),
+      id: head.id,
+    };
+    return { ...laterPosition(due, served), queue, head, stream };
   }
 
   #leave(job: MemoryJob): KeyQueue | undefined {
@@ -180,7 +183,7 @@ export class KeyQueues {
     if (!limits || !first || (status !== 'pending' && !holds)) return undefined;
     const isOrdered = limits.order !== 'none';
     const id = isOrdered
-      ? turnId(first.limit, first.key)
+      ? limitKeyId(first.limit, first.key)
       : JSON.stringify([
           job.job.name,
           job.job.version + versionMark,
@@ -203,7 +206,7 @@ export class KeyQueues {
 }
 
 /** Joins a limit name and a key into one id. The id is unambiguous, because a limit name cannot contain a tab. */
-export function turnId(limit: string, key: string): string {
+export function limitKeyId(limit: string, key: string): string {
   return `${limit}\t${key}`;
 }
 
@@ -219,10 +222,10 @@ export function isResumed({ steps, state }: MemoryJob): boolean {
   return !!steps?.hasWaited || state.undo === 'begun';
 }
 
-export function later(place: Position, other: Position | undefined): Position {
-  return other && byPosition(other, place) > 0 ? other : place;
+export function laterPosition(position: Position, other: Position | undefined): Position {
+  return other && byPosition(other, position) > 0 ? other : position;
 }
 
-function compareListed(one: Listed, other: Listed): number {
+function compareListed(one: ListedQueue, other: ListedQueue): number {
   return byPosition(one, other) || compareIds(one.head, other.head);
 }

@@ -14,7 +14,7 @@ import { MAX_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
 import { ageMs, type ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
-import { blockerOf, KeyQueues, turnId } from './key-queues.js';
+import { blockerOf, KeyQueues, limitKeyId } from './key-queues.js';
 
 export interface MemoryLimit {
   /** The limit as it was most recently declared by any node. */
@@ -56,13 +56,13 @@ export class LimitTable {
     this.queues = new KeyQueues(jobs, (name) => this.isStrict(name));
     jobs.watch(({ id }, before, change) => {
       for (const { limit, key } of (before?.status === 'running' && before.limits?.turns) || []) {
-        const holders = this.#holders.get(turnId(limit, key));
-        if (holders?.delete(id) && holders.size === 0) this.#holders.delete(turnId(limit, key));
+        const holders = this.#holders.get(limitKeyId(limit, key));
+        if (holders?.delete(id) && holders.size === 0) this.#holders.delete(limitKeyId(limit, key));
       }
       for (const { limit, key } of (change?.state.status === 'running' && change.state.limits?.turns) || [])
         this.#holders.set(
-          turnId(limit, key),
-          (this.#holders.get(turnId(limit, key)) ?? new Set<string>()).add(id),
+          limitKeyId(limit, key),
+          (this.#holders.get(limitKeyId(limit, key)) ?? new Set<string>()).add(id),
         );
     });
   }
@@ -89,15 +89,15 @@ export class LimitTable {
   permits(turn: Turn, declared: DeclaredLimit | undefined, now: Date): Permit[] {
     if (!declared) return [];
     const { limit, key, rateKey } = turn;
-    const standing = {
+    const keyState = {
       ...this.numbersOf(declared),
       isPaused: this.byName.get(limit)?.pausedAt !== undefined,
-      running: (this.#holders.get(turnId(limit, key))?.size ?? 0) + this.#keptOf(turn, now).length,
-      starts: this.starts.get(turnId(limit, rateKey))?.list ?? [],
-      allHeldUntilMs: this.holdsMs.get(turnId(limit, '')) ?? 0,
-      keyHeldUntilMs: this.holdsMs.get(turnId(limit, holdKeyOf(turn))) ?? 0,
+      running: (this.#holders.get(limitKeyId(limit, key))?.size ?? 0) + this.#keptOf(turn, now).length,
+      starts: this.starts.get(limitKeyId(limit, rateKey))?.list ?? [],
+      allHeldUntilMs: this.holdsMs.get(limitKeyId(limit, '')) ?? 0,
+      keyHeldUntilMs: this.holdsMs.get(limitKeyId(limit, holdKeyOf(turn))) ?? 0,
     };
-    return permitsOf(turn, standing, now.getTime());
+    return permitsOf(turn, keyState, now.getTime());
   }
 
   /**
@@ -108,13 +108,13 @@ export class LimitTable {
     const rate = declared && this.numbersOf(declared).rateLimit;
     if (!rate) return false;
     const keepMs = Math.max(rate.durationMs, declared.rateLimit?.durationMs ?? 0) + UNCONFIRMED_MS;
-    const list = this.starts.get(turnId(limit, rateKey))?.list ?? [];
+    const list = this.starts.get(limitKeyId(limit, rateKey))?.list ?? [];
     list.push(start);
     list.splice(
       0,
       list.findIndex(({ atMs }) => atMs + keepMs > start.atMs),
     );
-    this.starts.set(turnId(limit, rateKey), { list, keepMs });
+    this.starts.set(limitKeyId(limit, rateKey), { list, keepMs });
     return true;
   }
 
@@ -142,8 +142,8 @@ export class LimitTable {
   /** Returns when the holds on a key end, and when the holds and the rate allow the key's next job to start. */
   timesOf(turn: Turn, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
     const permits = this.permits(turn, this.byName.get(turn.limit)?.declared, now);
-    const latest = (some: readonly Permit[]): Date | undefined => {
-      const ms = Math.max(0, ...some.map(({ freeAtMs = 0 }) => freeAtMs));
+    const latest = (subset: readonly Permit[]): Date | undefined => {
+      const ms = Math.max(0, ...subset.map(({ freeAtMs = 0 }) => freeAtMs));
       return ms > 0 ? new Date(ms) : undefined;
     };
     return { heldUntil: latest(permits.filter(({ kind }) => kind === 'hold')), nextFreeAt: latest(permits) };
@@ -171,7 +171,7 @@ export class LimitTable {
           (one, other) => one.until.getTime() - other.until.getTime(),
         );
         const keptBy = kept.map(({ id }) => id).sort();
-        const holders = [...(this.#holders.get(turnId(turn.limit, turn.key)) ?? []), ...keptBy].sort();
+        const holders = [...(this.#holders.get(limitKeyId(turn.limit, turn.key)) ?? []), ...keptBy].sort();
         return {
           ...turn,
           ...this.numbersOf(limit.declared),

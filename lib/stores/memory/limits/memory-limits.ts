@@ -18,7 +18,7 @@ import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
 import { admit } from './admission.js';
-import { blockerOf, turnId } from './key-queues.js';
+import { blockerOf, limitKeyId } from './key-queues.js';
 import type { LimitTable, MemoryLimit } from './limit-table.js';
 
 /**
@@ -42,7 +42,7 @@ export class MemoryLimits extends LimitStore {
     return this.session.run(() => {
       const { kept } = this.#table;
       this.#table.kept = kept.filter(
-        (one) => !claims.some(({ id, claimSeq }) => id === one.id && claimSeq === one.claimSeq),
+        (entry) => !claims.some(({ id, claimSeq }) => id === entry.id && claimSeq === entry.claimSeq),
       );
       return this.#table.kept.length < kept.length;
     });
@@ -78,7 +78,7 @@ export class MemoryLimits extends LimitStore {
   override waitingNames(names: readonly string[]): Promise<readonly string[]> {
     return this.session.run(() => {
       const streams = [...this.#table.queues.streams.values()];
-      const waiting = names.filter((name) => streams.some(({ of }) => of.name === name));
+      const waiting = names.filter((name) => streams.some(({ work: of }) => of.name === name));
       // The queues of these jobs may be parked because of a limit that no longer exists, so unpark all queues.
       if (waiting.length > 0) this.#table.queues.relistAll();
       return waiting;
@@ -95,7 +95,10 @@ export class MemoryLimits extends LimitStore {
   override hold(name: string, key: string, forMs: number): Promise<void> {
     return this.session.run((now) => {
       const { holdsMs } = this.#table;
-      holdsMs.set(turnId(name, key), Math.max(now.getTime() + forMs, holdsMs.get(turnId(name, key)) ?? 0));
+      holdsMs.set(
+        limitKeyId(name, key),
+        Math.max(now.getTime() + forMs, holdsMs.get(limitKeyId(name, key)) ?? 0),
+      );
     });
   }
 
@@ -136,7 +139,7 @@ export class MemoryLimits extends LimitStore {
       const counts = this.#count(now, (turn) =>
         turn.limit === limit ? [turn.key, turn.rateKey || turn.key] : [],
       );
-      const prefix = turnId(limit, '');
+      const prefix = limitKeyId(limit, '');
       const stopped = [
         ...[...holdsMs].flatMap(([turn, untilMs]) =>
           untilMs > now.getTime() && turn !== prefix ? turn : [],
@@ -186,7 +189,7 @@ export class MemoryLimits extends LimitStore {
         return !pausedAt;
       case 'resume': {
         const { holdsMs } = this.#table;
-        const id = turnId(limit.declared.name, change.key ?? '');
+        const id = limitKeyId(limit.declared.name, change.key ?? '');
         const ended = [...holdsMs].filter(([turn]) => (change.key ? turn === id : turn.startsWith(id)));
         for (const [turn] of ended) holdsMs.delete(turn);
         if (!change.key) limit.pausedAt = undefined;
@@ -207,12 +210,12 @@ export class MemoryLimits extends LimitStore {
    * Counts the jobs and hung handlers that hold a permit (`running`), and the due jobs that wait for a permit
    * (`waiting`). `groupsOf` returns the limit names or keys under which a job is counted.
    */
-  #count(now: Date, subjectsOf: (turn: Turn) => string[]): Map<string, { running: number; waiting: number }> {
+  #count(now: Date, groupsOf: (turn: Turn) => string[]): Map<string, { running: number; waiting: number }> {
     const counts = new Map<string, { running: number; waiting: number }>();
     const add = (turns: readonly Turn[] = [], kind: 'running' | 'waiting'): void => {
-      for (const subject of new Set(turns.flatMap(subjectsOf))) {
-        const count = counts.get(subject) ?? { running: 0, waiting: 0 };
-        counts.set(subject, { ...count, [kind]: count[kind] + 1 });
+      for (const group of new Set(turns.flatMap(groupsOf))) {
+        const count = counts.get(group) ?? { running: 0, waiting: 0 };
+        counts.set(group, { ...count, [kind]: count[kind] + 1 });
       }
     };
     for (const { turns } of this.#table.stillKept(now)) add(turns, 'running');

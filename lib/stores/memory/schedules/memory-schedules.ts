@@ -54,7 +54,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   }
 
   override byIds(ids: readonly string[]): ReturnType<ScheduleStore['byIds']> {
-    return this.session.run((now) => ({ now, schedules: this.#found(ids).map((one) => this.#row(one)) }));
+    return this.session.run((now) => ({ now, schedules: this.#findByIds(ids).map((one) => this.#row(one)) }));
   }
 
   override list({
@@ -91,7 +91,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       if (schedule?.revision !== revision || schedule.removedAt) return false;
       if (mark.kind !== 'broken') schedule.paused = mark.kind === 'paused';
       if (mark.kind !== 'paused') schedule.fault = mark.kind === 'broken' ? mark.fault : undefined;
-      Object.assign(schedule, this.#revised(now), {
+      Object.assign(schedule, this.#nextRevision(now), {
         nextAt: mark.kind === 'resumed' ? deepCopy(mark.nextAt) : undefined,
       });
       return true;
@@ -100,7 +100,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
 
   override delete(ids: readonly string[]): Promise<readonly DeletedSchedule[]> {
     return this.session.run((now) =>
-      this.#found(ids).map((schedule) => {
+      this.#findByIds(ids).map((schedule) => {
         this.#table.byId.delete(schedule.spec.id);
         return { id: schedule.spec.id, canceled: this.#cancelJobs(schedule, now) };
       }),
@@ -119,7 +119,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       due.sort((one, other) => one.nextAt.getTime() - other.nextAt.getTime() || compareIds(one, other));
       return {
         now,
-        heldForMs: isHeld ? leases.leftMs(RECURRING_LEASE, now) : undefined,
+        heldForMs: isHeld ? leases.remainingMs(RECURRING_LEASE, now) : undefined,
         due: due.slice(0, limit),
         broken: [],
         more: due.length > limit,
@@ -139,12 +139,12 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         .promotable()
         .slice(0, limit)
         .flatMap((schedule) => {
-          const standing = this.#table.standingOf(schedule);
-          if (decidePromotion(standing) === 'enqueued')
+          const state = this.#table.stateOf(schedule);
+          if (decidePromotion(state) === 'enqueued')
             return schedule.waiting.splice(0, 1).map((run) => this.#enqueue(schedule, run, now));
-          const { heldBy = '' } = standing;
+          const { heldBy = '' } = state;
           for (const run of schedule.waiting.splice(0)) {
-            note(schedule, run, 'held', now, heldBy);
+            recordOccurrence(schedule, run, 'held', now, heldBy);
             schedule.untold += run.missed;
             onHeld?.({ scheduleId: schedule.spec.id, at: run.at, heldBy });
           }
@@ -212,9 +212,12 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         if (spec.origin !== 'annotation' || removedAt) continue;
         schedule.orphanedAt = annotated.has(id) ? undefined : (orphanedAt ?? now);
         if (annotated.has(id) || !orphanedAt || ageMs(orphanedAt, now) < windowMs) continue;
-        Object.assign(schedule, this.#revised(schedule.updatedAt), { removedAt: now, nextAt: undefined });
+        Object.assign(schedule, this.#nextRevision(schedule.updatedAt), {
+          removedAt: now,
+          nextAt: undefined,
+        });
         this.#cancelJobs(schedule, now);
-        for (const run of schedule.waiting.splice(0)) note(schedule, run, 'skipped', now);
+        for (const run of schedule.waiting.splice(0)) recordOccurrence(schedule, run, 'skipped', now);
         removed.push(id);
       }
       return removed;
@@ -250,7 +253,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         paused: false,
         untold: 0,
       }),
-      ...this.#revised(now),
+      ...this.#nextRevision(now),
       spec,
       anchor,
       nextAt: nextAt === 'keep' ? known?.nextAt : nextAt,
@@ -287,18 +290,18 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     now: Date,
   ): Extract<FiringOutcome, { outcome: 'fired' }> {
     const { id } = schedule.spec;
-    const { heldBy = '', ...standing } = this.#table.standingOf(schedule);
+    const { heldBy = '', ...state } = this.#table.stateOf(schedule);
     const jobs: FiredJob[] = [];
     const times = { waiting: [] as Date[], skipped: [] as Date[], held: [] as Date[], refused: [] as Date[] };
-    for (const [run, fate] of decideOccurrences(runs, standing)) {
+    for (const [run, decision] of decideOccurrences(runs, state)) {
       if (schedule.occurrences.has(run.at.getTime())) continue;
-      if (fate === 'enqueued') {
+      if (decision === 'enqueued') {
         jobs.push(this.#enqueue(schedule, run, now));
         continue;
       }
-      note(schedule, run, fate, now, heldBy);
-      times[fate].push(run.at);
-      if (fate === 'waiting')
+      recordOccurrence(schedule, run, decision, now, heldBy);
+      times[decision].push(run.at);
+      if (decision === 'waiting')
         schedule.waiting.splice(schedule.waiting.findLastIndex(({ at }) => at < run.at) + 1, 0, run);
     }
     const { waiting, skipped, held, refused } = times;
@@ -309,7 +312,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       waiting,
       skipped,
       ...(held.length > 0 && { held: held.map((at) => ({ scheduleId: id, at, heldBy })) }),
-      ...(standing.isSwitchedOff && { refused }),
+      ...(state.isSwitchedOff && { refused }),
     };
   }
 
@@ -330,7 +333,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       },
       now,
     );
-    note(schedule, run, 'enqueued', now);
+    recordOccurrence(schedule, run, 'enqueued', now);
     if (!previous || previous < at) schedule.lastAt = at;
     const { name, lane, priority } = spec.template;
     return { scheduleId: spec.id, at, jobId, lane, priority, name, missed, dueInMs: ageMs(now, scheduledAt) };
@@ -343,11 +346,11 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       .flatMap((job) => actOn(this.session.data, job, { kind: 'cancel' }, now)?.id ?? []);
   }
 
-  #found(ids: readonly string[]): MemorySchedule[] {
+  #findByIds(ids: readonly string[]): MemorySchedule[] {
     return [...new Set(ids)].flatMap((id) => this.#table.byId.get(id) ?? []);
   }
 
-  #revised(updatedAt: Date): Pick<MemorySchedule, 'revision' | 'updatedAt'> {
+  #nextRevision(updatedAt: Date): Pick<MemorySchedule, 'revision' | 'updatedAt'> {
     return { revision: String((this.#table.lastRevision += 1)), updatedAt };
   }
 
@@ -358,7 +361,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   #row(schedule: MemorySchedule): ScheduleRow {
     const { spec, revision, anchor, nextAt, lastAt, paused, fault, createdAt, updatedAt, removedAt } =
       schedule;
-    const { waiting, isSwitchedOff: switchedOff } = this.#table.standingOf(schedule);
+    const { waiting, isSwitchedOff: switchedOff } = this.#table.stateOf(schedule);
     return {
       ...spec,
       revision,
@@ -380,10 +383,10 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   }
 }
 
-function note(
+function recordOccurrence(
   { occurrences }: MemorySchedule,
   run: Run,
-  fate: OccurrenceDecision,
+  decision: OccurrenceDecision,
   decidedAt: Date,
   heldBy = '',
 ): void {
@@ -393,8 +396,8 @@ function note(
     count: 1,
     triggered: !!run.trigger,
     decidedAt,
-    outcome: fate === 'held' || fate === 'refused' ? 'skipped' : fate,
-    jobId: fate === 'enqueued' ? run.jobId : undefined,
-    ...(fate === 'held' && { heldBy }),
+    outcome: decision === 'held' || decision === 'refused' ? 'skipped' : decision,
+    jobId: decision === 'enqueued' ? run.jobId : undefined,
+    ...(decision === 'held' && { heldBy }),
   });
 }

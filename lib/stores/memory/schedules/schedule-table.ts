@@ -64,7 +64,7 @@ export class ScheduleTable {
    * Returns the facts that decide what happens to the schedule's next occurrence. `heldBy` is the id of the job that
    * holds the schedule's business key, if that job does not belong to the schedule.
    */
-  standingOf(schedule: MemorySchedule): ScheduleState & { readonly heldBy: string | undefined } {
+  stateOf(schedule: MemorySchedule): ScheduleState & { readonly heldBy: string | undefined } {
     const { spec, waiting } = schedule;
     const live = this.liveJobs(schedule);
     const key = jobKeyOf(spec);
@@ -76,7 +76,10 @@ export class ScheduleTable {
 
   promotable(): MemorySchedule[] {
     return [...this.byId.values()].filter(
-      (one) => one.waiting.length > 0 && one.fault === undefined && decidePromotion(this.standingOf(one)),
+      (schedule) =>
+        schedule.waiting.length > 0 &&
+        schedule.fault === undefined &&
+        decidePromotion(this.stateOf(schedule)),
     );
   }
 

@@ -144,23 +144,25 @@ export class MemorySteps extends StepStore {
     return this.session.run((now) => {
       const { jobs, steps } = this.#data;
       const heads = new Map<string, Woken['streams'][number] & { readonly at: Date }>();
-      for (const job of [...steps.news].flatMap((topic) => [...(steps.waiting.get(topic)?.keys() ?? [])])) {
+      for (const job of [...steps.topicsToWake].flatMap((topic) => [
+        ...(steps.waiting.get(topic)?.keys() ?? []),
+      ])) {
         if (job.state.status === 'running') jobs.update(job, { woken: true });
         if (!isAtWait(job.state, now)) continue;
         // A woken job has already waited in the queue once, so it goes ahead of the other jobs of the same lane and
         // priority.
         const { lane } = job.state;
         const { priority } = job;
-        const firsts = jobs
+        const firstJobs = jobs
           .streams(lane, priority)
           .flatMap((stream) => (stream.kind === 'plain' && stream.jobs.first) || []);
         const at =
           heads.get(`${priority}${lane}`)?.at ??
-          new Date(Math.min(+now, ...firsts.map((one) => +one.scheduledAt)));
+          new Date(Math.min(+now, ...firstJobs.map((one) => +one.scheduledAt)));
         heads.set(`${priority}${lane}`, { lane, priority, behind: at < now, at });
         jobs.update(job, { waits: false, scheduledAt: at });
       }
-      steps.news.clear();
+      steps.topicsToWake.clear();
       return {
         streams: [...heads.values()].map(({ lane, priority, behind }) => ({ lane, priority, behind })),
         again: undefined,
@@ -174,7 +176,7 @@ export class MemorySteps extends StepStore {
 
   override isInUse(): Promise<boolean> {
     const { steps, batches } = this.#data;
-    return this.session.run(() => steps.waiting.size + steps.news.size + batches.openIds.size > 0);
+    return this.session.run(() => steps.waiting.size + steps.topicsToWake.size + batches.openIds.size > 0);
   }
 
   override openBatch(given: NewBatch): Promise<BatchState> {
@@ -209,7 +211,7 @@ export class MemorySteps extends StepStore {
         const state = batchAfterCheck(batch.state, batch.jobs, !!jobs.get(parentId ?? '')?.isLive, now);
         batches.set(batch, state);
         if (state.end || state.isStopped) (state.end ? ended : stopping).push(id);
-        if (state.end && parentId) steps.news.add(topicOf(BATCH_END, id));
+        if (state.end && parentId) steps.topicsToWake.add(topicOf(BATCH_END, id));
       }
       return { ended, stopping, next: undefined };
     });

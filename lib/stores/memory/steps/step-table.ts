@@ -29,7 +29,7 @@ export class StepTable {
   /** The waiting jobs, keyed by topic. The number for each job counts the job's wait branches for that topic. */
   readonly waiting = new Map<string, Map<MemoryJob, number>>();
   /** The topics that have a new signal or batch end, and whose waiting jobs have not been woken yet. */
-  readonly news = new Set<string>();
+  readonly topicsToWake = new Set<string>();
   readonly #originals = new Map<string, StoredSignal['first']>();
   #lastRef = 0;
 
@@ -59,12 +59,12 @@ export class StepTable {
     this.signals.set(topic, sent);
     this.#originals.set(identity, first);
     this.payloads.set(ref, { payload: signal.payload, identity });
-    this.news.add(topic);
+    this.topicsToWake.add(topic);
   }
 
-  deleteSignals(isMeant: (signal: StoredSignal) => boolean): void {
+  deleteSignals(shouldDelete: (signal: StoredSignal) => boolean): void {
     for (const [topic, sent] of this.signals) {
-      for (const { ref, identity } of sent.filter(isMeant)) {
+      for (const { ref, identity } of sent.filter(shouldDelete)) {
         this.payloads.delete(ref);
         this.#originals.delete(identity);
       }
@@ -98,7 +98,7 @@ export class StepTable {
    * Updates a job's steps after an action has changed the job. A reschedule also moves the timers of step retries. A
    * redrive is recorded, and restores whether the job needs an undo.
    */
-  actedOn(job: MemoryJob, action: ControlAction['kind'], now: Date): void {
+  updateAfterAction(job: MemoryJob, action: ControlAction['kind'], now: Date): void {
     const { steps, scheduledAt: until } = job;
     if (!steps) return;
     if (action === 'reschedule') {

@@ -13,7 +13,7 @@ import type { MemoryData } from '../memory-session.js';
  * Marks the batches that a redriven job will send again as superseded. The mark is stored on each batch, because the
  * job's next execution deletes the step records for the batches.
  */
-export function noteSupersededBatches({ batches }: MemoryData, job: MemoryJob): void {
+export function markSupersededBatches({ batches }: MemoryData, job: MemoryJob): void {
   for (const batch of batchesToSendAgain(job).flatMap((id) => batches.byId.get(id) ?? []))
     batch.isSuperseded = true;
 }
