@@ -33,7 +33,7 @@ const markText = (roleColumn: string) => ({
        current_setting('transaction_isolation') as isolation, ${roleColumn}`,
 });
 const markTransaction: MakeStatement = () => markText(READ_ROLE);
-const markHandlers: MakeStatement = () => markText(NOTE_ROLE);
+const markHandlerTransaction: MakeStatement = () => markText(NOTE_ROLE);
 
 /**
  * Adds the mark `$1` for a client that does not report its savepoints and commits, and returns the transaction id. The
@@ -42,7 +42,7 @@ const markHandlers: MakeStatement = () => markText(NOTE_ROLE);
  * Each call through such a client adds a new mark. To keep calls from getting slower and slower, the statement removes
  * the old marks from `$2` (inclusive) to `$3` (exclusive).
  */
-const markUnheard: MakeStatement = () => ({
+const markClientCall: MakeStatement = () => ({
   text: `select set_config('${SETTING}', concat_ws(' ', string_agg(mark, ' '), $1::text), true) is null as ignored,
        current_setting('transaction_isolation') as isolation, ${READ_ROLE},
        case when not pg_is_in_recovery() then pg_current_xact_id()::text end as id
@@ -56,14 +56,14 @@ export async function enlist(
 ): Promise<{ readonly isolation: string; readonly id?: string }> {
   if (transaction.unheard) {
     const [row] = await session.app(
-      markUnheard,
+      markClientCall,
       [transaction.mark, ...transaction.unheard.spentMarks],
       transaction,
     );
     session.roles.note(transaction, row);
     return { isolation: row?.['isolation'] as string, id: (row?.['id'] as string | null) ?? undefined };
   }
-  const mark = transaction.isForHandler ? markHandlers : markTransaction;
+  const mark = transaction.isForHandler ? markHandlerTransaction : markTransaction;
   const [row] = await session.app(mark, [transaction.mark], transaction);
   session.roles.note(transaction, row);
   return { isolation: row?.['isolation'] as string };
@@ -143,7 +143,7 @@ export async function writeInside(
   session: PostgresSession,
   make: MakeStatement,
   parameters: readonly unknown[],
-  subject: number,
+  guardedParameter: number,
   transaction: StoreTransaction,
 ): Promise<Row[]> {
   if (transaction.mark === undefined) return session.app(make, parameters, transaction);
@@ -151,7 +151,7 @@ export async function writeInside(
   const text = session
     .statement(make)
     .text.replaceAll(
-      new RegExp(`\\$${subject}::\\w+(\\[\\])?`, 'g'),
+      new RegExp(`\\$${guardedParameter}::\\w+(\\[\\])?`, 'g'),
       (value) => `(case when ${inside} then ${value} end)`,
     );
   const rows = await session.app({ text }, [...parameters, transaction.mark], transaction);
@@ -159,7 +159,7 @@ export async function writeInside(
   return rows;
 }
 
-const OVERTAKEN =
+const EARLY_COMMIT_MESSAGE =
   'Ratchet refuses a COMMIT in the middle of a call: await every call that is given the transaction';
 
 /**
@@ -170,7 +170,7 @@ const OVERTAKEN =
  * this cursor raises an error. Declaring and closing the cursor are both conditional, because the connection may
  * already be in a different transaction by then.
  */
-export async function asWhole<T>(
+export async function withCommitGuard<T>(
   session: PostgresSession,
   transaction: StoreTransaction,
   work: () => Promise<T>,
@@ -186,7 +186,7 @@ export async function asWhole<T>(
     runIf(`exists (select from pg_cursors where name = '${name}')`, `close ${name}`);
   await runIf(
     isInside(quoteLiteral(mark)),
-    `declare ${name} no scroll cursor with hold for select concat('${OVERTAKEN}')::int`,
+    `declare ${name} no scroll cursor with hold for select concat('${EARLY_COMMIT_MESSAGE}')::int`,
   );
   const result = await work().catch(async (error: unknown) => {
     // Closing the cursor fails in an aborted transaction. That error can be ignored, because the abort removes the

@@ -30,17 +30,17 @@ type ConnectionChoice = Omit<Extract<DatabaseChoice, { kind: 'connection' }>, 'k
 
 /** Reads the option `dataSource`, `connection` or `database`. Exactly one of the three must be set. */
 export function readDatabase(reader: OptionSection): DatabaseChoice {
-  const ways = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
-  if (ways.length === 0 && reader.keys().includes('connection')) {
+  const setKeys = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
+  if (setKeys.length === 0 && reader.keys().includes('connection')) {
     return { kind: 'connection', settings: { url: readUrl(reader, 'connection') } };
   }
-  if (ways.length !== 1) {
+  if (setKeys.length !== 1) {
     const found =
-      ways.length === 0 ? 'are all missing' : `cannot be combined, but ${ways.join(' and ')} are set`;
+      setKeys.length === 0 ? 'are all missing' : `cannot be combined, but ${setKeys.join(' and ')} are set`;
     reader.refuse('dataSource, connection, database', `${found}. Set exactly one of these options.`);
     return { kind: 'dataSource', dataSource: 'default' };
   }
-  const misplaced = ways.find((key) => !isDataSource(reader.peek(key)) && clientOf(reader.peek(key)));
+  const misplaced = setKeys.find((key) => !isDataSource(reader.peek(key)) && clientOf(reader.peek(key)));
   if (misplaced) {
     reader.refuse(
       misplaced,
@@ -100,20 +100,20 @@ function readUrl(reader: OptionSection, key: string): string {
   const value = reader.peek(key) ?? 'undefined';
   const url = typeof value === 'string' ? value.trim() : undefined;
   if (url === '' || url === 'undefined') {
-    reader.refuse(key, urlIsMissing(url || 'empty'));
+    reader.refuse(key, missingUrlProblem(url || 'empty'));
   } else if (url === undefined || !isPostgresUrl(url)) {
     // The message leaves out the value, because the value may contain a password.
-    reader.refuse(key, `is not a PostgreSQL URL. It must be ${POSTGRES_URL}.${slipIn(url ?? '')}`);
+    reader.refuse(key, `is not a PostgreSQL URL. It must be ${POSTGRES_URL}.${hintForUrl(url ?? '')}`);
   }
   return url ?? '';
 }
 
-export function urlIsMissing(how: string): string {
+export function missingUrlProblem(how: string): string {
   return `is ${how}, but it must be ${POSTGRES_URL}. Check that the environment variable DATABASE_URL is set.`;
 }
 
 /** Returns a hint for a common mistake in a URL, with a leading space. Returns an empty string if no hint applies. */
-function slipIn(url: string): string {
+function hintForUrl(url: string): string {
   if (/^["']/.test(url)) return ' Remove the quotes around the URL.';
   if (/^prisma[+:]/i.test(url))
     return ' Only Prisma can use this URL, so pass the direct URL of the database instead.';
@@ -177,18 +177,18 @@ function readSsl(input: Input): ConnectionSettings['ssl'] {
 }
 
 function readParts(given: OptionSection): Record<string, unknown> {
-  const anyText = (key: string): string | undefined =>
+  const readNonEmpty = (key: string): string | undefined =>
     given.text(key, (value) => value.trim() !== '', 'a non-empty string')?.trim();
   const password = given.peek('password');
   if (password !== undefined && typeof password !== 'string' && typeof password !== 'function') {
     given.refuse('password', 'must be a string, or a function that returns a string.');
   }
   return defined({
-    host: anyText('host'),
+    host: readNonEmpty('host'),
     port: given.whole('port', undefined, 1, 65_535),
-    username: anyText('username'),
+    username: readNonEmpty('username'),
     password,
-    database: anyText('database'),
+    database: readNonEmpty('database'),
   });
 }
 

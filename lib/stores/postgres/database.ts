@@ -14,7 +14,7 @@ import {
 } from '../../errors/boot-errors.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import type { StoreContext } from '../../store/store.js';
-import { type DatabaseChoice, urlIsMissing } from './database-choice.js';
+import { type DatabaseChoice, missingUrlProblem } from './database-choice.js';
 import { clientConfigOf, connectionConfigOf } from './connections/connection-config.js';
 import { DataSourceSqlClient } from './connections/data-source-sql-client.js';
 import { PoolSqlClient } from './connections/pool-sql-client.js';
@@ -71,7 +71,7 @@ export async function openDatabase(
 function requireDefaults(): void {
   const { host, port, database, connectionString } = pg.defaults;
   if (host !== 'localhost' || port !== 5432 || Boolean(database ?? connectionString)) return;
-  throw new InvalidOptionError([{ option: 'connection.url', problem: urlIsMissing('undefined') }]);
+  throw new InvalidOptionError([{ option: 'connection.url', problem: missingUrlProblem('undefined') }]);
 }
 
 function pooled(engine: () => Promise<ClientConfig>, size: number, stop?: () => Promise<void>): DatabaseLink {
@@ -95,13 +95,13 @@ const logger = loggerOf('RatchetModule');
  * @throws DataSourceUnfitError if the value is not an initialized DataSource.
  */
 async function findDataSource(
-  asked: DataSource | InjectionToken,
+  requested: DataSource | InjectionToken,
   modules: ModulesContainer,
 ): Promise<DataSource> {
-  const label = labelOf(asked);
-  const found: unknown = isDataSource(asked)
-    ? asked
-    : await resolveToken(tokensOf(asked, modules), label, modules);
+  const label = labelOf(requested);
+  const found: unknown = isDataSource(requested)
+    ? requested
+    : await resolveToken(tokensOf(requested, modules), label, modules);
   if (!isDataSource(found)) throw new DataSourceUnfitError(label, 'not a TypeORM DataSource');
   if (!found.isInitialized) {
     throw new DataSourceUnfitError(
@@ -116,9 +116,9 @@ async function findDataSource(
  * Returns the injection tokens to try. For a name, these include the token that `@nestjs/typeorm` 11 and 12 give to the
  * DataSource with that name. Any other token is used unchanged.
  */
-function tokensOf(asked: InjectionToken, modules: ModulesContainer): InjectionToken[] {
-  if (asked === 'default') return [providedTokens(modules).find(isDataSourceClass) ?? 'DataSource'];
-  return typeof asked === 'string' ? [`${asked}DataSource`, asked] : [asked];
+function tokensOf(requested: InjectionToken, modules: ModulesContainer): InjectionToken[] {
+  if (requested === 'default') return [providedTokens(modules).find(isDataSourceClass) ?? 'DataSource'];
+  return typeof requested === 'string' ? [`${requested}DataSource`, requested] : [requested];
 }
 
 /**
@@ -188,8 +188,8 @@ function dataSourceTokens(modules: ModulesContainer): string[] {
   return [...new Set(tokens.map(labelOf).filter((name) => name.endsWith('DataSource')))];
 }
 
-function labelOf(asked: unknown): string {
-  if (typeof asked === 'string') return `"${asked}"`.replace(/^"(\w*DataSource)"$/, '$1');
-  if (typeof asked === 'function') return asked.name;
-  return typeof asked === 'symbol' ? String(asked) : '(the instance that you passed)';
+function labelOf(requested: unknown): string {
+  if (typeof requested === 'string') return `"${requested}"`.replace(/^"(\w*DataSource)"$/, '$1');
+  if (typeof requested === 'function') return requested.name;
+  return typeof requested === 'symbol' ? String(requested) : '(the instance that you passed)';
 }

@@ -102,7 +102,7 @@ end`)}`;
 const SELECT_RESULT = `select current_setting('${RESULT}', true) as result`;
 
 export class HandlerRoles {
-  readonly #ofHandlers = new WeakSet<StoreTransaction>();
+  readonly #handlerTransactions = new WeakSet<StoreTransaction>();
 
   constructor(
     private readonly schemaName: string,
@@ -114,7 +114,7 @@ export class HandlerRoles {
    * `READ_ROLE`.
    */
   note(transaction: StoreTransaction, row: Row | undefined): void {
-    if (row?.['began']) this.#ofHandlers.add(transaction);
+    if (row?.['began']) this.#handlerTransactions.add(transaction);
   }
 
   /**
@@ -122,7 +122,7 @@ export class HandlerRoles {
    * not belong to a handler, or if the statement does not use Ratchet's schema.
    */
   query(transaction: StoreTransaction, text: string, parameters: readonly unknown[]): Promise<Row[]> {
-    return this.#ofHandlers.has(transaction) && text.includes(`${this.quotedSchema}.`)
+    return this.#handlerTransactions.has(transaction) && text.includes(`${this.quotedSchema}.`)
       ? this.#queryForHandler(transaction, text, parameters)
       : transaction.query(text, parameters);
   }

@@ -38,7 +38,9 @@ export const ATTRIBUTE_COLUMNS = (Object.keys(COLUMNS) as (keyof JobAttributes)[
 export const columnOf = (name: keyof JobAttributes): string => COLUMNS[name].column;
 
 function typesOf(isShown: boolean): Record<string, string> {
-  const attributes = ATTRIBUTE_COLUMNS.filter((one) => one.isShown === isShown && !one.isKey);
+  const attributes = ATTRIBUTE_COLUMNS.filter(
+    (attribute) => attribute.isShown === isShown && !attribute.isKey,
+  );
   return Object.fromEntries(attributes.map(({ column, type }) => [column, type]));
 }
 

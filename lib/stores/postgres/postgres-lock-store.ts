@@ -2,7 +2,7 @@
 import type { NodeRef } from '../../store/membership.js';
 import { type FencedLeases, LockStore } from '../../store/lock-store.js';
 import { PostgresFencedLeases } from './cluster/fenced-leases.js';
-import { releaseLease, renewLease, retriedLease, takeLease } from './cluster/leases.js';
+import { releaseLease, renewLease, withLeaseRetries, takeLease } from './cluster/leases.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
 import type { PostgresSession } from './session.js';
 import type { MakeStatement } from './sql.js';
@@ -20,15 +20,15 @@ export class PostgresLockStore extends LockStore {
   }
 
   override tryLock(name: string, ttlMs: number, node: NodeRef): Promise<boolean> {
-    return this.#applies(takeLease, this.#parameters(name, ttlMs, node));
+    return this.#runLeaseStatement(takeLease, this.#parameters(name, ttlMs, node));
   }
 
   override renew(name: string, ttlMs: number, node: NodeRef): Promise<boolean> {
-    return this.#applies(renewLease, this.#parameters(name, ttlMs, node));
+    return this.#runLeaseStatement(renewLease, this.#parameters(name, ttlMs, node));
   }
 
   override async release(name: string, node: NodeRef): Promise<void> {
-    await this.#applies(releaseLease, [name, node.id, node.epoch]);
+    await this.#runLeaseStatement(releaseLease, [name, node.id, node.epoch]);
   }
 
   override fencedLeases(): FencedLeases {
@@ -39,8 +39,8 @@ export class PostgresLockStore extends LockStore {
    * Runs a lease statement with retries. Returns true if the statement returned a row, which means that the lease was
    * taken or renewed.
    */
-  async #applies(make: MakeStatement, parameters: unknown[]): Promise<boolean> {
-    return (await retriedLease(() => this.#session.service(make, parameters))).length > 0;
+  async #runLeaseStatement(make: MakeStatement, parameters: unknown[]): Promise<boolean> {
+    return (await withLeaseRetries(() => this.#session.service(make, parameters))).length > 0;
   }
 
   #parameters(name: string, ttlMs: number, node: NodeRef): unknown[] {

@@ -23,7 +23,7 @@ import {
   type TriggerRequest,
   type WriteOutcome,
 } from '../../store/schedule-store.js';
-import { asWhole } from './callers-transaction.js';
+import { withCommitGuard } from './callers-transaction.js';
 import type { PostgresJobStore } from './postgres-job-store.js';
 import { dueSchedules } from './schedules/due.js';
 import { fireSchedules } from './schedules/fire.js';
@@ -84,7 +84,7 @@ export class PostgresScheduleStore extends ScheduleStore {
       list: (request) => listSchedules(session, request, transaction),
       write: (writes) => writeSchedules(session, writes, transaction),
       mark: (id, revision, mark) => writeMark(session, id, revision, mark, transaction),
-      delete: (ids) => asWhole(session, transaction, () => this.#removal.delete(ids, transaction)),
+      delete: (ids) => withCommitGuard(session, transaction, () => this.#removal.delete(ids, transaction)),
     });
   }
 

@@ -17,7 +17,7 @@ import {
   StatisticsStore,
   type TallyStore,
 } from '../../store/statistics-store.js';
-import { type Ask, isStalePlan, type PostgresSession } from './session.js';
+import { type RunQuery, isStalePlan, type PostgresSession } from './session.js';
 import {
   KEY_LOCK_TIMEOUT,
   type MakeStatement,
@@ -68,9 +68,11 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   }
 
   override async backlog(): Promise<readonly BacklogView[]> {
-    const { streams: backlog } = await this.#bounded((ask) => readBacklog(ask, this.session, this.declared));
+    const { streams: backlog } = await this.#bounded((runQuery) =>
+      readBacklog(runQuery, this.session, this.declared),
+    );
     // Saving the sample is optional. If that fails, the result is still correct, and the backlog chart only has a gap.
-    await this.#keepIfAllowed(backlog).catch(() => undefined);
+    await this.#saveSampleIfAllowed(backlog).catch(() => undefined);
     return backlog;
   }
 
@@ -96,11 +98,11 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   }
 
   override search(query: JobQuery, page: PageRequest): Promise<SearchedJobs> {
-    return this.#bounded((ask) => searchJobs(ask, this.session, query, page));
+    return this.#bounded((runQuery) => searchJobs(runQuery, this.session, query, page));
   }
 
   override count(query: JobQuery, action?: JobAction): Promise<JobCount> {
-    return this.#bounded((ask) => estimateCount(ask, this.session, query, action));
+    return this.#bounded((runQuery) => estimateCount(runQuery, this.session, query, action));
   }
 
   async add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }> {
@@ -110,7 +112,7 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
 
   async sample(): Promise<boolean> {
     const { streams: backlog } = await readBacklog(this.session.byService, this.session);
-    await this.#keep(this.session.byService, backlog);
+    await this.#saveSample(this.session.byService, backlog);
     return backlog.some(({ due }) => due > 0);
   }
 
@@ -122,26 +124,30 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
    * Saves a sample of the backlog if this connection may write. No transaction is used, because a process that stalled
    * before its commit would keep rows locked that every node writes.
    */
-  async #keepIfAllowed(backlog: readonly BacklogView[]): Promise<void> {
+  async #saveSampleIfAllowed(backlog: readonly BacklogView[]): Promise<void> {
     const allowed = await this.session.app(selectMayWrite);
-    if (allowed.length > 0) await this.#keep(this.session.byApp(), backlog);
+    if (allowed.length > 0) await this.#saveSample(this.session.byApp(), backlog);
   }
 
-  async #keep(ask: Ask, backlog: readonly BacklogView[]): Promise<void> {
+  async #saveSample(runQuery: RunQuery, backlog: readonly BacklogView[]): Promise<void> {
     const waiting = backlog.filter(({ due }) => due > 0);
-    await this.#add(ask, waiting, true);
+    await this.#add(runQuery, waiting, true);
   }
 
-  async #add(ask: Ask, rows: readonly (LaneTally | BacklogView)[], isSample: boolean): Promise<Row[]> {
-    await ask(this.session.statement(requireTalliesUnlocked), []);
-    return ask(this.session.statement(addTallies), [this.session.offsetMs, jsonText(rows), isSample]);
+  async #add(
+    runQuery: RunQuery,
+    rows: readonly (LaneTally | BacklogView)[],
+    isSample: boolean,
+  ): Promise<Row[]> {
+    await runQuery(this.session.statement(requireTalliesUnlocked), []);
+    return runQuery(this.session.statement(addTallies), [this.session.offsetMs, jsonText(rows), isSample]);
   }
 
   #read(make: MakeStatement, parameters: readonly unknown[]): Promise<Row[]> {
-    return this.#bounded((ask) => ask(this.session.statement(make), parameters));
+    return this.#bounded((runQuery) => runQuery(this.session.statement(make), parameters));
   }
 
-  #bounded<T>(work: (ask: Ask) => Promise<T>): Promise<T> {
+  #bounded<T>(work: (runQuery: RunQuery) => Promise<T>): Promise<T> {
     const attempt = (): Promise<T> =>
       this.session.transaction(async (inside) => {
         await this.session.app(setBounds, [], inside);

@@ -147,13 +147,13 @@ export class PostgresSession {
    * Sends a statement on the service connection. This function is for code that takes the way of sending as an
    * argument, such as the encoding checks.
    */
-  readonly byService: Ask = (statement, parameters) => this.engine.service.query(statement, parameters);
+  readonly byService: RunQuery = (statement, parameters) => this.engine.service.query(statement, parameters);
 
   /**
    * Returns a function that sends a statement like `app` does: in the given transaction, or else on the app's
    * connections.
    */
-  byApp(transaction?: StoreTransaction): Ask {
+  byApp(transaction?: StoreTransaction): RunQuery {
     return (statement, parameters) => this.app(statement, parameters, transaction);
   }
 
@@ -244,7 +244,7 @@ const RETRY_DELAYS_MS = [5, 20, 80, 200];
  * Runs `work`, and retries it after errors that guarantee a rollback, such as a deadlock or a serialization failure.
  * Rejects with the last error.
  */
-export function retriedRollback<T>(work: () => Promise<T>): Promise<T> {
+export function retryOnRollback<T>(work: () => Promise<T>): Promise<T> {
   return retry(work, {
     clock: realTime,
     delayMs: (error, failures) =>
@@ -273,7 +273,7 @@ export function ownTransaction<T>(
   session: PostgresSession,
   work: (inside: StoreTransaction) => Promise<T>,
 ): Promise<T> {
-  return retriedRollback(() =>
+  return retryOnRollback(() =>
     session.transaction(async (inside) => {
       await session.app(readCommitted, [], inside);
       await session.app(setForStep, [KEY_LOCK_TIMEOUT], inside);
@@ -286,13 +286,13 @@ export function ownTransaction<T>(
  * A function that sends one statement. Pass a function that uses the same connection as the rest of the call, because a
  * caller inside a transaction may not be able to get a second connection.
  */
-export type Ask = (statement: Statement, parameters: readonly unknown[]) => Promise<Row[]>;
+export type RunQuery = (statement: Statement, parameters: readonly unknown[]) => Promise<Row[]>;
 
 /**
  * The strings that a handler produces for an outcome, a late outcome or a progress report (`value`). All fields except
  * `error` contain JSON.
  */
-interface Said {
+interface HandlerOutput {
   readonly error?: string;
   readonly result?: string;
   readonly progress?: string;
@@ -302,7 +302,7 @@ interface Said {
 /** The strings of one job or schedule, by the field names that an error message should show. */
 type Fields = Readonly<Record<string, string | undefined>>;
 
-const SAID = ['error', 'result', 'progress', 'value'] as const;
+const OUTPUT_FIELDS = ['error', 'result', 'progress', 'value'] as const;
 const BEYOND_ASCII = /\P{ASCII}/gu;
 const UNTRANSLATABLE = '22P05';
 
@@ -339,33 +339,33 @@ class DatabaseEncoding {
     return this.#name === 'UTF8' || this.#name === 'SQL_ASCII';
   }
 
-  async holds(texts: readonly (string | undefined)[], ask: Ask): Promise<boolean> {
-    return (await this.#lacking(texts, ask)).size === 0;
+  async holds(texts: readonly (string | undefined)[], runQuery: RunQuery): Promise<boolean> {
+    return (await this.#lacking(texts, runQuery)).size === 0;
   }
 
   /**
    * Returns the items with an escape such as `\u{141}` for each character that the database cannot store. Unlike a
    * placeholder, an escape loses no information, and different object keys stay different.
    */
-  async clean<T extends Said>(all: readonly T[], ask: Ask): Promise<readonly T[]> {
-    if (this.holdsAll || all.every(saysNothing)) return all;
+  async clean<T extends HandlerOutput>(all: readonly T[], runQuery: RunQuery): Promise<readonly T[]> {
+    if (this.holdsAll || all.every(hasNoOutput)) return all;
     const lacking = await this.#lacking(
-      all.flatMap((said) => SAID.map((field) => said[field])),
-      ask,
+      all.flatMap((output) => OUTPUT_FIELDS.map((field) => output[field])),
+      runQuery,
     );
     const [first] = lacking;
     if (first === undefined) return all;
-    this.#tell(first);
-    return all.map((said) => {
-      const cleaned: Partial<Record<keyof Said, string>> = {};
-      for (const field of SAID) {
+    this.#warnOnce(first);
+    return all.map((output) => {
+      const cleaned: Partial<Record<keyof HandlerOutput, string>> = {};
+      for (const field of OUTPUT_FIELDS) {
         const escape = field === 'error' ? '\\u' : '\\\\u';
-        const text = said[field]?.replace(BEYOND_ASCII, (one) =>
+        const text = output[field]?.replace(BEYOND_ASCII, (one) =>
           lacking.has(one) ? `${escape}{${hexOf(one)}}` : one,
         );
         if (text !== undefined) cleaned[field] = text;
       }
-      return { ...said, ...cleaned };
+      return { ...output, ...cleaned };
     });
   }
 
@@ -378,13 +378,13 @@ class DatabaseEncoding {
   async require<T>(
     all: readonly T[],
     textsOf: (one: T) => [owner: string, fields: Fields],
-    ask: Ask,
+    runQuery: RunQuery,
   ): Promise<void> {
     if (this.holdsAll) return;
     const given = all.map(textsOf);
     const [first] = await this.#lacking(
       given.flatMap(([, fields]) => Object.values(fields)),
-      ask,
+      runQuery,
     );
     if (first === undefined) return;
     for (const [owner, fields] of given) {
@@ -399,12 +399,12 @@ class DatabaseEncoding {
     }
   }
 
-  async #lacking(texts: readonly (string | undefined)[], ask: Ask): Promise<ReadonlySet<string>> {
-    const worthAsking = this.#name === undefined && texts.length >= MANY_TEXTS;
-    if (!worthAsking && !texts.some((text) => text !== undefined && text.search(BEYOND_ASCII) >= 0))
+  async #lacking(texts: readonly (string | undefined)[], runQuery: RunQuery): Promise<ReadonlySet<string>> {
+    const shouldQueryEncoding = this.#name === undefined && texts.length >= MANY_TEXTS;
+    if (!shouldQueryEncoding && !texts.some((text) => text !== undefined && text.search(BEYOND_ASCII) >= 0))
       return new Set();
     if (this.#name === undefined) {
-      const [row] = await ask({ text: `select current_setting('server_encoding') as name` }, []);
+      const [row] = await runQuery({ text: `select current_setting('server_encoding') as name` }, []);
       this.#name = row?.['name'] as string;
     }
     if (this.holdsAll) return new Set();
@@ -413,7 +413,7 @@ class DatabaseEncoding {
     const unknown = [...used].filter((one) => !this.#lacks.has(one));
     if (unknown.length > 0) {
       const text = `select code::text from ${this.schema}.unstorable_points($1::int[]) as code`;
-      const rows = await ask({ text }, [unknown.map((one) => one.codePointAt(0))]);
+      const rows = await runQuery({ text }, [unknown.map((one) => one.codePointAt(0))]);
       for (const one of unknown) this.#lacks.set(one, false);
       for (const { code } of rows) this.#lacks.set(String.fromCodePoint(Number(code)), true);
     }
@@ -425,7 +425,7 @@ class DatabaseEncoding {
     return `${showValue(character)} (${point}), which the database's encoding ${this.#name ?? ''} cannot store`;
   }
 
-  #tell(character: string): void {
+  #warnOnce(character: string): void {
     if (!this.#once.allows()) return;
     DatabaseEncoding.#logger.warn(
       `A result, error, log line or progress report contains ${this.#describe(character)}. ` +
@@ -439,7 +439,7 @@ function hexOf(character: string): string {
   return (character.codePointAt(0) ?? 0).toString(16).toUpperCase();
 }
 
-function saysNothing(said: Said): boolean {
-  for (const field of SAID) if (said[field] !== undefined) return false;
+function hasNoOutput(output: HandlerOutput): boolean {
+  for (const field of OUTPUT_FIELDS) if (output[field] !== undefined) return false;
   return true;
 }

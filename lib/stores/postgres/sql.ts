@@ -76,12 +76,13 @@ export interface SqlClient {
 export const READ_ONLY_COLUMN = `case when pg_is_in_recovery() then 'on'
   when current_setting('default_transaction_read_only') = 'on' then current_setting('transaction_read_only') end as readonly`;
 
-const LONGEST_BYTES = 63;
+const MAX_SCHEMA_NAME_BYTES = 63;
 
 /** Validates a schema name, and returns it quoted for use in SQL. Throws a `SchemaNameError` if the name is invalid. */
 export function quoteSchema(name: string): string {
   if (name === '') throw new SchemaNameError(name, 'is empty');
-  if (Buffer.byteLength(name) > LONGEST_BYTES) throw new SchemaNameError(name, 'is longer than 63 bytes');
+  if (Buffer.byteLength(name) > MAX_SCHEMA_NAME_BYTES)
+    throw new SchemaNameError(name, 'is longer than 63 bytes');
   if (name.includes('\0')) throw new SchemaNameError(name, 'contains a NUL character');
   if (name.startsWith('pg_'))
     throw new SchemaNameError(name, 'starts with "pg_", which PostgreSQL reserves for its own schemas');
@@ -133,7 +134,7 @@ const COMPRESSION = 10;
  * Returns the SQL that estimates how many bytes a column's value adds to a reply. The estimate uses the stored size,
  * which is known without reading the value.
  */
-export const storedWeight = (column: string): string =>
+export const estimatedBytes = (column: string): string =>
   `coalesce(pg_column_size(${column}) * case when pg_column_compression(${column}) is null then 1 else ${COMPRESSION} end, 0)`;
 
 /** The maximum time that Ratchet's own transactions wait for a lock that another transaction holds. */

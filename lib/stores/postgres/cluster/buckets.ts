@@ -149,7 +149,7 @@ interface Move {
  */
 export class BucketMoves {
   /** The requests that have not been sent yet, grouped by their old and new status. */
-  #asked = new Map<string, Move[]>();
+  #pending = new Map<string, Move[]>();
 
   constructor(private readonly session: Pick<PostgresSession, 'service' | 'offsetMs'>) {}
 
@@ -162,31 +162,31 @@ export class BucketMoves {
    */
   move(bucket: BucketRef, from: BucketStatus, to: BucketStatus): Promise<boolean> {
     return new Promise((resolve, reject) => {
-      if (this.#asked.size === 0) setImmediate(() => this.#send());
+      if (this.#pending.size === 0) setImmediate(() => this.#send());
       const step = `${from} ${to}`;
       const move = { bucket, from, to, resolve, reject };
-      this.#asked.set(step, [...(this.#asked.get(step) ?? []), move]);
+      this.#pending.set(step, [...(this.#pending.get(step) ?? []), move]);
     });
   }
 
   #send(): void {
-    const asked = this.#asked;
-    this.#asked = new Map();
-    for (const moves of asked.values()) void this.#together(moves);
+    const pending = this.#pending;
+    this.#pending = new Map();
+    for (const moves of pending.values()) void this.#sendBatch(moves);
   }
 
-  async #together(moves: readonly Move[]): Promise<void> {
+  async #sendBatch(moves: readonly Move[]): Promise<void> {
     try {
-      const moved = await this.#moved(moves);
+      const moved = await this.#applyMoves(moves);
       for (const { bucket, resolve } of moves) resolve(moved.has(bucket.id));
     } catch (error) {
       const [first] = moves;
       if (moves.length === 1) first?.reject(error);
-      else for (const move of moves) await this.#together([move]);
+      else for (const move of moves) await this.#sendBatch([move]);
     }
   }
 
-  async #moved(moves: readonly Move[]): Promise<ReadonlySet<unknown>> {
+  async #applyMoves(moves: readonly Move[]): Promise<ReadonlySet<unknown>> {
     const [{ from, to }] = moves as [Move];
     const buckets = [moves.map(({ bucket }) => bucket.id), moves.map(({ bucket }) => bucket.epoch)];
     const { session } = this;
@@ -205,7 +205,7 @@ const DRAINABLE = statusListBefore('completing', 'operator');
  * Epochs do not change, so the owner can finish its running jobs. Permits that handlers in these buckets have kept
  * after a timeout or cancel are released.
  */
-const draining = (schema: string, condition: string): string => `
+const drainCtes = (schema: string, condition: string): string => `
 found as materialized (
   select b.id from ${schema}.bucket b where ${condition} and b.status in (${DRAINABLE}) order by b.id for update
 ),
@@ -216,7 +216,7 @@ moved as (
 ),
 released as (delete from ${schema}.kept_permit k using moved m where k.bucket = m.id)`;
 
-const shown = `json_build_object('id', m.id, 'lane', m.lane, 'node', json_build_object('id', m.node_id, 'epoch', m.node_epoch::text))::text`;
+const drainedBucketJson = `json_build_object('id', m.id, 'lane', m.lane, 'node', json_build_object('id', m.node_id, 'epoch', m.node_epoch::text))::text`;
 
 /**
  * Drains one bucket. Returns one row if the bucket exists. The column `row` is null unless the status changed.
@@ -224,20 +224,20 @@ const shown = `json_build_object('id', m.id, 'lane', m.lane, 'node', json_build_
  */
 export const drainBucket: MakeStatement = (schema) => ({
   text: `
-with ${draining(schema, 'b.id = $2::uuid')}
-select case when m.id is not null then ${shown} end as row
+with ${drainCtes(schema, 'b.id = $2::uuid')}
+select case when m.id is not null then ${drainedBucketJson} end as row
   from ${schema}.bucket b left join moved m on m.id = b.id where b.id = $2::uuid`,
 });
 
 /** Drains all buckets of a lane. Parameters: `$1` clock offset, `$2` lane. */
 export const drainBucketsOfLane: MakeStatement = (schema) => ({
-  text: `with ${draining(schema, 'b.lane = $2::text')} select ${shown} as row from moved m order by m.id`,
+  text: `with ${drainCtes(schema, 'b.lane = $2::text')} select ${drainedBucketJson} as row from moved m order by m.id`,
 });
 
 /** Drains all buckets of a node. Parameters: `$1` clock offset, `$2` node id, `$3` node epoch. */
 export const drainBucketsOfNode: MakeStatement = (schema) => ({
   text: `
-with ${draining(schema, 'b.node_id = $2::text and b.node_epoch = $3::bigint')} select ${shown} as row from moved m order by m.id`,
+with ${drainCtes(schema, 'b.node_id = $2::text and b.node_epoch = $3::bigint')} select ${drainedBucketJson} as row from moved m order by m.id`,
 });
 
 const node = `json_build_object('node', json_build_object('id', o.id, 'epoch', o.epoch::text), 'lanes', o.lanes,

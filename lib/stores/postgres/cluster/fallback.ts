@@ -18,14 +18,14 @@ import { type MakeStatement, runnable, storeClock } from '../sql.js';
 import { PENDING, pendingLanes, SUSPECT, WAITING } from './lanes.js';
 
 /** The maximum number of starving streams that one check reports. */
-const MOST_STREAMS = 100;
+const MAX_STREAMS = 100;
 /**
  * The maximum number of rows that are read from each index of a stream, while searching for jobs that this node can
  * run.
  */
-const MOST_READ = 10_000;
-const MOST_COUNTED = 1_000;
-const MOST_NAMES = 10;
+const MAX_ROWS_READ = 10_000;
+const MAX_COUNTED = 1_000;
+const MAX_NAMES = 10;
 
 /**
  * Selects the lanes and priorities that running nodes serve with regular buckets. A bucket without a priority serves
@@ -51,7 +51,7 @@ const inOrder = (schema: string, jobs: string, lane: string, priority: string, d
  */
 const stream = (schema: string, lane: string, priority: string, due: string): string => {
   const first = (jobs: string): string =>
-    `(select j.name, j.version, j.scheduled_at from ${inOrder(schema, jobs, lane, priority, due)} limit ${String(MOST_READ)})`;
+    `(select j.name, j.version, j.scheduled_at from ${inOrder(schema, jobs, lane, priority, due)} limit ${String(MAX_ROWS_READ)})`;
   return `
   ${first(PENDING)}
   union all
@@ -60,7 +60,7 @@ const stream = (schema: string, lane: string, priority: string, due: string): st
   (select k.name, k.version, k.scheduled_at from (
      select j.name, j.version, j.scheduled_at, j.priority from ${schema}.job j
       where ${SUSPECT} and j.lane = ${lane} ${due}
-      order by j.lane, j.scheduled_at, j.id limit ${String(MOST_READ)}) k
+      order by j.lane, j.scheduled_at, j.id limit ${String(MAX_ROWS_READ)}) k
     where k.priority = ${priority})`;
 };
 
@@ -68,9 +68,9 @@ const stream = (schema: string, lane: string, priority: string, due: string): st
  * Returns a SQL condition that is true if `stream` may have hit its row limit. The unread rows could then contain a
  * matching job.
  */
-const cutShort = (schema: string, lane: string, priority: string): string => {
+const isTruncated = (schema: string, lane: string, priority: string): string => {
   const isLong = (rows: string): string =>
-    `exists (select from ${rows} offset ${String(MOST_READ - 1)} limit 1)`;
+    `exists (select from ${rows} offset ${String(MAX_ROWS_READ - 1)} limit 1)`;
   return `(
   ${isLong(inOrder(schema, PENDING, lane, priority))}
   or ${isLong(inOrder(schema, WAITING, lane, priority))}
@@ -105,18 +105,18 @@ select u.lane, u.priority, w.due, w.oldest_ms, w.names, (select array_agg(distin
  cross join clock c
  cross join lateral (
    select count(*)::int as due, (extract(epoch from c.now - min(d.scheduled_at)) * 1000)::float8 as oldest_ms,
-          (array_agg(distinct d.name))[1:${String(MOST_NAMES)}] as names
+          (array_agg(distinct d.name))[1:${String(MAX_NAMES)}] as names
      from (
        select r.name, r.scheduled_at from (
          ${stream(schema, 'u.lane', 'u.priority', "and j.scheduled_at <= c.now - $4::float8 * interval '1 millisecond'")}
        ) r
         where ${runnable('r', '$2', '$3')}
-        limit ${String(MOST_COUNTED)}
+        limit ${String(MAX_COUNTED)}
      ) d
  ) w
  where w.due > 0
  order by u.lane, u.priority desc
- limit ${String(MOST_STREAMS)}`,
+ limit ${String(MAX_STREAMS)}`,
   };
 };
 
@@ -185,7 +185,7 @@ pending as materialized (
   select p.priority, exists (select from serving s where s.priority is null or s.priority = p.priority) as served
     from unnest('{0,1,2,3,4}'::smallint[]) as p (priority)
    where exists (select from (${stream(schema, '$1::text', 'p.priority', '')}) r where ${runnable('r', '$2', '$3')})
-      or ${cutShort(schema, '$1::text', 'p.priority')}
+      or ${isTruncated(schema, '$1::text', 'p.priority')}
 )
 select case when exists (select from pending where not served) then 'starving'
             when exists (select from pending) then 'served' else 'idle' end as need`,

@@ -9,7 +9,7 @@ import type { FencedLeases } from '../../../store/lock-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
-import { retriedLease, takeLease } from './leases.js';
+import { withLeaseRetries, takeLease } from './leases.js';
 
 /** The prefix for the names of the app's locks. None of Ratchet's own leases starts with this prefix. */
 const PREFIX = 'lock:';
@@ -65,24 +65,24 @@ export class PostgresFencedLeases implements FencedLeases {
   constructor(private readonly session: PostgresSession) {}
 
   async acquire(key: string, owner: string, ttlMs: number): Promise<number | undefined> {
-    if (this.#sweeps.allows()) await this.#ask(sweep);
+    if (this.#sweeps.allows()) await this.#query(sweep);
     // A random number takes the place of the node epoch. If a reply is lost, the retry recognizes its own lease by this
     // number. A different call by the same owner does not get the lease.
     const call = String(randomBytes(8).readBigInt64BE());
-    const [row] = await this.#ask(take, PREFIX + stored(key), ttlMs, stored(owner), call);
+    const [row] = await this.#query(take, PREFIX + toStoredName(key), ttlMs, toStoredName(owner), call);
     return row && Number(row['token']);
   }
 
   async renew(key: string, owner: string, ttlMs: number): Promise<boolean> {
-    return (await this.#ask(renew, PREFIX + stored(key), stored(owner), ttlMs)).length > 0;
+    return (await this.#query(renew, PREFIX + toStoredName(key), toStoredName(owner), ttlMs)).length > 0;
   }
 
   async release(key: string, owner: string): Promise<boolean> {
-    return (await this.#ask(release, PREFIX + stored(key), stored(owner))).length > 0;
+    return (await this.#query(release, PREFIX + toStoredName(key), toStoredName(owner))).length > 0;
   }
 
-  #ask(make: MakeStatement, ...parameters: unknown[]): Promise<Row[]> {
-    return retriedLease(() => this.session.service(make, [this.session.offsetMs, ...parameters]));
+  #query(make: MakeStatement, ...parameters: unknown[]): Promise<Row[]> {
+    return withLeaseRetries(() => this.session.service(make, [this.session.offsetMs, ...parameters]));
   }
 }
 
@@ -90,7 +90,7 @@ export class PostgresFencedLeases implements FencedLeases {
  * Returns the form in which a key or owner is stored. Short ASCII strings stay readable. Any other string becomes `#`
  * plus a hash, which fits into the index and into every database encoding.
  */
-function stored(text: string): string {
+function toStoredName(text: string): string {
   return /^(?!#)[ -~]{1,500}$/.test(text)
     ? text
     : `#${createHash('sha256').update(text, 'utf16le').digest('hex')}`;

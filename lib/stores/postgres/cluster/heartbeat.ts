@@ -15,15 +15,15 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 
 /** If some jobs of a bucket could not be rescued, all nodes wait this long before they try that bucket again. */
-const STUCK_PAUSE = "interval '5 seconds'";
+const RESCUE_RETRY_PAUSE = "interval '5 seconds'";
 
 /**
  * Returns a SQL condition that is true if the rescue of the lost bucket `b` failed a moment ago, and should not be
  * retried yet. Such a bucket still has the rescuing node in `drainer_id`. A `status_at` in the future means that the
  * clock was set back, and causes no pause.
  */
-export const bucketPauses = (now: string): string =>
-  `(b.drainer_id is not null and b.status_at <= ${now} and b.status_at > ${now} - ${STUCK_PAUSE})`;
+export const isRescuePaused = (now: string): string =>
+  `(b.drainer_id is not null and b.status_at <= ${now} and b.status_at > ${now} - ${RESCUE_RETRY_PAUSE})`;
 
 /**
  * Returns a SQL condition that is true if the bucket `b` needs a rescue: it is `lost`, or its owner or rescuing node is
@@ -34,7 +34,7 @@ export const bucketPauses = (now: string): string =>
  * last rescue has ended, so an error must have left the bucket behind.
  */
 export const bucketIsUnowned = (schema: string, id: string, epoch: string, now: string): string => `
-  case when b.status = 'lost' then not ${bucketPauses(now)}
+  case when b.status = 'lost' then not ${isRescuePaused(now)}
        when b.status = 'draining' and b.drainer_id = ${id}::text and b.drainer_epoch = ${epoch}::bigint then true
        when b.status = 'draining' and b.drainer_id is not null
          then not exists (select from ${schema}.node n where n.id = b.drainer_id and n.epoch = b.drainer_epoch)

@@ -10,7 +10,7 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
 /** The maximum number of lanes that a scan of the live jobs visits. */
-const MOST_LANES = 10_000;
+const MAX_LANES = 10_000;
 
 /**
  * This condition on the job `j` and the next three each match one partial index of jobs that are not running. All four
@@ -75,7 +75,7 @@ export function lanesWithJobs(schema: string, kinds: readonly string[] = NOT_RUN
   return `lanes as (
   select ${next('')} as lane, 1 as hops
   union all
-  select ${next('and j.lane > w.lane')}, w.hops + 1 from lanes w where w.lane is not null and w.hops < ${String(MOST_LANES)}
+  select ${next('and j.lane > w.lane')}, w.hops + 1 from lanes w where w.lane is not null and w.hops < ${String(MAX_LANES)}
 )`;
 }
 
@@ -125,15 +125,15 @@ export const MOVE_CHUNK = 1_000;
 export const moveLane: MakeStatement = (schema) => {
   const left = (...parts: string[]): string =>
     `greatest(0, ${String(MOVE_CHUNK)} - ${parts.map((part) => `(select count(*) from ${part})`).join(' - ')})`;
-  const ofStreams = (jobs: string, most: string): string => `
+  const lockFromStreams = (jobs: string, limit: string): string => `
   select s.id from unnest($3::smallint[]) as p
    cross join lateral (
      select j.id from ${schema}.job j where ${jobs} and j.lane = $1::text and j.priority = p
       order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOVE_CHUNK)} for update of j skip locked
-   ) s limit ${most}`;
+   ) s limit ${limit}`;
   return {
     text: `
-with pending as materialized (${ofStreams(PENDING, String(MOVE_CHUNK))}
+with pending as materialized (${lockFromStreams(PENDING, String(MOVE_CHUNK))}
 ),
 suspects as materialized (
   select j.id from ${schema}.job j where ${SUSPECT} and j.lane = $1::text and j.priority = any ($3::smallint[])
@@ -143,7 +143,7 @@ paused as materialized (
   select j.id from ${schema}.job j where ${PAUSED} and j.lane = $1::text and j.priority = any ($3::smallint[])
    order by j.lane, j.id limit ${left('pending', 'suspects')} for update of j skip locked
 ),
-waiting as materialized (${ofStreams(WAITING, left('pending', 'suspects', 'paused'))}
+waiting as materialized (${lockFromStreams(WAITING, left('pending', 'suspects', 'paused'))}
 ),
 moved as (
   update ${schema}.job j set lane = $2::text
@@ -178,10 +178,10 @@ select json_build_object('priority', p, 'nodes', ${nodesThatDisable(schema, '$2:
 /** Returns the CTE `lanes` for the lanes whose jobs need a bucket, now or later. Paused jobs do not count. */
 export const pendingLanes = (schema: string): string => lanesWithJobs(schema, [PENDING, SUSPECT, WAITING]);
 
-const MOST_UNSERVED = 20;
+const MAX_UNSERVED = 20;
 /** The maximum number of due jobs that are counted for each lane and priority in each index. */
-const MOST_COUNTED = 1_000;
-const MOST_NAMES = 10;
+const MAX_COUNTED = 1_000;
+const MAX_NAMES = 10;
 
 /**
  * Finds the lanes that have due jobs, but that no running node serves. `$1` is the clock offset. The query skips from
@@ -194,7 +194,7 @@ export const unservedLanes: MakeStatement = (schema) => {
         cross join lateral (
           select j.name, j.scheduled_at from ${schema}.job j
            where ${jobs} and j.lane = u.lane and j.priority = p and j.scheduled_at <= c.now
-           order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MOST_COUNTED)}
+           order by j.lane, j.priority, j.scheduled_at, j.id limit ${String(MAX_COUNTED)}
         ) s`;
   return {
     name: 'ratchet-unserved-lanes',
@@ -211,17 +211,17 @@ select u.lane, w.due, w.oldest_ms, w.names
  cross join clock c
  cross join lateral (
    select count(*)::int as due, (extract(epoch from c.now - min(d.scheduled_at)) * 1000)::float8 as oldest_ms,
-          (array_agg(distinct d.name))[1:${String(MOST_NAMES)}] as names
+          (array_agg(distinct d.name))[1:${String(MAX_NAMES)}] as names
      from (${dueOfStreams(PENDING)}
        union all ${dueOfStreams(WAITING)}
        union all
        (select j.name, j.scheduled_at from ${schema}.job j
          where ${SUSPECT} and j.lane = u.lane and j.scheduled_at <= c.now
-         order by j.lane, j.scheduled_at, j.id limit ${String(MOST_COUNTED)})
+         order by j.lane, j.scheduled_at, j.id limit ${String(MAX_COUNTED)})
      ) d
  ) w
  where w.due > 0
- limit ${String(MOST_UNSERVED)}`,
+ limit ${String(MAX_UNSERVED)}`,
   };
 };
 

@@ -11,7 +11,7 @@ import { type MakeStatement, storeClock } from '../sql.js';
  * Returns the `on conflict` clause for an insert into `lease as l`. The clause takes over an expired lease, or extends
  * a lease of the same owner.
  */
-export const prolongsIfFreeOrOwn = (now: string): string => `
+export const onLeaseConflict = (now: string): string => `
 on conflict (name) do update set node_id = excluded.node_id, node_epoch = excluded.node_epoch, expires_at = excluded.expires_at
       where l.expires_at <= ${now} or (l.node_id = excluded.node_id and l.node_epoch = excluded.node_epoch)`;
 
@@ -23,7 +23,7 @@ export const takeLease: MakeStatement = (schema) => ({
   text: `
 insert into ${schema}.lease as l (name, node_id, node_epoch, expires_at)
 values ($2, $4, $5::bigint, ${storeClock('$1')} + $3::float8 * interval '1 millisecond')
-${prolongsIfFreeOrOwn(storeClock('$1'))}
+${onLeaseConflict(storeClock('$1'))}
 returning name`,
 });
 
@@ -46,15 +46,15 @@ const RETRY_DELAYS_MS = [20, 200];
  * Retries stop once a call has taken this long, for example after a lock or connect timeout, so that the caller is not
  * held up further.
  */
-const PATIENCE_MS = 1_500;
+const MAX_RETRY_TIME_MS = 1_500;
 
 /** Runs a lease statement, and retries it during a short outage. Rejects with the last error. */
-export function retriedLease<T>(work: () => Promise<T>): Promise<T> {
+export function withLeaseRetries<T>(work: () => Promise<T>): Promise<T> {
   const startedMs = realTime.monotonicMs();
   return retry(work, {
     clock: realTime,
     delayMs: (error, failures) => {
-      const spent = realTime.monotonicMs() - startedMs > PATIENCE_MS;
+      const spent = realTime.monotonicMs() - startedMs > MAX_RETRY_TIME_MS;
       // A retry is safe even after a lost reply, because taking, renewing and releasing a lease are idempotent.
       if (spent || !isOutage(error)) return undefined;
       return listedDelayMs(RETRY_DELAYS_MS, failures);

@@ -22,7 +22,7 @@ import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, storeClock } from '../sql.js';
 import { notedUndo } from '../steps/records.js';
 import { statusListBefore } from './buckets.js';
-import { bucketIsUnowned, bucketPauses } from './heartbeat.js';
+import { bucketIsUnowned, isRescuePaused } from './heartbeat.js';
 import { agreeOnPriorities } from './lanes.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
@@ -30,7 +30,7 @@ import { STATUS, UNDO } from '../job-codes.js';
 const RESCUE_CHUNK = 1_000;
 
 /** The result of rescuing the jobs of one bucket. `stuck` lists the jobs that could not be rescued. */
-interface GivenBack {
+interface RescuedJobs {
   recovered: number;
   failed: number;
   unbegun: number;
@@ -39,7 +39,7 @@ interface GivenBack {
 }
 
 /** Describes the bucket whose jobs are rescued, and how many crashes a job may have. */
-interface GiveBack {
+interface RescueTarget {
   readonly bucket: string;
   /**
    * The id of the dead node, which is stored with each interrupted execution. It is null if the bucket no longer
@@ -75,7 +75,7 @@ export class Rescue {
   ): Promise<LostReport> {
     const faults: { what: string; error: unknown }[] = [];
     const dead = graceMs === undefined ? [] : await this.#removeStaleNodes(node, graceMs);
-    const drained = await this.#buckets(null, node, maxCrashRedeliveries, faults, signal);
+    const drained = await this.#rescueBuckets(null, node, maxCrashRedeliveries, faults, signal);
     return { dead, drained, faults };
   }
 
@@ -85,7 +85,7 @@ export class Rescue {
    */
   async own(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport> {
     const faults: { what: string; error: unknown }[] = [];
-    const drained = await this.#buckets(node.id, node, maxCrashRedeliveries, faults);
+    const drained = await this.#rescueBuckets(node.id, node, maxCrashRedeliveries, faults);
     if (faults[0]) throw faults[0].error;
     return sum(drained);
   }
@@ -96,10 +96,10 @@ export class Rescue {
    */
   async orphans(maxCrashRedeliveries: number, signal?: AbortSignal): Promise<RescueReport> {
     const rows = await this.session.service(selectMissingBuckets);
-    const reports: GivenBack[] = [];
+    const reports: RescuedJobs[] = [];
     for (const { id } of rows) {
-      const how = { bucket: id as string, nodeId: null, maxCrashRedeliveries };
-      reports.push(await this.#withPartitions(() => this.#giveBack(how, signal)));
+      const target = { bucket: id as string, nodeId: null, maxCrashRedeliveries };
+      reports.push(await this.#withPartitions(() => this.#rescueJobs(target, signal)));
     }
     return sum(reports);
   }
@@ -116,20 +116,20 @@ export class Rescue {
     }));
   }
 
-  async #buckets(
-    ofNode: string | null,
+  async #rescueBuckets(
+    ownerId: string | null,
     node: NodeRef,
     maxCrashRedeliveries: number,
     faults: { what: string; error: unknown }[],
     signal?: AbortSignal,
   ): Promise<DrainedBucket[]> {
     const drained: DrainedBucket[] = [];
-    const unowned = [this.session.offsetMs, ofNode, node.id, node.epoch];
+    const unowned = [this.session.offsetMs, ownerId, node.id, node.epoch];
     for (const { id } of await this.session.service(selectUnownedBuckets, unowned)) {
       signal?.throwIfAborted();
       try {
         const drain = (): Promise<DrainedBucket | undefined> =>
-          this.#bucket(id as string, node, maxCrashRedeliveries, signal);
+          this.#rescueBucket(id as string, node, maxCrashRedeliveries, signal);
         const bucket = await this.#withPartitions(drain);
         if (bucket) drained.push(bucket);
       } catch (error) {
@@ -146,7 +146,7 @@ export class Rescue {
    * Rescues one bucket. Returns `undefined` if another node is rescuing the bucket, the bucket no longer exists, or
    * this node is no longer registered.
    */
-  async #bucket(
+  async #rescueBucket(
     id: string,
     node: NodeRef,
     maxCrashRedeliveries: number,
@@ -161,9 +161,9 @@ export class Rescue {
     // bucket up again in its next rescue.
     const giveUp = (stuck: boolean): Promise<unknown> =>
       session.service(returnBucket, [session.offsetMs, id, row['epoch'], stuck]);
-    let report: GivenBack;
+    let report: RescuedJobs;
     try {
-      report = await this.#giveBack({ bucket: id, nodeId: owner.id, maxCrashRedeliveries }, signal);
+      report = await this.#rescueJobs({ bucket: id, nodeId: owner.id, maxCrashRedeliveries }, signal);
     } catch (error) {
       await giveUp(false).catch(() => undefined);
       throw error;
@@ -178,8 +178,8 @@ export class Rescue {
       node: owner,
       ...(was === undefined ? {} : { was }),
       ...counts,
-      ...counted(unbegun),
-      ...named(buried),
+      ...unbegunField(unbegun),
+      ...buriedField(buried),
     };
   }
 
@@ -197,24 +197,24 @@ export class Rescue {
     }
   }
 
-  async #giveBack(how: GiveBack, signal?: AbortSignal): Promise<GivenBack> {
-    const total: GivenBack = { recovered: 0, failed: 0, unbegun: 0, buried: [], stuck: [] };
+  async #rescueJobs(target: RescueTarget, signal?: AbortSignal): Promise<RescuedJobs> {
+    const total: RescuedJobs = { recovered: 0, failed: 0, unbegun: 0, buried: [], stuck: [] };
     for (;;) {
       signal?.throwIfAborted();
-      const rows = await this.session.service(selectClaims, [how.bucket, total.stuck, RESCUE_CHUNK]);
+      const rows = await this.session.service(selectClaims, [target.bucket, total.stuck, RESCUE_CHUNK]);
       if (rows.length === 0) return total;
       const ids = rows.map(({ id }) => id as string);
-      const before = sumOf(total);
-      await this.#claims(how, ids, total, false);
+      const before = handledCount(total);
+      await this.#rescueChunk(target, ids, total, false);
       // No job was rescued, so another transaction has locked these rows. The bucket is not empty, so wait for the
       // locks.
-      if (before === sumOf(total)) await this.#await(how, ids, total);
+      if (before === handledCount(total)) await this.#rescueLockedChunk(target, ids, total);
     }
   }
 
-  async #await(how: GiveBack, ids: readonly string[], total: GivenBack): Promise<void> {
+  async #rescueLockedChunk(target: RescueTarget, ids: readonly string[], total: RescuedJobs): Promise<void> {
     try {
-      await this.#claims(how, ids, total, true);
+      await this.#rescueChunk(target, ids, total, true);
     } catch (error) {
       if (!isLockTimeout(error)) throw error;
       total.stuck.push(...ids);
@@ -225,8 +225,13 @@ export class Rescue {
    * Rescues the given jobs. If the statement fails, the list is halved repeatedly until the job that causes the error
    * is isolated.
    */
-  async #claims(how: GiveBack, ids: readonly string[], total: GivenBack, wait: boolean): Promise<void> {
-    const { bucket, maxCrashRedeliveries, nodeId } = how;
+  async #rescueChunk(
+    target: RescueTarget,
+    ids: readonly string[],
+    total: RescuedJobs,
+    wait: boolean,
+  ): Promise<void> {
+    const { bucket, maxCrashRedeliveries, nodeId } = target;
     try {
       const parameters = [this.session.offsetMs, bucket, maxCrashRedeliveries, nodeId, ids];
       const [row] = await this.session.service(wait ? rescueWaiting : rescueSkipping, parameters);
@@ -242,19 +247,19 @@ export class Rescue {
         return;
       }
       const half = Math.ceil(ids.length / 2);
-      await this.#claims(how, ids.slice(0, half), total, wait);
-      await this.#claims(how, ids.slice(half), total, wait);
+      await this.#rescueChunk(target, ids.slice(0, half), total, wait);
+      await this.#rescueChunk(target, ids.slice(half), total, wait);
     }
   }
 }
 
-const sumOf = ({ recovered, failed, unbegun, stuck }: GivenBack): number =>
+const handledCount = ({ recovered, failed, unbegun, stuck }: RescuedJobs): number =>
   recovered + failed + unbegun + stuck.length;
 
-const counted = (unbegun: number): { unbegun?: number } => (unbegun === 0 ? {} : { unbegun });
+const unbegunField = (unbegun: number): { unbegun?: number } => (unbegun === 0 ? {} : { unbegun });
 
 /** Returns an object with the field `buried`, or an empty object if no job is in the list. */
-function named(buried: readonly BuriedJob[]): { buried?: readonly BuriedJob[] } {
+function buriedField(buried: readonly BuriedJob[]): { buried?: readonly BuriedJob[] } {
   return buried.length === 0 ? {} : { buried };
 }
 
@@ -263,8 +268,8 @@ function sum(drained: readonly Omit<RescueReport, 'buckets'>[]): RescueReport {
     buckets: drained.length,
     recovered: drained.reduce((count, bucket) => count + bucket.recovered, 0),
     failed: drained.reduce((count, bucket) => count + bucket.failed, 0),
-    ...counted(drained.reduce((count, bucket) => count + (bucket.unbegun ?? 0), 0)),
-    ...named(drained.flatMap((bucket) => bucket.buried ?? [])),
+    ...unbegunField(drained.reduce((count, bucket) => count + (bucket.unbegun ?? 0), 0)),
+    ...buriedField(drained.flatMap((bucket) => bucket.buried ?? [])),
   };
 }
 
@@ -342,7 +347,7 @@ const adoptBucket: MakeStatement = (schema) => ({
 with adopter as materialized (select from ${schema}.node n where n.id = $3::text and n.epoch = $4::bigint for share),
 free as materialized (
   select b.id from ${schema}.bucket b
-   where exists (select from adopter) and b.id = $2::uuid and b.status = 'lost' and not ${bucketPauses(storeClock('$1'))}
+   where exists (select from adopter) and b.id = $2::uuid and b.status = 'lost' and not ${isRescuePaused(storeClock('$1'))}
      for update skip locked
 )
 update ${schema}.bucket b

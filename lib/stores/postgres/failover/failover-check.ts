@@ -43,7 +43,7 @@ const SIGNS_OF_HANDOVER = new Set(['57P01', '25006']);
 /**
  * A connection failure is forgotten if the same server acknowledges a heartbeat at least this long after the failure.
  */
-const BREAK_HEALS_MS = 3_000;
+const FORGET_BREAK_AFTER_MS = 3_000;
 /**
  * The maximum time that `hasLostServer` waits for a busy service connection. That wait delays the recording of a job's
  * failure.
@@ -53,7 +53,7 @@ const MAX_PROBE_MS = 2_000;
 export class FailoverCheck {
   watcher: FailoverWatcher | undefined;
   readonly #logger = loggerOf('RatchetStore');
-  readonly #faultLine = new Throttle();
+  readonly #errorLogThrottle = new Throttle();
   /**
    * Every identity (id and epoch) that this process has registered. If a failover loses the latest registration, an
    * earlier identity becomes valid again.
@@ -80,7 +80,7 @@ export class FailoverCheck {
     session.onBeat = (beat) => {
       if (beat.generation !== session.generation) return this.#start();
       session.recentWrites.beat(beat);
-      if (realTime.monotonicMs() - (this.#firstBreak?.atMs ?? 0) > BREAK_HEALS_MS)
+      if (realTime.monotonicMs() - (this.#firstBreak?.atMs ?? 0) > FORGET_BREAK_AFTER_MS)
         this.#firstBreak = undefined;
     };
   }
@@ -114,7 +114,7 @@ export class FailoverCheck {
   #start(): void {
     if (this.#running) return;
     this.#check(true).catch((error: unknown) => {
-      if (isOutage(error) || describeError(error).code === 'STORE_CLOSED' || !this.#faultLine.allows())
+      if (isOutage(error) || describeError(error).code === 'STORE_CLOSED' || !this.#errorLogThrottle.allows())
         return;
       this.#logger.error(
         'The database has restarted or failed over, and this node could not check which of its writes survived. ' +
@@ -155,7 +155,7 @@ export class FailoverCheck {
 
     this.#lost = undefined;
     this.#firstBreak = undefined;
-    this.#faultLine.forget();
+    this.#errorLogThrottle.forget();
     recentWrites.forgetChecked();
     if (wentBackInTime) recentWrites.executions.clear();
     for (const { id } of released) recentWrites.executions.delete(id);

@@ -74,7 +74,7 @@ export class RecentWrites {
    */
   settling(settlements: readonly Settlement[]): void {
     if (settlements.every(leavesRow)) return;
-    const traceless = new Set(settlements.filter((one) => !leavesRow(one)).map(({ id }) => id));
+    const traceless = new Set(settlements.filter((settlement) => !leavesRow(settlement)).map(({ id }) => id));
     this.claims.remove(({ id }) => traceless.has(id));
   }
 
@@ -96,7 +96,7 @@ export class RecentWrites {
       if (isCommitted && !mayDropHistory) certainId = id;
       else if (parent && parent.id !== lastParentId) {
         lastParentId = parent.id;
-        const children = this.#of(parent)?.uncertainChildren;
+        const children = this.#executionFor(parent)?.uncertainChildren;
         if (children && children.push(id) > KEPT_PER_KIND) children.shift();
       }
     }
@@ -115,7 +115,7 @@ export class RecentWrites {
   }
 
   wroteSteps(claim: ClaimRef, records: readonly RecordVersion[], undo?: StepWrite['undo']): void {
-    const execution = this.#of(claim);
+    const execution = this.#executionFor(claim);
     if (!execution) return;
     for (const { name, state, tries } of records) execution.records.set(name, { name, state, tries });
     if (undo) execution.owesUndo = undo === 'owed';
@@ -145,7 +145,7 @@ export class RecentWrites {
    * Returns the entry for a claim, and creates it if necessary. Returns `undefined` for a late reply, if the job
    * already has an entry for a newer claim.
    */
-  #of({ id, claimSeq }: ClaimRef): ExecutionWrites | undefined {
+  #executionFor({ id, claimSeq }: ClaimRef): ExecutionWrites | undefined {
     let execution = this.executions.get(id);
     if (execution?.claimSeq !== claimSeq) {
       if (execution && BigInt(execution.claimSeq) > BigInt(claimSeq)) return undefined;
@@ -178,8 +178,8 @@ class Latest<T> {
   add(value: T): void {
     const atMs = realTime.monotonicMs();
     const entries = this.#entries;
-    const rival = entries.at(-KEPT_PER_KIND);
-    if (rival && Math.floor(rival.atMs / this.sliceMs) === Math.floor(atMs / this.sliceMs))
+    const oldestKept = entries.at(-KEPT_PER_KIND);
+    if (oldestKept && Math.floor(oldestKept.atMs / this.sliceMs) === Math.floor(atMs / this.sliceMs))
       entries.splice(-KEPT_PER_KIND, 1);
     if (entries.push({ value, atMs }) > MAX_ENTRIES) entries.shift();
   }

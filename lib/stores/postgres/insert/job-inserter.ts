@@ -9,7 +9,7 @@ import { allOrNothing, type Inserted, type NewJob } from '../../../store/new-job
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { StoreError } from '../../../store/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
-import { asWhole } from '../callers-transaction.js';
+import { withCommitGuard } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
 import type { Row } from '../sql.js';
@@ -253,7 +253,7 @@ export class JobInserter {
     work: (inside: StoreTransaction) => Promise<T>,
   ): Promise<T> {
     return transaction
-      ? asWhole(this.session, transaction, () => work(transaction))
+      ? withCommitGuard(this.session, transaction, () => work(transaction))
       : this.session.transaction(work);
   }
 }

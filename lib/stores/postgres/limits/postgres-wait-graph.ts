@@ -7,7 +7,7 @@ import { BATCH_END } from '../../../store/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import { askedAt } from '../query/live-status.js';
-import { type Ask, ownTransaction, type PostgresSession } from '../session.js';
+import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { isOf } from '../steps/batches.js';
 import { concurrencyOf, frontOf, limitOfTurn } from './limit-facts.js';
 import { LINE_ORDERS, splitTurn } from './stored-turns.js';
@@ -103,7 +103,7 @@ export class PostgresWaitGraph implements WaitGraph {
    */
   constructor(
     private readonly session: PostgresSession,
-    private readonly ask: Ask = (statement, parameters) =>
+    private readonly ask: RunQuery = (statement, parameters) =>
       ownTransaction(session, (inside) => session.byApp(inside)(statement, parameters)),
   ) {}
 

@@ -17,7 +17,7 @@ import {
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
-import { type MakeStatement, type Row, storedWeight } from '../sql.js';
+import { type MakeStatement, type Row, estimatedBytes } from '../sql.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 
@@ -219,7 +219,7 @@ found as materialized (
   ) e on true
 ),
 weighed as materialized (
-  select f.*, sum(${storedWeight('result')} + ${storedWeight('error')} + ${storedWeight('progress')})
+  select f.*, sum(${estimatedBytes('result')} + ${estimatedBytes('error')} + ${estimatedBytes('progress')})
                 over (order by place rows unbounded preceding) as bytes,
          count(name) over (order by place rows unbounded preceding) as number
     from found f

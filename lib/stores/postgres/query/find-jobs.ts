@@ -12,7 +12,7 @@ import { PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
 import { SHOWN } from '../job-columns.js';
 import { turnText } from '../limits/stored-turns.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, storedWeight } from '../sql.js';
+import { columnsOf, estimatedBytes } from '../sql.js';
 import { withoutMark } from '../version-marks.js';
 import { decodeJob } from './by-id.js';
 import { errorGroup, groupedLine, headline } from './error-text.js';
@@ -277,7 +277,7 @@ whole as materialized (
 ),
 weighed as materialized (
   select w.*, row_number() over newest as place, count(*) over () as found,
-         sum(${LARGE.map((column) => storedWeight(`w.${column}`)).join(' + ')}) over newest as bytes
+         sum(${LARGE.map((column) => estimatedBytes(`w.${column}`)).join(' + ')}) over newest as bytes
     from whole w window newest as (order by w.id desc rows unbounded preceding)
 )
 select to_json(v)::text as row, v.found::text as found

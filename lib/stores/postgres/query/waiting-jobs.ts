@@ -25,7 +25,7 @@ import {
 } from '../limits/limit-facts.js';
 import { decodeTurns, LINE_ORDERS } from '../limits/stored-turns.js';
 import { placeOf } from '../migrations/0010-limits.js';
-import { type Ask, ownTransaction, type PostgresSession } from '../session.js';
+import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { askedAt, isAtWait } from './live-status.js';
 import { LINE_ORDER } from '../job-codes.js';
 
@@ -90,7 +90,7 @@ interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
  * can have a million jobs.
  */
 export async function whatJobsWaitFor(
-  ask: Ask,
+  ask: RunQuery,
   { schema, offsetMs }: Pick<PostgresSession, 'schema' | 'offsetMs'>,
   ids: readonly string[],
 ): Promise<Map<string, WaitingFor | undefined>> {
@@ -122,7 +122,7 @@ export async function whatJobsWaitFor(
 export async function withWaitingFor<Job extends Pick<JobView, 'id' | 'status'>>(
   session: PostgresSession,
   jobs: readonly Job[],
-  ask?: Ask,
+  ask?: RunQuery,
 ): Promise<readonly (Job & Pick<JobView, 'waitingFor'>)[]> {
   const ids = jobs.filter(({ status }) => status === 'waiting').map(({ id }) => id);
   if (ids.length === 0) return jobs;

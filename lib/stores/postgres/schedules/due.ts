@@ -10,8 +10,8 @@ import {
   type DueSchedule,
   RECURRING_LEASE as LEASE,
 } from '../../../store/schedule-store.js';
-import { prolongsIfFreeOrOwn } from '../cluster/leases.js';
-import { type PostgresSession, retriedRollback } from '../session.js';
+import { onLeaseConflict } from '../cluster/leases.js';
+import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextDueInMs, promotableSchedules } from './next-due.js';
 import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
@@ -39,7 +39,7 @@ head as materialized (
 taken as (
   insert into ${schema}.lease as l (name, node_id, node_epoch, expires_at)
   select '${LEASE}', $2::text, $3::bigint, ${storeClock('$1')} + $4::float8 * interval '1 millisecond' from head where is_due
-  ${prolongsIfFreeOrOwn(storeClock('$1'))}
+  ${onLeaseConflict(storeClock('$1'))}
   returning name
 ),
 found as materialized (
@@ -81,7 +81,7 @@ export async function dueSchedules(
 ): Promise<DueAnswer> {
   const parameters = [session.offsetMs, node.id, node.epoch, leaseMs, limit];
   return decodeDue(
-    await retriedRollback(() =>
+    await retryOnRollback(() =>
       except.length > 0
         ? session.service(dueExcept, [...parameters, except])
         : session.service(due, parameters),

@@ -12,7 +12,7 @@ import {
 } from '../../../store/schedule-store.js';
 import { mayBeOneRow } from '../../../store/store-fault.js';
 import { splitBySize } from '../../../support/collections/split-by-size.js';
-import { type PostgresSession, retriedRollback } from '../session.js';
+import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { hasLiveJob, isSwitchedOff, MAKES_JOBS } from './next-due.js';
 import {
@@ -200,7 +200,7 @@ async function firePart(
   outcomes: Map<Firing, FiringOutcome>,
 ): Promise<void> {
   try {
-    const rows = await retriedRollback(() => session.service(fire, fireParameters(part, session.offsetMs)));
+    const rows = await retryOnRollback(() => session.service(fire, fireParameters(part, session.offsetMs)));
     const fired = decodeFired(part, rows);
     part.forEach((firing, index) => outcomes.set(firing, fired[index] as FiringOutcome));
   } catch (error) {

@@ -9,7 +9,7 @@ import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { type FiredJob, MOST_WAITING, type OnHeld } from '../../../store/schedule-store.js';
 import { faultKindOf, mayBeOneRow } from '../../../store/store-fault.js';
 import { realTime, sleep } from '../../../support/timing/clock.js';
-import { type PostgresSession, retriedRollback } from '../session.js';
+import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { promotableSchedules } from './next-due.js';
 import {
@@ -128,7 +128,7 @@ export class Promotion {
   ): Promise<{ readonly promoted: readonly FiredJob[]; readonly held: boolean }> {
     const { session } = this;
     try {
-      const rows = await retriedRollback(() => session.service(promote, [session.offsetMs, limit, only]));
+      const rows = await retryOnRollback(() => session.service(promote, [session.offsetMs, limit, only]));
       for (const skipped of rows.flatMap((row) => decodeHeld(row) ?? [])) onHeld?.(skipped);
       return {
         promoted: rows.filter((row) => row['tag'] === 'job').map(decodeFiredJob),

@@ -9,7 +9,7 @@ import type { DeletedSchedule } from '../../../store/schedule-store.js';
 import { writeInside } from '../callers-transaction.js';
 import { canceling } from '../control/one-job.js';
 import { RETENTION_CHUNK } from '../history/retention.js';
-import { ownTransaction, type PostgresSession, retriedRollback } from '../session.js';
+import { ownTransaction, type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextRevision } from './write.js';
 import { STATUS, UNDO } from '../job-codes.js';
@@ -235,7 +235,7 @@ export class ScheduleRemoval {
 
   async sweep(windowMs: number): Promise<readonly string[]> {
     const { session } = this;
-    const rows = await retriedRollback(() => session.service(sweepSchedules, [session.offsetMs, windowMs]));
+    const rows = await retryOnRollback(() => session.service(sweepSchedules, [session.offsetMs, windowMs]));
     const ids = rows.map((row) => row['id'] as string);
     if (ids.length > 0) await this.#complete(ids);
     return rows.filter((row) => row['tag'] === 'removed').map((row) => row['id'] as string);
@@ -250,7 +250,7 @@ export class ScheduleRemoval {
     const cancelSome = async (): Promise<CanceledJobs> =>
       decodeCanceledJobs(await session.service(cancelJobsOfRemoved, [session.offsetMs, ids]));
     for (;;) {
-      const { jobs, complete } = await session.withPartitions(() => retriedRollback(cancelSome));
+      const { jobs, complete } = await session.withPartitions(() => retryOnRollback(cancelSome));
       if (complete) break;
       if (jobs.length === 0) return;
     }

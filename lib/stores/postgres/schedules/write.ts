@@ -9,7 +9,7 @@ import { faultKindOf } from '../../../store/store-fault.js';
 import { realTime } from '../../../support/timing/clock.js';
 import { retry } from '../../../support/timing/retry.js';
 import { writeInside } from '../callers-transaction.js';
-import { type PostgresSession, retriedRollback } from '../session.js';
+import { type PostgresSession, retryOnRollback } from '../session.js';
 import { type MakeStatement, quoteLiteral, type Row, storeClock } from '../sql.js';
 
 /** SQL for a new revision number. All schedules share one sequence, so a later change always has a higher number. */
@@ -186,7 +186,7 @@ async function send(
   const parameters = [session.offsetMs, `[${writes.map(writeRow).join(',')}]`];
   const rows = transaction
     ? await writeInside(session, upsertSchedules, parameters, 2, transaction)
-    : await retriedRollback(() => session.app(upsertSchedules, parameters));
+    : await retryOnRollback(() => session.app(upsertSchedules, parameters));
   return decodeWritten(writes, rows);
 }
 
@@ -232,7 +232,7 @@ export async function writeMark(
     mark.kind === 'broken'
       ? session.service(markSchedule, parameters)
       : session.app(markSchedule, parameters);
-  return (await retriedRollback(send)).length > 0;
+  return (await retryOnRollback(send)).length > 0;
 }
 
 export function markParameters(

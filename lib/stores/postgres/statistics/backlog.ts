@@ -7,7 +7,7 @@
 import type { DeclaredLimit } from '../../../store/limit-store.js';
 import type { BacklogView } from '../../../store/statistics-store.js';
 import { lanesWithJobs, PAUSED, PENDING, SUSPECT, WAITING } from '../cluster/lanes.js';
-import type { Ask, PostgresSession } from '../session.js';
+import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, parseRows, storeClock } from '../sql.js';
 import { findStartable, type LimitedStream, type StartableJobs } from './limited-backlog.js';
 import { sampledRows, strideOf } from './sample.js';
@@ -66,7 +66,7 @@ export interface Backlog {
  * registered yet.
  */
 export async function readBacklog(
-  ask: Ask,
+  ask: RunQuery,
   session: PostgresSession,
   declared: () => readonly DeclaredLimit[] = () => [],
 ): Promise<Backlog> {

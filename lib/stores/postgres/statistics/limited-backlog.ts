@@ -24,7 +24,7 @@ import {
 } from '../limits/limit-facts.js';
 import { placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { askedAt } from '../query/live-status.js';
-import type { Ask, PostgresSession } from '../session.js';
+import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { LINE_ORDER, STATUS } from '../job-codes.js';
 
@@ -188,7 +188,7 @@ select json_build_object(
  * @returns One entry for each of `streams`, in the same order.
  */
 export async function findStartable(
-  ask: Ask,
+  ask: RunQuery,
   session: PostgresSession,
   streams: readonly LimitedStream[],
   declared: () => readonly DeclaredLimit[],

@@ -21,7 +21,7 @@ import {
 } from '../query/find-jobs.js';
 import { isAtWait } from '../query/live-status.js';
 import { withWaitingFor } from '../query/waiting-jobs.js';
-import type { Ask, PostgresSession } from '../session.js';
+import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS } from '../sql.js';
 import { ERROR_REACH, IS_ESTIMATED, type Reach, survey, USUAL_REACH } from './sample.js';
 import { STATUS } from '../job-codes.js';
@@ -41,7 +41,7 @@ const CLOCK_SKEW_MS = 60_000;
  * search jumps to that time. This works because a job id starts with the time of the enqueue.
  */
 export async function searchJobs(
-  ask: Ask,
+  ask: RunQuery,
   session: PostgresSession,
   query: JobQuery,
   page: PageRequest,
@@ -55,7 +55,7 @@ export async function searchJobs(
 }
 
 async function searchWindow(
-  ask: Ask,
+  ask: RunQuery,
   session: PostgresSession,
   query: JobQuery,
   page: PageRequest,
@@ -127,7 +127,7 @@ function daysOf({ ended, created }: JobQuery): JobQuery {
 }
 
 export async function estimateCount(
-  ask: Ask,
+  ask: RunQuery,
   session: PostgresSession,
   asked: JobQuery,
   action: JobAction | undefined,
@@ -161,7 +161,7 @@ function reachOf({ errorGroups }: JobQuery): Reach {
  * if no index narrows the search that far.
  */
 async function fewRows(
-  ask: Ask,
+  ask: RunQuery,
   { schema, offsetMs }: PostgresSession,
   place: JobPlace,
   query: JobQuery,
