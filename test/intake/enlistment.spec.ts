@@ -34,7 +34,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     const handle = given ?? ambientOf(() => ambient);
     if (handle === undefined) return undefined;
     const joined = enlistment.find(handle);
-    await enlistment.requireReach(joined);
+    await enlistment.requireSameDatabase(joined);
     return joined;
   };
 

@@ -17,7 +17,7 @@ export interface Client {
   /** The name that error messages use for a handle of this client, such as `Knex instance`. */
   readonly name: string;
   /** Describes the object to pass instead of a root handle. In the error message, this follows the word "Pass". */
-  readonly wanted: string;
+  readonly transactionHint: string;
   /** True if the client keeps changes in memory until the commit, so the database cannot tell which code made them. */
   readonly defersWrites?: boolean;
   /** True if the value is a handle of this client, whether or not the handle is inside a transaction. */
@@ -45,13 +45,13 @@ export interface ClientTransaction {
    */
   readonly scope?: object;
   /** True if a statement that is queued after the COMMIT or ROLLBACK may hang, without being sent or rejected. */
-  readonly dropsLate?: boolean;
+  readonly dropsLateStatements?: boolean;
   query(text: string, parameters: (string | null)[]): Promise<ClientRows>;
   /**
    * Calls `listener` when the transaction ends, by a commit or a rollback. Returns a function that stops listening.
    * Only set for clients that report the end.
    */
-  readonly onEnd?: (tell: () => void) => () => void;
+  readonly onEnd?: (listener: () => void) => () => void;
   /**
    * Makes the pool close the connection when the connection is released. The transaction is not affected. Returns
    * `false` if the pool does not support this.
@@ -146,9 +146,9 @@ export function requireRoot(call: string, isRoot: boolean, allowed: string): voi
  */
 export function poolSizeOf(
   options: WithStrings<HandlerTransactionOptions> | undefined,
-  told?: unknown,
+  clientPoolSize?: unknown,
 ): number {
-  return readSourceOptions(options, told, {}).poolSize;
+  return readSourceOptions(options, clientPoolSize, {}).poolSize;
 }
 
 /**
@@ -158,11 +158,11 @@ export function poolSizeOf(
  */
 export function readSourceOptions<Rules extends RulesFor<Rules>>(
   options: WithStrings<HandlerTransactionOptions> | undefined,
-  toldPoolSize: unknown,
+  clientPoolSize: unknown,
   rules: Rules,
 ): ReadFields<Rules> & { readonly poolSize: number } {
   const given = readOption(options, 'handlerTransactions', (input) =>
     input.orEmpty().fields({ poolSize: accept.integer(1, 10_000), ...rules }),
   ) as ReadFields<Rules> & HandlerTransactionOptions;
-  return { ...given, poolSize: given.poolSize ?? (Number(toldPoolSize) || DEFAULT_POOL_SIZE) };
+  return { ...given, poolSize: given.poolSize ?? (Number(clientPoolSize) || DEFAULT_POOL_SIZE) };
 }

@@ -15,7 +15,7 @@ import {
   withMethods,
 } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
-import { guardedQuery, isPgPool, type PgClient, pgTransaction, surviveLoss } from './pg.js';
+import { guardedQuery, isPgPool, type PgClient, pgTransaction, ignoreConnectionErrors } from './pg.js';
 import { guardedSql, postgresJs, type Sql, sqlTransaction } from './postgres-js.js';
 
 interface Drizzle extends DrizzleHandle {
@@ -28,7 +28,7 @@ const isSql = (driver: unknown): driver is Sql => postgresJs.owns(driver);
 
 export const drizzle: Client = {
   name: 'Drizzle database',
-  wanted: 'the tx that db.transaction() hands to its callback',
+  transactionHint: 'the tx that db.transaction() hands to its callback',
   owns: (handle) => hasMethods(handle, 'transaction') && hasMethods(at(handle, 'dialect'), 'escapeParam'),
   open(tx: Drizzle) {
     if (!hasMethods(tx, 'rollback')) return undefined;
@@ -75,7 +75,7 @@ export function fromDrizzle(
  * `rollback` through the same client, so these two are allowed until the client is released.
  */
 function guardedPg(client: PgClient, requireOpen: (statement: unknown) => void): PgClient {
-  surviveLoss(client);
+  ignoreConnectionErrors(client);
   let isReleased = false;
   return withMethods(client, {
     query: guardedQuery(client, (text) => {

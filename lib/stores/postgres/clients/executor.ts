@@ -9,7 +9,7 @@ import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export const executor: Client = {
   name: 'executor',
-  wanted: 'the result of executor.wrapTransaction(tx)',
+  transactionHint: 'the result of executor.wrapTransaction(tx)',
   owns: (handle) => hasMethods(handle, 'query') && !hasMethods(handle, 'createQueryBuilder'),
   open(handle: QueryHandle) {
     if (hasMethods(handle, 'wrapTransaction')) return undefined;

@@ -27,7 +27,7 @@ interface Knex extends KnexHandle {
 
 export const knex: Client = {
   name: 'Knex instance',
-  wanted: 'the trx of knex.transaction()',
+  transactionHint: 'the trx of knex.transaction()',
   owns: (handle) => hasMethods(handle, 'queryBuilder', 'raw', 'transaction'),
   open({ isTransaction, isCompleted, client }: Knex) {
     if (!isTransaction) return undefined;
@@ -42,7 +42,7 @@ export const knex: Client = {
         if (isCompleted()) throw TransactionNotActiveError.ended();
         return (await connection.query(text, parameters)).rows;
       },
-      onEnd: (tell) => whenIdle(connection, tell),
+      onEnd: (listener) => whenIdle(connection, listener),
       discardOnRelease() {
         // Knex sets this same property when a connection fails, and its pool then replaces the connection.
         if (connection) Object.assign(connection, { __knex__disposed: 'the server is read-only' });

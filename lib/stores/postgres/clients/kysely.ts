@@ -37,7 +37,7 @@ interface TransactionBuilder {
 
 export const kysely: Client = {
   name: 'Kysely instance',
-  wanted: 'the trx that db.transaction().execute() hands to its callback',
+  transactionHint: 'the trx that db.transaction().execute() hands to its callback',
   owns: (handle) => hasMethods(handle, 'withoutPlugins', 'executeQuery'),
   open(trx: Kysely) {
     if (!trx.isTransaction) return undefined;

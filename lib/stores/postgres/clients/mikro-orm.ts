@@ -25,13 +25,13 @@ interface Manager extends MikroOrmHandle {
 
 export const mikroOrm: Client = {
   name: 'MikroORM EntityManager',
-  wanted: 'the em that em.transactional() hands to its callback',
+  transactionHint: 'the em that em.transactional() hands to its callback',
   defersWrites: true,
   owns: (handle) => hasMethods(handle, 'getTransactionContext'),
   open(em: Manager) {
     const inner = em.getTransactionContext();
     if (!inner) return undefined;
-    const client = [knex, kysely].find((one) => one.owns(inner));
+    const client = [knex, kysely].find((candidate) => candidate.owns(inner));
     if (!client) throw new ForeignTransactionError('database of a non-SQL MikroORM driver');
     return client.open(inner);
   },

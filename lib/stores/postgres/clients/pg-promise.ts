@@ -19,7 +19,7 @@ interface PgPromiseHandle {
 
 export const pgPromise: Client = {
   name: 'pg-promise database or task',
-  wanted: 'the t that db.tx(async (t) => …) hands to its callback',
+  transactionHint: 'the t that db.tx(async (t) => …) hands to its callback',
   owns: (handle) => hasMethods(handle, 'query', 'oneOrNone', 'txIf'),
   open(handle: PgPromiseHandle) {
     const { ctx, client } = handle;

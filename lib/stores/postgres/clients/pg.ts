@@ -35,7 +35,7 @@ const IDLE = 'I';
 
 export const pg: Client = {
   name: 'pg pool or client',
-  wanted: 'a client of pool.connect() on which BEGIN was sent',
+  transactionHint: 'a client of pool.connect() on which BEGIN was sent',
   owns: (handle) => isPgPool(handle) || hasMethods(handle, 'query', 'escapeIdentifier'),
   open(client: PgClient) {
     const isIdle = client.readyForQuery && client.getTransactionStatus?.() === IDLE;
@@ -53,7 +53,7 @@ export function pgTransaction(client: PgClient): ClientTransaction {
     key,
     database: key,
     query: async (text, parameters) => (await client.query(text, parameters)).rows,
-    onEnd: (tell) => whenIdle(client, tell),
+    onEnd: (onIdle) => whenIdle(client, onIdle),
     discardOnRelease: () => discardOnRelease(client),
   };
 }
@@ -74,13 +74,13 @@ export function discardOnRelease(client: object): boolean {
  * called only once, because a busy connection can end many more transactions while Ratchet is still querying the result
  * of the first.
  */
-export function whenIdle(client: PgClient | undefined, tell: () => void): () => void {
+export function whenIdle(client: PgClient | undefined, onIdle: () => void): () => void {
   const connection = client?.connection;
   const stop = (): void => void connection?.off('readyForQuery', listener);
   const listener = ({ status }: { status: string }): void => {
     if (status !== IDLE) return;
     stop();
-    tell();
+    onIdle();
   };
   connection?.on('readyForQuery', listener);
   return stop;
@@ -92,7 +92,7 @@ const ignore = (): void => undefined;
  * Adds an `error` listener, so that a lost connection does not crash the process. A pool does not listen to clients
  * that are checked out. The statements on a lost connection still fail.
  */
-export function surviveLoss(client: PgClient): void {
+export function ignoreConnectionErrors(client: PgClient): void {
   client.off('error', ignore).on('error', ignore);
 }
 
@@ -129,7 +129,7 @@ export function fromPg(
     poolSize: poolSizeOf(options, at(pool, 'options', 'max')),
     async run(work, isolation) {
       const client = (await pool.connect()) as PgClient;
-      surviveLoss(client);
+      ignoreConnectionErrors(client);
       let isBroken = false;
       try {
         await client.query(isolation ? `begin isolation level ${isolation}` : 'begin');

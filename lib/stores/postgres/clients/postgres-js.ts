@@ -12,7 +12,7 @@ export interface Sql {
 
 export const postgresJs: Client = {
   name: 'postgres.js client',
-  wanted: 'the sql that sql.begin() hands to its callback',
+  transactionHint: 'the sql that sql.begin() hands to its callback',
   owns: (handle) => hasMethods(handle, 'unsafe'),
   open: (sql: Sql) => (hasMethods(sql, 'savepoint') ? sqlTransaction(sql) : undefined),
 };
@@ -25,7 +25,7 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
     scope: key,
     database: key,
     // In postgres.js 3, a statement that is queued after the end of the transaction may never settle.
-    dropsLate: true,
+    dropsLateStatements: true,
     query: async (text, parameters) => [...(await sql.unsafe(text, parameters))],
     // This timeout ends the session between two statements. If a running statement were cut off instead, postgres.js 3
     // would keep the error and later throw it as an uncaught exception.

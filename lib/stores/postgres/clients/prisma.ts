@@ -72,7 +72,7 @@ const ISOLATIONS: Readonly<Record<string, string>> = {
 
 export const prisma: Client = {
   name: 'PrismaClient',
-  wanted: 'the tx that prisma.$transaction(async (tx) => …) hands to its callback',
+  transactionHint: 'the tx that prisma.$transaction(async (tx) => …) hands to its callback',
   owns: (handle) => hasMethods(handle, '$queryRawUnsafe'),
   open(tx: Prisma) {
     if (hasMethods(tx, '$connect')) return undefined;
@@ -80,7 +80,7 @@ export const prisma: Client = {
     if (!provider.startsWith('postgres')) throw new ForeignTransactionError(`${provider} database`);
     const scope = at(tx, SCOPE);
     const openScopes = at(scope, 'scopeState', 'stack');
-    let mayBeOvertaken = Array.isArray(openScopes) && openScopes.length > 1;
+    let mayRaceWithRollback = Array.isArray(openScopes) && openScopes.length > 1;
     return {
       key: scope ?? at(tx, ID) ?? Symbol(),
       database,
@@ -91,8 +91,8 @@ export const prisma: Client = {
         const rows = (await tx.$queryRawUnsafe(text, ...parameters)) as ClientRows;
         // Prisma rolls back a nested transaction with two statements, and Ratchet's first statement may run between the
         // two. After one more round trip, `openScopes` shows whether that rollback has happened.
-        if (mayBeOvertaken) await tx.$queryRawUnsafe('select 1');
-        mayBeOvertaken = false;
+        if (mayRaceWithRollback) await tx.$queryRawUnsafe('select 1');
+        mayRaceWithRollback = false;
         return rows;
       },
       // Before Prisma 7, adapters do not listen for errors on a connection in use, so terminating the session would
@@ -117,12 +117,12 @@ export function fromPrisma(
   options?: WithStrings<PrismaTransactionOptions>,
 ): HandlerTransactionSource {
   requireRoot('fromPrisma', hasMethods(client, '$connect', '$transaction'), 'a PrismaClient');
-  const toldPoolSize = at(client, '_engineConfig', 'adapter', 'config', 'max');
+  const clientPoolSize = at(client, '_engineConfig', 'adapter', 'config', 'max');
   const {
     poolSize,
     timeout = MAX_TIMER_MS,
     maxWait = DEFAULT_MAX_WAIT_MS,
-  } = readSourceOptions(options, toldPoolSize, { timeout: timeLimit, maxWait: timeLimit });
+  } = readSourceOptions(options, clientPoolSize, { timeout: timeLimit, maxWait: timeLimit });
   return {
     poolSize,
     maxWaitMs: maxWait,

@@ -35,19 +35,19 @@ const NOT_CONNECTED = new Set([
  * The SQLSTATEs with which a server rejects a new connection: a failed login, an unknown database, too many
  * connections, or a server that is still starting.
  */
-const AT_CONNECT = /^(28...|3D000|53300|57P03)$/;
+const CONNECT_REJECTION_STATES = /^(28...|3D000|53300|57P03)$/;
 /**
  * The SQLSTATEs that can mean that the session or the server is ending. 40003 is included too, and means that the
  * server itself does not know whether a COMMIT succeeded.
  */
-const OF_AN_END = /^(08...|25P03|25P04|40003|57P0.|58...|XX...)$/;
+const SESSION_END_STATES = /^(08...|25P03|25P04|40003|57P0.|58...|XX...)$/;
 /** PgBouncer reports nearly all of its own errors as 08P01, and Supavisor reports them as XX000. */
-const OF_POOLERS = new Set(['08P01', 'XX000']);
+const POOLER_STATES = new Set(['08P01', 'XX000']);
 /**
  * Maps the message of a pooler to the SQLSTATE that PostgreSQL would use for the same problem. All of these messages
  * mean that the statement never reached a server.
  */
-const POOLER_WORDS: readonly (readonly [RegExp, string])[] = [
+const POOLER_MESSAGES: readonly (readonly [RegExp, string])[] = [
   [
     /authentication failed|login rejected|no such user|user not found|(SSL|TLS) .*required|is insecure/i,
     '28000',
@@ -61,7 +61,7 @@ const POOLER_WORDS: readonly (readonly [RegExp, string])[] = [
  * The advice that is added to the error message for a SQLSTATE. No advice may contain the word "options", because
  * `refusesOptions` searches the finished message for that word.
  */
-const MENDS: readonly (readonly [RegExp, string])[] = [
+const FIXES: readonly (readonly [RegExp, string])[] = [
   [/^28...$/, 'Check the user name and password of the database role.'],
   [/^3D000$/, 'Create the database, or correct its name.'],
   [/^42501$/, 'Grant the database role the privileges that it needs to use the schema.'],
@@ -126,7 +126,7 @@ const STORAGE_ROUTINES =
 
 /** True if a driver error says that the server lacks disk space, memory, connections or transaction ids. */
 export function lacksResources(error: unknown): boolean {
-  const { code = '', routine = '' } = read(error);
+  const { code = '', routine = '' } = readDriverError(error);
   return LACK_OF_RESOURCES.test(code) || (MISLEADING_STATES.has(code) && STORAGE_ROUTINES.test(routine));
 }
 
@@ -137,9 +137,9 @@ export function lacksResources(error: unknown): boolean {
  * an error says why the session ended, but not whether the last statement was committed.
  */
 export function classifyFault(error: unknown): StoreFaultKind {
-  const fault = read(error);
+  const fault = readDriverError(error);
   if (fault.code === 'STORE_FAULT') return (error as StoreError).kind;
-  return endsSession(fault) && !AT_CONNECT.test(stateOf(fault)) ? 'unknown' : byCode(fault);
+  return endsSession(fault) && !CONNECT_REJECTION_STATES.test(stateOf(fault)) ? 'unknown' : byCode(fault);
 }
 
 /**
@@ -147,11 +147,11 @@ export function classifyFault(error: unknown): StoreFaultKind {
  * raise any SQLSTATE.
  */
 export function isRefusal(error: unknown): boolean {
-  const fault = read(error);
+  const fault = readDriverError(error);
   const { severity, code = '' } = fault;
   if (severity === undefined || endsSession(fault)) return false;
   // A server in another language translates the severity, so the code must decide in that case.
-  return severity === 'ERROR' || !OF_AN_END.test(code);
+  return severity === 'ERROR' || !SESSION_END_STATES.test(code);
 }
 
 /**
@@ -159,18 +159,18 @@ export function isRefusal(error: unknown): boolean {
  * concern a row, regardless of their code.
  */
 function refusalOf({ code = '', routine }: DriverError): 'row' | 'set_up' {
-  const ofRow = routine === 'exec_stmt_raise' || routine === 'ExecWithCheckOptions';
-  return ofRow || !/^(3F|42)/.test(code) ? 'row' : 'set_up';
+  const isAboutRow = routine === 'exec_stmt_raise' || routine === 'ExecWithCheckOptions';
+  return isAboutRow || !/^(3F|42)/.test(code) ? 'row' : 'set_up';
 }
 
 function endsSession(fault: DriverError): boolean {
   const { severity, syscall, code = '' } = fault;
   const socketBroke = syscall === 'read' || syscall === 'write' || code.startsWith('ERR_SSL_');
-  return socketBroke || severity === 'FATAL' || severity === 'PANIC' || isOfPooler(fault);
+  return socketBroke || severity === 'FATAL' || severity === 'PANIC' || isFromPooler(fault);
 }
 
-function isOfPooler({ code = '', routine }: DriverError): boolean {
-  return OF_POOLERS.has(code) && routine === undefined;
+function isFromPooler({ code = '', routine }: DriverError): boolean {
+  return POOLER_STATES.has(code) && routine === undefined;
 }
 
 /**
@@ -178,8 +178,8 @@ function isOfPooler({ code = '', routine }: DriverError): boolean {
  * not recognized, the error counts as a connection failure (08006).
  */
 function stateOf(fault: DriverError): string {
-  if (!isOfPooler(fault)) return fault.code ?? '';
-  return POOLER_WORDS.find(([words]) => words.test(fault.message))?.[1] ?? '08006';
+  if (!isFromPooler(fault)) return fault.code ?? '';
+  return POOLER_MESSAGES.find(([pattern]) => pattern.test(fault.message))?.[1] ?? '08006';
 }
 
 function byCode(fault: DriverError): StoreFaultKind {
@@ -213,12 +213,12 @@ function byMessage(message: string): StoreFaultKind {
  * are returned unchanged.
  */
 export function toStoreError(error: unknown): StoreError {
-  const fault = read(error);
+  const fault = readDriverError(error);
   if (fault.code === 'STORE_FAULT' || fault.code === 'STORE_CLOSED') return error as StoreError;
   const kind = classifyFault(error);
   const refused = isRefusal(error) ? refusalOf(fault) : undefined;
   const what = refused ? 'The database rejected a statement' : whatHappened(kind, stateOf(fault));
-  return new StoreError(kind, wordsOf(what, fault), fault.code, { cause: error, refused });
+  return new StoreError(kind, buildMessage(what, fault), fault.code, { cause: error, refused });
 }
 
 /**
@@ -226,7 +226,7 @@ export function toStoreError(error: unknown): StoreError {
  * `bad_row`, because the database has not received any row.
  */
 export function toConnectError(error: unknown): StoreError {
-  const fault = read(error);
+  const fault = readDriverError(error);
   if (fault.code === 'STORE_FAULT' || fault.code === 'STORE_CLOSED') {
     const own = error as StoreError;
     if (own.kind !== 'unknown') return own;
@@ -235,7 +235,7 @@ export function toConnectError(error: unknown): StoreError {
   const kind = ['fatal', 'bad_row'].includes(byCode(fault)) ? 'fatal' : 'unavailable';
   const what =
     fault.severity === undefined ? 'The database cannot be reached' : 'The database refused the connection';
-  return new StoreError(kind, wordsOf(what, fault), fault.code, { cause: error });
+  return new StoreError(kind, buildMessage(what, fault), fault.code, { cause: error });
 }
 
 /**
@@ -243,10 +243,10 @@ export function toConnectError(error: unknown): StoreError {
  *
  * @param connection - Describes the connection, such as `a connection of the pool`. The message starts with this.
  */
-export function readOnlyFault(whose: string): StoreError {
+export function readOnlyFault(connection: string): StoreError {
   return new StoreError(
     'unavailable',
-    `STORE_FAULT: ${asSentence(`${whose} leads to a read-only server (25006)`)} ` +
+    `STORE_FAULT: ${asSentence(`${connection} leads to a read-only server (25006)`)} ` +
       'After a failover, this is the old primary. Ratchet needs the current primary.',
     '25006',
   );
@@ -255,18 +255,20 @@ export function readOnlyFault(whose: string): StoreError {
 function whatHappened(kind: StoreFaultKind, code: string): string {
   if (kind === 'unknown') return 'The connection to the database was lost';
   if (code === '' ? kind === 'unavailable' : NOT_CONNECTED.has(code)) return 'The database cannot be reached';
-  return AT_CONNECT.test(code) ? 'The database refused the connection' : 'The database rejected a statement';
+  return CONNECT_REJECTION_STATES.test(code)
+    ? 'The database refused the connection'
+    : 'The database rejected a statement';
 }
 
-function wordsOf(what: string, fault: DriverError): string {
+function buildMessage(what: string, fault: DriverError): string {
   const { message, code } = fault;
-  const byState = MENDS.find(([state]) => state.test(stateOf(fault)))?.[1];
-  const mend = lacksResources(fault) ? undefined : (tlsFixOf(fault) ?? byState);
+  const byState = FIXES.find(([state]) => state.test(stateOf(fault)))?.[1];
+  const fix = lacksResources(fault) ? undefined : (tlsFixOf(fault) ?? byState);
   const cause = withFullStop(code === undefined ? message : `${message} (${code})`);
-  return `STORE_FAULT: ${what}: ${cause}${mend === undefined ? '' : ` ${mend}`}`;
+  return `STORE_FAULT: ${what}: ${cause}${fix === undefined ? '' : ` ${fix}`}`;
 }
 
-function read(error: unknown): DriverError {
+function readDriverError(error: unknown): DriverError {
   const outer = (typeof error === 'object' && error !== null ? error : {}) as Record<string, unknown>;
   const inner = (outer['driverError'] ?? {}) as Record<string, unknown>;
   const text = (field: keyof DriverError): string | undefined => {

@@ -20,12 +20,12 @@ const SQLSTATE = /^(?!P[1-9])[0-9A-Z]{5}$/;
  * Matches the errors with which Prisma, Kysely, postgres.js and Ratchet report that a transaction has already ended.
  * The pattern is tested against the code, a space and the message.
  */
-const OVER =
+const TRANSACTION_ENDED =
   /^(P2028|UNSAFE_TRANSACTION|TRANSACTION_(NOT_ACTIVE|OVER|ROLLED_BACK)) |^ Transaction is already/;
 /** Matches the codes with which Prisma and postgres.js report a lost connection. */
-const LOST = /^(P1017|CONNECTION_(CLOSED|DESTROYED|ENDED))$/;
+const CONNECTION_LOST = /^(P1017|CONNECTION_(CLOSED|DESTROYED|ENDED))$/;
 const PRISMA_ENGINE_CODE = /PostgresError \{ code: "(\w{5})"/;
-const MOST_WRAPPERS = 5;
+const MAX_WRAPPERS = 5;
 
 /**
  * Sends a statement into a transaction of the app. The client receives the statement before this function returns.
@@ -42,7 +42,9 @@ export async function sendThrough(
     return await transaction.query(statement.text, statement.values);
   } catch (thrown) {
     const error = driverErrorOf(thrown);
-    throw OVER.test(`${error.code ?? ''} ${error.message}`) ? TransactionNotActiveError.ended() : error;
+    throw TRANSACTION_ENDED.test(`${error.code ?? ''} ${error.message}`)
+      ? TransactionNotActiveError.ended()
+      : error;
   }
 }
 
@@ -72,18 +74,18 @@ function asText(value: Scalar | Scalar[]): string | null {
  */
 export function driverErrorOf(thrown: unknown): Error & { readonly code?: string } {
   let inner = thrown;
-  for (let depth = 0; depth < MOST_WRAPPERS; depth += 1) inner = causeOf(inner) ?? inner;
+  for (let depth = 0; depth < MAX_WRAPPERS; depth += 1) inner = causeOf(inner) ?? inner;
   const field = (...names: string[]): string | undefined =>
     names.map((name) => at(inner, name)).find((value) => typeof value === 'string');
   const code = field('originalCode', 'code') ?? describeError(thrown).code;
-  const isAnswer = SQLSTATE.test(code ?? '') && !field('syscall');
+  const isServerReply = SQLSTATE.test(code ?? '') && !field('syscall');
   return Object.assign(
     new Error(field('originalMessage', 'message', 'kind') ?? describeError(thrown).message),
     {
-      code: LOST.test(code ?? '') ? '08006' : code,
+      code: CONNECTION_LOST.test(code ?? '') ? '08006' : code,
       // Some clients drop the severity. The placeholder marks the error as a server reply, so that `isRefusal` decides
       // by the code whether the session is still open.
-      severity: field('severity') ?? (isAnswer ? 'untold' : undefined),
+      severity: field('severity') ?? (isServerReply ? 'untold' : undefined),
       routine: field('routine'),
       constraint: field('constraint', 'constraint_name'),
       syscall: field('syscall'),

@@ -26,7 +26,7 @@ export interface ConnectionSettings {
  * The settings in `extra` or the URL that only apply to the app's connections: pool settings, statement timeouts, type
  * parsers and the application name.
  */
-const NOT_OURS = new Set([
+const APP_ONLY_SETTINGS = new Set([
   'max',
   'min',
   'poolSize',
@@ -94,12 +94,12 @@ export function urlParametersOf(settings: ConnectionSettings): URLSearchParams {
 
 function configOf(given: ConnectionSettings, tls?: MergedTls): () => Promise<ClientConfig> {
   const extra = Object.entries(given.extra ?? {}).filter(
-    ([key]) => key !== 'connectionString' && !NOT_OURS.has(key),
+    ([key]) => key !== 'connectionString' && !APP_ONLY_SETTINGS.has(key),
   );
   const { address, query } = splitUrl(given);
   // In pg, URL parameters override all other settings, so the parameters that Ratchet sets itself are removed from the
   // URL.
-  const rest = withoutParameters(query, ['options', ...NOT_OURS, ...(tls ? TLS_PARAMETERS : [])]);
+  const rest = withoutParameters(query, ['options', ...APP_ONLY_SETTINGS, ...(tls ? TLS_PARAMETERS : [])]);
   const config = {
     connectionString: address && address + (rest && `?${rest}`),
     host: given.host,

@@ -116,16 +116,18 @@ export async function borrowRunner(
       session,
       openedMs: openedMs.get(client) ?? -Infinity,
       release: (state) =>
-        state === 'useless' ? giveUp(runner, new Error('Ratchet closed this connection.')) : runner.release(),
+        state === 'useless'
+          ? discardRunner(runner, new Error('Ratchet closed this connection.'))
+          : runner.release(),
     };
   } catch (error) {
-    await giveUp(runner, error);
+    await discardRunner(runner, error);
     throw toConnectError(error);
   }
 }
 
 /** Releases a runner so that the pool closes the connection instead of reusing it. Never rejects. */
-export async function giveUp(
+export async function discardRunner(
   runner: { release(): Promise<void>; releasePostgresConnection?: (error: unknown) => Promise<void> },
   error: unknown,
 ): Promise<void> {
@@ -145,7 +147,7 @@ interface Pool {
 }
 
 /** The pools to which `listenForConnectionErrors` has already added its listener. */
-const heard = new WeakSet<object>();
+const watchedPools = new WeakSet<object>();
 
 /**
  * Adds an `error` listener to each new connection of the pool, and records when the connection was opened.
@@ -154,10 +156,10 @@ const heard = new WeakSet<object>();
  * the same packet that completes the connect, neither is listening yet, and the error would crash the process. The
  * listener hides no failure, because statements on such a connection are still rejected.
  */
-function hearLosses(dataSource: DataSource): void {
+function listenForConnectionErrors(dataSource: DataSource): void {
   const { master } = dataSource.driver as { master?: Partial<Pool> };
-  if (!master || typeof master.on !== 'function' || heard.has(master)) return;
-  heard.add(master);
+  if (!master || typeof master.on !== 'function' || watchedPools.has(master)) return;
+  watchedPools.add(master);
   master.on('connect', (client) => {
     client.on('error', () => undefined);
     openedMs.set(client, realTime.monotonicMs());
@@ -170,18 +172,18 @@ function hearLosses(dataSource: DataSource): void {
  * @throws StoreError if no connection is available. The kind is never `unknown`, because no statement was sent.
  */
 async function connectedRunner(dataSource: DataSource, timeoutMs: number): Promise<QueryRunner> {
-  hearLosses(dataSource);
+  listenForConnectionErrors(dataSource);
   const runner = dataSource.createQueryRunner();
   const connecting = runner.connect();
   if (!(await within(realTime, timeoutMs, connecting))) {
     // The release must wait for the connect. A runner that is released earlier never returns its connection to the
     // pool.
-    const giveBack = (): Promise<void> => runner.release();
-    void connecting.then(giveBack, giveBack);
-    throw noneFree(`within ${String(timeoutMs)} ms`);
+    const release = (): Promise<void> => runner.release();
+    void connecting.then(release, release);
+    throw poolExhaustedError(`within ${String(timeoutMs)} ms`);
   }
   try {
-    await connecting.catch(rethrowNamed);
+    await connecting.catch(rethrowConnectError);
     return runner;
   } catch (error) {
     await runner.release();
@@ -193,15 +195,15 @@ async function connectedRunner(dataSource: DataSource, timeoutMs: number): Promi
  * Rethrows a connect error as a `StoreError`. The pool's own timeout gets a clearer message, because pg's wording
  * suggests that the server is unreachable.
  */
-function rethrowNamed(error: unknown): never {
+function rethrowConnectError(error: unknown): never {
   const { message } = describeError(error);
   throw /timeout exceeded when trying to connect/.test(message)
-    ? noneFree(`in time (${message})`, error)
+    ? poolExhaustedError(`in time (${message})`, error)
     : toConnectError(error);
 }
 
 /** Creates the error for a pool without a free connection. The kind is `unavailable`, because no statement was sent. */
-function noneFree(when: string, cause?: unknown): StoreError {
+function poolExhaustedError(when: string, cause?: unknown): StoreError {
   return new StoreError(
     'unavailable',
     `STORE_FAULT: No connection of the DataSource's pool became available ${when}. If the call is inside a ` +

@@ -183,7 +183,7 @@ export async function cancelStatement(client: object): Promise<void> {
   const request = Buffer.alloc(16);
   [16, CANCEL_REQUEST, processID, secretKey].forEach((word, index) => request.writeInt32BE(word, index * 4));
   const socket = host.startsWith('/') ? connect(`${host}/.s.PGSQL.${String(port)}`) : connect(port, host);
-  await within(realTime, CANCEL_MS, handled(socket, request));
+  await within(realTime, CANCEL_MS, sendCancelRequest(socket, request));
   socket.destroy();
 }
 
@@ -191,7 +191,7 @@ export async function cancelStatement(client: object): Promise<void> {
  * Sends a cancel request, and resolves when the socket closes. The server closes the socket once it has processed the
  * request.
  */
-function handled(socket: Socket, request: Buffer): Promise<void> {
+function sendCancelRequest(socket: Socket, request: Buffer): Promise<void> {
   return new Promise((resolve) => {
     socket.on('error', () => resolve());
     socket.on('close', () => resolve());

@@ -56,7 +56,7 @@ export class EngineConnections {
   onServerChange: (() => void) | undefined;
   #newest: { readonly connection: EngineConnection; readonly found: string } | undefined;
 
-  constructor(config: () => Promise<ClientConfig>, mostRecorders: number, nodeLabel: string) {
+  constructor(config: () => Promise<ClientConfig>, maxRecorders: number, nodeLabel: string) {
     this.applicationName = `ratchet/${nodeLabel}`;
     const logger = loggerOf('RatchetStore');
     const warning = new Throttle();
@@ -81,7 +81,7 @@ export class EngineConnections {
     });
     this.loops = new LoopConnections(
       () => new EngineConnection({ ...options, pipeline: true }),
-      mostRecorders,
+      maxRecorders,
       logger,
       (use, reply) => this.watched(use, reply),
     );
@@ -370,7 +370,7 @@ function flush(link: Link, requests: readonly Request[]): { request: Request; re
   // A custom stream that the app has given to pg may not support `cork`.
   const stream: Partial<Pick<Writable, 'cork' | 'uncork'>> = link.client.connection.stream;
   stream.cork?.();
-  const sent = requests.map((request) => ({ request, reply: ask(link, request.calls) }));
+  const sent = requests.map((request) => ({ request, reply: runRequest(link, request.calls) }));
   stream.uncork?.();
   // The replies are awaited one by one. A later reply may fail early, and must not cause an unhandled rejection.
   for (const { reply } of sent) reply.catch(() => undefined);
@@ -381,13 +381,13 @@ function flush(link: Link, requests: readonly Request[]): { request: Request; re
  * Runs the statements of one request. In a transaction, every reply is checked, because the COMMIT of a failed
  * transaction returns the command tag ROLLBACK instead of an error.
  */
-async function ask({ session, pipelined }: Link, callsOf: Calls): Promise<Row[]> {
+async function runRequest({ session, pipelined }: Link, callsOf: Calls): Promise<Row[]> {
   const calls = callsOf(pipelined);
   if (calls.length === 1) return (await run(session, calls[0] as Call)).rows;
   const answers = await Promise.allSettled([BEGIN, ...calls, COMMIT].map((call) => run(session, call)));
-  const results = answers.map((answer, place) => {
+  const results = answers.map((answer, index) => {
     if (answer.status === 'fulfilled') return answer.value;
-    if (place > 0) throw answer.reason;
+    if (index > 0) throw answer.reason;
     // BEGIN failed, so each of the following statements may have been committed on its own.
     const { message, sourceCode } = toStoreError(answer.reason);
     throw new StoreError('unknown', message, sourceCode, { cause: answer.reason });
@@ -412,9 +412,9 @@ async function run(
 }
 
 /** The load on the connections is measured in windows of this length. */
-const STRETCH_MS = 2_000;
+const LOAD_WINDOW_MS = 2_000;
 /** Another connection is opened when this many requests in one load window find their connection busy. */
-const CLASHES_TO_OPEN = 10;
+const BUSY_REQUESTS_TO_OPEN = 10;
 /** The recorder's own connections are closed after a load window with fewer batches of outcomes than this. */
 const BATCHES_TO_KEEP = 10;
 /** Another connection is opened when the claimer or the recorder has waited this long for the other loop. */
@@ -422,7 +422,7 @@ const LONG_WAIT_MS = 100;
 /** After an extra connection has failed to open, the next attempt waits this long. */
 const OPEN_AGAIN_MS = 30_000;
 /** How long an enqueue that also claims its job waits for the claimer's connection to become free. */
-const ENQUEUE_WAITS_MS = 10;
+const ENQUEUE_WAIT_MS = 10;
 /** How long an enqueue on the claimer's connection waits for its reply. This is just above `lock_timeout`. */
 const ENQUEUE_GUARD_MS = 6_000;
 
@@ -435,7 +435,7 @@ const ENQUEUE_GUARD_MS = 6_000;
  * those extra connections, because a pooler may have no capacity for them.
  */
 class LoopConnections {
-  readonly #stretch = new Alarm(realTime, { background: true });
+  readonly #loadWindow = new Alarm(realTime, { background: true });
   readonly #warning = new Throttle();
   /**
    * The requests that wait until the other loop has finished with the shared connection, or until an extra connection
@@ -448,12 +448,12 @@ class LoopConnections {
   #opening: EngineConnection | undefined;
   #openAgainMs = 0;
   #claims = 0;
-  #clashes = 0;
+  #busyRequests = 0;
   #batches = 0;
 
   constructor(
     private readonly connection: () => EngineConnection,
-    private readonly mostRecorders: number,
+    private readonly maxRecorders: number,
     private readonly logger: LineLogger,
     private readonly watched: EngineConnections['watched'],
   ) {
@@ -481,8 +481,8 @@ class LoopConnections {
    */
   async claimAtOnce(call: Call): Promise<Row[]> {
     const claimer = this.#claimer;
-    if (claimer.load > this.#claims) this.#clashed();
-    if (claimer.load > 0) await within(realTime, ENQUEUE_WAITS_MS, claimer.whenFree());
+    if (claimer.load > this.#claims) this.#countBusyRequest();
+    if (claimer.load > 0) await within(realTime, ENQUEUE_WAIT_MS, claimer.whenFree());
     return claimer.isOpen && claimer.load === 0 ? this.claim(() => [call], ENQUEUE_GUARD_MS) : [];
   }
 
@@ -490,7 +490,7 @@ class LoopConnections {
     this.#batches += 1;
     if (!this.#idlestRecorder() && this.#claims > 0) await this.#wait();
     const own = this.#idlestRecorder();
-    if (own && own.load > 0) this.#clashed();
+    if (own && own.load > 0) this.#countBusyRequest();
     if (own) return this.watched('record', own.send(calls));
     return this.watched('record', this.#claimer.send(calls)).finally(() => {
       if (this.#claims === 0) this.#waiting.notify();
@@ -498,16 +498,16 @@ class LoopConnections {
   }
 
   disconnect(): void {
-    for (const one of [this.#claimer, ...this.#recorders, ...this.#closing]) one.disconnect();
+    for (const candidate of [this.#claimer, ...this.#recorders, ...this.#closing]) candidate.disconnect();
   }
 
   async close(): Promise<void> {
     this.#openAgainMs = Infinity;
-    this.#stretch.clear();
+    this.#loadWindow.clear();
     await Promise.all([
       this.#claimer.close(),
       this.#opening?.close(),
-      ...[...this.#recorders, ...this.#closing].map((one) => one.close()),
+      ...[...this.#recorders, ...this.#closing].map((candidate) => candidate.close()),
     ]);
   }
 
@@ -516,13 +516,13 @@ class LoopConnections {
    * the server or pooler may have no capacity for them any more.
    */
   #idlestRecorder(): EngineConnection | undefined {
-    this.#keep((one) => one.isOpen);
+    this.#keep((candidate) => candidate.isOpen);
     return this.#recorders.toSorted((a, b) => a.load - b.load)[0];
   }
 
-  #keep(stays: (connection: EngineConnection) => boolean): void {
-    for (const one of this.#recorders) if (!stays(one)) void this.#closeWhenFree(one);
-    this.#recorders = this.#recorders.filter(stays);
+  #keep(shouldKeep: (connection: EngineConnection) => boolean): void {
+    for (const candidate of this.#recorders) if (!shouldKeep(candidate)) void this.#closeWhenFree(candidate);
+    this.#recorders = this.#recorders.filter(shouldKeep);
   }
 
   async #closeWhenFree(connection: EngineConnection): Promise<void> {
@@ -540,54 +540,56 @@ class LoopConnections {
     if (this.#claims > 0 || this.#claimer.load === 0) return true;
     const idle = this.#idlestRecorder();
     if (idle?.load !== 0) return false;
-    this.#recorders = this.#recorders.map((one) => (one === idle ? this.#claimer : one));
+    this.#recorders = this.#recorders.map((candidate) => (candidate === idle ? this.#claimer : candidate));
     this.#claimer = idle;
     return true;
   }
 
   async #wait(): Promise<void> {
-    this.#clashed();
+    this.#countBusyRequest();
     const cancel = realTime.timer(LONG_WAIT_MS, () => void this.#open(), true);
     await this.#waiting.wait();
     cancel();
   }
 
-  #clashed(): void {
-    if (!this.#stretch.isSet) this.#beginStretch();
-    this.#clashes += 1;
-    if (this.#clashes >= CLASHES_TO_OPEN) void this.#open();
+  #countBusyRequest(): void {
+    if (!this.#loadWindow.isSet) this.#startLoadWindow();
+    this.#busyRequests += 1;
+    if (this.#busyRequests >= BUSY_REQUESTS_TO_OPEN) void this.#open();
   }
 
-  #beginStretch(): void {
-    this.#clashes = 0;
+  #startLoadWindow(): void {
+    this.#busyRequests = 0;
     this.#batches = 0;
-    this.#stretch.set(STRETCH_MS, () => {
+    this.#loadWindow.set(LOAD_WINDOW_MS, () => {
       // An extra connection through a pooler is closed after every window, because another client that has no
       // connection at all may be waiting.
-      this.#keep((one) => !one.isPooled && (one.load > 0 || this.#batches >= BATCHES_TO_KEEP));
-      if (this.#recorders.length > 0) this.#beginStretch();
+      this.#keep(
+        (candidate) => !candidate.isPooled && (candidate.load > 0 || this.#batches >= BATCHES_TO_KEEP),
+      );
+      if (this.#recorders.length > 0) this.#startLoadWindow();
     });
   }
 
   /** Opens an extra connection for the recorder, if one is allowed now. Never rejects. */
   async #open(): Promise<void> {
-    if (this.#opening || this.#recorders.length + this.#closing.size >= this.mostRecorders) return;
+    if (this.#opening || this.#recorders.length + this.#closing.size >= this.maxRecorders) return;
     if (!this.#claimer.isOpen || realTime.monotonicMs() < this.#openAgainMs) return;
     const connection = (this.#opening = this.connection());
     try {
       await connection.query({ text: 'select' });
       this.#recorders.push(connection);
-      this.#beginStretch();
+      this.#startLoadWindow();
       this.#waiting.notify();
     } catch (error) {
       void connection.close();
-      this.#didNotCome(error);
+      this.#handleOpenFailure(error);
     } finally {
       this.#opening = undefined;
     }
   }
 
-  #didNotCome(error: unknown): void {
+  #handleOpenFailure(error: unknown): void {
     // No warning is needed during shutdown or an outage. An outage is logged by the code whose statements fail.
     if (this.#openAgainMs === Infinity || !this.#claimer.isOpen) return;
     this.#openAgainMs = realTime.monotonicMs() + OPEN_AGAIN_MS;

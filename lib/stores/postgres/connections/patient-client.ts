@@ -13,8 +13,8 @@ import { meetSession, type ServerSession } from './server-session.js';
  * The maximum time for one statement. If removing a partition waits longer for a reader, the next retention round
  * finishes the removal.
  */
-const PATIENCE_MS = 5 * 60_000;
-const SETTINGS = { lock_timeout: '0', statement_timeout: String(PATIENCE_MS) };
+const STATEMENT_TIMEOUT_MS = 5 * 60_000;
+const SETTINGS = { lock_timeout: '0', statement_timeout: String(STATEMENT_TIMEOUT_MS) };
 const CLOSE_TIMEOUT_MS = 2_000;
 
 export interface PatientClientLimits {
@@ -47,7 +47,7 @@ export class PatientClient {
   constructor(config: () => Promise<pg.ClientConfig>, limits: PatientClientLimits = {}) {
     this.#config = config;
     this.#connectMs = limits.connectMs ?? 15_000;
-    this.#replyMs = limits.replyMs ?? PATIENCE_MS + 30_000;
+    this.#replyMs = limits.replyMs ?? STATEMENT_TIMEOUT_MS + 30_000;
   }
 
   /**
@@ -101,6 +101,6 @@ export class PatientClient {
 async function send(client: pg.Client, session: ServerSession, text: string): Promise<unknown> {
   if (!session.pooled || !/ concurrently;?$/.test(text)) return session.query({ text });
   const reply = client.query(text);
-  if (!(await within(realTime, PATIENCE_MS, reply))) await cancelStatement(client);
+  if (!(await within(realTime, STATEMENT_TIMEOUT_MS, reply))) await cancelStatement(client);
   return reply;
 }

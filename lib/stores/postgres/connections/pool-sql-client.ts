@@ -34,7 +34,7 @@ export class PoolSqlClient implements SqlClient {
   /** The open connections, each with the time at which it was opened. */
   readonly #open = new Map<pg.PoolClient, number>();
   readonly #sessions = new WeakMap<pg.PoolClient, ServerSession>();
-  #made: pg.Pool | undefined;
+  #createdPool: pg.Pool | undefined;
   #closed = false;
 
   constructor(
@@ -74,7 +74,7 @@ export class PoolSqlClient implements SqlClient {
   }
 
   load(): PoolLoad {
-    return { size: this.size, waiting: this.#made?.waitingCount ?? 0 };
+    return { size: this.size, waiting: this.#createdPool?.waitingCount ?? 0 };
   }
 
   async close(): Promise<void> {
@@ -88,11 +88,11 @@ export class PoolSqlClient implements SqlClient {
 
   async #borrow(): Promise<BorrowedClient> {
     const pool = await this.#opened();
-    const client = await pool.connect().catch(nothingSent);
+    const client = await pool.connect().catch(throwConnectError);
     try {
       return {
         client,
-        session: this.#sessions.get(client) ?? (await this.#meet(client)),
+        session: this.#sessions.get(client) ?? (await this.#inspectSession(client)),
         openedMs: this.#open.get(client) ?? -Infinity,
         // The connection is closed after any error, because its session or its prepared statements may be broken.
         release: (state) => client.release(state !== 'good'),
@@ -107,8 +107,8 @@ export class PoolSqlClient implements SqlClient {
    * Inspects the session of a new connection. A failure counts as a connect error, because a pooler accepts clients
    * even while its server is unreachable.
    */
-  async #meet(client: pg.PoolClient): Promise<ServerSession> {
-    const session = await guarded(client, CONNECT_TIMEOUT_MS, meetSession(client)).catch(nothingSent);
+  async #inspectSession(client: pg.PoolClient): Promise<ServerSession> {
+    const session = await guarded(client, CONNECT_TIMEOUT_MS, meetSession(client)).catch(throwConnectError);
     this.#sessions.set(client, session);
     return session;
   }
@@ -140,7 +140,7 @@ export class PoolSqlClient implements SqlClient {
       client.on('error', () => undefined);
     });
     pool.on('remove', (client) => this.#open.delete(client));
-    this.#made = pool;
+    this.#createdPool = pool;
     return pool;
   }
 }
@@ -214,6 +214,6 @@ function hasTurnedReadOnly(session: ServerSession, wasReadOnly: boolean): boolea
   return session.isReadOnly && !wasReadOnly;
 }
 
-function nothingSent(error: unknown): never {
+function throwConnectError(error: unknown): never {
   throw toConnectError(error);
 }

@@ -16,10 +16,10 @@ export class ReadOnlyConnections {
 
   /** Makes the pool close the connection later, without disturbing the transaction that the app is running on it. */
   discardOnRelease(clientName: string, { discardOnRelease }: ClientTransaction): void {
-    if (!discardOnRelease?.()) this.warnOfKept(clientName);
+    if (!discardOnRelease?.()) this.warnCannotDiscard(clientName);
   }
 
-  warnOfKept(clientName: string): void {
+  warnCannotDiscard(clientName: string): void {
     if (!this.#warnings.allows(clientName)) return;
     this.#logger.warn(
       `A connection of your ${clientName} is read-only, and Ratchet cannot remove it from its pool. If the primary ` +

@@ -10,7 +10,7 @@ import { describeError } from '../../../errors/describe-error.js';
 import { EmbeddedFolderError, EmbeddedVersionError } from '../../../errors/subpath-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { isLive, LOGIN } from './postmaster.js';
-import { type Programs, reachablePlace, requireOwned } from './programs.js';
+import { type Programs, sharedPathFor, requireOwned } from './programs.js';
 
 const logger = loggerOf('RatchetEmbedded');
 
@@ -49,12 +49,12 @@ export class DataFolder {
     await this.#make(programs);
     const { user } = programs;
     if (!user || (await programs.canEnter(this.#run))) return;
-    const asked = this.path;
-    this.path = reachablePlace(asked, 'data');
+    const requestedPath = this.path;
+    this.path = sharedPathFor(requestedPath, 'data');
     this.#run = `${this.path}.run`;
     await this.#make(programs, (made) => requireOwned(made, [0, user.uid]));
     logger.warn(
-      `PostgreSQL cannot run as root, so it runs as the user ${user.name}. That user cannot enter ${asked}, ` +
+      `PostgreSQL cannot run as root, so it runs as the user ${user.name}. That user cannot enter ${requestedPath}, ` +
         `so the data is stored in ${this.path} instead.`,
     );
   }

@@ -176,12 +176,12 @@ const REFRESH_MS = 1_000;
  * not used for this, because containers reuse them.
  */
 const STALE_MS = 10_000;
-const LOOK_EVERY_MS = 50;
+const POLL_EVERY_MS = 50;
 
 /** Runs `work` while holding a lock file, so that only one process at a time sets up, starts or stops the server. */
 async function withLock<T>(file: string, work: () => Promise<T>): Promise<T> {
   const mark = randomBytes(8).toString('hex');
-  while (!(await take(file, mark))) await sleep(LOOK_EVERY_MS);
+  while (!(await tryLock(file, mark))) await sleep(POLL_EVERY_MS);
   const refresh = setInterval(() => {
     const now = new Date();
     utimes(file, now, now).catch(() => undefined);
@@ -194,7 +194,7 @@ async function withLock<T>(file: string, work: () => Promise<T>): Promise<T> {
   }
 }
 
-async function take(file: string, mark: string): Promise<boolean> {
+async function tryLock(file: string, mark: string): Promise<boolean> {
   try {
     const handle = await open(file, 'wx');
     await handle.writeFile(mark);

@@ -26,8 +26,8 @@ export const LOGIN = Object.freeze({
   host: '127.0.0.1',
 });
 
-const LOOK_EVERY_MS = 100;
-const PATIENCE_MS = 60_000;
+const POLL_EVERY_MS = 100;
+const MAX_WAIT_MS = 60_000;
 
 /**
  * Returns the server that is already running on the folder, or `undefined` if there is none. The server may have been
@@ -38,11 +38,11 @@ const PATIENCE_MS = 60_000;
  * another program.
  */
 export async function findPostmaster(dataDir: string): Promise<Postmaster | undefined> {
-  const giveUpAt = performance.now() + PATIENCE_MS;
+  const giveUpAt = performance.now() + MAX_WAIT_MS;
   for (;;) {
     const noted = readPidFile(dataDir);
     if (!noted) return undefined;
-    const answer = isLivePostgres(noted.pid) ? await ask(noted, dataDir) : 'gone';
+    const answer = isLivePostgres(noted.pid) ? await identifyServer(noted, dataDir) : 'gone';
     if (answer === 'ours') return noted;
     if (answer === 'gone' || answer === 'elsewhere') {
       await rm(pidFile(dataDir), { force: true });
@@ -62,7 +62,7 @@ export async function findPostmaster(dataDir: string): Promise<Postmaster | unde
           `Stop that server with \`kill -INT ${noted.pid}\`, and start the app again.`,
       );
     }
-    await sleep(LOOK_EVERY_MS);
+    await sleep(POLL_EVERY_MS);
   }
 }
 
@@ -126,7 +126,7 @@ function programOf(pid: number): string | undefined {
  * another folder. The result `elsewhere` means another folder, `silent` means no reply, and `stranger` means that
  * Ratchet's login was rejected.
  */
-async function ask(
+async function identifyServer(
   { port }: Postmaster,
   dataDir: string,
 ): Promise<'ours' | 'elsewhere' | 'silent' | 'stranger'> {

@@ -189,16 +189,16 @@ async function lookUpUser(name: string): Promise<ServerUser | undefined> {
  * A folder that every user can enter and that survives a reboot, unlike /tmp. A Unix path is fine, because this is only
  * needed when running as root.
  */
-const COMMON_GROUND = '/var/tmp';
+const SHARED_FOLDER = '/var/tmp';
 const logger = loggerOf('RatchetEmbedded');
 
 /**
  * Returns a location that every user can enter, to use instead of a path that only root can reach, such as a project
  * below /root. The same path always gives the same location.
  */
-export function reachablePlace(path: string, kind: string): string {
+export function sharedPathFor(path: string, kind: string): string {
   const tail = createHash('sha256').update(path).digest('hex').slice(0, 12);
-  return join(COMMON_GROUND, `ratchet-${kind}-${tail}`);
+  return join(SHARED_FOLDER, `ratchet-${kind}-${tail}`);
 }
 
 /**
@@ -207,11 +207,11 @@ export function reachablePlace(path: string, kind: string): string {
  *
  * @throws EmbeddedFolderError if the path is not a folder that belongs to one of `owners`.
  */
-export async function requireOwned(place: string, owners: readonly number[]): Promise<void> {
-  const found = await lstat(place);
+export async function requireOwned(folder: string, owners: readonly number[]): Promise<void> {
+  const found = await lstat(folder);
   if (found.isDirectory() && owners.includes(found.uid)) return;
   throw new EmbeddedFolderError(
-    place,
+    folder,
     'belongs to another user, or is not a real folder. Remove it, or choose a dataDir that every user can enter.',
   );
 }
@@ -223,19 +223,19 @@ export async function requireOwned(place: string, owners: readonly number[]): Pr
 async function reachableCopy(binaries: Binaries): Promise<Binaries> {
   const root = dirname(dirname(binaries.postgres));
   const { mtimeMs } = await lstat(binaries.postgres);
-  const place = reachablePlace(`${root} ${mtimeMs}`, 'programs');
-  if (!(await lstat(place).catch(() => undefined))) {
+  const folder = sharedPathFor(`${root} ${mtimeMs}`, 'programs');
+  if (!(await lstat(folder).catch(() => undefined))) {
     logger.log(
-      `The system user that runs PostgreSQL cannot access ${root}, so the programs are copied to ${place}.`,
+      `The system user that runs PostgreSQL cannot access ${root}, so the programs are copied to ${folder}.`,
     );
-    const draft = `${place}.${randomBytes(4).toString('hex')}`;
+    const draft = `${folder}.${randomBytes(4).toString('hex')}`;
     await cp(root, draft, { recursive: true, verbatimSymlinks: true });
     await chmod(draft, 0o755);
     // The rename fails if another process has already made the same copy. That copy is then used.
-    await rename(draft, place).catch(() => rm(draft, { recursive: true, force: true }));
+    await rename(draft, folder).catch(() => rm(draft, { recursive: true, force: true }));
   }
-  await requireOwned(place, [0]);
-  const moved = (program: string): string => join(place, 'bin', basename(program));
+  await requireOwned(folder, [0]);
+  const moved = (program: string): string => join(folder, 'bin', basename(program));
   return {
     pg_ctl: moved(binaries.pg_ctl),
     initdb: moved(binaries.initdb),

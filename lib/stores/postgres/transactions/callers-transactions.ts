@@ -42,11 +42,11 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     const { dataSource, client } = link;
     const source = handlerTransactions as HandlerTransactionSource | undefined;
     this.watch = new CommitWatch(store, loggerOf('RatchetIntake'));
-    const begins =
+    const transactionSource =
       source && client
-        ? new LentTransactions({ source, store, beside: client, onEnd: this.watch.askNow })
+        ? new LentTransactions({ source, store, outsideClient: client, onEnd: this.watch.checkNow })
         : dataSource && new DataSourceTransactions(dataSource);
-    this.forHandlers = begins && sqlAppTransactions(store, begins);
+    this.forHandlers = transactionSource && sqlAppTransactions(store, transactionSource);
     this.#clients = new ClientCalls(store, this.watch);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction));
     this.#afterCommit = new AfterCommit(this.#joined);
@@ -69,9 +69,9 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
    */
   join(handle: unknown): JoinedCall<StoreTransaction> {
     const client = clientOf(handle);
-    if (!client) return this.#ofTypeOrm(this.#enlistment.find(handle));
+    if (!client) return this.#joinTypeOrm(this.#enlistment.find(handle));
     const opened = client.open(handle);
-    if (!opened) throw TransactionNotActiveError.root(client.name, client.wanted);
+    if (!opened) throw TransactionNotActiveError.root(client.name, client.transactionHint);
     return this.#clients.join(client, handle, opened);
   }
 
@@ -85,14 +85,14 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     return this.watch.close();
   }
 
-  #ofTypeOrm(joined: JoinedTransaction): JoinedCall<StoreTransaction> {
+  #joinTypeOrm(joined: JoinedTransaction): JoinedCall<StoreTransaction> {
     return {
       transaction: joined,
       end: joined.end,
       inTurn: (work) => this.#joined.inTurn(joined, work),
       requireOpen: async () => {
         await joined.requireOpen();
-        await this.#enlistment.requireReach(joined);
+        await this.#enlistment.requireSameDatabase(joined);
       },
       afterCommit: (listener) =>
         this.#afterCommit.listen(joined.runner, () => {

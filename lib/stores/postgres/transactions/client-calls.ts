@@ -19,7 +19,7 @@ import type { JoinedCall } from '../../../store/transactions.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
 /** How long to wait for a reply before suspecting that the client has dropped the statement. */
-const PATIENCE_MS = 1_000;
+const REPLY_WAIT_MS = 1_000;
 
 interface Marked {
   readonly transaction: StoreTransaction;
@@ -40,10 +40,10 @@ export class ClientCalls {
    * The marks that were sent but not yet confirmed, by transaction key. This lets all calls of one `Promise.all` share
    * a single mark.
    */
-  readonly #onItsWay = new Map<unknown, Marked>();
+  readonly #pendingMarks = new Map<unknown, Marked>();
   readonly #idOfScope = new WeakMap<object, string | undefined>();
-  readonly #reaching = new WeakSet();
-  readonly #turns = new KeyedMutex();
+  readonly #checkedDatabases = new WeakSet();
+  readonly #mutex = new KeyedMutex();
   readonly #readOnly = new ReadOnlyConnections();
 
   constructor(
@@ -52,7 +52,7 @@ export class ClientCalls {
   ) {}
 
   join(client: Client, handle: unknown, opened: ClientTransaction): JoinedCall<StoreTransaction> {
-    const marked = this.#onItsWay.get(opened.key) ?? this.#mark(client, opened);
+    const marked = this.#pendingMarks.get(opened.key) ?? this.#mark(client, opened);
     marked.calls += 1;
     const { transaction } = marked;
     const end = new TransactionEnd({ owns: (other) => other === handle });
@@ -70,7 +70,7 @@ export class ClientCalls {
       inTurn: async (work) => {
         try {
           const id = await marked.id;
-          const result = await this.#turns.run(id ?? opened.key, work);
+          const result = await this.#mutex.run(id ?? opened.key, work);
           if (id !== undefined) watch(id);
           return result;
         } finally {
@@ -78,7 +78,7 @@ export class ClientCalls {
           if (marked.calls === 0) this.#inUse.delete(marked);
         }
       },
-      requireOpen: () => this.#requireReach(client, marked),
+      requireOpen: () => this.#requireSameDatabase(client, marked),
       afterCommit: (listener) => void listeners.push(listener),
       follow: async (jobId) => {
         try {
@@ -104,15 +104,15 @@ export class ClientCalls {
       onReadOnly: () => this.#readOnly.discardOnRelease(name, opened),
       query: (text, parameters) => {
         const reply = sendThrough(opened, text, parameters);
-        return opened.dropsLate ? this.#unlessDropped(reply, known) : reply;
+        return opened.dropsLateStatements ? this.#unlessDropped(reply, known) : reply;
       },
     };
     const id = this.#enlist(opened, transaction)
-      .then((told) => (known = told))
-      .finally(() => this.#onItsWay.delete(opened.key));
+      .then((transactionId) => (known = transactionId))
+      .finally(() => this.#pendingMarks.delete(opened.key));
     const marked = { transaction, opened, id, calls: 0 };
     this.#inUse.add(marked);
-    this.#onItsWay.set(opened.key, marked);
+    this.#pendingMarks.set(opened.key, marked);
     return marked;
   }
 
@@ -121,9 +121,9 @@ export class ClientCalls {
    * ended. While the mark is being set, the id of the transaction is still unknown, so a fixed timeout is used instead.
    */
   async #unlessDropped<T>(reply: Promise<T>, id: string | undefined): Promise<T> {
-    if (await within(realTime, PATIENCE_MS, reply)) return reply;
+    if (await within(realTime, REPLY_WAIT_MS, reply)) return reply;
     if (id !== undefined) await Promise.race([reply, new Promise((resolve) => this.watch.add(id, resolve))]);
-    return inTime(realTime, id === undefined ? STATEMENT_GUARD_MS : PATIENCE_MS, reply, () =>
+    return inTime(realTime, id === undefined ? STATEMENT_GUARD_MS : REPLY_WAIT_MS, reply, () =>
       TransactionNotActiveError.ended(),
     );
   }
@@ -142,10 +142,10 @@ export class ClientCalls {
     return id;
   }
 
-  async #requireReach({ name }: Client, { opened, transaction }: Marked): Promise<void> {
-    if (this.#reaching.has(opened.database)) return;
+  async #requireSameDatabase({ name }: Client, { opened, transaction }: Marked): Promise<void> {
+    if (this.#checkedDatabases.has(opened.database)) return;
     if (!(await this.store.reachedBy(transaction)))
       throw new ForeignTransactionError(`database of that ${name}`);
-    this.#reaching.add(opened.database);
+    this.#checkedDatabases.add(opened.database);
   }
 }

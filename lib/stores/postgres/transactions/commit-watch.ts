@@ -14,8 +14,8 @@ import { Alarm, type Clock, inOwnContext, realTime, within } from '../../../supp
  * The delay between a write and the first check. The delay doubles after each check that finds a transaction still
  * open, up to `MAX_DELAY_MS`.
  */
-const FIRST_MS = 50;
-const LONGEST_MS = 1_000;
+const FIRST_DELAY_MS = 50;
+const MAX_DELAY_MS = 1_000;
 
 interface Watched {
   readonly listeners: ((committed: boolean) => void)[];
@@ -25,10 +25,10 @@ interface Watched {
 export class CommitWatch {
   readonly #open = new Map<string, Watched>();
   readonly #alarm: Alarm;
-  readonly #once = new Throttle();
+  readonly #warning = new Throttle();
   #lastWriteMs = 0;
-  #asking: Promise<void> | undefined;
-  #askAgain = false;
+  #checking: Promise<void> | undefined;
+  #checkAgain = false;
   #closed = false;
 
   constructor(
@@ -42,45 +42,45 @@ export class CommitWatch {
   /** Calls `listener` when the transaction or savepoint with this id has ended. The listener must not throw. */
   add(id: string, listener: (committed: boolean) => void, onEnd?: ClientTransaction['onEnd']): void {
     if (this.#closed) return;
-    const watched = this.#open.get(id) ?? { listeners: [], stopListening: onEnd?.(this.askNow) };
+    const watched = this.#open.get(id) ?? { listeners: [], stopListening: onEnd?.(this.checkNow) };
     watched.listeners.push(listener);
     this.#open.set(id, watched);
     this.#lastWriteMs = this.clock.monotonicMs();
-    this.#alarm.setIfSooner(FIRST_MS, this.askNow);
+    this.#alarm.setIfSooner(FIRST_DELAY_MS, this.checkNow);
   }
 
   /**
    * Checks now, because a transaction may have ended. If a check is already running, another check follows, because the
    * running one may have missed the end.
    */
-  readonly askNow = (): void => {
+  readonly checkNow = (): void => {
     if (this.#open.size === 0) return;
-    this.#askAgain = true;
-    this.#asking ??= inOwnContext(() => this.#askWhileWanted());
+    this.#checkAgain = true;
+    this.#checking ??= inOwnContext(() => this.#checkWhileRequested());
   };
 
   /** Checks one last time and stops. A script that commits and then closes the app must still wake the workers. */
   async close(): Promise<void> {
     this.#closed = true;
-    this.askNow();
-    if (this.#asking) await within(this.clock, LONGEST_MS, this.#asking);
+    this.checkNow();
+    if (this.#checking) await within(this.clock, MAX_DELAY_MS, this.#checking);
     this.#alarm.clear();
     for (const { stopListening } of this.#open.values()) stopListening?.();
     this.#open.clear();
   }
 
-  async #askWhileWanted(): Promise<void> {
-    while (this.#askAgain && this.#open.size > 0) {
-      this.#askAgain = false;
-      await this.#ask();
+  async #checkWhileRequested(): Promise<void> {
+    while (this.#checkAgain && this.#open.size > 0) {
+      this.#checkAgain = false;
+      await this.#check();
     }
-    this.#asking = undefined;
+    this.#checking = undefined;
     if (this.#open.size === 0) return this.#alarm.clear();
     const quietMs = this.clock.monotonicMs() - this.#lastWriteMs;
-    this.#alarm.setIfSooner(Math.min(Math.max(quietMs, FIRST_MS), LONGEST_MS), this.askNow);
+    this.#alarm.setIfSooner(Math.min(Math.max(quietMs, FIRST_DELAY_MS), MAX_DELAY_MS), this.checkNow);
   }
 
-  async #ask(): Promise<void> {
+  async #check(): Promise<void> {
     try {
       for (const { id, committed } of await this.store.transactionEnds([...this.#open.keys()])) {
         const watched = this.#open.get(id);
@@ -88,9 +88,9 @@ export class CommitWatch {
         watched?.stopListening?.();
         for (const listener of watched?.listeners ?? []) listener(committed);
       }
-      this.#once.forget();
+      this.#warning.forget();
     } catch (error) {
-      if (this.#closed || !this.#once.allows()) return;
+      if (this.#closed || !this.#warning.allows()) return;
       this.logger.warn(
         'Could not check whether transactions with new jobs have been committed. Until the check works again, ' +
           `such jobs start at the next poll. The cause: ${redactedMessage(error)}`,

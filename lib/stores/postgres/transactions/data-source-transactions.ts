@@ -22,14 +22,14 @@ import type { CommitEnd } from '../../../store/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row } from '../sql.js';
 import { isRefusal, readOnlyFault, toStoreError } from '../connections/classify-fault.js';
-import { borrowRunner, giveUp, run } from '../connections/data-source-sql-client.js';
+import { borrowRunner, discardRunner, run } from '../connections/data-source-sql-client.js';
 import { cancelStatement, destroySocket, guarded, STATEMENT_GUARD_MS } from '../connections/driver.js';
 import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
 
 /** The maximum wait for a rollback. After this time, the connection of a DataSource is closed. */
 export const ROLLBACK_MS = 5_000;
 /** How long a rollback waits for the handler's running statements before they are canceled. */
-export const ANSWER_MS = 250;
+export const CANCEL_AFTER_MS = 250;
 
 /** The members that a QueryRunner has at run time in both TypeORM 0.3 and 1.x, including internal ones. */
 type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> & {
@@ -84,7 +84,7 @@ export class DataSourceTransactions implements TransactionSource {
       await guard(runner.startTransaction(isolation));
       return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs);
     } catch (error) {
-      await giveUp(runner, error);
+      await discardRunner(runner, error);
       throw toStoreError(error);
     }
   }
@@ -136,7 +136,7 @@ class DataSourceTransaction implements BegunTransaction {
   /** The reason why the transaction was ended while its handler was still running. */
   #reason: Error | undefined;
   readonly #whenEnding: Promise<void>;
-  #tellEnding!: () => void;
+  #notifyEnding!: () => void;
 
   constructor(
     private readonly runner: Runner,
@@ -144,7 +144,7 @@ class DataSourceTransaction implements BegunTransaction {
     private readonly guardMs: number,
   ) {
     this.handle = this.manager = runner.manager;
-    this.#whenEnding = new Promise((resolve) => (this.#tellEnding = resolve));
+    this.#whenEnding = new Promise((resolve) => (this.#notifyEnding = resolve));
     this.#own = {
       connect: runner.connect.bind(runner),
       startTransaction: runner.startTransaction.bind(runner),
@@ -180,7 +180,7 @@ class DataSourceTransaction implements BegunTransaction {
 
   async close(): Promise<void> {
     if (this.#is('open')) this.#state = 'closed';
-    await Promise.race([this.#quiet(), this.#whenEnding]);
+    await Promise.race([this.#waitForStatements(), this.#whenEnding]);
     if (this.#ending) throw this.#reason ?? new TransactionCutOffError(this.owner);
     const { isReleased, isTransactionActive, transactionDepth } = this.runner;
     // The handler cannot release the runner, so a released runner means that TypeORM has lost the connection.
@@ -214,7 +214,7 @@ class DataSourceTransaction implements BegunTransaction {
     if (!this.#ending) {
       this.#reason = reason;
       this.#ending = this.#end();
-      this.#tellEnding();
+      this.#notifyEnding();
     }
     return this.#ending;
   }
@@ -241,7 +241,7 @@ class DataSourceTransaction implements BegunTransaction {
         `${this.owner}: The handler's transaction could not be rolled back, so Ratchet closes its connection. ` +
           `The cause: ${redactedMessage(error)}`,
       );
-      await this.#giveUp(error);
+      await this.#discardConnection(error);
     } finally {
       this.#state = 'gone';
       // With `isReleased` set, TypeORM would reject late statements with its own error. Ratchet's error explains the
@@ -252,27 +252,27 @@ class DataSourceTransaction implements BegunTransaction {
 
   async #rollBack(): Promise<void> {
     const { runner } = this;
-    const canceled = !(await within(realTime, ANSWER_MS, this.#quiet()));
+    const canceled = !(await within(realTime, CANCEL_AFTER_MS, this.#waitForStatements()));
     if (canceled) {
       await cancelStatement(await this.#client());
       // The cancel aborts the transaction, so the statements in the queue fail too. The ROLLBACK can only be sent after
       // all of them have failed.
-      await this.#answered(this.#quiet());
+      await this.#awaitReply(this.#waitForStatements());
     }
     // A depth of 1 makes TypeORM roll back the whole transaction, even if savepoints are still open.
     runner.transactionDepth = 1;
-    await this.#answered(ending.run(this, () => this.#own.rollbackTransaction()));
+    await this.#awaitReply(ending.run(this, () => this.#own.rollbackTransaction()));
     if (runner.isTransactionActive) throw new Error('A nested transaction began during the rollback.');
-    if (canceled) await this.#giveUp(new Error('A statement on this connection was canceled.'));
+    if (canceled) await this.#discardConnection(new Error('A statement on this connection was canceled.'));
   }
 
   /** Resolves when all statements that the handler has sent are answered. */
-  #quiet(): Promise<unknown> {
+  #waitForStatements(): Promise<unknown> {
     return Promise.allSettled(this.#inFlight);
   }
 
   /** Waits for a reply. If the reply takes longer than `ROLLBACK_MS`, this closes the connection and throws. */
-  async #answered(reply: Promise<unknown>): Promise<void> {
+  async #awaitReply(reply: Promise<unknown>): Promise<void> {
     if (!(await within(realTime, ROLLBACK_MS, reply))) {
       destroySocket(await this.#client());
       throw new Error(`The database did not reply within ${String(ROLLBACK_MS)} ms.`);
@@ -280,9 +280,9 @@ class DataSourceTransaction implements BegunTransaction {
     await reply;
   }
 
-  #giveUp(error: unknown): Promise<void> {
-    const giving = this.runner.releasePostgresConnection?.bind(this.runner);
-    return giveUp({ release: this.#own.release, releasePostgresConnection: giving }, error);
+  #discardConnection(error: unknown): Promise<void> {
+    const releaseWithError = this.runner.releasePostgresConnection?.bind(this.runner);
+    return discardRunner({ release: this.#own.release, releasePostgresConnection: releaseWithError }, error);
   }
 
   /**
@@ -301,7 +301,7 @@ class DataSourceTransaction implements BegunTransaction {
    */
   async #commit(): Promise<void> {
     this.#state = 'settling';
-    await Promise.race([this.#quiet(), this.#whenEnding]);
+    await Promise.race([this.#waitForStatements(), this.#whenEnding]);
     if (!(await this.#last())) {
       this.#state = 'refused';
       throw new TransactionOverError(this.owner, 'COMMIT');

@@ -33,7 +33,7 @@ export interface EnlistmentOptions {
 /** Finds and checks the TypeORM transaction that the app has passed. Works with TypeORM 0.3 and 1.x. */
 export class Enlistment {
   /** The other DataSources that are already known to connect to Ratchet's database, so they need no further check. */
-  readonly #reaching = new WeakSet<DataSourceShape>();
+  readonly #checkedDataSources = new WeakSet<DataSourceShape>();
 
   constructor(private readonly options: EnlistmentOptions) {}
 
@@ -65,11 +65,11 @@ export class Enlistment {
   }
 
   /** @throws ForeignTransactionError if the transaction is on a different database than Ratchet's tables. */
-  async requireReach(transaction: JoinedTransaction): Promise<void> {
+  async requireSameDatabase(transaction: JoinedTransaction): Promise<void> {
     const source = dataSourceOf(transaction.runner);
-    if (source === this.options.dataSource || !source || this.#reaching.has(source)) return;
+    if (source === this.options.dataSource || !source || this.#checkedDataSources.has(source)) return;
     if (!(await this.options.reaches(transaction))) throw new ForeignTransactionError(nameOf(source));
-    this.#reaching.add(source);
+    this.#checkedDataSources.add(source);
   }
 }
 

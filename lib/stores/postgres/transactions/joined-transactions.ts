@@ -35,7 +35,7 @@ const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|sta
 export class JoinedTransactions implements TransactionBoundaries {
   /** For each query runner, the transaction or savepoint that a new enqueue joins. */
   readonly #current = new WeakMap<object, JoinedTransaction>();
-  readonly #turns = new KeyedMutex();
+  readonly #mutex = new KeyedMutex();
   readonly #rollingBack = new WeakSet();
   readonly #ends = new WeakMap<object, TransactionEnd>();
   /** For each query runner, the innermost transaction or savepoint that is open. */
@@ -51,11 +51,15 @@ export class JoinedTransactions implements TransactionBoundaries {
    * may be outdated and is not used.
    * @throws TransactionNotActiveError if the transaction is being rolled back.
    */
-  of(runner: QueryRunnerShape, heard: boolean): JoinedTransaction {
-    if (heard && this.#rollingBack.has(runner)) throw TransactionNotActiveError.ended();
-    const known = heard ? this.#current.get(runner) : undefined;
+  of(runner: QueryRunnerShape, wasWatched: boolean): JoinedTransaction {
+    if (wasWatched && this.#rollingBack.has(runner)) throw TransactionNotActiveError.ended();
+    const known = wasWatched ? this.#current.get(runner) : undefined;
     if (known) return known;
-    const joined = new JoinedTransaction(runner, this.#endOf(runner, heard), this.#levelOf(runner, heard));
+    const joined = new JoinedTransaction(
+      runner,
+      this.#endOf(runner, wasWatched),
+      this.#levelOf(runner, wasWatched),
+    );
     this.#current.set(runner, joined);
     joined.enlist(this.enlist);
     return joined;
@@ -63,7 +67,7 @@ export class JoinedTransactions implements TransactionBoundaries {
 
   /** Runs `work` after all earlier enqueues on the same connection have finished, and returns its result or error. */
   inTurn<T>({ runner }: JoinedTransaction, work: () => Promise<T>): Promise<T> {
-    return this.#turns.run(runner, work);
+    return this.#mutex.run(runner, work);
   }
 
   /**
@@ -82,11 +86,11 @@ export class JoinedTransactions implements TransactionBoundaries {
   beforeStart(runner: object): Promise<void> | undefined {
     this.#forget(runner);
     this.#levels.set(runner, new TransactionLevel(this.#levels.get(runner)));
-    return this.#turns.done(runner);
+    return this.#mutex.done(runner);
   }
 
   beforeCommit(runner: object): Promise<void> | undefined {
-    return this.#turns.done(runner);
+    return this.#mutex.done(runner);
   }
 
   beforeRollback(runner: object): void {
@@ -94,7 +98,7 @@ export class JoinedTransactions implements TransactionBoundaries {
     this.#levels.get(runner)?.rollBack();
     this.#rollingBack.add(runner);
     // The waiting enqueues will not send anything after this rollback, so later work does not need to wait for them.
-    this.#turns.forget(runner);
+    this.#mutex.forget(runner);
   }
 
   afterEnd(runner: object): void {
@@ -113,8 +117,8 @@ export class JoinedTransactions implements TransactionBoundaries {
   /**
    * Returns the `TransactionEnd` of the runner's whole transaction. All savepoints of a transaction share that object.
    */
-  #endOf(runner: QueryRunnerShape, heard: boolean): TransactionEnd {
-    const known = heard ? this.#ends.get(runner) : undefined;
+  #endOf(runner: QueryRunnerShape, wasWatched: boolean): TransactionEnd {
+    const known = wasWatched ? this.#ends.get(runner) : undefined;
     if (known && !known.isOver) return known;
     const end = new TransactionEnd({
       owns: (handle) => runnerOf(handle) === runner,
@@ -124,8 +128,8 @@ export class JoinedTransactions implements TransactionBoundaries {
     return end;
   }
 
-  #levelOf(runner: QueryRunnerShape, heard: boolean): TransactionLevel {
-    const known = heard ? this.#levels.get(runner) : undefined;
+  #levelOf(runner: QueryRunnerShape, wasWatched: boolean): TransactionLevel {
+    const known = wasWatched ? this.#levels.get(runner) : undefined;
     const level = known ?? new TransactionLevel(undefined);
     this.#levels.set(runner, level);
     return level;

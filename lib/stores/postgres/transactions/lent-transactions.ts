@@ -23,7 +23,7 @@ import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import { READ_ONLY_COLUMN, type Row, type SqlClient } from '../sql.js';
 import { isRefusal, readOnlyFault, toConnectError, toStoreError } from '../connections/classify-fault.js';
 import { driverErrorOf, sendThrough } from '../connections/client-statements.js';
-import { ANSWER_MS, ROLLBACK_MS } from './data-source-transactions.js';
+import { CANCEL_AFTER_MS, ROLLBACK_MS } from './data-source-transactions.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { ReadOnlyConnections } from '../connections/read-only-connections.js';
 import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-app-transactions.js';
@@ -47,7 +47,7 @@ const CANCEL = `select pg_cancel_backend(pid) from pg_stat_activity
 export interface LentTransactionsParts {
   readonly source: HandlerTransactionSource;
   /** The client for statements that must run outside the handler's transaction. */
-  readonly beside: SqlClient;
+  readonly outsideClient: SqlClient;
   readonly store: Pick<JobStore, 'reachedBy'>;
   /** Called when a transaction has ended, because the app's client may not report the end itself. */
   readonly onEnd: () => void;
@@ -73,15 +73,15 @@ export class LentTransactions implements TransactionSource {
   }
 
   async begin({ owner, isolation, wanted }: SourceRequest): Promise<BegunTransaction | undefined> {
-    const { beside, store } = this.parts;
-    const stands = (): Promise<boolean> =>
-      wanted({ query: (text, parameters) => beside.query({ text }, parameters) });
-    if (!(await stands())) return undefined;
+    const { outsideClient, store } = this.parts;
+    const isClaimHeld = (): Promise<boolean> =>
+      wanted({ query: (text, parameters) => outsideClient.query({ text }, parameters) });
+    if (!(await isClaimHeld())) return undefined;
     const borrower = { sinceMs: realTime.monotonicMs() };
     this.#borrowers.add(borrower);
     const loan = await borrow(this.parts.source, isolation).finally(() => this.#borrowers.delete(borrower));
     try {
-      const transaction = new LentTransaction(this.parts, loan, owner, stands);
+      const transaction = new LentTransaction(this.parts, loan, owner, isClaimHeld);
       const backend = await transaction.findBackend();
       if (backend?.['readonly'] === 'on') {
         await this.#discard(transaction, backend['pid']);
@@ -103,7 +103,7 @@ export class LentTransactions implements TransactionSource {
    * returns the same session again.
    */
   async #discard(transaction: LentTransaction, pid: unknown): Promise<void> {
-    if (this.#discardedPids.has(pid)) this.#readOnly.warnOfKept('client in handlerTransactions');
+    if (this.#discardedPids.has(pid)) this.#readOnly.warnCannotDiscard('client in handlerTransactions');
     if (this.#discardedPids.size > this.poolSize) this.#discardedPids.clear();
     this.#discardedPids.add(pid);
     await transaction.discard();
@@ -163,10 +163,10 @@ async function borrow(source: HandlerTransactionSource, isolation: string | unde
     if (isRefusal(error)) throw toConnectError(error);
     // Every pool reports being full or closed in its own way. The job is never the cause, so all such errors count as
     // `unavailable`.
-    const words =
+    const message =
       'STORE_FAULT: The client in handlerTransactions did not begin a transaction: ' +
       `${withFullStop(error.message)}${advice ? ` ${withFullStop(advice)}` : ''}`;
-    throw new StoreError('unavailable', words, error.code, { cause: error });
+    throw new StoreError('unavailable', message, error.code, { cause: error });
   }
 }
 
@@ -188,7 +188,7 @@ class LentTransaction implements BegunTransaction {
     private readonly parts: LentTransactionsParts,
     private readonly loan: Loan,
     private readonly owner: string,
-    private readonly stands: () => Promise<boolean>,
+    private readonly isClaimHeld: () => Promise<boolean>,
   ) {
     const own = clientOf(loan.handle)?.open(loan.handle);
     if (!own) {
@@ -215,7 +215,7 @@ class LentTransaction implements BegunTransaction {
 
   /** Stops the pool from reusing the connection, if the client allows that. A rollback must follow. Never rejects. */
   async discard(): Promise<void> {
-    const { discardOnRelease, discardNow, dropsLate } = this.#own;
+    const { discardOnRelease, discardNow, dropsLateStatements: dropsLate } = this.#own;
     if (discardOnRelease?.() || !discardNow) return;
     await within(realTime, DISCARD_MS, discardNow());
     // postgres.js must notice the lost connection before the callback ends (see `Loan.isLost`). The wait is repeated,
@@ -229,7 +229,7 @@ class LentTransaction implements BegunTransaction {
       return Promise.reject(
         new StoreError('unknown', 'STORE_FAULT: The connection to the database was lost.', undefined),
       );
-    return this.#answered(sendThrough(this.#own, text, parameters));
+    return this.#awaitReply(sendThrough(this.#own, text, parameters));
   }
 
   async close(): Promise<void> {
@@ -246,12 +246,12 @@ class LentTransaction implements BegunTransaction {
 
   async commit(
     last: () => Promise<boolean>,
-    isThere = async () => !(await this.stands()),
+    isThere = async () => !(await this.isClaimHeld()),
   ): Promise<CommitEnd> {
     if (!(await last())) return 'refused';
     this.loan.decide(true);
     try {
-      await this.#answered(this.loan.ended);
+      await this.#awaitReply(this.loan.ended);
     } catch (thrown) {
       const error = driverErrorOf(thrown);
       if (isRefusal(error)) throw error;
@@ -281,28 +281,28 @@ class LentTransaction implements BegunTransaction {
     this.#isOpen = false;
     this.loan.decide(false);
     const deadlineMs = realTime.monotonicMs() + ROLLBACK_MS;
-    let trouble = 'The connection does not respond.';
+    let cause = 'The connection does not respond.';
     // The ROLLBACK is queued behind the handler's statements, so those statements are canceled until the ROLLBACK has
     // run.
-    while (!(await within(realTime, ANSWER_MS, this.loan.ended))) {
+    while (!(await within(realTime, CANCEL_AFTER_MS, this.loan.ended))) {
       if (realTime.monotonicMs() > deadlineMs) {
         loggerOf('RatchetTransaction').warn(
           `${this.owner}: The handler's transaction has not ended within ${ROLLBACK_MS} ms. ` +
-            `It keeps its connection and its locks until it ends. The cause: ${trouble}`,
+            `It keeps its connection and its locks until it ends. The cause: ${cause}`,
         );
         return;
       }
-      const cancel = this.parts.beside
+      const cancel = this.parts.outsideClient
         .query({ text: CANCEL }, [this.#backend?.['pid'], this.#backend?.['began']])
-        .catch((error: unknown) => (trouble = redactedMessage(error)));
+        .catch((error: unknown) => (cause = redactedMessage(error)));
       await within(realTime, ROLLBACK_MS, cancel);
     }
     this.parts.onEnd();
   }
 
-  #answered<T>(reply: Promise<T>): Promise<T> {
-    const silence = (): Error =>
+  #awaitReply<T>(reply: Promise<T>): Promise<T> {
+    const timeoutError = (): Error =>
       new StoreError('unknown', 'STORE_FAULT: The database did not reply in time.', 'ETIMEDOUT');
-    return inTime(realTime, STATEMENT_GUARD_MS, reply, silence, this.#abandoned.signal);
+    return inTime(realTime, STATEMENT_GUARD_MS, reply, timeoutError, this.#abandoned.signal);
   }
 }

@@ -21,7 +21,7 @@ export const SHARED_SESSIONS =
 const READ_ONLY = 'the server is read-only, and may be the old primary after a failover';
 const OTHER_SERVER = "the listening connection leads to a different server than the node's other connections";
 
-type Ask = (text: string, parameters?: unknown[]) => Promise<Row[]>;
+type Query = (text: string, parameters?: unknown[]) => Promise<Row[]>;
 
 export interface ListenConnectionParts {
   /** Returns the `pg` settings. It is called again for each connect. */
@@ -35,7 +35,7 @@ export interface ListenConnectionParts {
    * Sends a statement on another connection to the same address. Listening behind a pooler is only possible with this
    * function.
    */
-  readonly elsewhere?: Ask;
+  readonly elsewhere?: Query;
   /** Returns the id of the server that the node's other connections write to, or `undefined` if that is not known. */
   readonly primary?: () => string | undefined;
   /** Called when the connection is listening, and has received its echo. */
@@ -120,27 +120,27 @@ export class ListenConnection {
     try {
       const lost = new Loss();
       client = await this.#open(lost);
-      const ask = this.#askOn(client);
+      const query = this.#queryOn(client);
       const session = await guarded(client, this.#parts.timing.replyMs, meetSession(client, LISTEN_SETTINGS));
       const { pooled } = session;
       const isReadOnly = (): boolean => session.isReadOnly;
       if (isReadOnly()) return READ_ONLY;
       // Behind a pooler, the echo must be sent on another connection. An echo on this connection would arrive with the
       // reply, even if no notification can arrive between statements.
-      const speak = pooled ? this.#parts.elsewhere : ask;
-      if (!speak || (pooled && !(await keepsSession(ask, speak)))) throw new Error(SHARED_SESSIONS);
-      await this.#subscribe(client, speak, lost);
+      const sendEcho = pooled ? this.#parts.elsewhere : query;
+      if (!sendEcho || (pooled && !(await keepsSession(query, sendEcho)))) throw new Error(SHARED_SESSIONS);
+      await this.#subscribe(client, sendEcho, lost);
       this.#parts.onUp();
       for (;;) {
         await this.#rest(this.#parts.timing.probeEveryMs, lost);
         if (this.#closed) return undefined;
         if (lost.reason !== undefined) return lost.reason;
         if (!pooled && (this.#parts.primary?.() ?? session.server) !== session.server) return OTHER_SERVER;
-        const [row] = await ask(LISTENING_TEXT, [this.#parts.channel]);
+        const [row] = await query(LISTENING_TEXT, [this.#parts.channel]);
         if (isReadOnly()) return READ_ONLY;
         if (row?.['listening'] !== true) return 'the database session is no longer listening';
         // The echo is repeated, because a pooler can be switched to transaction mode while it is running.
-        if (pooled) await this.#hearEcho(client, speak, lost);
+        if (pooled) await this.#awaitEcho(client, sendEcho, lost);
       }
     } catch (error) {
       return this.#closed ? undefined : reasonOf(error);
@@ -160,10 +160,10 @@ export class ListenConnection {
       types: plainTypes,
       application_name: applicationName.slice(0, 63),
     });
-    client.on('error', (error) => lost.tell(reasonOf(error)));
-    client.on('end', () => lost.tell('the connection ended'));
-    client.on('notification', ({ channel: of, payload }) => {
-      if (of === channel) onPayload(payload ?? '');
+    client.on('error', (error) => lost.report(reasonOf(error)));
+    client.on('end', () => lost.report('the connection ended'));
+    client.on('notification', ({ channel: notifiedChannel, payload }) => {
+      if (notifiedChannel === channel) onPayload(payload ?? '');
     });
     if (this.#closed) throw new Error('closed');
     this.#client = client;
@@ -179,14 +179,14 @@ export class ListenConnection {
   /** Gets the `pg` settings with a time limit, because a password function of the app may hang. */
   async #settings(): Promise<pg.ClientConfig> {
     const { config, timing } = this.#parts;
-    const told = config();
+    const settings = config();
     const limit = this.#pause(timing.replyMs).then(() => {
       throw new Error(
         `the connection settings were not ready within ${timing.replyMs} ms, perhaps because a password function hangs`,
       );
     });
     try {
-      return await Promise.race([told, limit]);
+      return await Promise.race([settings, limit]);
     } finally {
       this.#endPause();
     }
@@ -196,7 +196,7 @@ export class ListenConnection {
    * Returns a query function for the client. If the SQL has several statements, the function returns the rows of the
    * first.
    */
-  #askOn(client: pg.Client): Ask {
+  #queryOn(client: pg.Client): Query {
     return async (text, parameters) => {
       const reply = await guarded(client, this.#parts.timing.replyMs, client.query<Row>(text, parameters));
       return plainRows([reply].flat()[0] ?? reply);
@@ -207,36 +207,36 @@ export class ListenConnection {
    * Listens to the echo channel first, and to the real channel only after the echo has arrived. If the session turns
    * out to be shared, other clients of the pooler therefore never receive Ratchet's wakeups.
    */
-  async #subscribe(client: pg.Client, speak: Ask, lost: Loss): Promise<void> {
-    const ask = this.#askOn(client);
-    const listener = await pidOf(ask, listenText('listen', this.#echoChannel));
+  async #subscribe(client: pg.Client, sendEcho: Query, lost: Loss): Promise<void> {
+    const query = this.#queryOn(client);
+    const listener = await pidOf(query, listenText('listen', this.#echoChannel));
     try {
-      await this.#hearEcho(client, speak, lost);
+      await this.#awaitEcho(client, sendEcho, lost);
     } catch (error) {
       for (let round = 0; round < ROUNDS && lost.reason === undefined; round += 1) {
-        if ((await pidOf(ask, listenText('unlisten', this.#echoChannel))) === listener) break;
+        if ((await pidOf(query, listenText('unlisten', this.#echoChannel))) === listener) break;
       }
       throw error;
     }
-    await ask(listenText('listen', this.#parts.channel));
+    await query(listenText('listen', this.#parts.channel));
   }
 
-  async #hearEcho(client: pg.Client, speak: Ask, lost: Loss): Promise<void> {
-    let heard = false;
-    const hasHeard = (): boolean => heard;
-    const hear = ({ channel }: pg.Notification): void => {
+  async #awaitEcho(client: pg.Client, sendEcho: Query, lost: Loss): Promise<void> {
+    let received = false;
+    const hasReceived = (): boolean => received;
+    const onNotification = ({ channel }: pg.Notification): void => {
       if (channel !== this.#echoChannel) return;
-      heard = true;
+      received = true;
       this.#endPause();
     };
-    client.on('notification', hear);
+    client.on('notification', onNotification);
     try {
-      await speak(ECHO_TEXT, [this.#echoChannel]);
-      if (!hasHeard()) await this.#pause(this.#parts.timing.replyMs, lost);
+      await sendEcho(ECHO_TEXT, [this.#echoChannel]);
+      if (!hasReceived()) await this.#pause(this.#parts.timing.replyMs, lost);
     } finally {
-      client.off('notification', hear);
+      client.off('notification', onNotification);
     }
-    if (hasHeard()) return;
+    if (hasReceived()) return;
     throw new Error(
       lost.reason ??
         'a test notification did not arrive, so Ratchet needs a direct URL if there is a pooler or proxy',
@@ -270,7 +270,7 @@ export class ListenConnection {
  * True if a pooler gives this connection the same session every time, and never gives that session to the other
  * connection. The check leaves no state in any session.
  */
-async function keepsSession(here: Ask, elsewhere: Ask): Promise<boolean> {
+async function keepsSession(here: Query, elsewhere: Query): Promise<boolean> {
   const first = await pidOf(here);
   for (let round = 0; round < ROUNDS; round += 1) {
     if ((await pidOf(here)) !== first || (await pidOf(elsewhere)) === first) return false;
@@ -278,8 +278,8 @@ async function keepsSession(here: Ask, elsewhere: Ask): Promise<boolean> {
   return true;
 }
 
-async function pidOf(ask: Ask, text = SESSION_TEXT): Promise<unknown> {
-  const [row] = await ask(text);
+async function pidOf(query: Query, text = SESSION_TEXT): Promise<unknown> {
+  const [row] = await query(text);
   return row?.['pid'];
 }
 
@@ -288,7 +288,7 @@ class Loss {
   reason: string | undefined;
   onLoss: () => void = () => {};
 
-  tell(reason: string): void {
+  report(reason: string): void {
     if (this.reason !== undefined) return;
     this.reason = reason;
     this.onLoss();

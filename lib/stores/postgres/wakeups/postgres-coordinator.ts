@@ -36,7 +36,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
   readonly #options: PostgresCoordinatorOptions;
   readonly #channel: string;
   readonly #connection: ListenConnection;
-  readonly #hearing: ConnectionHealth;
+  readonly #health: ConnectionHealth;
 
   constructor(options: PostgresCoordinatorOptions) {
     super({ maxBytes: PAYLOAD_BYTES });
@@ -44,7 +44,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     this.#session = session;
     this.#options = options;
     this.#channel = channelOf(session.schemaName);
-    this.#hearing = new ConnectionHealth(options.onHealth);
+    this.#health = new ConnectionHealth(options.onHealth);
     this.#connection = new ListenConnection({
       config: session.engineConfig,
       applicationName: `ratchet/${options.nodeId}`,
@@ -61,12 +61,12 @@ export class PostgresCoordinator extends BroadcastCoordinator {
   }
 
   override health(): CoordinatorHealth {
-    return this.#hearing.health;
+    return this.#health.health;
   }
 
   protected override connect(): void {
     if (!this.#options.worker) return;
-    this.#hearing.setHealth({ state: 'connecting' });
+    this.#health.setHealth({ state: 'connecting' });
     this.#session.engine.onServerChange = () => this.#connection.checkNow();
     this.#connection.start();
   }
@@ -80,11 +80,11 @@ export class PostgresCoordinator extends BroadcastCoordinator {
 
   protected override async disconnect(): Promise<void> {
     await this.#connection.close();
-    this.#hearing.setHealth({ state: 'none', detail: 'closed' });
+    this.#health.setHealth({ state: 'none', detail: 'closed' });
   }
 
   #up(): void {
-    this.#hearing.up(`listening on channel ${this.#channel}`);
+    this.#health.up(`listening on channel ${this.#channel}`);
     this.caughtUp();
   }
 
@@ -93,7 +93,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
       `This node is not listening for wakeups on channel ${this.#channel} (${redactSecrets(reason)}). ` +
       'It finds jobs from other nodes by polling, and keeps trying to listen again.';
     // The store has already logged a warning about the pooler, so no second warning is needed.
-    this.#hearing.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
+    this.#health.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
   }
 }
 
