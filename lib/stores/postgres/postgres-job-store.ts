@@ -75,7 +75,7 @@ import { HotPath } from './exchange/exchange.js';
 import { forgetFailureHandlers } from './exchange/failure-jobs.js';
 import { foreign, probe } from './exchange/probe.js';
 import { reconcile, recordLate } from './exchange/reconcile.js';
-import { fateOf, settleWithin, stands } from './exchange/settle-within.js';
+import { fateOf, settleWithin, isClaimHeld } from './exchange/settle-within.js';
 import { FailoverCheck } from './failover/failover-check.js';
 import { appendLogs, logsOf } from './history/job-logs.js';
 import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
@@ -338,7 +338,7 @@ export class PostgresJobStore extends JobStore {
   }
 
   override stands(claim: ClaimRef, connection: StoreTransaction): Promise<boolean> {
-    return stands(this.session, claim, connection);
+    return isClaimHeld(this.session, claim, connection);
   }
 
   override settleWithin(

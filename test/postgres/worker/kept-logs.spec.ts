@@ -1,6 +1,6 @@
 import { describe, expect, it, jest } from '@jest/globals';
 import { type JobContext, JobStore } from 'nestjs-ratchet';
-import { MOST_DELETED_ROWS } from '../../../lib/stores/postgres/history/job-rows.js';
+import { MAX_DELETED_ROWS } from '../../../lib/stores/postgres/history/job-rows.js';
 import { PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { createTestDatabase } from '../../support/database.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
@@ -83,9 +83,9 @@ describe('kept logs on a running node', () => {
       await app.close();
       await apps.database.query(`
       insert into ratchet.job_log
-      select job_id, claim_seq, generate_series(2, ${MOST_DELETED_ROWS - 1}), gap, at, execution, node, level, message from ratchet.job_log;
+      select job_id, claim_seq, generate_series(2, ${MAX_DELETED_ROWS - 1}), gap, at, execution, node, level, message from ratchet.job_log;
       create function short() returns trigger language plpgsql as
-        'begin assert (select count(*) from gone) <= ${MOST_DELETED_ROWS}; return null; end';
+        'begin assert (select count(*) from gone) <= ${MAX_DELETED_ROWS}; return null; end';
       create trigger short after delete on ratchet.job_log referencing old table as gone execute function short()`);
       const store = createStore(apps.database.url);
       try {

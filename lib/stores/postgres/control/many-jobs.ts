@@ -28,7 +28,7 @@ import {
 } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
 import { FIRST_ID, idsTagged, type Row, storeClock } from '../sql.js';
-import { canceling, marksOf, redriving } from './one-job.js';
+import { canceling, flagsOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
 import { STATUS } from '../job-codes.js';
 
@@ -130,13 +130,13 @@ export function controlStatement(schema: string, request: ControlStatementReques
   const parameters = new Parameters(request.offsetMs);
   const now = storeClock(parameters.add(request.offsetMs, 'float8'));
   const asOf = request.asOf === undefined ? 'null' : parameters.add(request.asOf, 'timestamptz');
-  const born = place === 'live' ? 'j.created_at' : 'd.ended_at';
+  const appearedAt = place === 'live' ? 'j.created_at' : 'd.ended_at';
   const condition = [
     actedOn(action.kind),
     conditionOn(place, query, parameters),
     // // Ignore jobs that appeared after the action started, because otherwise the action might never finish. A query
     // by ids is finite, and needs no such cutoff.
-    ...(query.ids ? [] : [`${born} <= (select as_of from clock)`]),
+    ...(query.ids ? [] : [`${appearedAt} <= (select as_of from clock)`]),
   ].join(' and ');
   const { matched, last } = matching(place, table, query, source, condition, parameters);
   const isRedrive = action.kind === 'redrive';
@@ -160,7 +160,7 @@ page as materialized (select (${last}) as last),
 ${spared},
 taken as materialized (
   ${taken}
-),${locks === 'look' ? nothing() : effects(schema, action, parameters)}
+),${locks === 'look' ? noChanges() : effects(schema, action, parameters)}
 select case when c.id is not null then 'changed' when t.id is null then coalesce(s.tag, 'skipped') else 'held' end as tag, m.id::text as id,
        c.name, c.lane, c.priority::text as priority, c.claim_seq::text as claim_seq, c.line::text as line,
        c.is_undoing::text as undoing, s.depth::text as depth
@@ -253,7 +253,7 @@ changed as (
 )`;
 }
 
-function nothing(): string {
+function noChanges(): string {
   return `
 changed as (
   select t.id, t.name, t.lane, t.priority, t.claim_seq, t.line, false as is_undoing from taken t
@@ -261,23 +261,23 @@ changed as (
 }
 
 /** The total time that a step waits for rows and business keys that other transactions have locked. */
-const PATIENCE_MS = 2_000;
+const MAX_LOCK_WAIT_MS = 2_000;
 /**
  * How long a redrive waits for a business key that an open transaction has locked. The wait is short, because the
  * redrive keeps its own rows and keys locked meanwhile.
  */
-const KEY_PATIENCE_MS = 100;
+const MAX_KEY_WAIT_MS = 100;
 
 /**
  * The result of the first attempt at a chunk. If `isStuck` is true, the attempt changed nothing, and every job must be
  * tried separately. Otherwise only the rows that were skipped because of a lock remain.
  */
-interface Begun {
-  readonly acted: Acted;
+interface FirstAttempt {
+  readonly acted: ActionResult;
   readonly isStuck: boolean;
 }
 
-interface Acted {
+interface ActionResult {
   /** The ids of the matched jobs, except for the jobs that a redrive has left out or deferred. */
   readonly matched: readonly string[];
   readonly leftOut: number;
@@ -316,13 +316,13 @@ export class BulkStep {
       return { matched: 0, changed: [], next: undefined };
     }
     const source = this.#source();
-    const begun = await this.#begin(source);
-    const { matched, leftOut } = begun.acted;
-    const failure = await this.#finish(begun);
+    const firstAttempt = await this.#begin(source);
+    const { matched, leftOut } = firstAttempt.acted;
+    const failure = await this.#finish(firstAttempt);
     return {
       matched: matched.length + leftOut,
       changed: this.#changed,
-      next: this.#next(source, begun.acted),
+      next: this.#next(source, firstAttempt.acted),
       ...(leftOut > 0 && { leftOut }),
       ...(failure ? { failure } : {}),
     };
@@ -332,7 +332,7 @@ export class BulkStep {
    * Returns the position at which the next step continues, or `undefined` if the action is complete. After the last
    * page, a redrive continues with the deferred parents, the most deeply nested first.
    */
-  #next(source: ControlSource, { last, asOf, deferred: more }: Acted): ControlPlace | undefined {
+  #next(source: ControlSource, { last, asOf, deferred: more }: ActionResult): ControlPlace | undefined {
     const { place } = this;
     const known = place?.deferred ?? [];
     const after = 'ids' in source ? source.next : last;
@@ -359,21 +359,21 @@ export class BulkStep {
     return { ids: chunk, next };
   }
 
-  async #begin(source: ControlSource): Promise<Begun> {
+  async #begin(source: ControlSource): Promise<FirstAttempt> {
     const asOf = this.place?.asOf;
     try {
-      return { acted: await this.#act(source, 'skip', this.#keyPatience(), asOf), isStuck: false };
+      return { acted: await this.#act(source, 'skip', this.#lockWaitMs(), asOf), isStuck: false };
     } catch (error) {
       if (!isStuck(error)) throw error;
     }
-    return { acted: await this.#act(source, 'look', PATIENCE_MS, asOf), isStuck: true };
+    return { acted: await this.#act(source, 'look', MAX_LOCK_WAIT_MS, asOf), isStuck: true };
   }
 
   /**
    * Processes the jobs that the first attempt left over. An error is returned instead of thrown, because the caller
    * must still learn about the changes that are already committed.
    */
-  async #finish({ acted, isStuck }: Begun): Promise<ControlStep['failure']> {
+  async #finish({ acted, isStuck }: FirstAttempt): Promise<ControlStep['failure']> {
     try {
       await this.#waitFor(
         isStuck ? await this.#oneByOne(acted.matched, acted.asOf) : acted.skipped,
@@ -390,26 +390,26 @@ export class BulkStep {
    * in time.
    */
   async #oneByOne(ids: readonly string[], asOf: string): Promise<readonly string[]> {
-    const until = performance.now() + PATIENCE_MS;
+    const until = performance.now() + MAX_LOCK_WAIT_MS;
     const skipped: string[] = [];
     for (const [index, id] of ids.entries()) {
       if (performance.now() > until) return [...skipped, ...ids.slice(index)];
-      const acted = await this.#tried({ ids: [id] }, 'skip', KEY_PATIENCE_MS, asOf);
+      const acted = await this.#tryAct({ ids: [id] }, 'skip', MAX_KEY_WAIT_MS, asOf);
       skipped.push(...(acted ? acted.skipped : [id]));
     }
     return skipped;
   }
 
   async #waitFor(skipped: readonly string[], asOf: string): Promise<void> {
-    const until = performance.now() + PATIENCE_MS;
+    const until = performance.now() + MAX_LOCK_WAIT_MS;
     let left = skipped;
     while (left.length > 0) {
-      const patience = Math.floor(until - performance.now());
-      if (patience < 1) return;
-      await this.#tried({ ids: left.slice(0, 1) }, 'wait', patience, asOf);
+      const remainingMs = Math.floor(until - performance.now());
+      if (remainingMs < 1) return;
+      await this.#tryAct({ ids: left.slice(0, 1) }, 'wait', remainingMs, asOf);
       const rest = left.slice(1);
       if (rest.length === 0) return;
-      const acted = await this.#tried({ ids: rest }, 'skip', this.#keyPatience(), asOf);
+      const acted = await this.#tryAct({ ids: rest }, 'skip', this.#lockWaitMs(), asOf);
       left = acted ? acted.skipped : rest;
     }
   }
@@ -418,30 +418,30 @@ export class BulkStep {
    * Applies the action. Returns `undefined` if nothing was changed, because another transaction kept a row or a
    * business key locked for too long.
    */
-  async #tried(
+  async #tryAct(
     source: ControlSource,
     locks: 'skip' | 'wait',
-    patienceMs: number,
+    lockWaitMs: number,
     asOf: string,
-  ): Promise<Acted | undefined> {
+  ): Promise<ActionResult | undefined> {
     try {
-      return await this.#act(source, locks, patienceMs, asOf);
+      return await this.#act(source, locks, lockWaitMs, asOf);
     } catch (error) {
       if (isStuck(error)) return undefined;
       throw error;
     }
   }
 
-  #keyPatience(): number {
-    return this.#request.action.kind === 'redrive' ? KEY_PATIENCE_MS : PATIENCE_MS;
+  #lockWaitMs(): number {
+    return this.#request.action.kind === 'redrive' ? MAX_KEY_WAIT_MS : MAX_LOCK_WAIT_MS;
   }
 
   async #act(
     source: ControlSource,
     locks: ControlStatementRequest['locks'],
-    patienceMs: number,
+    lockWaitMs: number,
     asOf: string | undefined,
-  ): Promise<Acted> {
+  ): Promise<ActionResult> {
     const { text, parameters } = controlStatement(this.session.schema, {
       ...this.#request,
       source,
@@ -449,7 +449,7 @@ export class BulkStep {
       asOf,
     });
     const rows = await this.session.transaction(async (transaction) => {
-      await this.session.app(setForStep, [`${String(patienceMs)}ms`], transaction);
+      await this.session.app(setForStep, [`${String(lockWaitMs)}ms`], transaction);
       return this.session.app({ text }, parameters, transaction);
     });
     const acted = decodeActed(rows);
@@ -463,7 +463,7 @@ function isStuck(error: unknown): boolean {
   return isLockTimeout(error) || faultKindOf(error) === 'rolled_back';
 }
 
-function decodeActed(rows: readonly Row[]): Acted {
+function decodeActed(rows: readonly Row[]): ActionResult {
   const tagged = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
   const [end] = tagged('end');
   return {
@@ -485,6 +485,6 @@ function decodeControlled(row: Row): ControlledJob {
     lane: row['lane'] as string,
     priority: Number(row['priority']) as PriorityRank,
     ...(claimSeq === null ? {} : { claimSeq }),
-    ...marksOf(row),
+    ...flagsOf(row),
   };
 }

@@ -7,7 +7,7 @@ import { isUuid } from '../../../support/input/values.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import type { Canceled, Redriven } from '../../../store/job-control.js';
-import { begunAt } from '../exchange/start-marks.js';
+import { startTimeOf } from '../exchange/start-marks.js';
 import { notedLines } from '../insert/insert-jobs.js';
 import { selectHolders } from '../insert/keys.js';
 import { KEPT, KEPT_FOR_REDRIVE } from '../job-columns.js';
@@ -48,7 +48,7 @@ export function canceling(schema: string, { abandon = false } = {}): string {
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
 owned as materialized (
   select g.*, ${owes} as owes, c.now, b.node_id, b.node_epoch, w.began, g.executions + (g.begun_at is null and w.began is not null)::int as counted
-    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(${begunAt(schema, 'g')}, ${firstStep}) end as began) w
+    from taken g cross join clock c cross join lateral (select case when g.status = ${STATUS.running} then coalesce(${startTimeOf(schema, 'g')}, ${firstStep}) end as began) w
     left join ${schema}.bucket b on b.id = g.bucket
    where ${owes} is distinct from 2
 ),
@@ -187,14 +187,14 @@ export async function cancel(session: PostgresSession, id: string): Promise<Canc
     const status = await statusOf(session, id);
     return status ? { outcome: 'ended', status } : { outcome: 'not_found' };
   }
-  const job = { lane: row['lane'] as string, name: row['name'] as string, ...marksOf(row) };
+  const job = { lane: row['lane'] as string, name: row['name'] as string, ...flagsOf(row) };
   if (row['running'] !== 'true') return { outcome: 'canceled', ...job };
   const node = (row['node'] as string | null) ?? undefined;
   return { outcome: 'canceled_running', ...job, claimSeq: row['claim_seq'] as string, node };
 }
 
 /** Reads the flags `limited` and `undoing` from a row with the columns `line` and `undoing`. */
-export function marksOf({ line, undoing }: Row): { readonly limited?: true; readonly undoing?: true } {
+export function flagsOf({ line, undoing }: Row): { readonly limited?: true; readonly undoing?: true } {
   return { ...(line !== null && { limited: true }), ...(undoing === 'true' && { undoing: true }) };
 }
 

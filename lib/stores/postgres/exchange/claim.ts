@@ -17,9 +17,9 @@ import { STATUS } from '../job-codes.js';
 export const READ_AHEAD = 300;
 
 /** A claim stops after the job whose payload brings the total stored size of the payloads to this number of bytes. */
-const MOST_PAYLOAD_BYTES = 8_000_000;
+const MAX_PAYLOAD_BYTES = 8_000_000;
 /** A compressed payload counts as this many times its stored size, because its real size is unknown. */
-const COMPRESSED_COUNTS = 20;
+const COMPRESSION_FACTOR = 20;
 
 const FIRST_ID = `'00000000-0000-0000-0000-000000000000'::uuid`;
 
@@ -96,10 +96,10 @@ taken as materialized (
   select found, places[:least(found, ${needsSlot}, case when weigh then (
            select s.no from (
              select a.no, sum((select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1
-                                                                       else ${COMPRESSED_COUNTS} end
+                                                                       else ${COMPRESSION_FACTOR} end
                                  from ${schema}.job_payload p where p.job_id = a.id)) over (rows unbounded preceding) as bytes
                from unnest(apart) with ordinality as a (id, no)
-           ) s where s.bytes >= ${MOST_PAYLOAD_BYTES} limit 1) end)] as places
+           ) s where s.bytes >= ${MAX_PAYLOAD_BYTES} limit 1) end)] as places
     from chosen
 ),
 claimed as (

@@ -9,7 +9,7 @@ import type { ClaimedJob } from '../../../store/exchange.js';
 import { ATTRIBUTE_COLUMNS } from '../job-columns.js';
 import { decodeTurns } from '../limits/stored-turns.js';
 
-type Usual = [
+type EncodedJob = [
   id: string,
   claimSeq: string,
   place: string,
@@ -23,10 +23,10 @@ type Usual = [
   payload: unknown,
   // // Each of these parts is optional, and is recognized by its type. The permits (`turns`) and the trace are not part
   // of the rare fields, because apps that use them usually have them on most jobs.
-  ...more: (Rare | { turns: string[] } | string)[],
+  ...more: (RareFields | { turns: string[] } | string)[],
 ];
 
-type Rare = [
+type RareFields = [
   failures: number,
   crashes: number,
   ...attributes: unknown[],
@@ -54,10 +54,10 @@ export const largePayload = (schema: string): string =>
  * that reads a payload which is stored separately. Omit `large` if the payload is always in the job's own row.
  */
 export function claimedJob(large?: string): string {
-  const apart = large ? `${large}, ` : '';
+  const separatePayload = large ? `${large}, ` : '';
   return `concat_ws(',', format('"%s","%s","%s"', j.id, j.claim_seq, j.scheduled_at), to_json(j.name), j.version, j.priority,
               ${micros('j.scheduled_at')}, ${micros('j.created_at')},
-              j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${apart}'null'),
+              j.executions, (j.begun_at is not null)::int, coalesce(j.payload, ${separatePayload}'null'),
               case when j.failures + j.crashes + num_nonnulls(${RARE}) > 0
                    then json_build_array(j.failures, j.crashes, ${RARE}) end,
               '{"turns":' || array_to_json(j.turns) || '}', to_json(j.trace))`;
@@ -77,7 +77,7 @@ export function claimedJobs(job: string, now: string): string {
  */
 export function decodeClaimedJobs(text: unknown, lane: string, priorityBoostMs = 0): ClaimedJob[] {
   if (typeof text !== 'string') return [];
-  const [nowUs, rows] = JSON.parse(text) as [number, Usual[]];
+  const [nowUs, rows] = JSON.parse(text) as [number, EncodedJob[]];
   const levelOf = ({ priority, waitedMs }: ClaimedJob): number =>
     claimOrder(priority, waitedMs, priorityBoostMs);
   return rows
@@ -85,7 +85,7 @@ export function decodeClaimedJobs(text: unknown, lane: string, priorityBoostMs =
     .sort((a, b) => levelOf(b) - levelOf(a) || b.waitedMs - a.waitedMs || (a.id < b.id ? -1 : 1));
 }
 
-function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
+function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): ClaimedJob {
   const [
     id,
     claimSeq,
@@ -100,7 +100,7 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
     payload,
     ...more
   ] = row;
-  let rare: Rare | undefined;
+  let rare: RareFields | undefined;
   let trace: string | undefined;
   let turns: string[] | undefined;
   for (const part of more) {
@@ -144,7 +144,7 @@ function decodeClaimedJob(row: Usual, lane: string, nowUs: number): ClaimedJob {
   return job;
 }
 
-function fillRare(job: Partial<Record<keyof ClaimedJob, unknown>>, rare: Rare, nowUs: number): void {
+function fillRare(job: Partial<Record<keyof ClaimedJob, unknown>>, rare: RareFields, nowUs: number): void {
   let index = 0;
   job.failures = rare[index++];
   job.crashes = rare[index++];

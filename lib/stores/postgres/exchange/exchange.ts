@@ -263,8 +263,8 @@ export function exchangeParameters(
     kinds: () => plainArray(sent, kindOf),
     ran: () => plainArray(sent, ({ ranMs }) => (ranMs === undefined ? 'null' : Math.round(ranMs * 1_000))),
     took: () => plainArray(sent, ({ ranMs = 0 }) => Math.round(ranMs * 1_000)),
-    resultOf: () => jsonByPlace(sent, ({ result }) => result),
-    progressOf: () => jsonByPlace(sent, ({ progress }) => progress),
+    resultOf: () => jsonByPosition(sent, ({ result }) => result),
+    progressOf: () => jsonByPosition(sent, ({ progress }) => progress),
     results: () => sparseArray(sent, ({ result }) => result),
     errors: () => sparseArray(sent, ({ error }) => error),
     delays: () => sparseArray(sent, ({ delayMs }) => delayMs),
@@ -324,7 +324,7 @@ function plainArray<T>(rows: readonly T[], valueOf: (row: T) => string | number)
  * wrapped in its own array, at the row's position counted from 1. A `text[]` would be slower, because PostgreSQL would
  * scan that array from the start for each lookup.
  */
-function jsonByPlace<T>(rows: readonly T[], textOf: (row: T) => string | undefined): string | null {
+function jsonByPosition<T>(rows: readonly T[], textOf: (row: T) => string | undefined): string | null {
   return rows.some(textOf) ? `[[],[${rows.map(textOf).join('],[')}]]` : null;
 }
 

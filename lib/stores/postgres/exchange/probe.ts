@@ -51,14 +51,14 @@ export async function probe(session: PostgresSession, request: ProbeRequest): Pr
   return { oldest, tookMs };
 }
 
-const MOST_NAMES = 50;
+const MAX_NAMES = 50;
 /** The number of newest due jobs of a priority whose names are read too, because new job names appear there first. */
-const NEWEST = 2_000;
+const NEWEST_ROWS = 2_000;
 /**
  * The maximum number of rows that are scanned to find a job which this node can run. Such a scan occupies the service
  * connection for a fraction of a second.
  */
-const LONGEST_WALK = 500_000;
+const MAX_SCAN_ROWS = 500_000;
 
 /**
  * Finds the priorities whose first due jobs this node has no handler for. For each, the query returns the position of
@@ -78,20 +78,20 @@ const selectForeign: MakeStatement = (schema) => {
 select t.p as priority, w.seen, own.id is not null as own, coalesce(same.hidden, 0)::int as hidden,
        w.names || array(
          select distinct tail.name
-           from (select j.name, ${ours} as ours from ${schema}.job j where ${due} ${newestFirst} limit ${String(NEWEST)}) tail
-          where not tail.ours and tail.name <> all (w.names) limit ${String(MOST_NAMES)}) as names,
+           from (select j.name, ${ours} as ours from ${schema}.job j where ${due} ${newestFirst} limit ${String(NEWEST_ROWS)}) tail
+          where not tail.ours and tail.name <> all (w.names) limit ${String(MAX_NAMES)}) as names,
        coalesce(own.scheduled_at,
-         (select j.scheduled_at from ${schema}.job j where ${due} ${inOrder} offset ${String(LONGEST_WALK)} limit 1),
+         (select j.scheduled_at from ${schema}.job j where ${due} ${inOrder} offset ${String(MAX_SCAN_ROWS)} limit 1),
          (select max(j.scheduled_at) from ${schema}.job j where ${due}))::text as resume_at
   from unnest($2::smallint[], $3::timestamptz[]) as t (p, floor)
  cross join lateral (
-   select count(*)::int as seen, (array_agg(distinct head.name))[1:${String(MOST_NAMES)}] as names
+   select count(*)::int as seen, (array_agg(distinct head.name))[1:${String(MAX_NAMES)}] as names
      from (select j.name, ${ours} as ours from ${schema}.job j where ${due} ${inOrder} limit ${String(READ_AHEAD)}) head
     where not head.ours
  ) w
   left join lateral (
    select walked.id, walked.scheduled_at
-     from (select j.id, j.scheduled_at, ${ours} as ours from ${schema}.job j where ${due} ${inOrder} limit ${String(LONGEST_WALK)}) walked
+     from (select j.id, j.scheduled_at, ${ours} as ours from ${schema}.job j where ${due} ${inOrder} limit ${String(MAX_SCAN_ROWS)}) walked
     where walked.ours limit 1
  ) own on true
   left join lateral (

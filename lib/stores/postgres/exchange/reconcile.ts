@@ -28,7 +28,7 @@ select b.id from ${schema}.bucket b join unnest($1::uuid[], $2::int[]) as o (id,
  * Finds orphaned claims: jobs that are claimed for the node's buckets, but that the node does not know about. The query
  * uses `not in`, because PostgreSQL hashes that, while an anti-join would become a nested loop.
  */
-const selectStrays: MakeStatement = (schema) => ({
+const selectOrphanedClaims: MakeStatement = (schema) => ({
   text: `
 select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()')} as jobs
   from ${schema}.job j
@@ -77,7 +77,7 @@ export async function reconcile(
   const rows = await session.service(awaitBuckets, [ids, request.buckets.map(({ epoch }) => epoch)]);
   const ours = new Set(rows.map((row) => row['id'] as string));
   const deposed = ids.filter((id) => !ours.has(id));
-  const strays = await session.service(selectStrays, [
+  const strays = await session.service(selectOrphanedClaims, [
     [...ours],
     request.known.map(({ id }) => id),
     request.known.map(({ claimSeq }) => claimSeq),

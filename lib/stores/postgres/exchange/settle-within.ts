@@ -7,11 +7,11 @@ import type { ClaimRef, Settlement } from '../../../store/exchange.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
 import { requireGeneration } from '../failover/generation.js';
-import { selectParentsStand } from '../insert/keys.js';
+import { selectParentClaimsHeld } from '../insert/keys.js';
 import { KEPT } from '../job-columns.js';
 import type { PostgresSession } from '../session.js';
 import { columnsOf, type MakeStatement, type MarkableStatement, storeClock } from '../sql.js';
-import { begunAt } from './start-marks.js';
+import { startTimeOf } from './start-marks.js';
 import { STATUS } from '../job-codes.js';
 
 /**
@@ -19,7 +19,7 @@ import { STATUS } from '../job-codes.js';
  * the process freezes or the connection is silently cut, the server ends the transaction after this time, which unlocks
  * the row.
  */
-export const STANDSTILL_MS = 5_000;
+export const IDLE_TRANSACTION_TIMEOUT_MS = 5_000;
 
 /**
  * Records an outcome inside a transaction of the app. The statement writes the same rows as the statements in
@@ -42,11 +42,11 @@ const recordWithin: MarkableStatement = {
 function recordText(schema: string, inside: string | undefined): string {
   return `
 with clock as materialized (
-  select ${storeClock('$1')} as now, set_config('idle_in_transaction_session_timeout', '${STANDSTILL_MS}', true)
+  select ${storeClock('$1')} as now, set_config('idle_in_transaction_session_timeout', '${IDLE_TRANSACTION_TIMEOUT_MS}', true)
    ${inside === undefined ? '' : `where ${inside}`}
 ),
 locked as materialized (
-  select j.id, ${begunAt(schema, 'j', `c.now - $9::float8 * interval '1 millisecond'`)} as begun_at, (j.begun_at is null)::int as counts, c.now, (select b.node_id from ${schema}.bucket b where b.id = j.bucket) as node
+  select j.id, ${startTimeOf(schema, 'j', `c.now - $9::float8 * interval '1 millisecond'`)} as begun_at, (j.begun_at is null)::int as counts, c.now, (select b.node_id from ${schema}.bucket b where b.id = j.bucket) as node
     from clock c join ${schema}.job j on j.id = any (array[$2::uuid])
    where j.claim_seq = $3::bigint and j.status is not distinct from ${STATUS.running} and ${requireGeneration(schema)}
      for update of j
@@ -112,12 +112,12 @@ select (exists (select from ${schema}.execution e where e.job_id = $2::uuid and 
 };
 
 /** Returns true if the claim is still held. Reads on the caller's connection, and takes no lock. */
-export async function stands(
+export async function isClaimHeld(
   session: PostgresSession,
   { id, claimSeq }: ClaimRef,
   connection: StoreTransaction,
 ): Promise<boolean> {
-  const [row] = await session.app(selectParentsStand, [[id], [claimSeq]], connection);
+  const [row] = await session.app(selectParentClaimsHeld, [[id], [claimSeq]], connection);
   return row?.['stand'] === 'true';
 }
 
@@ -159,8 +159,8 @@ export async function fateOf(
   session: PostgresSession,
   { id, claimSeq, drop }: ClaimRef & { readonly drop?: boolean },
 ): Promise<'standing' | 'recorded' | 'lost'> {
-  const [standing] = await session.service(awaitClaim, [id, claimSeq]);
-  if (standing) return 'standing';
+  const [heldClaim] = await session.service(awaitClaim, [id, claimSeq]);
+  if (heldClaim) return 'standing';
   const [row] = await session.service(selectFate, [session.offsetMs, id, claimSeq, drop === true]);
   return row?.['recorded'] === 'true' ? 'recorded' : 'lost';
 }

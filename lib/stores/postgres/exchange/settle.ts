@@ -65,13 +65,13 @@ const STATE = 'j.scheduled_at, j.claim_seq, j.failures, j.crashes';
  * skipped.
  */
 export function succeedPart(schema: string, now: string): string {
-  const place = 'width_bucket(j.id, @ids::uuid[])';
+  const position = 'width_bucket(j.id, @ids::uuid[])';
   return `ended as (
   delete from ${schema}.job j where j.ctid = any (array(
     select j.ctid from ${schema}.job j
-     where j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${place}]`)}
+     where j.id = any (@ids::uuid[]) and ${fence(`(@seqs::bigint[])[${position}]`)}
        for update skip locked))
-  returning ${place} as no, ${columnsOf('j', KEPT)}, ${STATE}, j.begun_at, j.executions, j.progress
+  returning ${position} as no, ${columnsOf('j', KEPT)}, ${STATE}, j.begun_at, j.executions, j.progress
 ),
 succeeded as not materialized (
   select ${columnsOf('j', KEPT)}, ${STATE},
@@ -122,7 +122,7 @@ ended as (
 ),
 succeeded as not materialized (select * from ended where kind = ${KIND.succeeded}),
 ${toHistory(schema, now)},
-${failing ? buriedJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}${keeping ? keepingPermits(schema, now) : ''}${steps ? leftJobs(schema, now) : ''}given_back as (
+${failing ? deadLetteredJobs(schema, now) : ''}${limits ? sentToWait(schema) : ''}${keeping ? keepingPermits(schema, now) : ''}${steps ? waitingAndUndoneJobs(schema, now) : ''}given_back as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          waits = case when j.waits then false else j.waits end,
@@ -186,7 +186,7 @@ function keepingPermits(schema: string, now: string): string {
  * Returns the CTEs for jobs that stop at a wait, and for jobs that end as canceled after their undo. A job that was
  * woken while still running has the flag `woken`, and becomes due again immediately.
  */
-function leftJobs(schema: string, now: string): string {
+function waitingAndUndoneJobs(schema: string, now: string): string {
   return `waiting as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
@@ -241,7 +241,7 @@ function unrecorded(schema: string, recorded: string): string {
  * Returns the CTEs that move failed jobs to the dead letter, and enqueue the jobs of their failure handlers. A job
  * whose steps must be undone first stays live instead, so that its undo can run.
  */
-function buriedJobs(schema: string, now: string): string {
+function deadLetteredJobs(schema: string, now: string): string {
   return `to_dead_letter as (
   insert into ${schema}.dead_letter (${KEPT_FOR_REDRIVE}, scheduled_at, claim_seq, node, begun_at, ended_at,
          executions, failures, crashes, progress, error)

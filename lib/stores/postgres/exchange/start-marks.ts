@@ -11,7 +11,7 @@ import { STATUS } from '../job-codes.js';
  *
  * The newest marks are searched first, because a bucket has many dead mark rows while an old snapshot blocks vacuum.
  */
-export const begunAt = (
+export const startTimeOf = (
   schema: string,
   j: string,
   known?: string,

@@ -9,7 +9,7 @@ import { type MakeStatement, requireUnlocked } from '../sql.js';
  * The maximum number of rows that one statement deletes. A thousand jobs can have millions of rows, and a long delete
  * would block rescues and the drain, which use the same connection.
  */
-export const MOST_DELETED_ROWS = 5_000;
+export const MAX_DELETED_ROWS = 5_000;
 
 export class JobRows {
   readonly requireUnlocked: MakeStatement;
@@ -25,7 +25,7 @@ export class JobRows {
   readonly #deletePage: MakeStatement = (schema) => ({
     text: `
 with page as materialized (
-  select ctid, job_id from ${schema}.${this.table} where job_id = any ($1::uuid[]) order by job_id limit ${MOST_DELETED_ROWS}
+  select ctid, job_id from ${schema}.${this.table} where job_id = any ($1::uuid[]) order by job_id limit ${MAX_DELETED_ROWS}
 ),
 gone as (delete from ${schema}.${this.table} where ctid = any (array(select ctid from page)) returning 1)
 select count(*)::int as deleted, (select job_id from page order by job_id desc limit 1) as last from gone`,
@@ -37,7 +37,7 @@ select count(*)::int as deleted, (select job_id from page order by job_id desc l
       signal?.throwIfAborted();
       await session.service(this.requireUnlocked);
       const [page] = await session.service(this.#deletePage, [left]);
-      if ((page?.['deleted'] as number) < MOST_DELETED_ROWS) return;
+      if ((page?.['deleted'] as number) < MAX_DELETED_ROWS) return;
       left = left.filter((id) => id >= (page?.['last'] as string));
     }
   }

@@ -20,7 +20,7 @@ const PARTITION_DAYS = 14;
  * A warning is logged if partitions exist for fewer days ahead than this. Once the partitions run out, recording an
  * outcome has to create the partition first.
  */
-const FEWEST_DAYS = 3;
+const MIN_DAYS_AHEAD = 3;
 
 type Partitions = Pick<JobStore, 'ensurePartitions'>;
 
@@ -56,18 +56,18 @@ export class PartitionUpkeep implements StoreUpkeep {
           `${droppedForSize.join(', ')} early. Raise retention.historyBytes to keep finished jobs for longer.`,
       );
     }
-    const news = refused.filter((sql) => this.#refused.allows(sql));
-    if (news.length > 0)
+    const newStatements = refused.filter((sql) => this.#refused.allows(sql));
+    if (newStatements.length > 0)
       this.logger.warn(
         'Retention cannot drop old partitions, because the database role does not own them. ' +
-          `Ask the owner of the schema to run this SQL:\n${news.join('\n')}`,
+          `Ask the owner of the schema to run this SQL:\n${newStatements.join('\n')}`,
       );
   }
 
   async #ensure(): Promise<void> {
     const days = await this.store.ensurePartitions(PARTITION_DAYS);
     this.#ahead = { days, atMs: this.clock.monotonicMs() };
-    if (days >= FEWEST_DAYS) return;
+    if (days >= MIN_DAYS_AHEAD) return;
     this.logger.warn(
       `History partitions exist for only ${counted(days, 'more day')}, and finished jobs are stored in them. ` +
         `Ask the owner of the schema to run ratchet.ensure_partitions(${PARTITION_DAYS}).`,

@@ -58,7 +58,7 @@ const NOTICE_AGE_MS = 86_400_000;
 const ORPHAN_PAGES = 5;
 
 /** After finding this many dead letters that cannot be deleted, a round stops and leaves the rest to the next round. */
-const MOST_KEPT = 100;
+const MAX_UNDELETABLE = 100;
 
 const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS];
 
@@ -109,9 +109,9 @@ export class Retention {
    */
   #emptied: ReadonlySet<string> = new Set();
   /** For each sweep for rows without a job, the job id after which the sweep continues. */
-  readonly #sweptTo = new Map<MakeStatement, string>();
+  readonly #sweepCursors = new Map<MakeStatement, string>();
   /** The id after which the search for deletable dead letters continues. */
-  #siftedTo = FIRST_ID;
+  #deadLetterCursor = FIRST_ID;
 
   constructor(private readonly session: PostgresSession) {
     this.#patient = new PatientClient(session.engineConfig);
@@ -136,26 +136,26 @@ export class Retention {
       }),
     );
     await round.step('notices', () => session.service(deleteOldNotices, [session.offsetMs, NOTICE_AGE_MS]));
-    await round.step('dead letters', () => this.#deadLetters(request.deadLetterMs, round));
-    await round.step('old days', () => this.#days(request, round));
+    await round.step('dead letters', () => this.#expireDeadLetters(request.deadLetterMs, round));
+    await round.step('old days', () => this.#dropOldDays(request, round));
     await round.step('payloads without a job', async () => {
-      report.payloadsDeleted += await this.#orphans(deleteOrphanedPayloads, request.historyMs, signal);
+      report.payloadsDeleted += await this.#sweepOrphans(deleteOrphanedPayloads, request.historyMs, signal);
     });
     await round.step('logs without a job', () =>
-      this.#orphans(deleteOrphanedLogs, request.historyMs, signal),
+      this.#sweepOrphans(deleteOrphanedLogs, request.historyMs, signal),
     );
     await round.step('steps without a job', () =>
-      this.#orphans(deleteOrphanedSteps, request.historyMs, signal),
+      this.#sweepOrphans(deleteOrphanedSteps, request.historyMs, signal),
     );
-    await round.step('waits without a job', () => this.#orphans(deleteOrphanedWaits, 0, signal));
+    await round.step('waits without a job', () => this.#sweepOrphans(deleteOrphanedWaits, 0, signal));
     await round.step('signals', () =>
       this.#inBatches(deleteFirstSignals, [session.offsetMs, SIGNAL_RETENTION_MS], signal),
     );
-    await round.step('batches', () => this.#spentBatches(request.historyMs, signal));
+    await round.step('batches', () => this.#deleteSpentBatches(request.historyMs, signal));
     return failed.length > 0 ? { ...report, failed } : report;
   }
 
-  async #days(request: RetentionRequest, round: Round): Promise<void> {
+  async #dropOldDays(request: RetentionRequest, round: Round): Promise<void> {
     const { report, signal } = round;
     const partitions = (await this.session.service(selectPartitions, [
       this.session.schemaName,
@@ -168,22 +168,22 @@ export class Retention {
     const days = row as unknown as Days;
     const history = partitions.filter(({ parent }) => parent === 'job_history');
     const execution = partitions.filter(({ parent }) => parent === 'execution');
-    const forSize = tooMuch(
+    const forSize = partitionsOverSize(
       history.filter((partition) => partition.day >= days.history),
       request.historyBytes,
       days,
     );
     const expired = [
-      ...past(history, days.history, days),
+      ...expiredPartitions(history, days.history, days),
       ...forSize,
-      ...past(execution, days.execution, days),
+      ...expiredPartitions(execution, days.execution, days),
     ];
-    await this.#payloadsOfDays(expired, round);
+    await this.#deletePayloadsOfDays(expired, round);
     report.refused = expired
       .filter((partition) => !partition.ours)
-      .map((partition) => this.#steps(partition).join(' '));
+      .map((partition) => this.#dropStatements(partition).join(' '));
     const ours = expired.filter((partition) => partition.ours);
-    const partitionsDropped = await this.#retire(ours, signal);
+    const partitionsDropped = await this.#dropPartitions(ours, signal);
     // // Forget the dropped partitions, because a partition with the same name may be created again.
     this.#emptied = new Set([...this.#emptied].filter((name) => !partitionsDropped.includes(name)));
     report.partitionsDropped = partitionsDropped;
@@ -196,14 +196,14 @@ export class Retention {
    * Detaches and drops the partitions, and returns the names of the dropped ones. If one partition cannot be dropped,
    * the others are still tried.
    */
-  async #retire(partitions: readonly Partition[], signal?: AbortSignal): Promise<string[]> {
+  async #dropPartitions(partitions: readonly Partition[], signal?: AbortSignal): Promise<string[]> {
     if (partitions.length === 0) return [];
     const dropped: string[] = [];
     await this.#patient.use(async (send) => {
       for (const partition of partitions) {
         signal?.throwIfAborted();
         try {
-          for (const step of this.#steps(partition)) await send(step);
+          for (const step of this.#dropStatements(partition)) await send(step);
           dropped.push(partition.name);
         } catch (error) {
           Retention.#logger.warn(
@@ -218,7 +218,7 @@ export class Retention {
     return dropped;
   }
 
-  #steps({ name, parent, attached, pending }: Partition): string[] {
+  #dropStatements({ name, parent, attached, pending }: Partition): string[] {
     const { schema } = this.session;
     const detach = `alter table ${schema}.${parent} detach partition ${schema}.${name}`;
     return [
@@ -227,34 +227,34 @@ export class Retention {
     ];
   }
 
-  async #payloadsOfDays(expired: readonly Partition[], round: Round): Promise<void> {
+  async #deletePayloadsOfDays(expired: readonly Partition[], round: Round): Promise<void> {
     const days = expired.filter(({ parent }) => parent === 'job_history');
     const emptied = new Set(days.map(({ name }) => name).filter((name) => this.#emptied.has(name)));
     this.#emptied = emptied;
     for (const day of days) {
       if (emptied.has(day.name)) continue;
       await round.step(`payloads of ${day.name}`, async () => {
-        round.report.payloadsDeleted += await this.#payloadsOf(day, round.signal);
+        round.report.payloadsDeleted += await this.#deletePayloadsOf(day, round.signal);
         emptied.add(day.name);
       });
     }
   }
 
-  async #payloadsOf(partition: Partition, signal?: AbortSignal): Promise<number> {
+  async #deletePayloadsOf(partition: Partition, signal?: AbortSignal): Promise<number> {
     const statement = deletePayloadPage(this.session.schema, `${this.session.schema}.${partition.name}`);
     let deleted = 0;
     let after = FIRST_ID;
     for (;;) {
       signal?.throwIfAborted();
       const [page] = await this.session.engine.service.query(statement, [after]);
-      await this.#rowsOf(page, signal);
+      await this.#deleteLogsAndSteps(page, signal);
       deleted += page?.['deleted'] as number;
       if ((page?.['read'] as number) < RETENTION_CHUNK) return deleted;
       after = page?.['last'] as string;
     }
   }
 
-  async #rowsOf(page: Row | undefined, signal?: AbortSignal): Promise<void> {
+  async #deleteLogsAndSteps(page: Row | undefined, signal?: AbortSignal): Promise<void> {
     for (const rows of ROWS_OF_JOBS)
       await rows.delete(this.session, JSON.parse(page?.[rows.table] as string) as string[], signal);
   }
@@ -263,35 +263,35 @@ export class Retention {
    * Deletes rows whose job no longer exists, and returns their number. Each round scans a few pages, from the oldest
    * job id onwards. Rows of jobs that are younger than `historyMs` are left for a later round.
    */
-  async #orphans(sweep: MakeStatement, historyMs: number, signal?: AbortSignal): Promise<number> {
+  async #sweepOrphans(sweep: MakeStatement, historyMs: number, signal?: AbortSignal): Promise<number> {
     let deleted = 0;
     for (let pages = 0; pages < ORPHAN_PAGES; pages += 1) {
       signal?.throwIfAborted();
       const [page] = await this.session.service(sweep, [
-        this.#sweptTo.get(sweep) ?? FIRST_ID,
+        this.#sweepCursors.get(sweep) ?? FIRST_ID,
         this.session.offsetMs,
         historyMs,
       ]);
       deleted += page?.['deleted'] as number;
       const isLast = (page?.['read'] as number) < RETENTION_CHUNK;
-      this.#sweptTo.set(sweep, isLast ? FIRST_ID : (page?.['last'] as string));
+      this.#sweepCursors.set(sweep, isLast ? FIRST_ID : (page?.['last'] as string));
       if (isLast) break;
     }
     return deleted;
   }
 
-  async #deadLetters(ageMs: number, round: Round): Promise<void> {
+  async #expireDeadLetters(ageMs: number, round: Round): Promise<void> {
     const age = [this.session.offsetMs, ageMs];
     const finish = async (row: Row): Promise<void> => {
       round.report.deadLettersDeleted += row['deleted'] as number;
       round.report.payloadsDeleted += row['payloads'] as number;
-      await round.step('logs and steps of dead letters', () => this.#rowsOf(row, round.signal));
+      await round.step('logs and steps of dead letters', () => this.#deleteLogsAndSteps(row, round.signal));
     };
     try {
       await this.#inBatches(deleteDeadLetters, age, round.signal, finish);
     } catch (error) {
       if (!mayBeOneRow(error)) throw error;
-      await this.#sift(age, round, finish);
+      await this.#deleteAroundUndeletable(age, round, finish);
     }
   }
 
@@ -300,11 +300,15 @@ export class Retention {
    * trigger. Such a row would make the oldest chunk fail forever. So a failing chunk is halved until the row is
    * isolated, and all other rows are deleted.
    */
-  async #sift(age: readonly number[], round: Round, finish: (row: Row) => Promise<void>): Promise<void> {
+  async #deleteAroundUndeletable(
+    age: readonly number[],
+    round: Round,
+    finish: (row: Row) => Promise<void>,
+  ): Promise<void> {
     const kept: { id: string; error: unknown }[] = [];
     const remove = async (ids: readonly string[]): Promise<void> => {
       const last = ids.at(-1);
-      if (last === undefined || kept.length >= MOST_KEPT) return;
+      if (last === undefined || kept.length >= MAX_UNDELETABLE) return;
       round.signal?.throwIfAborted();
       try {
         for (const row of await this.session.service(deleteDeadLettersById, [...age, ids])) await finish(row);
@@ -317,12 +321,12 @@ export class Retention {
         }
         kept.push({ id: last, error });
       }
-      this.#siftedTo = last;
+      this.#deadLetterCursor = last;
     };
-    while (kept.length < MOST_KEPT) {
-      const page = await this.session.service(selectOldDeadLetters, [...age, this.#siftedTo]);
+    while (kept.length < MAX_UNDELETABLE) {
+      const page = await this.session.service(selectOldDeadLetters, [...age, this.#deadLetterCursor]);
       if (page.length === 0) {
-        this.#siftedTo = FIRST_ID;
+        this.#deadLetterCursor = FIRST_ID;
         break;
       }
       await remove(page.map(({ id }) => id as string));
@@ -336,7 +340,7 @@ export class Retention {
    * Deletes the batches that ended more than `historyMs` ago. A batch is kept that long even if its jobs leave no
    * history.
    */
-  async #spentBatches(historyMs: number, signal?: AbortSignal): Promise<void> {
+  async #deleteSpentBatches(historyMs: number, signal?: AbortSignal): Promise<void> {
     const { session } = this;
     let after = FIRST_ID;
     for (;;) {
@@ -370,15 +374,15 @@ export class Retention {
 }
 
 /** Returns the partitions to drop because their day is before `oldest`, the oldest day that is kept. */
-function past(partitions: readonly Partition[], oldest: string, days: Days): Partition[] {
-  return partitions.filter((partition) => partition.day < oldest && isWorthIt(partition, days));
+function expiredPartitions(partitions: readonly Partition[], oldest: string, days: Days): Partition[] {
+  return partitions.filter((partition) => partition.day < oldest && isWorthDropping(partition, days));
 }
 
 /**
  * Returns the oldest partitions that must be dropped so that the rest fits into `bound` bytes. Today's partition is
  * still being written to, and is kept regardless of its size.
  */
-function tooMuch(partitions: readonly Partition[], bound = Infinity, days: Days): Partition[] {
+function partitionsOverSize(partitions: readonly Partition[], bound = Infinity, days: Days): Partition[] {
   const written = partitions
     .filter(({ day }) => day <= days.today)
     .sort((one, other) => (one.day < other.day ? -1 : 1));
@@ -386,7 +390,7 @@ function tooMuch(partitions: readonly Partition[], bound = Infinity, days: Days)
   const chosen: Partition[] = [];
   for (const partition of written) {
     if (bytes <= bound || partition.day === days.today) break;
-    if (!isWorthIt(partition, days)) continue;
+    if (!isWorthDropping(partition, days)) continue;
     chosen.push(partition);
     bytes -= partition.bytes;
   }
@@ -397,7 +401,7 @@ function tooMuch(partitions: readonly Partition[], bound = Infinity, days: Days)
  * Returns false for an empty partition of yesterday or later. Such a partition would be created again within the hour,
  * only to be dropped again.
  */
-function isWorthIt({ empty, day }: Partition, { yesterday }: Days): boolean {
+function isWorthDropping({ empty, day }: Partition, { yesterday }: Days): boolean {
   return !empty || day < yesterday;
 }
 

@@ -6,7 +6,7 @@ import { claimedJob, claimedJobs } from '../exchange/claimed-job.js';
 import { CHECKED_GENERATION, requireGeneration } from '../failover/generation.js';
 import { GIVEN, GIVEN_TYPED } from '../job-columns.js';
 import { columnsOf, type MakeStatement } from '../sql.js';
-import { createdAt, parentsStand } from './insert-jobs.js';
+import { createdAt, parentClaimsHeld } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
 
 const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
@@ -30,7 +30,7 @@ export const insertClaimed: MakeStatement = (schema) => ({
  */
 export const insertClaimedChildren: MakeStatement = (schema) => ({
   name: 'ratchet-insert-claimed-children',
-  text: insertText(schema, `and ${parentsStand(schema, '$5', '$6')}`),
+  text: insertText(schema, `and ${parentClaimsHeld(schema, '$5', '$6')}`),
 });
 
 function insertText(schema: string, fence: string): string {

@@ -70,14 +70,14 @@ export interface InsertVariant {
  * For each kind of insert, the keys that can resolve a new job to an existing job. Such a duplicate adds nothing to the
  * queue, and is not rejected for a disabled priority.
  */
-const ANSWERED: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
+const DEDUPLICATING_KEYS: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
   plain: [],
   idempotent: ['idempotency'],
   keep: ['business'],
   replace: [],
 };
 
-const made = new Map<string, MakeStatement>();
+const statementsByVariant = new Map<string, MakeStatement>();
 
 /**
  * Returns the insert statement for a variant. Equal variants get the same function, so the session builds the SQL text
@@ -91,13 +91,13 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
     ),
     ...(variant.dated ? [variant.dated] : []),
   ].join('-');
-  const known = made.get(flags);
+  const known = statementsByVariant.get(flags);
   if (known) return known;
   const make: MakeStatement = (schema) => ({
     name: `ratchet-insert-${flags}`,
     text: insertText(schema, variant),
   });
-  made.set(flags, make);
+  statementsByVariant.set(flags, make);
   return make;
 }
 
@@ -126,12 +126,12 @@ function insertText(schema: string, variant: InsertVariant): string {
   select i.*, clock.now, clock.origin
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
          run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${TURN_COLUMNS_TYPED}, limit_key text` : ''})
-   ${fenced ? `where ${parentsStand(schema, '$3', '$4')}` : ''}
+   ${fenced ? `where ${parentClaimsHeld(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
       ? []
       : [
-          refusedJobs(schema, ANSWERED[kind]),
+          refusedJobs(schema, DEDUPLICATING_KEYS[kind]),
           'input as not materialized (select g.* from given g where not exists (select from refused))',
         ]),
     ...(kind === 'idempotent' ? [claimKeys(schema)] : []),
@@ -219,7 +219,7 @@ function calledUs(job: NewJob, originMs = 0): number | null {
  * takes no lock, because a lock would delay the recording of a parent's outcome. Like `fence` in settle.ts, the
  * condition is written so that PostgreSQL uses the primary key, and never the index of all running jobs.
  */
-export function parentsStand(schema: string, ids: string, sequences: string): string {
+export function parentClaimsHeld(schema: string, ids: string, sequences: string): string {
   return `(select count(*) from unnest(${ids}::uuid[], ${sequences}::bigint[]) p (id, seq)
       join ${schema}.job j on j.id = any (array[p.id]) and j.claim_seq = p.seq and j.status is not distinct from ${STATUS.running}
      where ${requireGeneration(schema)}

@@ -34,7 +34,7 @@ import {
   pointKeys,
   selectHolders,
   selectKeyOwners,
-  selectParentsStand,
+  selectParentClaimsHeld,
   setKeyLockTimeout,
   undoInsert,
 } from './keys.js';
@@ -142,10 +142,10 @@ export class JobInserter {
     return this.#refusalOf(jobs, await this.session.app(selectRefused, parameters, transaction), transaction);
   }
 
-  async parentsStand(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<boolean> {
+  async areParentClaimsHeld(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<boolean> {
     const parents = parentParameters(jobs);
     if (parents[0].length === 0) return true;
-    const [row] = await this.session.app(selectParentsStand, parents, transaction);
+    const [row] = await this.session.app(selectParentClaimsHeld, parents, transaction);
     return row?.['stand'] === 'true';
   }
 
@@ -157,13 +157,14 @@ export class JobInserter {
       const rows = await this.send('plain', jobs, transaction, fenced);
       const refusal = await this.#refusalOf(jobs, rows.filter(isRefused), transaction);
       if (refusal) return refusal;
-      const entered = rows.length > 0;
-      return jobs.map(({ id }) => (entered ? { outcome: 'created', id } : { outcome: 'fenced' }));
+      const isInserted = rows.length > 0;
+      return jobs.map(({ id }) => (isInserted ? { outcome: 'created', id } : { outcome: 'fenced' }));
     }
     // // This enqueue takes several statements. The parents' claims and the priorities are checked once, before the
     // first insert.
     return this.#within(transaction, async (inside) => {
-      if (!(await this.parentsStand(jobs, inside))) return jobs.map(() => ({ outcome: 'fenced' }) as const);
+      if (!(await this.areParentClaimsHeld(jobs, inside)))
+        return jobs.map(() => ({ outcome: 'fenced' }) as const);
       const refusal = await this.refusal(jobs, inside);
       if (refusal) return refusal;
       if (batch && !(await takePlaces(this.session, jobs, inside)))
@@ -180,7 +181,7 @@ export class JobInserter {
       const refusal = await this.#refusalOf([job], rows.filter(isRefused), transaction);
       if (refusal?.[0]) return refusal[0];
       if (rows.length > 0) return { outcome: 'created', id: job.id };
-      if (!(await this.parentsStand([job], transaction))) return { outcome: 'fenced' };
+      if (!(await this.areParentClaimsHeld([job], transaction))) return { outcome: 'fenced' };
       const [owner] = await this.session.app(selectKeyOwners, [[key]], transaction);
       if (owner) return { outcome: 'existing', id: owner['id'] as string };
     }
@@ -194,7 +195,7 @@ export class JobInserter {
       const refusal = row && isRefused(row) ? await this.#refusalOf([job], [row], transaction) : undefined;
       if (refusal?.[0]) return refusal[0];
       if (row) return created(job.id, row['replaced'] as string | null | undefined);
-      if (!(await this.parentsStand([job], transaction))) return { outcome: 'fenced' };
+      if (!(await this.areParentClaimsHeld([job], transaction))) return { outcome: 'fenced' };
       const [holder] = await this.session.app(selectHolders, [[job.businessKey]], transaction);
       const running = holder?.['running'] === 'true';
       const id = holder?.['id'] as string | undefined;
@@ -203,7 +204,7 @@ export class JobInserter {
       // holder.
       if (id !== undefined && (kind === 'keep' || running)) return { outcome: 'held', holder: id, running };
     }
-    if (isAgreeable(job)) throw contended('business', job.businessKey);
+    if (acceptsConflict(job)) throw contended('business', job.businessKey);
     return { outcome: 'held', running: false };
   }
 
@@ -262,7 +263,7 @@ export class JobInserter {
  * Returns true if the job is not rejected just because a live job holds its business key. With `replace`, the job is
  * still rejected if that holder is running.
  */
-function isAgreeable({ onConflict }: NewJob): boolean {
+function acceptsConflict({ onConflict }: NewJob): boolean {
   return onConflict === 'return' || onConflict === 'replace';
 }
 
@@ -316,7 +317,7 @@ interface Holder {
 class KeyedGroup {
   readonly #results = new Map<string, Inserted>();
   readonly #claimedKeys: NewJob[] = [];
-  readonly #entered: string[] = [];
+  readonly #insertedIds: string[] = [];
   readonly #replaceable: NewJob[] = [];
   /** The jobs that repeat an idempotency key within this call, each paired with the first job that has the key. */
   readonly #repeats: (readonly [job: NewJob, first: NewJob])[] = [];
@@ -332,13 +333,13 @@ class KeyedGroup {
   ) {}
 
   async insert(): Promise<readonly Inserted[]> {
-    if (!(await this.inserter.parentsStand(this.jobs, this.transaction))) {
+    if (!(await this.inserter.areParentClaimsHeld(this.jobs, this.transaction))) {
       return this.jobs.map(() => ({ outcome: 'fenced' }));
     }
     const refusal = await this.inserter.refusal(this.jobs, this.transaction);
     if (refusal) return refusal;
     await this.#claimKeys();
-    await this.#insertByBusinessKey(this.#dropDoubles());
+    await this.#insertByBusinessKey(this.#dropDuplicates());
     if (this.#refused()) await this.#undo();
     else await this.#finish();
     if (this.#contended) throw this.#contended;
@@ -362,14 +363,14 @@ class KeyedGroup {
       open = await this.#tryKeys(open);
     }
     for (const job of open) this.#contended ??= contended('idempotency', job.idempotencyKey?.key);
-    this.#answerRepeats();
+    this.#resolveRepeats();
   }
 
   /**
    * Gives each job that repeats an idempotency key the id of the first job with that key. This runs again at the end,
    * because the first job may itself resolve to an existing job through its business key.
    */
-  #answerRepeats(): void {
+  #resolveRepeats(): void {
     for (const [job, { id }] of this.#repeats) {
       const first = this.#results.get(id);
       this.#results.set(job.id, { outcome: 'existing', id: first?.outcome === 'existing' ? first.id : id });
@@ -408,7 +409,7 @@ class KeyedGroup {
    * Returns the first job for each business key. A later job with the same key gets the first job's id if it has
    * `onConflict: 'return'`, and is rejected otherwise.
    */
-  #dropDoubles(): NewJob[] {
+  #dropDuplicates(): NewJob[] {
     const first = new Map<string, NewJob>();
     for (const job of this.jobs) {
       if (job.businessKey === undefined || this.#results.has(job.id)) continue;
@@ -427,7 +428,7 @@ class KeyedGroup {
     }
     if (this.#refused()) return;
     for (const job of open) {
-      if (isAgreeable(job)) this.#contended ??= contended('business', job.businessKey);
+      if (acceptsConflict(job)) this.#contended ??= contended('business', job.businessKey);
       else this.#results.set(job.id, { outcome: 'held', running: false });
     }
   }
@@ -456,7 +457,7 @@ class KeyedGroup {
     if (jobs.length === 0) return [];
     const rows = await this.inserter.send('keep', jobs, this.transaction, false, true);
     const ours = new Set(rows.map((row) => row['id'] as string));
-    this.#entered.push(...ours);
+    this.#insertedIds.push(...ours);
     const others = jobs.filter(({ id }) => !ours.has(id));
     if (others.length === 0) return [];
     const holders = await this.#holders(others, false);
@@ -500,7 +501,7 @@ class KeyedGroup {
     if (rest.length > 0) await this.inserter.sendPlain(rest, this.transaction);
     await this.#pointKeys();
     await this.#restoreOrder();
-    this.#answerRepeats();
+    this.#resolveRepeats();
   }
 
   /**
@@ -532,8 +533,8 @@ class KeyedGroup {
   async #undo(): Promise<void> {
     const owners = this.#claimedKeys.map(({ id }) => id);
     const keys = this.#claimedKeys.map((job) => job.idempotencyKey?.key);
-    if (this.#entered.length + keys.length === 0) return;
-    await this.session.app(undoInsert, [this.#entered, keys, owners], this.transaction);
+    if (this.#insertedIds.length + keys.length === 0) return;
+    await this.session.app(undoInsert, [this.#insertedIds, keys, owners], this.transaction);
   }
 
   #refused(): boolean {

@@ -4,7 +4,7 @@
  */
 import { markable } from '../callers-transaction.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
-import { claimKeys, parentsStand } from './insert-jobs.js';
+import { claimKeys, parentClaimsHeld } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
 
 /** Limits how long a transaction that Ratchet started waits for a lock. */
@@ -13,8 +13,8 @@ export const setKeyLockTimeout: MakeStatement = () => ({
 });
 
 /** Checks that the jobs with the ids `$1` are all still running under the claim numbers `$2`. */
-export const selectParentsStand: MakeStatement = (schema) => ({
-  text: `select (${parentsStand(schema, '$1', '$2')})::text as stand`,
+export const selectParentClaimsHeld: MakeStatement = (schema) => ({
+  text: `select (${parentClaimsHeld(schema, '$1', '$2')})::text as stand`,
 });
 
 /**

@@ -145,17 +145,17 @@ export async function holdLimit(
 const changeRule = (schema: string, assignments: string, differs: string): string =>
   `changed as (update ${schema}.limit_rule r set ${assignments} where r.name = $1::text and (${differs}) returning 1)`;
 
-const told = (schema: string, ctes: string): { text: string } => ({
+const withChangeNote = (schema: string, ctes: string): { text: string } => ({
   text: `with ${ctes},\n${noteChange(schema, 'changed')}\nselect 'true' as changed from changed limit 1`,
 });
 
 const CHANGES: Readonly<Record<LimitChange['kind'], MakeStatement>> = {
   /** Pauses the limit `$1`. `$2` is the clock offset. */
   pause: (schema) =>
-    told(schema, changeRule(schema, `paused_at = ${storeClock('$2')}`, 'r.paused_at is null')),
+    withChangeNote(schema, changeRule(schema, `paused_at = ${storeClock('$2')}`, 'r.paused_at is null')),
   /** Resumes the limit `$1`, and ends the holds on all of its keys. `$2` is the clock offset. */
   resume: (schema) =>
-    told(
+    withChangeNote(
       schema,
       `resumed as (update ${schema}.limit_rule set paused_at = null where name = $1::text and paused_at is not null returning 1),
 freed as (delete from ${schema}.limit_hold h where starts_with(h.turn, $1::text || E'\\t') returning h.until),
@@ -169,10 +169,13 @@ changed as (select from resumed union all select from freed where until > ${stor
     const wanted =
       'coalesce($2::int, r.concurrency), coalesce($3::int, r.rate_max), coalesce($4::float8, r.rate_ms)';
     const differs = `(r.concurrency, r.rate_max, r.rate_ms) is distinct from (${wanted})`;
-    return told(schema, changeRule(schema, `(concurrency, rate_max, rate_ms) = (${wanted})`, differs));
+    return withChangeNote(
+      schema,
+      changeRule(schema, `(concurrency, rate_max, rate_ms) = (${wanted})`, differs),
+    );
   },
   clear: (schema) =>
-    told(
+    withChangeNote(
       schema,
       changeRule(
         schema,
@@ -190,7 +193,7 @@ insert into ${schema}.line_change (line, name) select line, name from changed re
 
 /** Ends the hold on the limit key `$1`, as formatted by `turnText`. `$2` is the clock offset. */
 const endHoldOfKey: MakeStatement = (schema) =>
-  told(
+  withChangeNote(
     schema,
     `freed as (delete from ${schema}.limit_hold h where h.turn = $1::text returning h.until),
 changed as (select from freed where until > ${storeClock('$2')})`,

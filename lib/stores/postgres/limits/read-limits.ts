@@ -23,19 +23,19 @@ import {
 import { orderedLineOf } from './stored-turns.js';
 
 /** The maximum number of key queues that one count reads. */
-const MOST_LINES = 12_000;
+const MAX_KEY_QUEUES = 12_000;
 /**
  * The approximate total number of jobs that one count reads from key queues. This budget is split evenly among the
  * limits, and then among the key queues of each limit. A queue belongs to the first limit of its jobs.
  */
-const MOST_IN_LINES = 20_000;
+const MAX_QUEUED_JOBS_READ = 20_000;
 /**
  * A count is extrapolated from the table sample only if the sample has at least this many matching jobs. With fewer,
  * the sample may have hit the only page that has such jobs.
  */
-const LEAST_DRAWN = 100;
+const MIN_SAMPLED_JOBS = 100;
 /** The maximum number of holds, and of failed jobs that block a key queue, that are read to list stopped keys. */
-const MOST_STOPPED = 1_000;
+const MAX_STOPPED_KEYS = 1_000;
 
 const NOW = askedAt('$1');
 
@@ -67,14 +67,14 @@ ${survey(schema, 'live', `case when ${isWaiting('j', NOW)} then j.turns end as t
 lines as (
   select f.*, 1 as hops from (${nextLine(IS_ESTIMATED)}) f
   union all
-  select n.*, l.hops + 1 from lines l cross join lateral (${nextLine('j.line > l.line')}) n where l.hops <= ${MOST_LINES}
+  select n.*, l.hops + 1 from lines l cross join lateral (${nextLine('j.line > l.line')}) n where l.hops <= ${MAX_KEY_QUEUES}
 ),
-beyond as materialized (select from lines where hops > ${MOST_LINES}),
+beyond as materialized (select from lines where hops > ${MAX_KEY_QUEUES}),
 shares as materialized (
-  select line, greatest(1, ${MOST_IN_LINES} / (select count(distinct name) from lines) / count(*) over (partition by name)) as most
+  select line, greatest(1, ${MAX_QUEUED_JOBS_READ} / (select count(distinct name) from lines) / count(*) over (partition by name)) as most
     from lines where line is distinct from ${ownLine}
   union all
-  select ${ownLine}, ${MOST_IN_LINES} where ${ownLine} is not null and ${IS_ESTIMATED}
+  select ${ownLine}, ${MAX_QUEUED_JOBS_READ} where ${ownLine} is not null and ${IS_ESTIMATED}
 ),
 seen as (
   select turns, rate_turns, 1 as running, 0 as in_lines, false as is_cut, 0::bigint as weight from (${turnHolders(schema, NOW)}) j
@@ -93,7 +93,7 @@ sums as (
 counts as materialized (
   select subject, running, approximate,
          case when not ${IS_ESTIMATED} then estimate when not approximate then in_lines
-              else greatest(in_lines, case when drawn < ${LEAST_DRAWN} then surveyed else estimate end) end as waiting
+              else greatest(in_lines, case when drawn < ${MIN_SAMPLED_JOBS} then surveyed else estimate end) end as waiting
     from sums, lateral (select ${IS_ESTIMATED} and (is_cut or surveyed > in_lines) as approximate) a
 )`;
 }
@@ -171,10 +171,10 @@ const selectKeys: MakeStatement = (schema) => {
     text: `
 with recursive ${counting(schema, subjects, orderedLineOf(asked))},
 stopped (turn) as (
-  (select d.turns[1] from ${schema}.dead_letter d where ${holdsLine('d')} order by d.line limit ${MOST_STOPPED})
+  (select d.turns[1] from ${schema}.dead_letter d where ${holdsLine('d')} order by d.line limit ${MAX_STOPPED_KEYS})
   union
   (select h.turn from ${schema}.limit_hold h
-    where starts_with(h.turn, ${shared}) and h.turn <> ${shared} and h.until > ${NOW} order by h.turn limit ${MOST_STOPPED})
+    where starts_with(h.turn, ${shared}) and h.turn <> ${shared} and h.until > ${NOW} order by h.turn limit ${MAX_STOPPED_KEYS})
 ),
 chosen as materialized (
   select k.turn, ${COUNTED} from (

@@ -33,12 +33,12 @@ const EVER = '-infinity';
 export async function findById<T>(
   id: string,
   offsetMs: number,
-  look: (notEndedBefore: string) => Promise<T>,
+  lookUp: (notEndedBefore: string) => Promise<T>,
   found: (answer: T) => boolean,
 ): Promise<T> {
   const bound = notEndedBefore(id, offsetMs);
-  const answer = await look(bound);
-  return bound === EVER || found(answer) ? answer : look(EVER);
+  const answer = await lookUp(bound);
+  return bound === EVER || found(answer) ? answer : lookUp(EVER);
 }
 
 /**
@@ -191,7 +191,7 @@ function decodeExecution(row: Row): ExecutionView {
  * The approximate maximum size of the results and errors in one reply, by their stored size. The first job is always
  * included, regardless of its size.
  */
-const ROOM_BYTES = 2_000_000;
+const MAX_REPLY_BYTES = 2_000_000;
 
 /**
  * Builds the query that reports how the jobs `$1` ended. `$2` and `$3` are the earliest and latest end times to search.
@@ -225,8 +225,8 @@ weighed as materialized (
     from found f
 )
 select w.id::text as id,
-       case when w.name is null then 'absent' when w.bytes > ${ROOM_BYTES} and w.number > 1 then 'postponed' end as lack,
-       case when w.name is not null and (w.bytes <= ${ROOM_BYTES} or w.number = 1) then to_json(w)::text end as row
+       case when w.name is null then 'absent' when w.bytes > ${MAX_REPLY_BYTES} and w.number > 1 then 'postponed' end as lack,
+       case when w.name is not null and (w.bytes <= ${MAX_REPLY_BYTES} or w.number = 1) then to_json(w)::text end as row
   from weighed w`;
 
 export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema, 'null::jsonb') });

@@ -221,7 +221,7 @@ const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> 
  * The approximate maximum size of the large values in one page, by their stored size. The first job is always included,
  * regardless of its size.
  */
-const MOST_BYTES = 8_000_000;
+const MAX_PAGE_BYTES = 8_000_000;
 const LARGE = ['payload', 'result', 'error', 'progress', 'metadata', 'tags'];
 
 /**
@@ -282,7 +282,7 @@ weighed as materialized (
 )
 select to_json(v)::text as row, v.found::text as found
   from weighed v
- where v.place <= ${most} and (v.bytes <= ${MOST_BYTES} or v.place = 1)
+ where v.place <= ${most} and (v.bytes <= ${MAX_PAGE_BYTES} or v.place = 1)
  order by v.id desc`,
   };
 }

@@ -28,18 +28,18 @@ export const isAtWait = (j: string, now: string): string =>
  * Returns an SQL condition that is true if the job `j` has limits but is not due yet, so no limit is delaying it. Use
  * this for a job that is stored as waiting. The condition is never null.
  */
-const awaitsItsTime = (j: string, now: string): string =>
+const isNotDueYet = (j: string, now: string): string =>
   `(${j}.line is not null and ${j}.scheduled_at > ${now})`;
 
 /** Returns an SQL condition that is true if the live job `j` waits for a limit. */
 export const isWaiting = (j: string, now: string): string =>
-  `(${j}.status = ${STATUS.waiting} and not ${awaitsItsTime(j, now)})`;
+  `(${j}.status = ${STATUS.waiting} and not ${isNotDueYet(j, now)})`;
 
 const NAMES = `(array[${LIVE_STATUSES.map((status) => `'${status}'`).join(', ')}])`;
 
 /** Returns SQL for the status that users see for the live job `j`, as a string. */
 export const liveStatus = (j: string, now: string): string =>
-  `case when ${isAtWait(j, now)} then 'waiting' when ${j}.status = ${STATUS.waiting} and ${awaitsItsTime(j, now)} then 'pending'
+  `case when ${isAtWait(j, now)} then 'waiting' when ${j}.status = ${STATUS.waiting} and ${isNotDueYet(j, now)} then 'pending'
         else ${NAMES}[${j}.status + 1] end`;
 
 /**

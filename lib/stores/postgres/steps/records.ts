@@ -11,7 +11,7 @@ import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { NOTES, type StepRecord, type StepWrite, type Unserved } from '../../../store/step-store.js';
 import { mapInSlices } from '../../../support/timing/slices.js';
 import { isInside, markable } from '../callers-transaction.js';
-import { STANDSTILL_MS } from '../exchange/settle-within.js';
+import { IDLE_TRANSACTION_TIMEOUT_MS } from '../exchange/settle-within.js';
 import { requireGeneration } from '../failover/generation.js';
 import type { PostgresSession } from '../session.js';
 import { idsTagged, type MakeStatement, type MarkableStatement, type Row, storeClock } from '../sql.js';
@@ -78,7 +78,9 @@ function writeText(
   { plain, locks, inside }: { plain: boolean; locks: 'skip' | 'within'; inside?: string },
 ): string {
   const standstill =
-    locks === 'within' ? `, set_config('idle_in_transaction_session_timeout', '${STANDSTILL_MS}', true)` : '';
+    locks === 'within'
+      ? `, set_config('idle_in_transaction_session_timeout', '${IDLE_TRANSACTION_TIMEOUT_MS}', true)`
+      : '';
   const own = (values: string): string => `(${values})[width_bucket(j.id, $3::uuid[])]`;
   const undo = `case when j.undo = ${UNDO.begun} then ${UNDO.begun} else case ${own('$5::int[]')} when ${UNDO_WRITE.asItWas} then j.undo when ${UNDO_WRITE.owed} then ${UNDO.owed} end end`;
   const advances = own('$6::boolean[]');
