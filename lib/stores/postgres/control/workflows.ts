@@ -12,7 +12,7 @@ import { NOTES } from '../../../store/step-store.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import { conditionOn, Parameters, placesOf } from '../query/find-jobs.js';
 import { type PostgresSession, setForStep } from '../session.js';
-import { isOf } from '../steps/batches.js';
+import { isInBatch } from '../steps/batches.js';
 
 /**
  * The value of the counter `batch.redrives` that marks a batch as superseded: its parent was redriven, and will send a
@@ -178,7 +178,7 @@ with recursive canceled (id) as (
   select child.id from canceled c
     join ${schema}.step p on p.job_id = any (array[c.id]) and p.kind = 'batch' and p.state = 'open'
     join ${schema}.batch b on b.id = any (array[${batchIn('p')}])
-    join ${schema}.job child on ${isOf('child.id')} and child.undo = ${UNDO_OWED}
+    join ${schema}.job child on ${isInBatch('child.id')} and child.undo = ${UNDO_OWED}
 )
 select count(*)::text as to_undo from canceled c where ${hasWorkToUndo(schema, 'c.id')}`;
 }

@@ -13,7 +13,7 @@ import { PatientClient } from '../connections/patient-client.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
-import { isOf } from '../steps/batches.js';
+import { isInBatch } from '../steps/batches.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
 import { selectPartitions } from './partitions.js';
 
@@ -556,8 +556,8 @@ select (select count(*) from page)::int as read, (select id from page order by i
    where b.ended_at < ${OLD}
      and coalesce((select true from ${schema}.job p where p.id = b.parent_id),
                   (select true from ${schema}.dead_letter p where p.id = b.parent_id),
-                  (select true from ${schema}.dead_letter d where ${isOf('d.id')} order by d.id limit 1),
-                  (select true from ${schema}.job_history h where ${isOf('h.id')} order by h.id limit 1)) is null))::text as spent`,
+                  (select true from ${schema}.dead_letter d where ${isInBatch('d.id')} order by d.id limit 1),
+                  (select true from ${schema}.job_history h where ${isInBatch('h.id')} order by h.id limit 1)) is null))::text as spent`,
 });
 
 /**
@@ -568,7 +568,7 @@ const deleteBatches: MakeStatement = (schema) => ({
   text: `
 with notes as materialized (
   select c.job_id from ${schema}.batch b cross join lateral (
-    select job_id from ${schema}.batch_canceled where ${isOf('job_id')} order by job_id limit ${RETENTION_CHUNK}) c
+    select job_id from ${schema}.batch_canceled where ${isInBatch('job_id')} order by job_id limit ${RETENTION_CHUNK}) c
    where b.id = any ($1::uuid[]) limit ${RETENTION_CHUNK}
 ),
 gone as (delete from ${schema}.batch_canceled where job_id = any (array(select job_id from notes))),

@@ -13,7 +13,7 @@ import { withCommitGuard } from '../callers-transaction.js';
 import { selectNodesThatDisable } from '../cluster/lanes.js';
 import type { PostgresSession } from '../session.js';
 import type { Row } from '../sql.js';
-import { takePlaces } from '../steps/batches.js';
+import { reserveBatchPositions } from '../steps/batches.js';
 import { ClockOrigin } from './clock-origin.js';
 import {
   insertJobs,
@@ -167,7 +167,7 @@ export class JobInserter {
         return jobs.map(() => ({ outcome: 'fenced' }) as const);
       const refusal = await this.refusal(jobs, inside);
       if (refusal) return refusal;
-      if (batch && !(await takePlaces(this.session, jobs, inside)))
+      if (batch && !(await reserveBatchPositions(this.session, jobs, inside)))
         return jobs.map(() => ({ outcome: 'fenced' }) as const);
       await this.sendPlain(jobs, inside);
       return jobs.map(({ id }) => ({ outcome: 'created', id }) as const);

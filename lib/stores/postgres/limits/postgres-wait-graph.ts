@@ -8,7 +8,7 @@ import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.j
 import { batchOf } from '../migrations/0011-steps.js';
 import { askedAt } from '../query/live-status.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
-import { isOf } from '../steps/batches.js';
+import { isInBatch } from '../steps/batches.js';
 import { concurrencyOf, frontOf, limitOfTurn } from './limit-facts.js';
 import { LINE_ORDERS, splitTurn } from './stored-turns.js';
 import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
@@ -40,7 +40,7 @@ with recursive ancestors as (
   select p.id, p.turn, a.depth + 1 from ancestors a cross join lateral (
     select p.id, case when p.line_order > ${LINE_ORDER.none} then p.turns[1] end as turn
       from ${schema}.batch b join ${schema}.job p on p.id = any (array[b.parent_id])
-     where b.id = ${batchOf('a.id')} and ${isOf('a.id')} and b.ended_at is null
+     where b.id = ${batchOf('a.id')} and ${isInBatch('a.id')} and b.ended_at is null
        and (select true from ${schema}.step s where s.job_id = p.id
                and case when s.kind = 'batch' and s.state = 'open' then s.value ->> 'batchId' = b.id::text end limit 1)
      limit 1
@@ -81,7 +81,7 @@ select a.id::text, c.id::text, null, null from asked a cross join lateral (
    cross join lateral (select b.id, b.sent, b.stopped from ${schema}.batch b where b.id = w.key::uuid limit 1) b
    cross join lateral (
      select c.id, c.status, c.waits, c.scheduled_at, c.line, c.line_order, c.turns, c.undo
-       from ${schema}.job c where ${isOf('c.id')} order by c.id limit ${MAX_CHILDREN_READ}) c
+       from ${schema}.job c where ${isInBatch('c.id')} order by c.id limit ${MAX_CHILDREN_READ}) c
    where (not b.stopped or c.undo = ${UNDO.begun}) and (${awaitsOnlyChildren(schema, 'c')} or (select true from (${parentAhead(schema, 'c')}) h))
    limit ${MAX_CHILDREN_FOLLOWED}
 ) c where ${awaitsOnlyChildren(schema, 'a')}`;

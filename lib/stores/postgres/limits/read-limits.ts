@@ -8,7 +8,7 @@ import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
-import { IS_ESTIMATED, survey, USUAL_REACH } from '../statistics/sample.js';
+import { IS_ESTIMATED, survey, DEFAULT_READ_BUDGET } from '../statistics/sample.js';
 import type { StoredDeclaration } from './change-limits.js';
 import {
   blockerOf,
@@ -63,7 +63,7 @@ function counting(schema: string, subjects: string, ownLine = 'null::uuid'): str
     select j.line, ${limitOfTurn('j.turns[1]')} as name from ${schema}.job j where ${standsInLine('j')} and ${after}
      order by j.line, ${placeOf('j')}, j.id limit 1`;
   return `
-${survey(schema, 'live', `case when ${isWaiting('j', NOW)} then j.turns end as turns, j.rate_turns`, USUAL_REACH)},
+${survey(schema, 'live', `case when ${isWaiting('j', NOW)} then j.turns end as turns, j.rate_turns`, DEFAULT_READ_BUDGET)},
 lines as (
   select f.*, 1 as hops from (${nextLine(IS_ESTIMATED)}) f
   union all

@@ -19,12 +19,12 @@ export const isResumed = (j: string): string =>
  * An unordered key queue is judged by its first job alone. In its original queue, a woken job would wait behind the
  * backlog. At the front of that queue, the job would hide all other jobs from nodes that cannot run steps.
  */
-const hasOwnLine = (j: string): string => `${j}.line_order = 0 and ${j}.version > ${HASHED_KEYS_MARK}`;
+const needsOwnKeyQueue = (j: string): string => `${j}.line_order = 0 and ${j}.version > ${HASHED_KEYS_MARK}`;
 
-const ownLineOf = (j: string): string => `left(encode(sha256(convert_to(
+const ownKeyQueueOf = (j: string): string => `left(encode(sha256(convert_to(
       row(${j}.name, ${j}.version, ${j}.lane, ${j}.priority, ${j}.turns, ${j}.rate_turns, ${isResumed(j)})::text, 'UTF8')), 'hex'), 32)::uuid`;
 
-const LINES = `
+const KEY_QUEUES = `
 -- The number of executions of the first job in the key queue. Null unless that job has been at a wait or is being
 -- undone.
 alter table $schema$.line add column resumed_after integer;
@@ -38,8 +38,8 @@ begin
     return null;
   end if;
   right_line := new.line;
-  if ${hasOwnLine('new')} then
-    right_line := ${ownLineOf('new')};
+  if ${needsOwnKeyQueue('new')} then
+    right_line := ${ownKeyQueueOf('new')};
   end if;
   if new.status <> 0 or right_line <> new.line then
     insert into line_change (line, name) values (new.line, new.name);
@@ -77,7 +77,7 @@ begin
      where j.id = old.id;
   end if;
   -- This update changes nothing, but fires the trigger line_changed, which chooses the key queue of the job again.
-  update job j set status = j.status where j.id = old.id and ${hasOwnLine('j')};
+  update job j set status = j.status where j.id = old.id and ${needsOwnKeyQueue('j')};
   return null;
 end
 $ratchet$;
@@ -122,5 +122,5 @@ export const wokenJobs: Migration = {
   version: 13,
   name: 'woken jobs',
   oldestNode: 3,
-  sql: `${LINES}${REDRIVE}${VIEW}`,
+  sql: `${KEY_QUEUES}${REDRIVE}${VIEW}`,
 };

@@ -13,7 +13,7 @@ import {
   COUNT_PERMITS,
   FIND_PENDING,
   findCandidates,
-  firstLines,
+  firstKeyQueues,
   HELD_KEYS,
   heldByFailure,
   IS_OPEN,
@@ -22,7 +22,7 @@ import {
   READ_LIMITS,
   SHARED_VARIABLES,
   streamOf,
-  WOKEN_STREAMS,
+  WOKEN_STREAM_OFFSET,
 } from './0014-candidates.js';
 import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT } from './0014-rivals.js';
 
@@ -30,16 +30,16 @@ import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT
  * If a node never confirms that it called a handler, the job's start counts against the rate limit for this much longer
  * than the rate's window.
  */
-const UNCONFIRMED = `interval '5 seconds'`;
+const UNCONFIRMED_START_TIME = `interval '5 seconds'`;
 /** The maximum number of rows of `line_change` that one admission processes. */
 const MAX_CHANGES = 50_000;
 /**
  * The maximum number of rounds in one admission. After a round that claims nothing, the next round skips the key queues
  * that need a used-up rate, or a permit that was left to another bucket.
  */
-const SPENT_ROUNDS = 5;
+const MAX_ROUNDS = 5;
 /** The number of key queues per stream that `SPENT_RATES` checks for used-up rates. */
-const SPENT_SAMPLE = 2_000;
+const SPENT_RATE_SAMPLE_SIZE = 2_000;
 /** How soon a bucket that has left a permit to another bucket checks whether the permit was taken. */
 const RECHECK_TIME = `interval '100 milliseconds'`;
 
@@ -55,7 +55,7 @@ returns void language plpgsql as $ratchet$
 begin
   with heads as materialized (
     select l.id as line, coalesce(l.line_row, (select o.ctid from line o where o.id = l.id)) as line_row,
-           ${streamOf('h.name', 'h.lane', `h.priority + case when h.resumed_after is null then 0 else ${WOKEN_STREAMS} end`)} as stream,
+           ${streamOf('h.name', 'h.lane', `h.priority + case when h.resumed_after is null then 0 else ${WOKEN_STREAM_OFFSET} end`)} as stream,
            h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
            case when l.not_before = clock then clock end as served_at,
            greatest(l.not_before, case when h.line_order = 0 or split_part(h.turns[1], E'\\t', 1) = any (strict_limits)
@@ -87,7 +87,7 @@ end
 $ratchet$;
 `;
 
-const leftTurns = (sort: number): string =>
+const permitsLeftToRivals = (sort: number): string =>
   `(select jsonb_object_agg(turn, true) from outranked where sort = ${sort})`;
 
 /**
@@ -107,7 +107,7 @@ const choose = (hasRivals: boolean): string => `
     started as (
       insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
       select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
-             t.starts, clock, clock + kept_spans[${limitOf('t.turn')}] * interval '1 millisecond' + ${UNCONFIRMED}, bucket_id
+             t.starts, clock, clock + kept_spans[${limitOf('t.turn')}] * interval '1 millisecond' + ${UNCONFIRMED_START_TIME}, bucket_id
         from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where has_rates) c group by turn) t
        where rates[${limitOf('t.turn')}] is not null
       returning 1
@@ -126,7 +126,7 @@ const choose = (hasRivals: boolean): string => `
            (select jsonb_object_agg(c.id, (select p.payload from job_payload p where p.job_id = c.id)) from claimed c where c.is_large),
            exists (select from started), (select slot from cut) is not null,
            l.ids, l.places, l.not_before, exists (select from slots) or l.ids is not null,
-           least(next_at, (select min(free_at) from needs)), ${hasRivals ? `${leftTurns(0)}, ${leftTurns(1)}` : 'null, null'}
+           least(next_at, (select min(free_at) from needs)), ${hasRivals ? `${permitsLeftToRivals(0)}, ${permitsLeftToRivals(1)}` : 'null, null'}
       into jobs, large_payloads, counted, cut_off, lines, line_rows, rests, more, next_at, left_turns, left_rates
       from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from looks k) l;`;
 
@@ -141,7 +141,7 @@ const SPENT_RATES = `
     select jsonb_object_agg(t.turn, true), least(next_at, min(r.free_at)) into also_spent, next_at from (
       select turn from unnest(open_names, open_versions) as n (name, version) cross join unnest(streams) as p
        cross join lateral (
-         select l.turns, l.rate_turns from line l where ${IS_OPEN} order by l.stream, l.due_at limit ${SPENT_SAMPLE}
+         select l.turns, l.rate_turns from line l where ${IS_OPEN} order by l.stream, l.due_at limit ${SPENT_RATE_SAMPLE_SIZE}
        ) l cross join unnest(coalesce(l.rate_turns, l.turns)) as turn
        group by turn having count(*) > 1
     ) t cross join lateral rate_room(t.turn, rates[${limitOf('t.turn')}], spans[${limitOf('t.turn')}], clock) r
@@ -194,8 +194,8 @@ begin
   -- The node has called the handlers for the previous admission of this bucket by now. Those starts count against their
   -- rates from this moment, which is never earlier than the real start.
   update limit_start s
-     set bucket = null, at = least(clock, s.at + ${UNCONFIRMED}),
-         keep_until = s.keep_until - ${UNCONFIRMED} + least(clock - s.at, ${UNCONFIRMED})
+     set bucket = null, at = least(clock, s.at + ${UNCONFIRMED_START_TIME}),
+         keep_until = s.keep_until - ${UNCONFIRMED_START_TIME} + least(clock - s.at, ${UNCONFIRMED_START_TIME})
    where s.ctid = any (array(select u.ctid from limit_start u where u.bucket = bucket_id for update skip locked));
   if bucket_status is distinct from 'active' then return; end if;
 
@@ -207,7 +207,7 @@ ${FIND_PENDING}
 
   -- Read both tables in one snapshot, so that every change is visible either in "line_change" or in "line".
   select case when (select true from line_change c order by c.at limit 1) then clock else min(l.due_at) end into next_at
-    from (${firstLines('true')}) l;
+    from (${firstKeyQueues('true')}) l;
   if next_at is null or next_at > clock then return; end if;
 
   if not lock_admissions() then
@@ -239,7 +239,7 @@ ${OPEN_NAMES}
 ${HELD_KEYS}
 ${REGISTER}
 
-  for round in 1 .. case when open_names is null then 0 else ${SPENT_ROUNDS} end loop
+  for round in 1 .. case when open_names is null then 0 else ${MAX_ROUNDS} end loop
     if has_rivals then${choose(true)}
     else${choose(false)}
     end if;
@@ -267,7 +267,7 @@ ${UPDATE_CONTENDER}
   if more or more_changes then
     next_at := clock;
   else
-    select least(next_at, min(l.due_at)) into next_at from (${firstLines('l.due_at > clock')}) l;
+    select least(next_at, min(l.due_at)) into next_at from (${firstKeyQueues('l.due_at > clock')}) l;
   end if;
 end
 $ratchet$;

@@ -41,14 +41,14 @@ export const limitOf = (turn: string): string =>
  * This offset is added to the stream number of a key queue whose first job was woken from a wait. Such queues then have
  * separate streams, so an admission finds them however long the backlog is.
  */
-export const WOKEN_STREAMS = 5;
+export const WOKEN_STREAM_OFFSET = 5;
 
 export const streamOf = (name: string, lane: string, number: string): string =>
   `hashtextextended(${name} || E'\\t' || ${lane} collate "C", ${number})`;
 
 /** SQL condition: the key queue `l` has this job name, the bucket's lane and the stream number `p`. */
 const isOfStream = (name: string): string =>
-  `l.stream = ${streamOf(name, 'lane_name', 'p')} and l.name = ${name} and l.lane = lane_name and l.priority = p % ${WOKEN_STREAMS}`;
+  `l.stream = ${streamOf(name, 'lane_name', 'p')} and l.name = ${name} and l.lane = lane_name and l.priority = p % ${WOKEN_STREAM_OFFSET}`;
 
 export const heldByFailure = (j: string): string =>
   `(${j}.line_order = 2 and exists (select from dead_letter d where d.line = ${j}.line and ${holdsLine('d')}))`;
@@ -81,7 +81,7 @@ const CANDIDATE = `j.ctid as place, j.id, j.priority, j.scheduled_at, j.executio
  * Selects, for each of the node's handlers, the earliest time at which a key queue is due to be checked. Only queues
  * that match the SQL condition `when` count.
  */
-export const firstLines = (when: string): string => `
+export const firstKeyQueues = (when: string): string => `
     select h.name, h.version, min(l.due_at) as due_at
       from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
      cross join lateral (
@@ -96,7 +96,7 @@ export const firstLines = (when: string): string => `
  * permits that all jobs of that name share.
  */
 export const OPEN_NAMES = `
-    with due as materialized (${firstLines('l.due_at <= clock')}
+    with due as materialized (${firstKeyQueues('l.due_at <= clock')}
     ),
     uses as materialized (
       select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared as needs_slot, r.free_at,
@@ -167,7 +167,7 @@ const FAIR_AT = `coalesce(${FIRST_AT}, greatest(c.scheduled_at, f.served_at))`;
  * Selects a row `(sort, turn, room)` for each permit that the candidate `c` needs. `sort` is 0 for a concurrency limit
  * and 1 for a rate limit. `room` is the number of free permits, or null if unlimited.
  */
-export const ROOMS = `select 0 as sort, t as turn, numbers[${limitOf('t')}] - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+export const FREE_PERMITS = `select 0 as sort, t as turn, numbers[${limitOf('t')}] - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
             union all
             select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates`;
 
@@ -271,7 +271,7 @@ export const findCandidates = (lock: string): string => `
       select id from (
         select c.id, t.room, row_number() over (partition by t.sort, t.turn collate "C" order by ${FAIR_ORDER}) as nth
           from candidates c cross join lateral (
-            ${ROOMS}
+            ${FREE_PERMITS}
             union all
             select 2, '', suspect::int where c.is_suspect
           ) t
@@ -327,7 +327,7 @@ export const ASSIGN_SLOTS = `
 /** Declares the PL/pgSQL variables that both `admit` and `would_admit` use. */
 export const SHARED_VARIABLES = `
   knows_hashed_keys constant boolean := limits ? 'hashed_keys';
-  streams constant integer[] := array(select p + woken from unnest(priorities) as p, unnest(array[0, ${WOKEN_STREAMS}]) as woken);
+  streams constant integer[] := array(select p + woken from unnest(priorities) as p, unnest(array[0, ${WOKEN_STREAM_OFFSET}]) as woken);
   -- These arrays have one entry for each limit that the node declares. Overrides made at run time are already applied.
   limit_names text[];
   numbers integer[];

@@ -12,11 +12,11 @@ import {
   FAIR_ORDER,
   FIND_PENDING,
   findCandidates,
-  firstLines,
+  firstKeyQueues,
   HELD_KEYS,
   OPEN_NAMES,
   READ_LIMITS,
-  ROOMS,
+  FREE_PERMITS,
   SHARED_VARIABLES,
 } from './0014-candidates.js';
 
@@ -78,7 +78,7 @@ export const RANK_AGAINST_RIVALS = `
     ),
     ranks as materialized (
       select c.kind, c.id, t.sort, t.turn, row_number() over (partition by t.sort, t.turn collate "C" order by ${FAIR_ORDER}) <= t.room as wins
-        from contest c cross join lateral (${ROOMS}) t where t.room is not null
+        from contest c cross join lateral (${FREE_PERMITS}) t where t.room is not null
     ),
     outranked as materialized (select id, sort, turn from ranks where kind is null and not wins),
     refused as materialized (select id from crowded union all select id from outranked),
@@ -117,7 +117,7 @@ declare
   next_at timestamptz;
   pending_at timestamptz;
 begin
-  select min(l.due_at) into next_at from (${firstLines('true')}) l;
+  select min(l.due_at) into next_at from (${firstKeyQueues('true')}) l;
   if next_at is null then return null; end if;
   if next_at > clock then return '[]'; end if;
 ${READ_LIMITS}${COUNT_PERMITS}${OPEN_NAMES}

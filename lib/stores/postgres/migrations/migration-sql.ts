@@ -50,7 +50,7 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
     'begin;',
     ...head,
     `${migrationTableSql(schema)};`,
-    ...(fromVersion === 0 ? [dropRemainsSql(schema)] : []),
+    ...(fromVersion === 0 ? [dropLeftoversSql(schema)] : []),
     ...missing.map((migration) => stepSql(schema, migration)),
     'commit;',
     '',
@@ -117,7 +117,7 @@ export function versionShownBy(columns: readonly string[]): number {
  * Returns SQL that drops Ratchet's leftover sequences and functions if the tables were dropped, so that the first
  * migration can run again. If only one such object exists, it probably belongs to the app, and nothing is dropped.
  */
-export function dropRemainsSql(schema: string): string {
+export function dropLeftoversSql(schema: string): string {
   const inSchema = (name: string): string => `${quoteSchema(schema)}.${name}`;
   const lookUp = (kind: string, name: string): string => `to_reg${kind}(${quoteLiteral(inSchema(name))})`;
   const remains = [

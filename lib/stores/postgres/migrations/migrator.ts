@@ -22,7 +22,7 @@ import { toStoreError } from '../connections/classify-fault.js';
 import { quoteSchema, type SqlClient } from '../sql.js';
 import { MIGRATIONS, SCHEMA_VERSION } from './index.js';
 import {
-  dropRemainsSql,
+  dropLeftoversSql,
   LANDMARKS,
   migrationTableSql,
   recordSql,
@@ -33,7 +33,7 @@ import type { Migration } from './migration.js';
 
 export type MigrationMode = 'auto' | 'check' | 'off';
 
-const OLDEST_SERVER = 150_000;
+const MIN_SERVER_VERSION = 150_000;
 
 /**
  * While a migration waits for a table lock, the queries of running nodes queue up behind it, including their
@@ -41,7 +41,7 @@ const OLDEST_SERVER = 150_000;
  * The first wait is shorter than the server's `deadlock_timeout`.
  */
 const FIRST_LOCK_WAIT_MS = 200;
-const LONGEST_LOCK_WAIT_MS = 2_000;
+const MAX_LOCK_WAIT_MS = 2_000;
 const PAUSE_FACTOR = 3;
 const TRIES_BEFORE_WARNING = 3;
 
@@ -81,12 +81,12 @@ export class Migrator {
   async migrate(): Promise<void> {
     if (this.mode === 'off') return;
     // On most starts the schema is already up to date, so check that first without taking a lock.
-    const { found, recorded } = await this.#look();
+    const { found, recorded } = await this.#readVersions();
     if (found >= SCHEMA_VERSION && (found === recorded || this.mode === 'check')) return;
     if (this.mode === 'check') throw new SchemaOlderError(this.schema, found, SCHEMA_VERSION);
     for (let tries = 1; ; tries += 1) {
-      const lockWaitMs = Math.min(tries * FIRST_LOCK_WAIT_MS, LONGEST_LOCK_WAIT_MS);
-      if (await this.#try(lockWaitMs)) return;
+      const lockWaitMs = Math.min(tries * FIRST_LOCK_WAIT_MS, MAX_LOCK_WAIT_MS);
+      if (await this.#tryMigrate(lockWaitMs)) return;
       if (tries === TRIES_BEFORE_WARNING) {
         Migrator.#logger.warn(
           `The migration of the schema "${this.schema}" is waiting for another transaction that uses its tables, ` +
@@ -103,11 +103,11 @@ export class Migrator {
    * throw the same errors as `migrate`.
    */
   async version(): Promise<number> {
-    return (await this.#look()).found;
+    return (await this.#readVersions()).found;
   }
 
-  #look(): Promise<Versions> {
-    return this.#naming('use', () =>
+  #readVersions(): Promise<Versions> {
+    return this.#withSchemaErrors('use', () =>
       this.#versionOf((text, parameters) => this.client.query({ text }, parameters)),
     );
   }
@@ -116,9 +116,9 @@ export class Migrator {
    * Tries to apply the missing migrations. Returns false, with nothing changed, if another transaction is using the
    * tables.
    */
-  async #try(lockWaitMs: number): Promise<boolean> {
+  async #tryMigrate(lockWaitMs: number): Promise<boolean> {
     try {
-      const applied = await this.#naming('migrate', () =>
+      const applied = await this.#withSchemaErrors('migrate', () =>
         this.client.transaction((transaction) => this.#apply(transaction, lockWaitMs), { patient: true }),
       );
       for (const { version, name } of applied) {
@@ -151,7 +151,7 @@ export class Migrator {
       await transaction.query(`create schema ${quoteSchema(this.schema)}`, []);
     }
     await transaction.query(migrationTableSql(this.schema), []);
-    if (found === 0) await transaction.query(dropRemainsSql(this.schema), []);
+    if (found === 0) await transaction.query(dropLeftoversSql(this.schema), []);
     for (const step of MIGRATIONS.slice(recorded, found)) {
       await transaction.query(recordSql(this.schema, step), []);
     }
@@ -195,7 +195,8 @@ export class Migrator {
                  join pg_attribute a on a.attrelid = c.oid and a.attname = split_part(l.name, '.', 2)::name) as landmarks`,
       [this.schema, Object.keys(LANDMARKS)],
     );
-    if (Number(server?.['number']) < OLDEST_SERVER) throw new DatabaseVersionError(String(server?.['name']));
+    if (Number(server?.['number']) < MIN_SERVER_VERSION)
+      throw new DatabaseVersionError(String(server?.['name']));
     const landmarks = (server?.['landmarks'] as string | null | undefined)?.split(' ') ?? [];
     const shown = versionShownBy(landmarks);
     if (server?.['present'] !== 'true') return { found: shown, recorded: 0 };
@@ -212,7 +213,7 @@ export class Migrator {
   }
 
   /** Runs `work`, and converts a database error into a `SchemaPrivilegeError` or a `StoreError`. */
-  async #naming<T>(what: 'migrate' | 'use', work: () => Promise<T>): Promise<T> {
+  async #withSchemaErrors<T>(what: 'migrate' | 'use', work: () => Promise<T>): Promise<T> {
     try {
       return await work();
     } catch (error) {

@@ -33,7 +33,7 @@ export interface ServerFacts {
     readonly max: number;
   };
   /** The oldest transactions and replication slots that prevent vacuum from removing dead rows. */
-  readonly pins: readonly Pin[];
+  readonly pins: readonly VacuumBlocker[];
   /** The vacuum statistics of the table `job`. Absent if that table does not exist. */
   readonly vacuum?: {
     readonly enabled: boolean;
@@ -45,7 +45,7 @@ export interface ServerFacts {
 }
 
 /** A session, prepared transaction or replication slot that prevents vacuum from removing dead rows. */
-export type Pin = {
+export type VacuumBlocker = {
   /** The age in milliseconds. Absent if the server does not know the age, or hides it from this role. */
   readonly ageMs?: number;
   /** The age in transactions, that is, the number of transactions that have started since. */
@@ -61,7 +61,7 @@ export type Pin = {
   | { readonly kind: 'prepared' | 'slot'; readonly name: string }
 );
 
-const FULL_PART = 0.9;
+const CONNECTIONS_LOW_RATIO = 0.9;
 const LONG_TRANSACTION_MS = 60_000;
 /**
  * If the age in milliseconds is unknown, a transaction or replication slot counts as old after this many later
@@ -72,7 +72,7 @@ const MANY_TRANSACTIONS = 50_000;
  * The number and share of dead rows that indicate a lagging vacuum. Autovacuum should start much earlier on the table
  * `job`, at 1,000 rows plus 2 %.
  */
-const MANY_DEAD = { rows: 50_000, part: 0.2 };
+const MANY_DEAD_ROWS = { rows: 50_000, part: 0.2 };
 const VACUUM_OVERDUE_MS = 5 * 60_000;
 
 export function* schemaFindings({ schema, found, needed }: SchemaFacts): Iterable<Finding> {
@@ -102,7 +102,7 @@ export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
       data: {},
     };
   }
-  if (connections.used >= connections.max * FULL_PART) {
+  if (connections.used >= connections.max * CONNECTIONS_LOW_RATIO) {
     yield {
       code: 'connections_low',
       severity: 'warning',
@@ -120,11 +120,11 @@ export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
   yield* vacuumFindings(facts);
 }
 
-function isOld({ ageMs, transactions }: Pin): boolean {
+function isOld({ ageMs, transactions }: VacuumBlocker): boolean {
   return ageMs === undefined ? transactions >= MANY_TRANSACTIONS : ageMs >= LONG_TRANSACTION_MS;
 }
 
-function longTransaction(pin: Pin): Finding {
+function longTransaction(pin: VacuumBlocker): Finding {
   const finding = { code: 'long_transaction', severity: 'warning', data: pin } as const;
   const age =
     pin.ageMs === undefined ? `the last ${pin.transactions} transactions` : roundedDuration(pin.ageMs);
@@ -138,7 +138,7 @@ function longTransaction(pin: Pin): Finding {
       `A transaction of session ${pin.pid} (${quoted(redactSecrets(pin.application))}) ` +
       `${effect}. ${query}`;
     const data = defined({ ...pin, query: pin.query && redactSecrets(pin.query) });
-    return { ...finding, sentence, mend: endSession(pin.pid), data };
+    return { ...finding, sentence, mend: endSessionAdvice(pin.pid), data };
   }
   const name = escapeControls(quoteLiteral(pin.name));
   const [what, end] =
@@ -166,7 +166,7 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
     };
   }
   const overdue = !running && (lastAgoMs ?? Infinity) >= VACUUM_OVERDUE_MS;
-  if (overdue && deadRows >= Math.max(MANY_DEAD.rows, liveRows * MANY_DEAD.part)) {
+  if (overdue && deadRows >= Math.max(MANY_DEAD_ROWS.rows, liveRows * MANY_DEAD_ROWS.part)) {
     const last =
       lastAgoMs === undefined
         ? 'has never been vacuumed'
@@ -183,7 +183,7 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
   }
 }
 
-export const endSession = (pid: number): string =>
+export const endSessionAdvice = (pid: number): string =>
   `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;
 
 /** @param schema - The schema name, quoted for SQL. */

@@ -10,7 +10,7 @@ import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
 import { holdsLine } from '../migrations/0010-limits.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
-import { isOf } from '../steps/batches.js';
+import { isInBatch } from '../steps/batches.js';
 import { hasMark, isInHashedRange, withoutMark } from '../version-marks.js';
 import { STATUS } from '../job-codes.js';
 
@@ -18,11 +18,11 @@ import { STATUS } from '../job-codes.js';
  * The maximum number of pending and waiting jobs that `diagnose` reads. The lanes and priorities that have jobs share
  * this number evenly.
  */
-const MOST_SAMPLED = 5_000;
-const MOST_LANES = 500;
-const MOST_SCHEDULES = 50_000;
-const MOST_LISTED = 20;
-const MOST_PINS = 5;
+const MAX_SAMPLED_JOBS = 5_000;
+const MAX_LANES = 500;
+const MAX_SCHEDULES = 50_000;
+const MAX_LISTED = 20;
+const MAX_VACUUM_BLOCKERS = 5;
 
 const CLOCK = `clock as materialized (select ${storeClock('$1')} as now)`;
 const NOW = '(select now from clock)';
@@ -31,8 +31,8 @@ const RECENTLY = `${NOW} - interval '1 hour'`;
 const HASHED_VERSION = `case when ${isInHashedRange('j.version')} then j.version end`;
 
 const msSince = (time: string): string => `round(extract(epoch from ${NOW} - ${time}) * 1000)`;
-const one = (query: string): string => `(select to_json(r) from (${query}) r)`;
-const all = (query: string): string => `(select coalesce(json_agg(r), '[]') from (${query}) r)`;
+const jsonObject = (query: string): string => `(select to_json(r) from (${query}) r)`;
+const jsonArray = (query: string): string => `(select coalesce(json_agg(r), '[]') from (${query}) r)`;
 const facts = (query: string): string =>
   `select json_strip_nulls(to_json(f))::text as facts from (${query}) f`;
 
@@ -43,7 +43,7 @@ const facts = (query: string): string =>
 export const selectJobFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now,
-       ${one(`select v.id, v.name, v.version, v.lane, v.priority, shown.status, v.error, v.node,
+       ${jsonObject(`select v.id, v.name, v.version, v.lane, v.priority, shown.status, v.error, v.node,
                      v.claim_seq::text as "claimSeq", v.pause_requested as "pauseRequested", v.scheduled_at as "scheduledAt",
                      v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes,
                      nullif(v.undoing, false) as undoing,
@@ -51,7 +51,7 @@ select ${NOW} as now,
                      (select ${HASHED_VERSION} from ${schema}.job j where j.id = v.id) as "hashedVersion"`)} as job,
        (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
-       case when shown.status = 'pending' and v.executions > 0 then ${one(`
+       case when shown.status = 'pending' and v.executions > 0 then ${jsonObject(`
          select e.outcome, e.node from ${schema}.execution e
           where e.job_id = v.id and e.ended_at >= $3::timestamptz and e.claim_seq >= v.claim_seq - 1 and e.number = v.executions
           order by e.claim_seq desc limit 1`)} end as "lastExecution",
@@ -76,18 +76,18 @@ select ${NOW} as now,
  */
 export const selectStepFacts: MakeStatement = (schema) => {
   const inBatch = (table: string, id: string): string =>
-    `(select count(*) from (select from ${schema}.${table} x where ${isOf(`x.${id}`)} order by x.${id} limit ${MOST_COUNTED}) c)`;
+    `(select count(*) from (select from ${schema}.${table} x where ${isInBatch(`x.${id}`)} order by x.${id} limit ${MOST_COUNTED}) c)`;
   return {
     text: `with ${CLOCK} ${facts(`
-select ${all(`
+select ${jsonArray(`
          select s.name, s.began_at as "beganAt", s.error, s.failures,
                 (select min(w.since) from ${schema}.step_wait w where w.job_id = s.job_id and w.step = s.name and w.signal is not null) as "countsFromAt"
            from ${schema}.step s where s.job_id = $2::uuid and s.name = any ($3::text[])`)} as records,
-       ${one(`select s.began_at as "beganAt", s.value ->> 'error' as error
+       ${jsonObject(`select s.began_at as "beganAt", s.value ->> 'error' as error
                 from ${schema}.step s where s.job_id = $2::uuid and s.name = '${NOTES.undo}'`)} as undo,
-       ${one(`select b.id, b.name, b.sent as total, ${inBatch('job', 'id')} as live, ${inBatch('dead_letter', 'id')} as failed,
+       ${jsonObject(`select b.id, b.name, b.sent as total, ${inBatch('job', 'id')} as live, ${inBatch('dead_letter', 'id')} as failed,
                      ${inBatch('batch_canceled', 'job_id')} as canceled,
-                     (select x.id from ${schema}.job x where ${isOf('x.id')} order by x.id limit 1) as "exampleId"
+                     (select x.id from ${schema}.job x where ${isInBatch('x.id')} order by x.id limit 1) as "exampleId"
                 from ${schema}.batch b where b.id = $4::uuid`)} as batch`)}`,
   };
 };
@@ -104,10 +104,10 @@ select ${all(`
  */
 export const selectClusterFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
-select ${all(`
+select ${jsonArray(`
          select n.id, n.state, n.cordoned_at as "drainedAt", n.heartbeat_at as "heartbeatAt", n.lanes, n.handlers, n.disabled,
                 ${msSince('n.heartbeat_at')} > coalesce(nullif(n.grace_ms, 0), $2::float8) as silent, own.*,
-                ${all(`
+                ${jsonArray(`
                   select b.lane, b.priority, b.kind, b.status, held.* from ${schema}.bucket b cross join lateral (
                     select count(*) as claimed, count(*) filter (where j.crashes >= 2) as suspects from (
                       select j.crashes from ${schema}.job j
@@ -117,8 +117,8 @@ select ${all(`
            from ${schema}.node n left join lateral (
              select n.profile, n.vitals, n.vitals_at as "vitalsAt" where n.profile ->> 'process' = n.process) own on true
           order by n.id`)} as nodes,
-       ${all(`select name as lane, paused_at as "pausedAt" from ${schema}.lane where paused_at is not null order by name`)} as "pausedLanes",
-       ${all(`
+       ${jsonArray(`select name as lane, paused_at as "pausedAt" from ${schema}.lane where paused_at is not null order by name`)} as "pausedLanes",
+       ${jsonArray(`
          select h.name, d.* from unnest($3::text[]) as h (name) cross join lateral (
            select d.node_id as node, d.seen_at as "seenAt" from ${schema}.departure d
             where h.name = any (d.handlers) order by d.seen_at desc limit 1) d`)} as "lastHandlers"`)}`,
@@ -131,12 +131,12 @@ select ${all(`
 export const selectNodesFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now,
-       ${all(`select node_id as node, seen_at as "seenAt", state = 'draining' as draining from ${schema}.departure
+       ${jsonArray(`select node_id as node, seen_at as "seenAt", state = 'draining' as draining from ${schema}.departure
                where crashed and seen_at > ${RECENTLY} order by seen_at desc limit ${MOST_COUNTED}`)} as crashed,
        (select lost_commits_at from ${schema}.generation where is_only and lost_commits_at > ${RECENTLY}) as "lostCommitsAt",
-       ${all(`select id, lane, node_id as node from ${schema}.bucket
+       ${jsonArray(`select id, lane, node_id as node from ${schema}.bucket
                where status = 'lost' and (drainer_id is not null or status_at < ${NOW} - interval '1 minute')
-               order by id limit ${MOST_LISTED}`)} as "lostBuckets"`)}`,
+               order by id limit ${MAX_LISTED}`)} as "lostBuckets"`)}`,
 });
 
 /**
@@ -164,21 +164,21 @@ export const selectJobsFacts: MakeStatement = (schema) => {
     text: `
 with recursive ${CLOCK},
 ${pendingLanes(schema)},
-first_lanes as materialized (select lane, hops from lanes where lane is not null limit ${MOST_LANES + 1}),
+first_lanes as materialized (select lane, hops from lanes where lane is not null limit ${MAX_LANES + 1}),
 streams as materialized (
   select s.* from (
     select lane, priority, limited from first_lanes, unnest('{0,1,2,3,4}'::smallint[]) as priority, unnest('{f,t}'::boolean[]) as limited
-     where hops <= ${MOST_LANES}) s
+     where hops <= ${MAX_LANES}) s
    cross join lateral (${head('1')}) j
 ),
 kinds as (
   select f.*, 1 as hops from (${nextKind('true')}) f
   union all
   select n.*, k.hops + 1 from kinds k
-   cross join lateral (${nextKind('(l.name, l.lane, l.priority) > (k.name, k.lane, k.priority)')}) n where k.hops < ${MOST_LANES}
+   cross join lateral (${nextKind('(l.name, l.lane, l.priority) > (k.name, k.lane, k.priority)')}) n where k.hops < ${MAX_LANES}
 ),
 sampled as (
-  select j.* from streams s cross join lateral (${head(`(select ${MOST_SAMPLED} / count(*) from streams)`)}) j
+  select j.* from streams s cross join lateral (${head(`(select ${MAX_SAMPLED_JOBS} / count(*) from streams)`)}) j
   union
   select ${columns} from ${schema}.job j where j.id = any (array(select head from kinds)) and (${WAITING}) is true
   union all
@@ -186,22 +186,22 @@ sampled as (
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,
-       ${all(`select name, version, "hasSteps", "hashedVersion", lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
+       ${jsonArray(`select name, version, "hasSteps", "hashedVersion", lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
                      (array_agg(id order by scheduled_at, id))[1] as "exampleId"
                 from sampled where not at_wait group by name, version, "hasSteps", "hashedVersion", lane, priority, limited order by "dueAt"`)} as waiting,
        exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
-       ${all(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
+       ${jsonArray(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
                      d.id as "jobId", d.ended_at as "failedAt"
                 from (select distinct on (d.line) d.* from (
                         select d.id, d.line, d.turns[1] as turn, d.ended_at from ${schema}.dead_letter d
                          where ${holdsLine('d')} order by d.line limit ${MOST_COUNTED}) d order by d.line, d.ended_at) d
                cross join lateral (${frontOf(schema, 'd.line', 1)}) q order by d.ended_at`)} as "blockedLines",
-       (select lane from first_lanes where hops = ${MOST_LANES} and (select count(*) from first_lanes) > hops) as "cutAfterLane",
-       ${all(`select name, count(*) from (
+       (select lane from first_lanes where hops = ${MAX_LANES} and (select count(*) from first_lanes) > hops) as "cutAfterLane",
+       ${jsonArray(`select name, count(*) from (
                 select name from ${schema}.dead_letter where ended_at > ${RECENTLY} order by ended_at desc limit ${MOST_COUNTED}) d
                group by name order by count(*) desc, name`)} as failed,
-       ${all(`select id, fault from (select id, fault, removed_at from ${schema}.schedule limit ${MOST_SCHEDULES}) s
-               where fault is not null and removed_at is null limit ${MOST_LISTED}`)} as "brokenSchedules",
+       ${jsonArray(`select id, fault from (select id, fault, removed_at from ${schema}.schedule limit ${MAX_SCHEDULES}) s
+               where fault is not null and removed_at is null limit ${MAX_LISTED}`)} as "brokenSchedules",
        (select bool_and(exists (select from pg_inherits where inhrelid =
                  to_regclass($2::text || '.job_history_' || to_char((${NOW} at time zone 'UTC')::date + days, 'YYYYMMDD'))))
           from generate_series(0, 3) as days) as "hasPartitions"`)}`,
@@ -219,7 +219,7 @@ select ${NOW} as now, $2::text as schema,
 export const selectServerFacts: MakeStatement = () => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now, $2::text as schema, current_setting('transaction_read_only')::boolean as "readOnly",
-       ${one(`
+       ${jsonObject(`
          select l.* from (
            select count(*) as total, count(*) filter (where datname = current_database()) as here,
                   count(*) filter (where usename = session_user) as own
@@ -229,7 +229,7 @@ select ${NOW} as now, $2::text as schema, current_setting('transaction_read_only
            ('database', a.here, (select datconnlimit from pg_database where datname = current_database())),
            ('role', a.own, (select rolconnlimit from pg_roles where rolname = session_user))
          ) as l ("of", used, max) where l.max > 0 order by l.used::float8 / l.max desc limit 1`)} as connections,
-       ${all(`
+       ${jsonArray(`
          select 'session' as kind, null as name, pid, application_name as application, state,
                 case when state is not null then query end as query, ${msSince('xact_start')} as "ageMs", transactions
            from pg_stat_activity, greatest(age(backend_xid), age(backend_xmin) -
@@ -242,8 +242,8 @@ select ${NOW} as now, $2::text as schema, current_setting('transaction_read_only
            from pg_prepared_xacts where database = current_database()
          union all
          select 'slot', slot_name::text, null, null, null, null, null, age(xmin) from pg_replication_slots where xmin is not null
-          order by transactions desc, "ageMs" desc nulls first limit ${MOST_PINS}`)} as pins,
-       ${one(`
+          order by transactions desc, "ageMs" desc nulls first limit ${MAX_VACUUM_BLOCKERS}`)} as pins,
+       ${jsonObject(`
          select current_setting('autovacuum')::boolean and coalesce((
                   select option_value::boolean from pg_options_to_table(c.reloptions) where option_name = 'autovacuum_enabled'), true) as enabled,
                 exists (select from pg_stat_progress_vacuum where datname = current_database() and relid = c.oid) as running,

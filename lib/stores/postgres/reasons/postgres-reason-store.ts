@@ -18,7 +18,7 @@ import {
 import { findCycleOf, findCycles } from '../../../store/wait-graph.js';
 import type { Finding } from '../../../store/findings/finding.js';
 import {
-  endSession,
+  endSessionAdvice,
   partitionsMissing,
   schemaFindings,
   type ServerFacts,
@@ -47,9 +47,9 @@ import {
 
 const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
 /** The maximum number of job names for which `diagnose` looks up the last node that had a handler. */
-const MOST_NAMES = 200;
+const MAX_NAMES = 200;
 /** The maximum number of groups of jobs with limits for which `diagnose` looks up why they are waiting. */
-const MOST_GROUPS = 200;
+const MAX_GROUPS = 200;
 
 export class PostgresReasonStore extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
@@ -84,7 +84,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     });
     if (!facts || !isDue(facts)) return facts;
     const holder = await holderOf(this.session, id);
-    return { ...facts, holder, holderAdvice: holder && endSession(holder.pid) };
+    return { ...facts, holder, holderAdvice: holder && endSessionAdvice(holder.pid) };
   }
 
   async schema(): Promise<Finding[]> {
@@ -100,14 +100,14 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
   }
 
   async server(): Promise<Finding[]> {
-    const askedMs = this.clock.now().getTime();
+    const requestedAtMs = this.clock.now().getTime();
     const { now, ...facts } = await this.#read<Omit<ServerFacts, 'skewMs'> & { now: Date }>(
       selectServerFacts,
       [this.session.schema],
     );
     // The server read its clock at some point between the request and the reply. Compare with the nearest time in that
     // range, so that a slow network is not reported as clock skew.
-    const nearestMs = Math.min(Math.max(now.getTime(), askedMs), this.clock.now().getTime());
+    const nearestMs = Math.min(Math.max(now.getTime(), requestedAtMs), this.clock.now().getTime());
     return [...serverFindings({ ...facts, skewMs: nearestMs - now.getTime() })];
   }
 
@@ -128,10 +128,10 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
       const facts = await this.#read<
         Omit<JobsFacts, 'cluster'> & Record<'hasPausedLimit' | 'hasPartitions', boolean>
       >(selectJobsFacts, [this.session.schema], inside);
-      const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MOST_NAMES);
+      const names = [...new Set(facts.waiting.map(({ name }) => name))].slice(0, MAX_NAMES);
       const someAreDue = facts.waiting.some(({ dueAt }) => dueAt <= facts.now);
       const limited = facts.waiting.filter((jobs) => jobs.limited && jobs.dueAt <= facts.now);
-      const ids = limited.slice(0, MOST_GROUPS).map(({ exampleId }) => exampleId);
+      const ids = limited.slice(0, MAX_GROUPS).map(({ exampleId }) => exampleId);
       const waits = await whatJobsWaitFor(this.session.byApp(inside), this.session, ids);
       const waiting = facts.waiting.map((jobs) => ({ ...jobs, cause: waits.get(jobs.exampleId)?.cause }));
       const isBehind = waiting.some(({ dueAt }) => facts.now.getTime() - dueAt.getTime() >= NO_SLOT_MS);

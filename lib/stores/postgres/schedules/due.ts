@@ -20,8 +20,8 @@ import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
  * A reply ends with the schedule whose payload takes the total above this size. Payloads count by their stored size,
  * and the size of a compressed payload is multiplied by `COMPRESSION_FACTOR`.
  */
-const MOST_PAYLOAD_BYTES = 8_000_000;
-const COMPRESSED_COUNTS = 20;
+const MAX_PAYLOAD_BYTES = 8_000_000;
+const COMPRESSION_FACTOR = 20;
 
 /**
  * Builds the statement that takes the lease and selects the due schedules. If nothing is due, the statement reads only
@@ -46,14 +46,14 @@ found as materialized (
   select s.*, sum(s.weight) over (rows unbounded preceding) - s.weight as before, row_number() over () as place
     from taken cross join clock c cross join lateral (
       select s.id as key, pg_column_size(s.payload) * case when pg_column_compression(s.payload) is null then 1
-                                                           else ${String(COMPRESSED_COUNTS)} end as weight
+                                                           else ${String(COMPRESSION_FACTOR)} end as weight
         from ${schema}.schedule s
        where s.next_at is not null and s.next_at <= c.now ${condition}
        order by s.next_at, s.id limit $5::int + 1
     ) s
 ),
 chosen as materialized (
-  select f.key, f.place from found f where f.place <= $5::int and coalesce(f.before, 0) < ${String(MOST_PAYLOAD_BYTES)}
+  select f.key, f.place from found f where f.place <= $5::int and coalesce(f.before, 0) < ${String(MAX_PAYLOAD_BYTES)}
 )
 select 'due' as tag, h.key as id, s.revision::text as revision, to_json(s)::text as row
   from chosen h cross join lateral (

@@ -141,7 +141,7 @@ function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOu
   const fired = new Map<string, { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] }>();
   const off = new Set<string>();
   const held = new Map<string, HeldOccurrence[]>();
-  const of = (id: string): { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] } => {
+  const resultFor = (id: string): { jobs: FiredJob[]; skipped: Date[]; waiting: Date[] } => {
     const known = fired.get(id) ?? { jobs: [], skipped: [], waiting: [] };
     fired.set(id, known);
     return known;
@@ -152,9 +152,9 @@ function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOu
       held.set(kept.scheduleId, [...(held.get(kept.scheduleId) ?? []), kept]);
     } else if (row['tag'] === 'job') {
       const job = decodeFiredJob(row);
-      of(job.scheduleId).jobs.push(job);
+      resultFor(job.scheduleId).jobs.push(job);
     } else {
-      const answer = of(row['id'] as string);
+      const answer = resultFor(row['id'] as string);
       if (row['tag'] === 'off') off.add(row['id'] as string);
       else if (row['tag'] !== 'fired') answer[row['tag'] as 'skipped' | 'waiting'].push(dateOf(row));
     }
@@ -172,7 +172,7 @@ function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOu
 }
 
 /** The maximum number of occurrences that one statement writes, unless a single firing has more. */
-const MOST_OCCURRENCES = 2_000;
+const MAX_OCCURRENCES = 2_000;
 
 /**
  * Fires schedules in as few statements as possible. If one row makes a statement fail, the list is halved until that
@@ -189,7 +189,7 @@ export async function fireSchedules(
   const outcomes = new Map<Firing, FiringOutcome>();
   const first = new Map(firings.map((firing) => [firing.id, firing] as const).reverse());
   const occurrencesOf = ({ runs, missed }: Firing): number => runs.length + missed.length;
-  const parts = splitBySize([...first.values()].reverse(), occurrencesOf, MOST_OCCURRENCES);
+  const parts = splitBySize([...first.values()].reverse(), occurrencesOf, MAX_OCCURRENCES);
   for (const part of parts) await firePart(session, part, outcomes);
   return firings.map((firing) => outcomes.get(firing) ?? { id: firing.id, outcome: 'superseded' });
 }

@@ -43,7 +43,7 @@ jobs as (
          timeout_ms, business_key, tags, metadata)
   select t.job_id, t.job_name, t.job_version, t.lane, t.priority, t.scheduled_at, c.now, case when t.large then null else t.payload end,
          t.max_retries, t.backoff, t.timeout_ms, t.business_key, t.tags, t.metadata
-    from templated t cross join clock c where ${waitsForKey ? 'true' : hardlyWaitsFor('t.business_key')}
+    from templated t cross join clock c where ${waitsForKey ? 'true' : shortLockTimeoutFor('t.business_key')}
   returning id, lane, name, priority, scheduled_at, metadata
 ),
 large_payloads as (
@@ -94,7 +94,7 @@ export function decodeFiredJob(row: Row): FiredJob {
  * is free. If a job that the snapshot does not show has the key, this index rejects the whole statement (see
  * `isKeyRace`).
  */
-const INDEX = 'job_business_key';
+const BUSINESS_KEY_INDEX = 'job_business_key';
 
 /**
  * SQL for the business key that the jobs of the schedule `s` get. Null if the jobs may overlap, because two live jobs
@@ -120,13 +120,13 @@ export const keyHeldBy = (schema: string): string =>
  * has taken the key may stay open for minutes. Waiting for that transaction would block all schedules, because they are
  * fired on one connection.
  */
-const hardlyWaitsFor = (key: string): string =>
+const shortLockTimeoutFor = (key: string): string =>
   `case when ${key} is null then true else set_config('lock_timeout', '10ms', true) is not null end`;
 
-interface Refusal {
+interface ConstraintError {
   readonly constraint?: string;
   readonly where?: string;
-  readonly driverError?: Refusal;
+  readonly driverError?: ConstraintError;
 }
 
 /**
@@ -134,7 +134,7 @@ interface Refusal {
  * transaction that is still open. The statement changed nothing, and the schedule is not broken.
  */
 export function isKeyRace(error: unknown): boolean {
-  const cause = (error as Partial<StoreError> | undefined)?.cause as Refusal | undefined;
+  const cause = (error as Partial<StoreError> | undefined)?.cause as ConstraintError | undefined;
   const { constraint, where = '' } = cause?.driverError ?? cause ?? {};
-  return constraint === INDEX || (isLockTimeout(error) && where.includes(INDEX));
+  return constraint === BUSINESS_KEY_INDEX || (isLockTimeout(error) && where.includes(BUSINESS_KEY_INDEX));
 }

@@ -94,12 +94,12 @@ union all ${selectOther("'held'", 'null')} where (select count(*) from locked) <
  * The delays before each retry while a schedule is locked. The lock usually belongs to a firing, which takes some tens
  * of milliseconds. A schedule that is still locked after the last retry is left for the next call.
  */
-const WAITS_MS = [20, 80, 200];
+const RETRY_DELAYS_MS = [20, 80, 200];
 /**
  * The maximum number of broken schedules that one call logs. More lines would be noise, and the list of schedules shows
  * every fault.
  */
-const MOST_LINES = 5;
+const MAX_LOG_LINES = 5;
 
 /**
  * Turns waiting occurrences into jobs. If the database rejects the data of such a job, the schedule is marked as
@@ -115,7 +115,7 @@ export class Promotion {
     for (let attempt = 0; ; attempt += 1) {
       const { promoted, held } = await this.#send(limit - jobs.length, null, onHeld);
       jobs.push(...promoted);
-      const waitMs = WAITS_MS[attempt];
+      const waitMs = RETRY_DELAYS_MS[attempt];
       if (!held || waitMs === undefined || jobs.length >= limit) return jobs;
       await sleep(realTime, waitMs);
     }
@@ -164,14 +164,14 @@ export class Promotion {
           markSchedule,
           markParameters(id, row['revision'] as string, mark, session.offsetMs),
         );
-        if (marked.length > 0 && (broken += 1) <= MOST_LINES) Promotion.#tell(id, fault);
+        if (marked.length > 0 && (broken += 1) <= MAX_LOG_LINES) Promotion.#logBroken(id, fault);
       }
     }
     if (jobs.length === 0 && refusals.length > 0) throw refusals[0];
     return jobs;
   }
 
-  static #tell(id: string, fault: string): void {
+  static #logBroken(id: string, fault: string): void {
     Promotion.#logger.error(
       `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
         `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,

@@ -180,7 +180,7 @@ interface ReadSchedule {
   readonly unreadable: string | undefined;
 }
 
-const MOST_CAUGHT_UP = 1_000;
+const MAX_CATCH_UP = 1_000;
 
 /** Reads a schedule's row, which may have been edited by hand. Throws only if `text` is not a JSON object. */
 export function readSchedule(text: string): ReadSchedule {
@@ -235,7 +235,7 @@ function misfireOf(columns: Columns): Misfire {
   const misfire = columns.text('misfire');
   if (misfire !== 'catchUp') return misfire as Misfire;
   const catchUp = columns.count('catch_up');
-  if (catchUp < 1 || catchUp > MOST_CAUGHT_UP) columns.refuse('catch_up', catchUp, 0);
+  if (catchUp < 1 || catchUp > MAX_CATCH_UP) columns.refuse('catch_up', catchUp, 0);
   return { catchUp };
 }
 
@@ -247,10 +247,10 @@ function backoffOf(columns: Columns, value: unknown): ResolvedBackoff | undefine
     maxDelayMs,
     jitter,
   } = value as Partial<Record<keyof ResolvedBackoff, unknown>>;
-  const isOne =
+  const isValid =
     ['none', 'fixed', 'exponential'].includes(type as string) &&
     [delayMs, factor, maxDelayMs, jitter].every((each) => typeof each === 'number' && each >= 0);
-  return isOne ? (value as ResolvedBackoff) : columns.refuse('backoff', value, undefined);
+  return isValid ? (value as ResolvedBackoff) : columns.refuse('backoff', value, undefined);
 }
 
 /** Reads columns by name and checks their types. The first invalid column is described in `unreadable`. */
@@ -271,8 +271,8 @@ class Columns {
 
   texts(column: string): readonly string[] {
     const value = this.values[column];
-    const areTexts = Array.isArray(value) && value.every((each) => typeof each === 'string');
-    return areTexts ? value : this.refuse(column, value, []);
+    const areStrings = Array.isArray(value) && value.every((each) => typeof each === 'string');
+    return areStrings ? value : this.refuse(column, value, []);
   }
 
   count(column: string): number {

@@ -44,7 +44,7 @@ const deleteSchedules: MakeStatement = (schema) => ({
  */
 const CANCEL_CHUNK = 500;
 
-const ofSchedule = `j.metadata ->> '${RECURRENCE_KEYS.schedule}'`;
+const SCHEDULE_ID_OF_JOB = `j.metadata ->> '${RECURRENCE_KEYS.schedule}'`;
 
 /**
  * Builds a statement that cancels one chunk of the schedules' jobs in the same way as `cancel`. Jobs that are running,
@@ -57,8 +57,8 @@ const cancelText = (schema: string, condition: string, locking: string): string 
 with clock as materialized (select ${storeClock('$1')} as now),
 candidates as materialized (
   select j.id from ${schema}.job j
-   where ${ofSchedule} = any ($2::text[]) and j.status <> ${STATUS.running} and j.undo is distinct from ${UNDO.begun} ${condition}
-   order by ${ofSchedule} limit ${String(CANCEL_CHUNK)}
+   where ${SCHEDULE_ID_OF_JOB} = any ($2::text[]) and j.status <> ${STATUS.running} and j.undo is distinct from ${UNDO.begun} ${condition}
+   order by ${SCHEDULE_ID_OF_JOB} limit ${String(CANCEL_CHUNK)}
 ),
 taken as materialized (
   select j.* from ${schema}.job j where j.id = any (array(select id from candidates)) and j.status <> ${STATUS.running}
@@ -95,7 +95,7 @@ export const cancelJobsOf: MakeStatement = (schema) => ({ text: cancelText(schem
 const cancelJobsOfRemoved: MakeStatement = (schema) => ({
   text: cancelText(
     schema,
-    `and exists (select from ${schema}.schedule s where s.id = ${ofSchedule} and s.removed_at is not null)`,
+    `and exists (select from ${schema}.schedule s where s.id = ${SCHEDULE_ID_OF_JOB} and s.removed_at is not null)`,
     'skip locked',
   ),
 });

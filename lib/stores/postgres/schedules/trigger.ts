@@ -24,7 +24,7 @@ import {
  * The number of consecutive milliseconds to try as the due time. Due times are unique within a schedule, so the current
  * millisecond may already be taken.
  */
-const TIMES_TRIED = 1_000;
+const MAX_DUE_TIMES_TRIED = 1_000;
 
 /**
  * Creates an occurrence at the first free millisecond from now. Times that are a whole number of seconds away from the
@@ -66,7 +66,7 @@ made as (
                   when l.if_busy = 'run' or (not l.live and l.waiting = 0) then 'enqueued'
                   when l.if_busy = 'wait' and l.waiting < ${String(MOST_WAITING)} then 'waiting' else 'skipped' end as outcome
         from clock c cross join locked l cross join lateral (
-          select c.now + k * interval '1 millisecond' as at from generate_series(0, ${String(TIMES_TRIED - 1)}) k
+          select c.now + k * interval '1 millisecond' as at from generate_series(0, ${String(MAX_DUE_TIMES_TRIED - 1)}) k
            where not exists (select from ${schema}.occurrence o
                               where o.schedule_id = l.id and o.due_at = c.now + k * interval '1 millisecond')
              and coalesce(mod(extract(epoch from c.now + k * interval '1 millisecond' - l.planned_at), 1) <> 0, true) limit 1
@@ -118,7 +118,7 @@ function decodeTriggered(rows: readonly Row[]): OccurrenceOutcome | 'again' | un
 /**
  * The maximum number of attempts. If every attempt collides with a firing or another trigger, something else is wrong.
  */
-const TRIES = 10;
+const MAX_ATTEMPTS = 10;
 
 /**
  * Creates an occurrence now. Tries again if the schedule was fired or changed, or its business key was taken, while the
@@ -130,7 +130,7 @@ export async function triggerOccurrence(
 ): Promise<OccurrenceOutcome | undefined> {
   await session.encoding.require([id], () => [`schedule ${id}`, { payload }], session.byApp());
   const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null];
-  for (let attempt = 0; attempt < TRIES; attempt += 1) {
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {
     try {
       const rows = await ownTransaction(session, (inside) => session.app(trigger, parameters, inside));
       const answer = decodeTriggered(rows);

@@ -125,9 +125,9 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
 
 /** Returns one outcome for each of `writes`, in the same order. */
 function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): WriteOutcome[] {
-  const ofTag = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
-  const written = new Set(ofTag('written').map((row) => row['id']));
-  const holders = new Map(ofTag('held').map((row) => [row['id'], row['holder'] as string]));
+  const rowsTagged = (tag: string): Row[] => rows.filter((row) => row['tag'] === tag);
+  const written = new Set(rowsTagged('written').map((row) => row['id']));
+  const holders = new Map(rowsTagged('held').map((row) => [row['id'], row['holder'] as string]));
   return writes.map(({ spec }) => {
     if (written.has(spec.id)) return 'written';
     const heldBy = holders.get(spec.id);
@@ -139,7 +139,7 @@ function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): 
  * The maximum number of attempts if another schedule takes the business key during a write. The next attempt then sees
  * which schedule has the key.
  */
-const KEY_TRIES = 3;
+const MAX_KEY_ATTEMPTS = 3;
 const UNIQUE_VIOLATION = '23505';
 
 /**
@@ -165,7 +165,7 @@ export async function writeSchedules(
   if (writes.length === 1) {
     return retry(() => send(session, writes), {
       clock: realTime,
-      delayMs: (error, failures) => (isTakenKey(error) && failures < KEY_TRIES ? 0 : undefined),
+      delayMs: (error, failures) => (isTakenKey(error) && failures < MAX_KEY_ATTEMPTS ? 0 : undefined),
     });
   }
   try {
@@ -218,11 +218,11 @@ export async function writeMark(
   transaction?: StoreTransaction,
 ): Promise<boolean> {
   const { encoding, byService, offsetMs } = session;
-  const [said] = mark.kind === 'broken' ? await encoding.clean([{ error: mark.fault }], byService) : [];
+  const [cleaned] = mark.kind === 'broken' ? await encoding.clean([{ error: mark.fault }], byService) : [];
   const parameters = markParameters(
     id,
     revision,
-    said ? { kind: 'broken', fault: said.error } : mark,
+    cleaned ? { kind: 'broken', fault: cleaned.error } : mark,
     offsetMs,
   );
   if (transaction) return (await writeInside(session, markSchedule, parameters, 2, transaction)).length > 0;

@@ -19,11 +19,11 @@ import { STATUS } from '../job-codes.js';
  */
 const COUNTED_JOBS = 20_000;
 const SMALL_LANE_JOBS = 500;
-const MOST_COUNTED_JOBS = 50_000;
+const MAX_COUNTED_JOBS = 50_000;
 const SAMPLED_PAGES = 500;
 
 const NOW = '(select now from clock)';
-const MOST = '(select jobs from most)';
+const MAX_JOBS_PER_RANGE = '(select jobs from most)';
 const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
 /**
  * Maps each field of a result row to the kind of job that the field counts. Jobs at a wait are stored like delayed
@@ -98,19 +98,19 @@ const countStreams: MakeStatement = (schema) => {
   const streamsOf = (jobs: string): string => `
   select w.lane, p.priority, f.oldest
     from lanes w, ${RANKS}, lateral (select j.scheduled_at as oldest ${stream(jobs, 'w.lane', 'p.priority')} limit 1) f`;
-  const ofStreams = (kind: string, streams: keyof typeof STREAMS, when: string): string => `
-  select s.lane, s.priority, '${kind}', c.jobs, c.at_wait, c.jobs = ${MOST}, s.oldest
+  const countByStream = (kind: string, streams: keyof typeof STREAMS, when: string): string => `
+  select s.lane, s.priority, '${kind}', c.jobs, c.at_wait, c.jobs = ${MAX_JOBS_PER_RANGE}, s.oldest
     from ${streams} s,
-         lateral (select ${COUNTS} from (select ${atWait(kind)} ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MOST}) r) c`;
+         lateral (select ${COUNTS} from (select ${atWait(kind)} ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MAX_JOBS_PER_RANGE}) r) c`;
   // These indexes do not include the priority. So if the count of a lane reaches the maximum, any priority of that lane
   // may have more jobs.
-  const ofLanes = (kind: string, jobs: string, order: string): string => `
+  const countByLane = (kind: string, jobs: string, order: string): string => `
   select w.lane, c.* from lanes w, lateral (
-    select priority, '${kind}', coalesce(g.jobs, 0), coalesce(g.at_wait, 0), sum(g.jobs) over () = ${MOST}, g.oldest
+    select priority, '${kind}', coalesce(g.jobs, 0), coalesce(g.at_wait, 0), sum(g.jobs) over () = ${MAX_JOBS_PER_RANGE}, g.oldest
       from ${RANKS} left join (
         select r.priority, ${COUNTS}, min(r.scheduled_at) as oldest
           from (select j.priority, j.scheduled_at, ${atWait(kind)} from ${schema}.job j
-                 where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit ${MOST}) r
+                 where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit ${MAX_JOBS_PER_RANGE}) r
          group by 1) g using (priority)) c
    where (select true from ${schema}.job j where ${jobs} and j.lane = w.lane order by j.lane, ${order} limit 1)`;
   return {
@@ -122,17 +122,17 @@ pending as materialized (${streamsOf(STREAMS.pending)}
 waiting as materialized (${streamsOf(STREAMS.waiting)}
 ),
 most as materialized (
-  select greatest(${COUNTED_JOBS} / n, least(${SMALL_LANE_JOBS}, ${MOST_COUNTED_JOBS} / n), 1) as jobs
+  select greatest(${COUNTED_JOBS} / n, least(${SMALL_LANE_JOBS}, ${MAX_COUNTED_JOBS} / n), 1) as jobs
     from greatest((select count(*) from pending) + (select count(*) from waiting), (select count(lane) from lanes), 1) as n
 ),
 counted (lane, priority, kind, jobs, at_wait, cut, oldest) as materialized (
-  ${ofStreams('due', 'pending', DUE)}
-  union all ${ofStreams('delayed', 'pending', DELAYED)}
-  union all ${ofStreams('waiting', 'waiting', DUE)}
-  union all ${ofStreams('delayed', 'waiting', DELAYED)}
-  union all ${ofLanes('due', `${SUSPECT} and ${DUE}`, 'j.scheduled_at, j.id')}
-  union all ${ofLanes('delayed', `${SUSPECT} and ${DELAYED}`, 'j.scheduled_at, j.id')}
-  union all ${ofLanes('paused', PAUSED, 'j.id')}
+  ${countByStream('due', 'pending', DUE)}
+  union all ${countByStream('delayed', 'pending', DELAYED)}
+  union all ${countByStream('waiting', 'waiting', DUE)}
+  union all ${countByStream('delayed', 'waiting', DELAYED)}
+  union all ${countByLane('due', `${SUSPECT} and ${DUE}`, 'j.scheduled_at, j.id')}
+  union all ${countByLane('delayed', `${SUSPECT} and ${DELAYED}`, 'j.scheduled_at, j.id')}
+  union all ${countByLane('paused', PAUSED, 'j.id')}
   union all select j.lane, j.priority, 'running', count(*), 0, false, null from ${schema}.job j where j.status = ${STATUS.running} group by 1, 2
 ),
 size as materialized (${strideOf(schema, 'live', SAMPLED_PAGES)}),

@@ -5,7 +5,7 @@
 import { type DeadLetterSummary, MAX_ERROR_GROUPS } from '../../../store/statistics-store.js';
 import { errorGroup, groupedLine, headline } from '../query/error-text.js';
 import type { MakeStatement } from '../sql.js';
-import { ERROR_REACH, IS_ESTIMATED, survey } from './sample.js';
+import { ERROR_READ_BUDGET, IS_ESTIMATED, survey } from './sample.js';
 
 /**
  * Selects the summary as one JSON row. Jobs with the same error line are grouped first, so that the error group is
@@ -13,7 +13,7 @@ import { ERROR_REACH, IS_ESTIMATED, survey } from './sample.js';
  */
 export const selectDeadLetter: MakeStatement = (schema) => ({
   text: `
-with ${survey(schema, 'dead', `d.name, d.ended_at, ${groupedLine('d.error')} as line`, ERROR_REACH)},
+with ${survey(schema, 'dead', `d.name, d.ended_at, ${groupedLine('d.error')} as line`, ERROR_READ_BUDGET)},
 lines as (
   select name, line, sum(weight) as jobs, min(ended_at) as first_at, max(ended_at) as last_at, max(id::text collate "C") as id
     from surveyed group by 1, 2

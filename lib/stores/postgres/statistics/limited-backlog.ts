@@ -35,12 +35,12 @@ import { LINE_ORDER, STATUS } from '../job-codes.js';
 const OLDEST_JOBS = 2_000;
 const SMALL_LANE_JOBS = 500;
 const MAX_OLDEST_JOBS = 20_000;
-const MAX_SAMPLED_LINES = 5_000;
+const MAX_SAMPLED_KEY_QUEUES = 5_000;
 /**
  * The number of jobs to read from the key queues that may run several jobs at once. Those queues share this number
  * evenly.
  */
-const JOBS_IN_LINES = 20_000;
+const JOBS_IN_KEY_QUEUES = 20_000;
 
 /** A lane and priority, with its number of jobs that have limits and have reached their due time. */
 export interface LimitedStream {
@@ -68,7 +68,7 @@ export interface StartableInStream {
  * A group of jobs that were read from the front of one key queue. The jobs have the same name, lane, priority and
  * permits.
  */
-interface LineFront extends Omit<StartableJobs, 'count'> {
+interface KeyQueueFront extends Omit<StartableJobs, 'count'> {
   readonly line: string;
   /** The number of jobs in the group that have reached their due time. */
   readonly seen: number;
@@ -83,7 +83,7 @@ interface LineFront extends Omit<StartableJobs, 'count'> {
 }
 
 interface Facts {
-  readonly fronts: readonly LineFront[];
+  readonly fronts: readonly KeyQueueFront[];
   /** The number of free permits for each permit id, or null if unlimited. */
   readonly free: Readonly<Record<string, number | null>>;
   /** The id of the last sampled key queue, or null if the sample reached the end of all queues. */
@@ -106,7 +106,7 @@ const ruleOf = (turn: string, field: string, type = 'int'): string =>
  * - `$5`: the settings to use for limits that no worker has registered.
  */
 const selectFronts: MakeStatement = (schema) => {
-  const firstOfLines = (which: string): string => `
+  const nextKeyQueue = (which: string): string => `
     select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j where ${standsInLine('j')} and ${which}
      order by j.line, ${placeOf('j')}, j.id limit 1`;
   const isStopped = `exists (
@@ -122,9 +122,9 @@ with recursive rules as materialized (
     from ${schema}.limit_rule r
 ),
 sample as (
-  select f.*, 1 as hops from (${firstOfLines('$4::boolean')}) f
+  select f.*, 1 as hops from (${nextKeyQueue('$4::boolean')}) f
   union all
-  select n.*, s.hops + 1 from sample s cross join lateral (${firstOfLines('j.line > s.line')}) n where s.hops < ${MAX_SAMPLED_LINES}
+  select n.*, s.hops + 1 from sample s cross join lateral (${nextKeyQueue('j.line > s.line')}) n where s.hops < ${MAX_SAMPLED_KEY_QUEUES}
 ),
 lines as materialized (
   -- An ordered job whose limit nobody has declared was enqueued under a limit of 1.
@@ -139,7 +139,7 @@ lines as materialized (
    group by line
 ),
 reach as materialized (
-  select l.*, case when l.is_strict then 1 else greatest(l.oldest_jobs, (select ${JOBS_IN_LINES} / greatest(count(*), 1) from lines where not is_strict), 1) end + 1 as max_jobs,
+  select l.*, case when l.is_strict then 1 else greatest(l.oldest_jobs, (select ${JOBS_IN_KEY_QUEUES} / greatest(count(*), 1) from lines where not is_strict), 1) end + 1 as max_jobs,
          case when l.may_be_blocked then ${blockerOf(schema, 'l.line')} is not null else false end as is_blocked
     from lines l
 ),
@@ -176,7 +176,7 @@ select json_build_object(
            array(select 'c' || t from unnest(turns) t union all select 'r' || t from unnest(rate_turns) t) as permits
       from fronts) f),
   'free', (select coalesce(json_object_agg(permit, jobs), '{}') from free),
-  'lastLine', (select line from sample where hops = ${MAX_SAMPLED_LINES}))::text as facts`,
+  'lastLine', (select line from sample where hops = ${MAX_SAMPLED_KEY_QUEUES}))::text as facts`,
   };
 };
 
@@ -209,25 +209,29 @@ export async function findStartable(
     asked.some(({ limited }) => limited > oldestJobs),
     jsonText(Object.fromEntries(rules)),
   ]);
-  return judge(JSON.parse(row?.['facts'] as string) as Facts, streams, oldestJobs);
+  return estimateStartable(JSON.parse(row?.['facts'] as string) as Facts, streams, oldestJobs);
 }
 
-function judge(facts: Facts, streams: readonly LimitedStream[], oldestJobs: number): StartableInStream[] {
+function estimateStartable(
+  facts: Facts,
+  streams: readonly LimitedStream[],
+  oldestJobs: number,
+): StartableInStream[] {
   const sampleWeight =
     facts.lastLine === null ? 1 : 2 ** 32 / (Number.parseInt(facts.lastLine.slice(0, 8), 16) + 1);
-  const weightOf = ({ isSampled }: LineFront): number => (isSampled ? sampleWeight : 1);
+  const weightOf = ({ isSampled }: KeyQueueFront): number => (isSampled ? sampleWeight : 1);
   const frontsByStream = byStream(facts.fronts);
 
   const ready = streams.flatMap((stream) => {
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];
     // Assume that the unread jobs are spread evenly over the key queues that were only partly read.
     const unread = stream.limited - sum(fronts, (front) => front.seen * weightOf(front));
-    const unreadPerLine = Math.max(0, unread) / sum(fronts, (front) => (front.isCut ? weightOf(front) : 0));
+    const unreadPerQueue = Math.max(0, unread) / sum(fronts, (front) => (front.isCut ? weightOf(front) : 0));
     return fronts
       .filter((front) => front.ready > 0)
       .map((front) => ({
         ...front,
-        count: (front.ready + (front.isCut && !front.isStrict ? unreadPerLine : 0)) * weightOf(front),
+        count: (front.ready + (front.isCut && !front.isStrict ? unreadPerQueue : 0)) * weightOf(front),
       }));
   });
   const startable = byStream(startableJobs(ready, freePermits(facts, weightOf)));
@@ -257,8 +261,11 @@ function judge(facts: Facts, streams: readonly LimitedStream[], oldestJobs: numb
  * Returns the number of free permits, scaled for the sample. A sampled key queue represents many queues with other
  * keys. So the permits of a key that only this queue needs are multiplied by the queue's weight.
  */
-function freePermits({ fronts, free }: Facts, weightOf: (front: LineFront) => number): Map<string, number> {
-  const users = new Map<string, LineFront | 'several'>();
+function freePermits(
+  { fronts, free }: Facts,
+  weightOf: (front: KeyQueueFront) => number,
+): Map<string, number> {
+  const users = new Map<string, KeyQueueFront | 'several'>();
   for (const front of fronts) {
     for (const permit of front.permits) {
       const user = users.get(permit) ?? front;
@@ -274,13 +281,13 @@ function freePermits({ fronts, free }: Facts, weightOf: (front: LineFront) => nu
   );
 }
 
-type OfStream = Pick<LimitedStream, 'lane' | 'priority'>;
+type StreamRef = Pick<LimitedStream, 'lane' | 'priority'>;
 
-function streamOf({ lane, priority }: OfStream): string {
+function streamOf({ lane, priority }: StreamRef): string {
   return `${priority}${lane}`;
 }
 
-function byStream<Item extends OfStream>(items: readonly Item[]): Map<string, Item[]> {
+function byStream<Item extends StreamRef>(items: readonly Item[]): Map<string, Item[]> {
   const lists = new Map<string, Item[]>();
   for (const item of items) {
     const list = lists.get(streamOf(item));

@@ -30,22 +30,27 @@ export function sampledRows(schema: string, place: JobPlace): string {
 }
 
 /** Limits how much of a table one query may read. */
-export interface Reach {
+export interface ReadBudget {
   /** The number of newest rows that are read without sampling. */
   readonly rows: number;
   /** The number of pages that are sampled to estimate the older rows. */
   readonly pages: number;
 }
 
-export const USUAL_REACH: Reach = { rows: 10_000, pages: 1_000 };
+export const DEFAULT_READ_BUDGET: ReadBudget = { rows: 10_000, pages: 1_000 };
 /** A smaller budget for queries that must compute the error group of each row, which is expensive. */
-export const ERROR_REACH: Reach = { rows: 2_000, pages: 150 };
+export const ERROR_READ_BUDGET: ReadBudget = { rows: 2_000, pages: 150 };
 
 /**
  * Returns two CTEs. `surveyed (id, …columns, weight)` holds the newest rows and a sample of the older rows. `rest` has
  * one row with the `stride` if older rows exist, and is empty otherwise.
  */
-export function survey(schema: string, place: JobPlace, columns: string, { rows, pages }: Reach): string {
+export function survey(
+  schema: string,
+  place: JobPlace,
+  columns: string,
+  { rows, pages }: ReadBudget,
+): string {
   const id = `${ALIASES[place]}.id`;
   const newest = `from ${tableOf(schema, place)} order by ${id} desc`;
   return `

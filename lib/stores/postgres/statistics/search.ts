@@ -23,7 +23,7 @@ import { isAtWait } from '../query/live-status.js';
 import { withWaitingFor } from '../query/waiting-jobs.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import { ALL_RANKS } from '../sql.js';
-import { ERROR_REACH, IS_ESTIMATED, type Reach, survey, USUAL_REACH } from './sample.js';
+import { ERROR_READ_BUDGET, IS_ESTIMATED, type ReadBudget, survey, DEFAULT_READ_BUDGET } from './sample.js';
 import { STATUS } from '../job-codes.js';
 
 const DAY_MS = 86_400_000;
@@ -101,7 +101,7 @@ function windowOf(
   parameters: Parameters,
 ): string {
   const id = `${ALIASES[place]}.id`;
-  const { rows } = reachOf(query);
+  const { rows } = readBudgetOf(query);
   return `(
   select * from (
     select ${id}, (${conditionOn(place, query, parameters)}) as hit,
@@ -135,15 +135,15 @@ export async function estimateCount(
   const query = action ? { ...asked, statuses: asked.statuses ?? ACTS_ON[action] } : asked;
   const total = { count: 0, estimated: false };
   const places = placesOf(query);
-  const { rows, pages } = reachOf(query);
-  const reach = { rows: Math.ceil(rows / places.length), pages: Math.ceil(pages / places.length) };
+  const { rows, pages } = readBudgetOf(query);
+  const budget = { rows: Math.ceil(rows / places.length), pages: Math.ceil(pages / places.length) };
   for (const place of places) {
     const parameters = new Parameters(session.offsetMs);
     const hit = `${conditionOn(place, query, parameters)} and ${action ? actedOn(action) : 'true'}`;
     const few = await fewRows(ask, session, place, query, parameters);
     const text = few
       ? `select count(*)::text as count from ${few} where ${hit}`
-      : `with ${survey(session.schema, place, `(${hit}) as hit`, reach)}
+      : `with ${survey(session.schema, place, `(${hit}) as hit`, budget)}
          select coalesce(sum(weight), 0)::text as count, ${IS_ESTIMATED}::text as estimated from surveyed where hit`;
     const [row] = await ask({ text }, parameters.values);
     total.count += Number(row?.['count']);
@@ -152,8 +152,8 @@ export async function estimateCount(
   return total;
 }
 
-function reachOf({ errorGroups }: JobQuery): Reach {
-  return errorGroups ? ERROR_REACH : USUAL_REACH;
+function readBudgetOf({ errorGroups }: JobQuery): ReadBudget {
+  return errorGroups ? ERROR_READ_BUDGET : DEFAULT_READ_BUDGET;
 }
 
 /**

@@ -28,11 +28,11 @@ const SWEEP_PAGE = 500;
 const ABANDONED_AFTER = `interval '1 hour'`;
 
 /** SQL condition: the job with this id belongs to the batch `b`. */
-export const isOf = (id: string): string =>
+export const isInBatch = (id: string): string =>
   `${id} > b.id and ${id} <= ${withTail('b.id', `lpad(to_hex(b.sent), 8, '0')`)}`;
 
 const countOf = (schema: string, table: string, id = 'id'): string =>
-  `(select count(*)::int from ${schema}.${table} x where ${isOf(`x.${id}`)})`;
+  `(select count(*)::int from ${schema}.${table} x where ${isInBatch(`x.${id}`)})`;
 
 const STATE = `json_build_object('id', b.id, 'name', b.name, 'parentId', b.parent_id, 'sent', b.sent, 'failed', b.failed, 'canceled', b.canceled,
          'status', case when b.ended_at is null then case when b.stopped then 'stopping' when b.closed then 'running' else 'sending' end
@@ -88,7 +88,7 @@ select id from raised union all select null where not ${inside}`,
  * Reserves positions in a batch for these jobs. Call this in the transaction that inserts the jobs. Returns false if
  * another sender took the positions first, or the batch was stopped.
  */
-export async function takePlaces(
+export async function reserveBatchPositions(
   session: PostgresSession,
   jobs: readonly NewJob[],
   transaction: StoreTransaction,
@@ -127,7 +127,7 @@ const checkText = (schema: string, which: string): string => `
 with clock as materialized (select ${storeClock('$1')} as now),
 seen as materialized (
   select b.id, b.sent, b.redrives, b.closed, b.stopped,
-         (select true from ${schema}.job j where ${isOf('j.id')} order by j.id desc limit 1) is null as is_empty,
+         (select true from ${schema}.job j where ${isInBatch('j.id')} order by j.id desc limit 1) is null as is_empty,
          not b.stopped and (
            (b.fails_fast and ${countOf(schema, 'dead_letter')} + ${countOf(schema, 'batch_canceled', 'job_id')} > b.max_failures)
            or (not b.closed and b.sent_at < (select now from clock) - ${ABANDONED_AFTER}

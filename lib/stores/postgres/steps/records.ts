@@ -172,7 +172,7 @@ const isPlain = ({ waits, forget, unawait, compensable, hashesKeys }: StepWrite)
   !waits?.length && !forget?.length && !unawait?.length && !compensable?.length && !hashesKeys;
 
 export async function writeRecords(session: PostgresSession, given: readonly StepWrite[]): Promise<Unserved> {
-  const writes = await storable(session, given);
+  const writes = await escapeForEncoding(session, given);
   const parameters = recordParameters(session, writes);
   const { recentWrites } = session;
   for (const write of writes) recentWrites.writingSteps(write);
@@ -198,7 +198,7 @@ export async function writeWithin(
   transaction: StoreTransaction,
   write: StepWrite,
 ): Promise<boolean> {
-  const writes = await storable(session, [write], transaction);
+  const writes = await escapeForEncoding(session, [write], transaction);
   const parameters = recordParameters(session, writes);
   session.recentWrites.writingSteps(write);
   const unwritten = await (isPlain(write)
@@ -244,7 +244,7 @@ export async function noteWithin(
  * Escapes the characters that the database's encoding cannot store. A replay must get exactly the same result, so
  * results use JSON's `\uXXXX` escapes, which a `json` column preserves.
  */
-async function storable(
+async function escapeForEncoding(
   session: PostgresSession,
   writes: readonly StepWrite[],
   transaction?: StoreTransaction,

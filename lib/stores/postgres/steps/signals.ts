@@ -13,8 +13,8 @@ import { STATUS } from '../job-codes.js';
 /**
  * One call of `wake` processes at most `MAX_SIGNALS` signals, and at most `MAX_JOBS_PER_SIGNAL` jobs for each signal.
  */
-const MOST_NEWS = 200;
-const MOST_JOBS = 500;
+const MAX_SIGNALS = 200;
+const MAX_JOBS_PER_SIGNAL = 500;
 
 /**
  * Builds the statement that inserts a signal, and a row in `signal_news` for `wake` to process. Parameters: `$1` clock
@@ -61,12 +61,12 @@ const wakeJobs: MakeStatement = (schema) => ({
   text: `
 with clock as materialized (select ${storeClock('$1')} as now, set_config('synchronous_commit', 'off', true)),
 news as materialized (
-  select n.ctid as place, n.signal, n.key, n.after from ${schema}.signal_news n order by n.at limit ${MOST_NEWS} for update skip locked
+  select n.ctid as place, n.signal, n.key, n.after from ${schema}.signal_news n order by n.at limit ${MAX_SIGNALS} for update skip locked
 ),
 waiting as materialized (
   select n.place, w.job_id from news n cross join lateral (
     select w.job_id from ${schema}.step_wait w where w.signal = n.signal and w.key = n.key and w.job_id > coalesce(n.after, '${FIRST_ID}')
-     order by w.signal, w.key, w.job_id limit ${MOST_JOBS}) w
+     order by w.signal, w.key, w.job_id limit ${MAX_JOBS_PER_SIGNAL}) w
 ),
 held as materialized (
   select j.id, j.status, j.waits and j.scheduled_at > c.now as sleeps, j.lane, j.priority, j.line is null as is_plain
@@ -87,7 +87,7 @@ rest as materialized (
   select w.place, max(w.job_id::text)::uuid as last, bool_or(w.is_held) as is_held
     from (select w.*, w.job_id not in (select id from held) and (select true from ${schema}.job j where j.id = w.job_id) is true as is_held
             from waiting w) w
-   group by w.place having count(*) = ${MOST_JOBS} or bool_or(w.is_held)
+   group by w.place having count(*) = ${MAX_JOBS_PER_SIGNAL} or bool_or(w.is_held)
 ),
 kept as (
   update ${schema}.signal_news n set at = clock_timestamp(), after = case when r.is_held then n.after else r.last end
@@ -96,7 +96,7 @@ kept as (
 done as (delete from ${schema}.signal_news n where n.ctid = any (array(select place from news where place not in (select place from rest))))
 select (select json_agg(json_build_object('lane', h.lane, 'priority', h.priority, 'behind', h.at < c.now)) from heads h cross join clock c)::text as streams,
        case when exists (select from rest where not is_held) then 'now' when exists (select from rest) then 'soon'
-            when (select count(*) from news) = ${MOST_NEWS} then 'now' end as again`,
+            when (select count(*) from news) = ${MAX_SIGNALS} then 'now' end as again`,
 });
 
 export async function wake(session: PostgresSession): Promise<Woken> {
