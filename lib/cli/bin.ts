@@ -12,7 +12,7 @@ function crash(error: unknown): never {
   process.exit(EXIT.crash);
 }
 
-function interruption(): AbortSignal {
+function createInterruptSignal(): AbortSignal {
   const stop = new AbortController();
   // Listen only once, so that a second Ctrl-C ends the process as usual.
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => stop.abort());
@@ -40,7 +40,7 @@ const code = await run(process.argv.slice(2), {
   env: process.env,
   out,
   err,
-  interruption,
+  interruption: createInterruptSignal,
 });
 // Flush stdout and stderr, and then exit explicitly. The `--config` file may have left a socket or timer open, which
 // would keep the process alive.

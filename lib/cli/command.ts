@@ -10,17 +10,17 @@ export interface Command {
   /** A one-line description of the command, for the help. */
   readonly summary: string;
   /** The usage lines for the help. Each has the arguments that follow the command's name, and what that usage does. */
-  readonly forms: readonly (readonly [words: string, meaning: string])[];
+  readonly usages: readonly (readonly [words: string, meaning: string])[];
   /** The flags that the command accepts in addition to `COMMON_FLAGS`. */
   readonly flags?: readonly FlagName[];
   /** Replaces the help of flags that have a special meaning in this command. These flags do not count as filters. */
   readonly ownFlags?: Partial<Record<FlagName, Flag>>;
   /** The maximum number of positional arguments after the command's name. The default is 0. */
   readonly maxWords?: number;
-  run(call: Call): Answer | Promise<Answer>;
+  run(call: CommandContext): CommandResult | Promise<CommandResult>;
 }
 
-export interface Call {
+export interface CommandContext {
   /** The positional arguments after the command's name, trimmed. */
   readonly words: readonly string[];
   /** The positional arguments without trimming, because leading or trailing white space may be part of a name. */
@@ -28,12 +28,12 @@ export interface Call {
   readonly flags: Arguments;
   readonly session: Session;
   /** Throws a usage error that shows the given message and the usage lines of the command. */
-  readonly misused: (mistake: string) => never;
+  readonly throwUsageError: (mistake: string) => never;
   /** Returns an abort signal. After this call, Ctrl-C aborts that signal instead of ending the process. */
   readonly interruption: () => AbortSignal;
 }
 
-export interface Answer {
+export interface CommandResult {
   readonly json: unknown;
   readonly lines: readonly string[];
   /** Suggestions for what to do next. Hints are printed to stderr, so that a pipe receives only the result. */

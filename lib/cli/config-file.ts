@@ -27,8 +27,8 @@ const hideData: Redact = (value, { field }) =>
 export async function loadConfig(file: string | undefined): Promise<Config> {
   if (file === undefined) return { redact: hideData };
   const path = resolve(file);
-  const refuse = (problem: string, ...mend: string[]): never => {
-    throw new Failure('usage', `--config: The file ${path} ${problem}`, ...mend);
+  const refuse = (problem: string, ...fix: string[]): never => {
+    throw new Failure('usage', `--config: The file ${path} ${problem}`, ...fix);
   };
   if (!existsSync(path)) refuse('does not exist.');
   let exported: unknown = await import(pathToFileURL(path).href).catch((error: unknown) =>

@@ -7,7 +7,7 @@ import { accept, type InputRule, readInput } from '../support/input/reader.js';
 import { InvalidActionError } from '../errors/control-errors.js';
 import type { JobFilter } from '../jobs/job-filter.js';
 import { type FilterKey, readFilterText } from '../admin/operator/filter-text.js';
-import { kebab, noSuch } from './text.js';
+import { kebab, notFoundMessage } from './text.js';
 
 export interface Flag {
   /** The placeholder for the flag's value in the help, such as `NAME`. Absent if the flag takes no value. */
@@ -100,7 +100,7 @@ export const COMMON_FLAGS: readonly FlagName[] = [
 const NAMES = Object.keys(FLAGS) as readonly FlagName[];
 
 /** Returns a flag as a user types it, such as `--business-key`. */
-export function spelled(name: FlagName): string {
+export function formatFlag(name: FlagName): string {
   return `--${kebab(name)}`;
 }
 
@@ -144,11 +144,11 @@ export class Arguments {
    *
    * @param accepted - The flags that the command accepts.
    */
-  mistake(taken: readonly FlagName[], filters = FILTER_FLAGS): string | undefined {
+  findUsageError(accepted: readonly FlagName[], filters = FILTER_FLAGS): string | undefined {
     for (const flag of this.#flags) {
       const { name, typed, value } = flag;
-      if (!name) return noSuch('flag', typed, taken.map(spelled));
-      if (!taken.includes(name)) return `This command does not accept ${typed}.`;
+      if (!name) return notFoundMessage('flag', typed, accepted.map(formatFlag));
+      if (!accepted.includes(name)) return `This command does not accept ${typed}.`;
       const wanted = FLAGS[name].value;
       if (!wanted && value !== undefined) return `${typed} does not take a value.`;
       if (wanted && !value) return missingValue(flag, wanted);
@@ -162,7 +162,7 @@ export class Arguments {
    * Returns an error message for arguments such as `--key -h`, where the user may mean `-h` as the value. Printing the
    * help and exiting with 0 would look like success to a script.
    */
-  ambiguity(): string | undefined {
+  findAmbiguousValue(): string | undefined {
     const flag = this.#flags.find(({ isBeforeDash }) => isBeforeDash);
     return flag?.name && missingValue(flag, FLAGS[flag.name].value ?? '');
   }
@@ -171,7 +171,7 @@ export class Arguments {
    * True if a database URL was passed in the wrong place. An error message could quote that argument and truncate it,
    * and redaction might then miss the password.
    */
-  hasStrayUrl(): boolean {
+  hasMisplacedUrl(): boolean {
     const others = this.#flags.flatMap(({ name, typed, value = '' }) =>
       name === 'url' || (name && FLAGS[name].value === 'KEY') ? [] : [typed, value],
     );
@@ -199,7 +199,7 @@ export class Arguments {
     const text = this.text(name);
     if (text === undefined) return undefined;
     const value = /^\d+$/.test(text) ? Number(text) : text;
-    return readInput(value, spelled(name), (...fault) => new InvalidActionError(...fault), rule);
+    return readInput(value, formatFlag(name), (...fault) => new InvalidActionError(...fault), rule);
   }
 
   get limit(): number | undefined {

@@ -3,7 +3,7 @@
  * for "did you mean" suggestions. These words are not aliases, so they must never run a command.
  */
 
-const INSTEAD: Readonly<Record<string, readonly string[]>> = {
+const FAMILIAR_WORDS: Readonly<Record<string, readonly string[]>> = {
   redrive: ['retry', 'requeue', 'replay', 'rerun'],
   cancel: ['kill', 'abort', 'delete', 'remove', 'purge'],
   'run-now': ['reschedule', 'promote'],
@@ -37,7 +37,9 @@ const INSTEAD: Readonly<Record<string, readonly string[]>> = {
  *
  * @param known - The commands or flags that are valid at this position.
  */
-export function meantBy(typed: string, known: readonly string[]): string | undefined {
-  const meant = Object.keys(INSTEAD).find((ours) => INSTEAD[ours]?.includes(typed.toLowerCase()));
+export function findEquivalent(typed: string, known: readonly string[]): string | undefined {
+  const meant = Object.keys(FAMILIAR_WORDS).find((ours) =>
+    FAMILIAR_WORDS[ours]?.includes(typed.toLowerCase()),
+  );
   return known.some((word) => word === meant?.split(' ')[0]) ? meant : undefined;
 }

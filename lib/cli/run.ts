@@ -9,7 +9,7 @@ import { showValue } from '../errors/wording.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { PROGRAM } from '../store/findings/mends.js';
-import type { Answer, Command } from './command.js';
+import type { CommandResult, Command } from './command.js';
 import { abandon, cancel, drain, pause, redrive, resume, runNow } from './commands/actions.js';
 import { dashboard, diagnose, status } from './commands/cluster.js';
 import { explain, jobs } from './commands/jobs.js';
@@ -19,9 +19,9 @@ import { schedules } from './commands/schedules.js';
 import { batch, signal, steps } from './commands/steps.js';
 import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf } from './failure.js';
-import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, spelled } from './flags.js';
+import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
 import { Session } from './session.js';
-import { aligned, noSuch, paragraphs, safeJson, safeLines, section } from './text.js';
+import { aligned, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
 
 /** The parts of the process that `run` uses. Tests pass their own implementation. */
 export interface Terminal {
@@ -76,7 +76,7 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
       hints = [],
       exit = 'done',
       afterwards,
-    } = await answer(flags, session, terminal, warn);
+    } = await runCommand(flags, session, terminal, warn);
     out(flags.has('json') ? safeJson(json) : safeLines(lines));
     err(safeLines(hints));
     await afterwards?.();
@@ -91,13 +91,13 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
   }
 }
 
-function answer(
+function runCommand(
   flags: Arguments,
   session: Session,
   { env, interruption }: Terminal,
   warn: (line: string) => void,
-): Answer | Promise<Answer> {
-  if (flags.hasStrayUrl())
+): CommandResult | Promise<CommandResult> {
+  if (flags.hasMisplacedUrl())
     throw new Failure(
       'usage',
       'A database URL is not allowed here. Pass it with --url, or set DATABASE_URL.',
@@ -105,14 +105,14 @@ function answer(
   const isHelp = flags.words[0]?.toLowerCase() === 'help';
   const [typed, ...words] = flags.words.slice(isHelp ? 1 : 0);
   const wantsHelp = isHelp || flags.has('help');
-  const ambiguity = wantsHelp || flags.has('version') ? flags.ambiguity() : undefined;
+  const ambiguity = wantsHelp || flags.has('version') ? flags.findAmbiguousValue() : undefined;
   if (ambiguity) throw new Failure('usage', ambiguity);
   if (typed === undefined) {
-    if (wantsHelp) return helpAnswer(overview());
+    if (wantsHelp) return helpResult(overview());
     if (flags.has('version')) return { json: { version: PACKAGE_VERSION }, lines: [PACKAGE_VERSION] };
     throw new Failure(
       'usage',
-      flags.mistake([...COMMON_FLAGS, 'version']) ?? 'Specify a command.',
+      flags.findUsageError([...COMMON_FLAGS, 'version']) ?? 'Specify a command.',
       '',
       ...overview(),
     );
@@ -122,27 +122,34 @@ function answer(
   if (!command)
     throw new Failure(
       'usage',
-      noSuch('command', typed, [...COMMANDS.keys()]),
+      notFoundMessage('command', typed, [...COMMANDS.keys()]),
       `For help, run: ${PROGRAM} --help`,
     );
-  if (wantsHelp) return helpAnswer(helpOf(name, command));
-  const misused = (mistake: string): never => {
+  if (wantsHelp) return helpResult(helpOf(name, command));
+  const throwUsageError = (mistake: string): never => {
     throw new Failure(
       'usage',
       ...paragraphs([mistake], usageOf(name, command), [`For help, run: ${PROGRAM} ${name} --help`]),
     );
   };
-  const mistake = flags.mistake([...(command.flags ?? []), ...COMMON_FLAGS], filtersOf(command));
-  if (mistake) misused(mistake);
+  const mistake = flags.findUsageError([...(command.flags ?? []), ...COMMON_FLAGS], filtersOf(command));
+  if (mistake) throwUsageError(mistake);
   const surplus = words[command.maxWords ?? 0];
-  if (surplus !== undefined) misused(`Unexpected argument ${showValue(surplus)}.`);
+  if (surplus !== undefined) throwUsageError(`Unexpected argument ${showValue(surplus)}.`);
   const inFiles = loadEnvFiles(flags.texts('envFile'), env);
   const warning = urlWarning(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);
   if (warning && !flags.has('url')) warn(warning);
-  return command.run({ words, exactWords: flags.exactWords.slice(1), flags, session, misused, interruption });
+  return command.run({
+    words,
+    exactWords: flags.exactWords.slice(1),
+    flags,
+    session,
+    throwUsageError,
+    interruption,
+  });
 }
 
-function helpAnswer(lines: readonly string[]): Answer {
+function helpResult(lines: readonly string[]): CommandResult {
   return { json: { help: lines.join('\n') }, lines };
 }
 
@@ -187,14 +194,14 @@ function filtersOf({ flags = [], ownFlags }: Command): FlagName[] {
   return flags.filter((flag) => FILTER_FLAGS.includes(flag) && !ownFlags?.[flag]);
 }
 
-function usageOf(name: string, { forms }: Command): string[] {
+function usageOf(name: string, { usages: forms }: Command): string[] {
   return section('Usage', aligned(forms.map(([words, meaning]) => [`${PROGRAM} ${name} ${words}`, meaning])));
 }
 
 function flagsHelp(title: string, names: readonly FlagName[], own?: Command['ownFlags']): string[] {
   const rows = names.map((name) => {
     const { short, value = '', help } = own?.[name] ?? FLAGS[name];
-    return [`${spelled(name)}${short ? `, -${short}` : ''} ${value}`, help];
+    return [`${formatFlag(name)}${short ? `, -${short}` : ''} ${value}`, help];
   });
   return section(title, aligned(rows));
 }

@@ -34,7 +34,7 @@ export interface Database extends Login {
   readonly migrations: Migrations;
 }
 
-interface AppNeeds {
+interface AppOptions {
   /** True if the command also works when the schema needs migrations. */
   readonly anySchema?: boolean;
   /** The size of the connection pool. The default is 4. */
@@ -61,7 +61,7 @@ export class Session {
     return (this.#database ??= this.#connect());
   }
 
-  async app({ anySchema = false, connections = 4 }: AppNeeds = {}): Promise<INestApplicationContext> {
+  async app({ anySchema = false, connections = 4 }: AppOptions = {}): Promise<INestApplicationContext> {
     const config = await loadConfig(this.flags.text('config'));
     const database = await this.database();
     if (database.version < database.needed && !anySchema)
@@ -92,12 +92,12 @@ export class Session {
         `${schema} is at migration ${version}, which is newer than this version of Ratchet (migration ${needed}). ` +
           'This version still works with it.',
       ];
-    const mend = `To apply the migrations, run: ${this.suggest('migrate')}`;
-    if (version > 0) return [`${schema} is out of date. It is at migration ${version} of ${needed}.`, mend];
+    const fix = `To apply the migrations, run: ${this.suggest('migrate')}`;
+    if (version > 0) return [`${schema} is out of date. It is at migration ${version} of ${needed}.`, fix];
     const elsewhere = schemas
       .filter((name) => name !== this.schema)
       .map((name) => `Or did you mean --schema ${shellWord(name)}?`);
-    return [`${schema} does not contain Ratchet's tables.`, mend, ...elsewhere];
+    return [`${schema} does not contain Ratchet's tables.`, fix, ...elsewhere];
   }
 
   /**
@@ -114,8 +114,8 @@ export class Session {
   }
 
   /** Rewrites the commands in a suggested fix, so that they use the same database and schema as this session. */
-  aimed(mend: string): string {
-    return mend.replace(/ --schema[= ]\w+(?=`)/g, '').replaceAll(`\`${PROGRAM}`, () => `\`${this.suggest()}`);
+  retargetCommands(fix: string): string {
+    return fix.replace(/ --schema[= ]\w+(?=`)/g, '').replaceAll(`\`${PROGRAM}`, () => `\`${this.suggest()}`);
   }
 
   /** Returns the name under which actions are recorded: the operating system user and the database role. */
@@ -156,14 +156,14 @@ export class Session {
     const opened = await migrationsAt(this.#url, this.schema, timeoutMs + 100);
     this.#opened.push(opened);
     const { migrations } = opened;
-    const silence =
+    const timeoutMessage =
       `The database did not respond within ${timeoutMs / 1_000} s. ` +
       'Check the host, port and firewall, or raise --timeout.';
     const login = await inTime(
       realTime,
       timeoutMs,
       migrations.login(),
-      () => new Failure('database', silence),
+      () => new Failure('database', timeoutMessage),
     );
     return { ...login, migrations, needed: migrations.all.length, version: await migrations.version() };
   }

@@ -4,7 +4,7 @@
  * characters that control a terminal.
  */
 import { escapeControls, nearest, shellWord, showValue } from '../errors/wording.js';
-import { meantBy } from './guesses.js';
+import { findEquivalent } from './guesses.js';
 
 /** Joins lines for printing. Control characters are escaped, so a line break inside a value cannot start a new line. */
 export function safeLines(lines: readonly string[]): string {
@@ -25,8 +25,8 @@ export function kebab(name: string): string {
 }
 
 /** Returns the message for an unknown name, with a "did you mean" suggestion if a known name is similar. */
-export function noSuch(thing: string, word: string, known: readonly string[]): string {
-  const near = meantBy(word, known) ?? nearest(word, known);
+export function notFoundMessage(thing: string, word: string, known: readonly string[]): string {
+  const near = findEquivalent(word, known) ?? nearest(word, known);
   return `There is no ${thing} ${showValue(word)}.${near ? ` Did you mean ${showValue(near)}?` : ''}`;
 }
 
@@ -34,7 +34,7 @@ export function noSuch(thing: string, word: string, known: readonly string[]): s
  * Returns the known name that equals `typed` when letter case and surrounding white space are ignored. Returns
  * `undefined` if no name or several names match.
  */
-export function onlyAlike(typed: string, known: readonly string[]): string | undefined {
+export function findLooseMatch(typed: string, known: readonly string[]): string | undefined {
   const trimmed = typed.trim();
   if (known.includes(trimmed)) return trimmed;
   const [alike, another] = known.filter((name) => name.toLowerCase() === trimmed.toLowerCase());

@@ -21,9 +21,9 @@ const LEASE = 'metrics.backlog';
  * The maximum time that a collection waits for the database. The other metrics must still be delivered, because they
  * are needed most when the database does not respond.
  */
-const PATIENCE_MS = 1_000;
+const MAX_WAIT_MS = 1_000;
 /** The minimum time between two polls of the database, however often the metrics are scraped. */
-const LEAST_GAP_MS = 500;
+const MIN_POLL_INTERVAL_MS = 500;
 
 export type Backlog = Awaited<ReturnType<RatchetStatistics['backlog']>>;
 
@@ -45,9 +45,9 @@ export interface BacklogReporterParts {
 
 export class BacklogReporter {
   readonly #owner: NodeRef;
-  readonly #looks = new Throttle({ clock: realTime, gapMs: LEAST_GAP_MS });
+  readonly #pollThrottle = new Throttle({ clock: realTime, gapMs: MIN_POLL_INTERVAL_MS });
   readonly #once = new Throttle();
-  #looking: Promise<void> | undefined;
+  #polling: Promise<void> | undefined;
   readonly #shared = new QueryCache(realTime);
   #figures: ClusterFigures = {};
   /**
@@ -67,10 +67,10 @@ export class BacklogReporter {
    */
   async read(): Promise<Readonly<ClusterFigures>> {
     if (this.#stopped) return {};
-    if (!this.#looking && this.#looks.allows())
-      this.#looking = inOwnContext(() => this.#look()).finally(() => (this.#looking = undefined));
-    if (this.#looking) await within(realTime, PATIENCE_MS, this.#looking);
-    return this.#holds() ? this.#figures : {};
+    if (!this.#polling && this.#pollThrottle.allows())
+      this.#polling = inOwnContext(() => this.#poll()).finally(() => (this.#polling = undefined));
+    if (this.#polling) await within(realTime, MAX_WAIT_MS, this.#polling);
+    return this.#holdsLease() ? this.#figures : {};
   }
 
   /**
@@ -79,25 +79,25 @@ export class BacklogReporter {
    */
   async stop(): Promise<void> {
     this.#stopped = true;
-    await within(realTime, PATIENCE_MS, this.#release());
+    await within(realTime, MAX_WAIT_MS, this.#release());
   }
 
-  #holds(): boolean {
+  #holdsLease(): boolean {
     return realTime.monotonicMs() < this.#heldUntilMs;
   }
 
   async #release(): Promise<void> {
-    await this.#looking;
-    if (this.#holds()) await this.parts.locks.release(LEASE, this.#owner);
+    await this.#polling;
+    if (this.#holdsLease()) await this.parts.locks.release(LEASE, this.#owner);
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const { locks, leaseMs, statistics, limits } = this.parts;
-    const askedMs = realTime.monotonicMs();
-    if (!this.#holds()) this.#figures = {};
+    const requestedAtMs = realTime.monotonicMs();
+    if (!this.#holdsLease()) this.#figures = {};
     this.#figures.backlog = await this.#attempt('the backlog', async () => {
       const held = await locks.tryLock(LEASE, leaseMs, this.#owner);
-      this.#heldUntilMs = held ? askedMs + leaseMs : 0;
+      this.#heldUntilMs = held ? requestedAtMs + leaseMs : 0;
       return held ? statistics.backlog() : undefined;
     });
     // Skip the limits if there is no backlog. Either another process holds the lease, or the database failed and a
@@ -113,11 +113,11 @@ export class BacklogReporter {
     return this.#shared.get('limits', async () => ((await limits.names()).length > 0 ? limits.list() : []));
   }
 
-  async #attempt<T>(subject: string, ask: () => Promise<T>): Promise<T | undefined> {
+  async #attempt<T>(subject: string, query: () => Promise<T>): Promise<T | undefined> {
     try {
-      const answer = await ask();
+      const result = await query();
       this.#once.forget(subject);
-      return answer;
+      return result;
     } catch (error) {
       if (!this.#stopped && this.#once.allows(subject)) {
         this.parts.logger.warn(

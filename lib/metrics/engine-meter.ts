@@ -83,9 +83,9 @@ export class EngineMeter implements JobMeter {
   ) {}
 
   /** Starts to measure jobs, events and database requests. The meter stays attached until the app ends. */
-  plugInto(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
+  attachTo(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
     events.meter = this;
-    this.#hear(events);
+    this.#listen(events);
     this.#watchDatabase(events, store);
   }
 
@@ -93,7 +93,7 @@ export class EngineMeter implements JobMeter {
    * Creates the series for the jobs that this app has handlers for, before other job names can use up `maxNames` and
    * `maxLanes`.
    */
-  expect(jobs: readonly MeasuredJob[]): void {
+  reserveSeries(jobs: readonly MeasuredJob[]): void {
     for (const job of jobs) this.#job(job);
   }
 
@@ -195,13 +195,13 @@ export class EngineMeter implements JobMeter {
     }
   }
 
-  #hear(events: EngineEvents): void {
+  #listen(events: EngineEvents): void {
     const { unsaved, crashes, rescued, deadNodes, lossyFailovers, occurrences } = this.instruments;
     const count = <E extends EngineEvent>(
       event: E,
       series: Value,
-      by: (told: EngineEventMap[E]) => number = () => 1,
-    ) => events.on(event, (told) => (series.value += by(told)));
+      by: (payload: EngineEventMap[E]) => number = () => 1,
+    ) => events.on(event, (payload) => (series.value += by(payload)));
     count('unsaved', unsaved.of());
     count('node_dead', deadNodes.of());
     count('failover', lossyFailovers.of(), ({ wentBackInTime }) => Number(wentBackInTime));
@@ -225,10 +225,10 @@ export class EngineMeter implements JobMeter {
       return;
     }
     store.watchRequests((use, reply) => {
-      const beganMs = performance.now();
-      const answered = (): void => databaseTime.of(use).add(performance.now() - beganMs);
-      reply.then(answered, (error: unknown) => {
-        answered();
+      const startedAtMs = performance.now();
+      const recordDuration = (): void => databaseTime.of(use).add(performance.now() - startedAtMs);
+      reply.then(recordDuration, (error: unknown) => {
+        recordDuration();
         databaseErrors.of(faultKindOf(error)).value += 1;
       });
     });

@@ -7,17 +7,17 @@ import { Counter, Gauge, Histogram } from './series.js';
 const JOB_SECONDS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3_600];
 const DATABASE_SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10];
 /** The label for the job's name is `name`, because Prometheus uses the label `job` for the scrape job. */
-const OF_JOB = ['name', 'lane'];
-const OF_STREAM = ['lane', 'priority'];
+const JOB_LABELS = ['name', 'lane'];
+const LANE_PRIORITY_LABELS = ['lane', 'priority'];
 /** The keys of a limit are never a label, because their number is unbounded. */
-const OF_LIMIT = ['limit'];
+const LIMIT_LABELS = ['limit'];
 
 export function makeInstruments() {
   return {
     enqueued: new Counter({
       name: 'ratchet.jobs.enqueued',
       help: 'Number of jobs that this process enqueued and committed.',
-      labels: OF_JOB,
+      labels: JOB_LABELS,
       messaging: { name: 'messaging.client.sent.messages', operation: 'send' },
     }),
     unsaved: new Counter({
@@ -27,35 +27,35 @@ export function makeInstruments() {
     started: new Counter({
       name: 'ratchet.executions.started',
       help: 'Number of job executions that started.',
-      labels: OF_JOB,
+      labels: JOB_LABELS,
       messaging: { name: 'messaging.client.consumed.messages', operation: 'process' },
     }),
     ended: new Counter({
       name: 'ratchet.executions.ended',
       help: 'Number of job executions that ended, by outcome.',
-      labels: [...OF_JOB, 'outcome'],
+      labels: [...JOB_LABELS, 'outcome'],
     }),
     outages: new Counter({
       name: 'ratchet.executions.outages',
       help: 'Number of job executions that were snoozed because a service that the handler calls was down.',
-      labels: OF_JOB,
+      labels: JOB_LABELS,
     }),
     steps: new Counter({
       name: 'ratchet.steps.ended',
       help: 'Number of steps, compensations and batches that ended, by outcome.',
       // The step's name is not a label, because it may contain an id and would create an unbounded number of series.
-      labels: [...OF_JOB, 'outcome'],
+      labels: [...JOB_LABELS, 'outcome'],
     }),
     dead: new Counter({
       name: 'ratchet.jobs.dead',
       help: 'Number of jobs that failed permanently and moved to the dead letter, after errors or crashes.',
-      labels: OF_JOB,
+      labels: JOB_LABELS,
     }),
     wait: new Histogram(
       {
         name: 'ratchet.execution.wait',
         help: 'Time from when a job became due until it started.',
-        labels: OF_STREAM,
+        labels: LANE_PRIORITY_LABELS,
       },
       JOB_SECONDS,
     ),
@@ -63,7 +63,7 @@ export function makeInstruments() {
       {
         name: 'ratchet.execution.duration',
         help: 'Time that a handler ran until it ended or timed out.',
-        labels: OF_JOB,
+        labels: JOB_LABELS,
         messaging: { name: 'messaging.process.duration', operation: 'process' },
       },
       JOB_SECONDS,
@@ -77,17 +77,17 @@ export function makeInstruments() {
     backlog: new Gauge({
       name: 'ratchet.backlog.jobs',
       help: 'Number of unfinished jobs in the whole cluster, by state.',
-      labels: [...OF_STREAM, 'state'],
+      labels: [...LANE_PRIORITY_LABELS, 'state'],
     }),
     waiting: new Gauge({
       name: 'ratchet.backlog.waiting_jobs',
       help: 'Number of jobs in the whole cluster that wait for a limit, or for a signal, a time or a batch.',
-      labels: [...OF_STREAM, 'reason'],
+      labels: [...LANE_PRIORITY_LABELS, 'reason'],
     }),
     oldest: new Gauge({
       name: 'ratchet.backlog.oldest_age',
       help: 'How long the oldest due job in the cluster has been waiting to start.',
-      labels: OF_STREAM,
+      labels: LANE_PRIORITY_LABELS,
       unit: 's',
     }),
     reporter: new Gauge({
@@ -98,33 +98,33 @@ export function makeInstruments() {
     limitJobs: new Gauge({
       name: 'ratchet.limit.jobs',
       help: 'Number of jobs that are running under a limit, or waiting for it.',
-      labels: [...OF_LIMIT, 'state'],
+      labels: [...LIMIT_LABELS, 'state'],
     }),
     limitConcurrency: new Gauge({
       name: 'ratchet.limit.concurrency',
       help: 'Maximum number of jobs that a limit allows to run at once, or 0 if there is no maximum.',
-      labels: OF_LIMIT,
+      labels: LIMIT_LABELS,
     }),
     limitStarts: new Gauge({
       name: 'ratchet.limit.rate_max',
       help: 'Maximum number of job starts that a limit allows per rate window, or 0 if there is no maximum.',
-      labels: OF_LIMIT,
+      labels: LIMIT_LABELS,
     }),
     limitWindow: new Gauge({
       name: 'ratchet.limit.rate_window',
       help: 'Length of the rate window of a limit, or 0 if the limit has no rate.',
-      labels: OF_LIMIT,
+      labels: LIMIT_LABELS,
       unit: 's',
     }),
     limitPaused: new Gauge({
       name: 'ratchet.limit.paused',
       help: '1 if the limit is paused, otherwise 0.',
-      labels: OF_LIMIT,
+      labels: LIMIT_LABELS,
     }),
     limitHeld: new Gauge({
       name: 'ratchet.limit.held',
       help: '1 if the whole limit is temporarily on hold, otherwise 0. Holds on single keys do not count.',
-      labels: OF_LIMIT,
+      labels: LIMIT_LABELS,
     }),
 
     running: new Gauge({

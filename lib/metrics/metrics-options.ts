@@ -158,8 +158,8 @@ export function readMetricsOptions(given: unknown): MetricsSettings {
 
 function read(options: OptionSection): MetricsSettings {
   const settings = {
-    prometheus: switched(options, 'prometheus', readPrometheus),
-    openTelemetry: switched(options, 'openTelemetry', (section) => ({
+    prometheus: readOptionalSection(options, 'prometheus', readPrometheus),
+    openTelemetry: readOptionalSection(options, 'openTelemetry', (section) => ({
       metrics: section.flag('metrics', true),
       producer: section.get(
         'producer',
@@ -186,7 +186,7 @@ function read(options: OptionSection): MetricsSettings {
  * Reads an option that is `true`, `false` or an object of nested options. `true` means that all nested options have
  * their defaults.
  */
-function switched<T>(
+function readOptionalSection<T>(
   options: OptionSection,
   key: string,
   readSection: (section: OptionSection) => T,

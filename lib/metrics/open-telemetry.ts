@@ -62,8 +62,10 @@ export function forward(meter: Meter, histogram: Histogram): void {
     const attributes = attributesOf(spec, labels);
     // `error.type` is a fixed value, because error names could create an unbounded number of series. Spans have the
     // real name.
-    const ofFailure = { ...attributes, 'error.type': '_OTHER' };
-    return neverThrowing((seconds, failed) => target.record(seconds, failed ? ofFailure : attributes));
+    const failureAttributes = { ...attributes, 'error.type': '_OTHER' };
+    return neverThrowing((seconds, failed) =>
+      target.record(seconds, failed ? failureAttributes : attributes),
+    );
   };
 }
 

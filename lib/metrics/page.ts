@@ -43,7 +43,7 @@ export abstract class RatchetMetrics {
   abstract page(): Promise<MetricsPage>;
 }
 
-type Answer = MetricsPage & { readonly status: number };
+type PageResponse = MetricsPage & { readonly status: number };
 
 const PLAIN = 'text/plain; charset=utf-8';
 
@@ -62,7 +62,7 @@ export class PageRoute {
    */
   mount(adapter: Pick<HttpServer, 'get' | 'setHeader' | 'reply' | 'getType' | 'getInstance'>): void {
     adapter.get(this.path, async (_: unknown, response: unknown): Promise<unknown> => {
-      const { status, contentType, text } = await this.#answer();
+      const { status, contentType, text } = await this.#buildResponse();
       adapter.setHeader(response, 'Content-Type', contentType);
       return adapter.reply(response, text, status);
     });
@@ -82,10 +82,10 @@ export class PageRoute {
    */
   async listen(port: number, host: string): Promise<{ readonly url: string; close(): void }> {
     const server = createServer(({ method, url = '' }, response) => {
-      const send = ({ status, contentType, text }: Answer): void =>
+      const send = ({ status, contentType, text }: PageResponse): void =>
         void response.writeHead(status, { 'Content-Type': contentType }).end(text);
       const reads = method === 'GET' || method === 'HEAD';
-      if (reads && plainPath(url.replace(/\?.*/, '')) === this.path) void this.#answer().then(send);
+      if (reads && plainPath(url.replace(/\?.*/, '')) === this.path) void this.#buildResponse().then(send);
       else
         send({ status: 404, contentType: PLAIN, text: `Not found. The metrics are at GET ${this.path}\n` });
     });
@@ -98,7 +98,7 @@ export class PageRoute {
         'Give each process its own free port.';
       throw optionError('prometheus.port', problem, error);
     }
-    server.unref().on('error', (error) => this.#failed(error));
+    server.unref().on('error', (error) => this.#logFailure(error));
     const opened = (server.address() as AddressInfo).port;
     return {
       url: `http://${host.includes(':') ? `[${host}]` : host}:${opened}${this.path}`,
@@ -107,13 +107,13 @@ export class PageRoute {
   }
 
   /** Builds the HTTP response. Never rejects, even if a collector that the app added to the registry throws. */
-  async #answer(): Promise<Answer> {
+  async #buildResponse(): Promise<PageResponse> {
     try {
       const page = await this.metrics.page();
       this.#once.forget();
       return { status: 200, ...page };
     } catch (error) {
-      this.#failed(error);
+      this.#logFailure(error);
       return {
         status: 500,
         contentType: PLAIN,
@@ -122,7 +122,7 @@ export class PageRoute {
     }
   }
 
-  #failed(error: unknown): void {
+  #logFailure(error: unknown): void {
     const { stack } = describeError(error);
     if (this.#once.allows())
       this.logger.error(`The metrics at ${this.path} could not be served: ${redactedMessage(error)}`, stack);

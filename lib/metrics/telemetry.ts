@@ -104,7 +104,7 @@ export class Telemetry
   async onModuleInit(): Promise<void> {
     const { prometheus, openTelemetry } = this.settings;
     const { api } = this.peers;
-    const events = this.#part(EngineEvents);
+    const events = this.#getProvider(EngineEvents);
     if (events.meter ?? events.tracer)
       throw optionError('forRoot', 'was called twice for this app. Call it once, with all options.');
     if (api && openTelemetry?.traces) events.tracer = this.#tracer(api, openTelemetry.traces === 'link');
@@ -119,8 +119,8 @@ export class Telemetry
   }
 
   onApplicationBootstrap(): void {
-    this.#meter?.expect(
-      this.#part(HandlerRegistry)
+    this.#meter?.reserveSeries(
+      this.#getProvider(HandlerRegistry)
         .all()
         .map(({ definition }) => definition),
     );
@@ -143,7 +143,7 @@ export class Telemetry
           `${START_THE_SDK}, or set openTelemetry.traces to false.`,
       );
     const tracer = api.trace.getTracer(SCOPE, PACKAGE_VERSION);
-    const redaction = new Redaction(this.#part<ResolvedOptions>(RESOLVED_OPTIONS).redact);
+    const redaction = new Redaction(this.#getProvider<ResolvedOptions>(RESOLVED_OPTIONS).redact);
     return new SpanTracer({ api, tracer, links, redaction, logger: this.#logger });
   }
 
@@ -151,11 +151,11 @@ export class Telemetry
     const { backlogLeaseMs: leaseMs, openTelemetry } = this.settings;
     const { registry, api } = this.peers;
     const logger = this.#logger;
-    const monitor = this.#part(RatchetMonitor);
+    const monitor = this.#getProvider(RatchetMonitor);
     const meter = (this.#meter = new EngineMeter(this.settings, logger));
     if (leaseMs !== undefined) {
-      const [statistics, locks] = [this.#part(RatchetStatistics), this.#part(LockStore)];
-      const limits = this.#part(LimitStore);
+      const [statistics, locks] = [this.#getProvider(RatchetStatistics), this.#getProvider(LockStore)];
+      const limits = this.#getProvider(LimitStore);
       this.#reporter = new BacklogReporter({
         statistics,
         limits: unlessMissing(limits),
@@ -172,7 +172,7 @@ export class Telemetry
     };
     if (registry) this.#closers.push(register(registry, collection));
     if (api && openTelemetry?.metrics) this.#observe(api, collection);
-    meter.plugInto(events, this.#part<StoreConnection>(OPEN_STORE));
+    meter.attachTo(events, this.#getProvider<StoreConnection>(OPEN_STORE));
   }
 
   #observe(api: typeof Api, collection: Collection): void {
@@ -209,7 +209,7 @@ export class Telemetry
       this.#logger.log(`Serving metrics at ${server.url}`);
       return;
     }
-    const { httpAdapter } = this.#part<Partial<HttpAdapterHost>>(HttpAdapterHost);
+    const { httpAdapter } = this.#getProvider<Partial<HttpAdapterHost>>(HttpAdapterHost);
     if (httpAdapter) route.mount(httpAdapter);
     else
       this.#logger.warn(
@@ -222,7 +222,7 @@ export class Telemetry
    * Finds a provider in any module of the app. Normal injection would fail, because `RatchetModule` does not export
    * these providers and may not be global.
    */
-  #part<T>(token: symbol | (abstract new (...parameters: never[]) => T)): T {
+  #getProvider<T>(token: symbol | (abstract new (...parameters: never[]) => T)): T {
     try {
       return this.modules.get(token, { strict: false });
     } catch (error) {

@@ -24,7 +24,7 @@ const TRACEPARENT_LENGTH = 55;
  * The maximum size of the stored baggage and trace state. Any client that sends a request can set baggage, and a copy
  * is stored with every job of an enqueue call.
  */
-const MOST_FIELD_BYTES = 2_048;
+const MAX_FIELD_BYTES = 2_048;
 /** Parses the first line of a stored error, which has the form `[code] Name: message`. */
 const HEADLINE = /^(?:\[.*?\] )?(?:([\w$]+)(?: \[\w+\])?(?:: |$))?(.*)/m;
 /** The enqueue outcomes that the caller receives as errors, each with the error to record on the span. */
@@ -51,18 +51,18 @@ export class SpanTracer implements JobTracer {
   constructor(private readonly parts: SpanTracerParts) {}
 
   enqueue<Made extends TracedJob | readonly TracedJob[], Answer>(
-    making: Promise<Made>,
-    submit: (making: Promise<Made>) => Promise<Answer>,
+    jobsPromise: Promise<Made>,
+    submit: (jobsPromise: Promise<Made>) => Promise<Answer>,
   ): Promise<Answer> {
     const caller = this.parts.api.context.active();
-    const answer: Promise<Answer> = submit(
-      making.then((made) => {
+    const result: Promise<Answer> = submit(
+      jobsPromise.then((made) => {
         const jobs: TracedJob | readonly TracedJob[] = made;
-        this.#guarded(() => this.#send('id' in jobs ? [jobs] : jobs, caller, answer));
+        this.#guarded(() => this.#send('id' in jobs ? [jobs] : jobs, caller, result));
         return made;
       }),
     );
-    return answer;
+    return result;
   }
 
   execute(job: TracedJob & { readonly executions: number }): ExecutionTrace | undefined {
@@ -91,7 +91,7 @@ export class SpanTracer implements JobTracer {
    * Starts one span for an enqueue call, however many jobs the call has. The span is not made active, because the jobs
    * may be inserted in one statement with the jobs of other callers.
    */
-  #send(jobs: readonly TracedJob[], caller: Api.Context, answer: Promise<unknown>): void {
+  #send(jobs: readonly TracedJob[], caller: Api.Context, result: Promise<unknown>): void {
     const { api, tracer } = this.parts;
     const [first] = jobs;
     if (!first) return;
@@ -102,20 +102,20 @@ export class SpanTracer implements JobTracer {
       else attributes['messaging.batch.message_count'] = jobs.length;
       if (jobs.some(({ lane }) => lane !== first.lane)) attributes['ratchet.lane'] = undefined;
       span = tracer.startSpan(`send ${first.name}`, { kind: api.SpanKind.PRODUCER, attributes }, caller);
-      if (span.isRecording()) this.#endWith(answer, first, span);
+      if (span.isRecording()) this.#endWith(result, first, span);
     }
     const trace = this.#inject(caller, span);
     for (const job of jobs) job.trace = trace;
   }
 
-  #endWith(answer: Promise<unknown>, job: TracedJob, span: Api.Span): void {
-    answer.then(
-      (answered) => {
+  #endWith(result: Promise<unknown>, job: TracedJob, span: Api.Span): void {
+    result.then(
+      (replies) => {
         // The result holds the store's reply for each job, unless the call was buffered and did not wait for the store.
         // The id is set again, because the reply for a job with a key may name a job that already existed.
-        const all = [answered].flat() as { readonly id?: string; readonly outcome?: string }[];
+        const all = [replies].flat() as { readonly id?: string; readonly outcome?: string }[];
         const { id, outcome } =
-          (all.length === 1 ? all[0] : all.find((one) => REFUSALS.has(one.outcome))) ?? {};
+          (all.length === 1 ? all[0] : all.find((reply) => REFUSALS.has(reply.outcome))) ?? {};
         this.#end(
           job,
           span,
@@ -160,10 +160,10 @@ export class SpanTracer implements JobTracer {
     const fields: Record<string, string> = {};
     api.propagation.inject(api.trace.setSpan(caller, span), fields);
     const query = new URLSearchParams(fields).toString();
-    if (query.length <= MOST_FIELD_BYTES) return `${traceparent} ${query}`;
+    if (query.length <= MAX_FIELD_BYTES) return `${traceparent} ${query}`;
     if (this.#once.allows('baggage')) {
       logger.warn(
-        `The baggage and trace state have ${query.length} bytes, which is more than the maximum of ${MOST_FIELD_BYTES}. ` +
+        `The baggage and trace state have ${query.length} bytes, which is more than the maximum of ${MAX_FIELD_BYTES}. ` +
           'The job continues the trace, but without them. Reduce the baggage. This warning is logged only once.',
       );
     }

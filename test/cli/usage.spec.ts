@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, it } from '@jest/globals';
 import { EXIT } from '../../lib/cli/failure.js';
-import { type FlagName, FLAGS, spelled } from '../../lib/cli/flags.js';
+import { type FlagName, FLAGS, formatFlag } from '../../lib/cli/flags.js';
 import { COMMANDS } from '../../lib/cli/run.js';
 import { safeLines } from '../../lib/cli/text.js';
 import { shellWord } from '../../lib/errors/wording.js';
@@ -19,7 +19,7 @@ describe('the command line without a database', () => {
     const page = readPage('docs/command-line.md');
     const all = [
       ...COMMANDS.keys(),
-      ...(Object.keys(FLAGS) as FlagName[]).map(spelled),
+      ...(Object.keys(FLAGS) as FlagName[]).map(formatFlag),
       ...Object.values(EXIT),
     ];
     expect(all.filter((word) => !page.includes(`\`${word}`))).toEqual([]);

@@ -19,24 +19,24 @@ import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/mends.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
-import type { Answer, Call, Command } from '../command.js';
+import type { CommandResult, CommandContext, Command } from '../command.js';
 import { Failure } from '../failure.js';
 import { FILTER_FLAGS } from '../flags.js';
-import { noSuch, onlyAlike, paragraphs, section } from '../text.js';
+import { notFoundMessage, findLooseMatch, paragraphs, section } from '../text.js';
 import { jobTable, laneHints } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
 
-type Thing = 'lane' | 'node' | 'bucket' | 'schedule';
+type Target = 'lane' | 'node' | 'bucket' | 'schedule';
 /** The targets other than jobs that a command accepts, each with its action and its help text. */
-type Things = Partial<Record<Thing, readonly [kind: Action['kind'], meaning: string]>>;
+type Targets = Partial<Record<Target, readonly [kind: Action['kind'], meaning: string]>>;
 
 /** The number of jobs that a preview lists. */
-const EXAMPLES = 5;
+const PREVIEW_JOB_COUNT = 5;
 /**
  * The options for `session.app` in commands that change something. With a single connection, the wakeup for the nodes
  * is sent on the connection that is already open. Otherwise the command could end while a second connection is opening.
  */
-export const ACTING = { connections: 1 };
+export const ACTION_APP_OPTIONS = { connections: 1 };
 
 export const cancel = actionCommand('Cancel jobs, and abort their running handlers', 'cancel');
 
@@ -68,33 +68,35 @@ export const drain = actionCommand(
 );
 
 /** @param verb - The action that the command applies to jobs, or `undefined` if the command does not act on jobs. */
-function actionCommand(summary: string, verb: JobActionKind | undefined, things: Things = {}): Command {
-  const others = Object.entries(things);
-  const ofJobs: Command['forms'] = [
+function actionCommand(summary: string, verb: JobActionKind | undefined, targets: Targets = {}): Command {
+  const others = Object.entries(targets);
+  const jobUsages: Command['usages'] = [
     ['ID', 'apply to one job'],
     ['FILTER', 'preview the matching jobs, without changing them'],
     ['FILTER --yes', 'apply to all matching jobs'],
   ];
   return {
     summary,
-    forms: [
-      ...(verb ? ofJobs : []),
+    usages: [
+      ...(verb ? jobUsages : []),
       ...others.map(
-        ([thing, [, meaning]]) => [`${thing} ${thing === 'lane' ? 'NAME' : 'ID'}`, meaning] as const,
+        ([target, [, meaning]]) => [`${target} ${target === 'lane' ? 'NAME' : 'ID'}`, meaning] as const,
       ),
     ],
     flags: verb ? [...FILTER_FLAGS, 'yes'] : ['yes'],
     maxWords: Infinity,
     run(call) {
-      const other = others.find(([thing]) => thing === call.words[0]?.toLowerCase());
-      if (other) return onThing(call, other[0] as Thing, other[1][0]);
-      return verb ? onJobs(call, verb) : call.misused('Specify the lane, node or bucket to drain.');
+      const other = others.find(([target]) => target === call.words[0]?.toLowerCase());
+      if (other) return actOnTarget(call, other[0] as Target, other[1][0]);
+      return verb
+        ? actOnJobs(call, verb)
+        : call.throwUsageError('Specify the lane, node or bucket to drain.');
     },
   };
 }
 
-async function onJobs(call: Call, kind: JobActionKind): Promise<Answer> {
-  const { words, flags, session, misused } = call;
+async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<CommandResult> {
+  const { words, flags, session, throwUsageError: misused } = call;
   const [first] = words;
   const action = jobActionOf(kind);
   if (first === undefined && !flags.hasFilter) {
@@ -108,18 +110,18 @@ async function onJobs(call: Call, kind: JobActionKind): Promise<Answer> {
   if (first !== undefined && !isUuid(first.split(/[\s,]/, 1)[0]))
     misused(`${showValue(first)} is not a valid job id.`);
   if (words.length === 1 && isUuid(first) && !flags.hasFilter) {
-    return act(call, await session.app(ACTING), readAction({ kind, id: first }));
+    return act(call, await session.app(ACTION_APP_OPTIONS), readAction({ kind, id: first }));
   }
   const filter = flags.filter(words);
   readActionFilter(kind, action, filter);
-  const app = await session.app(ACTING);
+  const app = await session.app(ACTION_APP_OPTIONS);
   const hints = [...(await laneHints(app, filter)), ...wholeLaneHints(call, { kind, filter })];
   if (flags.has('yes')) return { ...(await act(call, app, { kind, filter })), hints };
 
   const operator = app.get(Operator);
   const preview = await operator.preview({ kind, filter }, { exact: true });
   const status = kind === 'resume' ? 'paused' : ACTS_ON[action];
-  const { jobs } = await operator.jobs({ status, ...filter }, { limit: EXAMPLES });
+  const { jobs } = await operator.jobs({ status, ...filter }, { limit: PREVIEW_JOB_COUNT });
   return {
     json: { ...preview, preview: true },
     lines: paragraphs([preview.sentence], section('Newest matching jobs', jobTable(jobs)), [
@@ -133,7 +135,10 @@ async function onJobs(call: Call, kind: JobActionKind): Promise<Answer> {
 /**
  * Returns hints for users who typed `pause --lane mail` (the current jobs), but may mean `pause lane mail` (the lane).
  */
-function wholeLaneHints({ session }: Call, { kind, filter: { lane = [], ...rest } }: BulkAction): string[] {
+function wholeLaneHints(
+  { session }: CommandContext,
+  { kind, filter: { lane = [], ...rest } }: BulkAction,
+): string[] {
   if ((kind !== 'pause' && kind !== 'resume') || Object.keys(rest).length > 0) return [];
   return [lane]
     .flat()
@@ -144,18 +149,24 @@ function wholeLaneHints({ session }: Call, { kind, filter: { lane = [], ...rest 
     );
 }
 
-async function onThing(call: Call, thing: Thing, kind: Action['kind']): Promise<Answer> {
-  const { exactWords, flags, session, misused } = call;
+async function actOnTarget(
+  call: CommandContext,
+  target: Target,
+  kind: Action['kind'],
+): Promise<CommandResult> {
+  const { exactWords, flags, session, throwUsageError: misused } = call;
   const [, typed] = exactWords;
   if (!typed || exactWords.length > 2 || flags.hasFilter)
-    return misused(`Specify exactly one ${thing}, without any filter flags.`);
-  const app = await session.app(ACTING);
-  const name = await knownName(call, app, thing, typed);
-  const answer = await act(call, app, readAction({ kind, [thing === 'lane' ? 'lane' : 'id']: name }));
-  const lasts = /^(pause|drain)_/.test(kind) && thing !== 'bucket';
+    return misused(`Specify exactly one ${target}, without any filter flags.`);
+  const app = await session.app(ACTION_APP_OPTIONS);
+  const name = await resolveName(call, app, target, typed);
+  const answer = await act(call, app, readAction({ kind, [target === 'lane' ? 'lane' : 'id']: name }));
+  const needsResume = /^(pause|drain)_/.test(kind) && target !== 'bucket';
   return {
     ...answer,
-    hints: lasts ? [`To undo this, run: ${session.suggest('resume', thing, ...asPositional(name))}`] : [],
+    hints: needsResume
+      ? [`To undo this, run: ${session.suggest('resume', target, ...asPositional(name))}`]
+      : [],
   };
 }
 
@@ -163,29 +174,33 @@ async function onThing(call: Call, thing: Thing, kind: Action['kind']): Promise<
  * Returns the name or id as the cluster spells it, and throws if the cluster does not know it. Without this check,
  * pausing a misspelled lane would succeed but stop no jobs.
  */
-async function knownName(
-  { flags }: Call,
+async function resolveName(
+  { flags }: CommandContext,
   app: INestApplicationContext,
-  thing: Thing,
+  target: Target,
   typed: string,
 ): Promise<string> {
   // Schedules are not listed here, because there may be a million. The error for an unknown schedule already suggests a
   // similar id.
-  if (thing === 'schedule') return scheduleIdOf(app, typed);
+  if (target === 'schedule') return scheduleIdOf(app, typed);
   const buckets = app.get(RatchetBuckets);
   const known =
-    thing === 'lane'
+    target === 'lane'
       ? (await buckets.lanes()).map(({ name }) => name)
-      : (await (thing === 'node' ? app.get(RatchetMonitor).nodes() : buckets.list())).map(({ id }) => id);
+      : (await (target === 'node' ? app.get(RatchetMonitor).nodes() : buckets.list())).map(({ id }) => id);
   if (known.includes(typed)) return typed;
-  const alike = onlyAlike(typed, known);
+  const alike = findLooseMatch(typed, known);
   if (alike !== undefined) return alike;
-  if (thing !== 'lane')
-    throw new Failure('refused', noSuch(thing, typed, known), `The command "status" lists all ${thing}s.`);
+  if (target !== 'lane')
+    throw new Failure(
+      'refused',
+      notFoundMessage(target, typed, known),
+      `The command "status" lists all ${target}s.`,
+    );
   if (flags.has('yes')) return typed.trim();
   throw new Failure(
     'refused',
-    noSuch(thing, typed, known),
+    notFoundMessage(target, typed, known),
     'If you mean a lane that has no nodes and no jobs yet, add --yes.',
   );
 }
@@ -194,10 +209,10 @@ async function knownName(
  * Applies an action and returns its outcome. Ctrl-C stops an action on many jobs, and keeps the changes made so far.
  */
 export async function act(
-  { session, interruption }: Call,
+  { session, interruption }: CommandContext,
   app: INestApplicationContext,
   action: Action,
-): Promise<Answer> {
+): Promise<CommandResult> {
   const signal = 'filter' in action ? interruption() : undefined;
   const outcome = await app.get(Operator).act(action, { actor: await session.actor(), via: 'cli' }, signal);
   return { json: outcome, lines: [outcome.sentence], exit: signal?.aborted ? 'interrupted' : 'done' };

@@ -20,7 +20,7 @@ const LATEST_ACTIONS = 5;
 
 export const status: Command = {
   summary: 'Show the schema, lanes, nodes, buckets, recent actions, and paused, held or changed limits',
-  forms: [['', 'print an overview; exits with 1 only if the schema is missing or needs migrations']],
+  usages: [['', 'print an overview; exits with 1 only if the schema is missing or needs migrations']],
   async run({ session }) {
     const database = await session.database();
     const { version, needed } = database;
@@ -111,16 +111,16 @@ function age(ms: number | undefined): string | undefined {
 
 export const diagnose: Command = {
   summary: 'Check the cluster and the database for problems',
-  forms: [['', 'list each problem with its fix, worst first; exits with 6 if a problem is critical']],
+  usages: [['', 'list each problem with its fix, worst first; exits with 6 if a problem is critical']],
   async run({ session }) {
     const found = await (await session.app({ anySchema: true })).get(Operator).findings();
-    const findings = found.map((finding) => ({ ...finding, mend: session.aimed(finding.mend) }));
-    const told = findings.map(({ severity, code, sentence, mend }) =>
+    const findings = found.map((finding) => ({ ...finding, mend: session.retargetCommands(finding.mend) }));
+    const sections = findings.map(({ severity, code, sentence, mend }) =>
       section(`${severity.toUpperCase()} ${code}`, [sentence, `Fix: ${mend}`]),
     );
     return {
       json: { findings },
-      lines: told.length > 0 ? paragraphs(...told) : ['No problems found.'],
+      lines: sections.length > 0 ? paragraphs(...sections) : ['No problems found.'],
       exit: findings.some(({ severity }) => severity === 'critical') ? 'critical' : 'done',
     };
   },
@@ -128,7 +128,7 @@ export const diagnose: Command = {
 
 export const dashboard: Command = {
   summary: 'Serve the dashboard on 127.0.0.1',
-  forms: [['', 'print a URL with an access token, and serve the dashboard until you press Ctrl-C']],
+  usages: [['', 'print a URL with an access token, and serve the dashboard until you press Ctrl-C']],
   flags: ['port'],
   async run({ flags, session, interruption }) {
     const port = flags.read('port', accept.integer(0, 65_535));

@@ -14,19 +14,19 @@ import type { JobInfo } from '../../client/job-info.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import type { SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';
-import type { Answer, Call, Command } from '../command.js';
+import type { CommandResult, CommandContext, Command } from '../command.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { timelineLines, waitsText } from '../step-text.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 /** The time after which `jobs` stops searching for more matching jobs. */
-const SEARCH_MS = 10_000;
+const MAX_SEARCH_MS = 10_000;
 /** The number of most recent steps that `explain` shows. */
 const EXPLAINED_STEPS = 20;
 
 export const jobs: Command = {
   summary: 'List jobs, or group the failed jobs by error',
-  forms: [
+  usages: [
     ['[FILTER]', 'list jobs, newest first; for example --status failed --lane mail'],
     ['--errors', 'list the errors of the failed jobs, with a count for each error'],
   ],
@@ -34,7 +34,11 @@ export const jobs: Command = {
   run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
 };
 
-async function listJobs({ flags, session, misused }: Call): Promise<Answer> {
+async function listJobs({
+  flags,
+  session,
+  throwUsageError: misused,
+}: CommandContext): Promise<CommandResult> {
   if (/^\p{L}/u.test(flags.text('limit') ?? ''))
     misused('--limit must be the number of rows per page. To list the jobs under a limit, use --under NAME.');
   const filter = flags.filter([]);
@@ -49,7 +53,7 @@ async function listJobs({ flags, session, misused }: Call): Promise<Answer> {
     hints: [
       ...(await laneHints(app, filter)),
       ...(page.partial
-        ? [`The search stopped after ${SEARCH_MS / 1_000} s. There may be older jobs that also match.`]
+        ? [`The search stopped after ${MAX_SEARCH_MS / 1_000} s. There may be older jobs that also match.`]
         : []),
       ...nextPage(page.cursor),
     ],
@@ -62,7 +66,7 @@ async function listJobs({ flags, session, misused }: Call): Promise<Answer> {
  */
 async function search(operator: Operator, filter: JobFilter, options: FindOptions): Promise<SearchPage> {
   const { limit } = readPage('jobs', options);
-  const endMs = realTime.monotonicMs() + SEARCH_MS;
+  const endMs = realTime.monotonicMs() + MAX_SEARCH_MS;
   let page = await operator.jobs(filter, options);
   while (page.partial && page.jobs.length < limit && realTime.monotonicMs() < endMs) {
     const older = await operator.jobs(filter, { limit: limit - page.jobs.length, cursor: page.cursor });
@@ -71,7 +75,11 @@ async function search(operator: Operator, filter: JobFilter, options: FindOption
   return page;
 }
 
-async function listErrors({ flags, session, misused }: Call): Promise<Answer> {
+async function listErrors({
+  flags,
+  session,
+  throwUsageError: misused,
+}: CommandContext): Promise<CommandResult> {
   if (flags.hasFilter || flags.has('cursor') || flags.has('limit'))
     misused('--errors cannot be combined with a filter, --limit or --cursor.');
   const dead = await (await session.app()).get(Operator).deadLetter();
@@ -97,24 +105,24 @@ async function listErrors({ flags, session, misused }: Call): Promise<Answer> {
 
 export const explain: Command = {
   summary: 'Explain why a job has its current status',
-  forms: [['ID', "show the reason and what to do, then the job's details, steps, executions and log"]],
+  usages: [['ID', "show the reason and what to do, then the job's details, steps, executions and log"]],
   maxWords: 1,
   async run(call) {
     const { session } = call;
-    const id = idIn(call, 'job');
+    const id = readIdArgument(call, 'job');
     const { explanation, job, executions, logs, ...timeline } = await (
       await session.app()
     )
       .get(Operator)
       .job(id, EXPLAINED_STEPS);
-    const mend = explanation.mend && session.aimed(explanation.mend);
+    const mend = explanation.mend && session.retargetCommands(explanation.mend);
     const attempts = table(executions, {
-      '#': (one) => one.number,
-      outcome: (one) => one.outcome,
-      node: (one) => one.node,
-      started: (one) => one.beganAt,
-      ended: (one) => one.endedAt,
-      error: (one) => headline(one.error),
+      '#': (execution) => execution.number,
+      outcome: (execution) => execution.outcome,
+      node: (execution) => execution.node,
+      started: (execution) => execution.beganAt,
+      ended: (execution) => execution.endedAt,
+      error: (execution) => headline(execution.error),
     });
     const log = table(logs, {
       '#': (line) => line.execution,
@@ -139,7 +147,10 @@ export const explain: Command = {
 };
 
 /** Returns the first positional argument. Throws a usage error if that argument is missing or is not a UUID. */
-export function idIn({ words: [id], misused }: Call, thing: 'job' | 'batch'): string {
+export function readIdArgument(
+  { words: [id], throwUsageError: misused }: CommandContext,
+  thing: 'job' | 'batch',
+): string {
   if (id === undefined) return misused(`Specify the id of a ${thing}.`);
   return isUuid(id) ? id : misused(`${showValue(id)} is not a valid ${thing} id.`);
 }

@@ -9,13 +9,13 @@ import { numbersText, rateText, statesOf } from '../../admin/operator/limit-word
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/mends.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limit-store.js';
-import type { Answer, Call, Command } from '../command.js';
-import { type Cell, facts, onlyAlike, paragraphs, section, table } from '../text.js';
-import { act, ACTING } from './actions.js';
+import type { CommandResult, CommandContext, Command } from '../command.js';
+import { type Cell, facts, findLooseMatch, paragraphs, section, table } from '../text.js';
+import { act, ACTION_APP_OPTIONS } from './actions.js';
 
 export const limits: Command = {
   summary: 'List the limits of the cluster, or show one limit with its keys',
-  forms: [
+  usages: [
     ['', 'list all limits, with their current settings and their running and waiting jobs'],
     ['NAME', 'show one limit and its 20 busiest keys; --limit changes that number'],
     ['NAME --key KEY', 'show one key of the limit'],
@@ -25,7 +25,11 @@ export const limits: Command = {
   run: (call) => (call.exactWords[0] === undefined ? listLimits(call) : showLimit(call, call.exactWords[0])),
 };
 
-async function listLimits({ flags, session, misused }: Call): Promise<Answer> {
+async function listLimits({
+  flags,
+  session,
+  throwUsageError: misused,
+}: CommandContext): Promise<CommandResult> {
   if (flags.has('key') || flags.has('limit'))
     misused('Specify the name of the limit whose keys you want to see.');
   const all = await (await session.app()).get(Operator).limits();
@@ -35,11 +39,11 @@ async function listLimits({ flags, session, misused }: Call): Promise<Answer> {
   };
 }
 
-async function showLimit({ flags, session }: Call, typed: string): Promise<Answer> {
+async function showLimit({ flags, session }: CommandContext, typed: string): Promise<CommandResult> {
   const options = { key: flags.text('key'), limit: flags.limit };
   const operator = (await session.app()).get(Operator);
-  const { limit, keys } = await inAnyCase(typed, (name) => operator.limit(name, options));
-  const ofKey = options.key === undefined ? [] : [`--limit-key=${options.key}`];
+  const { limit, keys } = await withLimitName(typed, (name) => operator.limit(name, options));
+  const keyFlags = options.key === undefined ? [] : [`--limit-key=${options.key}`];
   return {
     json: { limit, keys },
     lines: paragraphs(
@@ -55,7 +59,7 @@ async function showLimit({ flags, session }: Call, typed: string): Promise<Answe
       limit.waiting > 0
         ? [
             'To list the waiting jobs, run: ' +
-              session.suggest('jobs', '--status=waiting', `--under=${limit.name}`, ...ofKey),
+              session.suggest('jobs', '--status=waiting', `--under=${limit.name}`, ...keyFlags),
           ]
         : [],
   };
@@ -82,33 +86,33 @@ export function limitTable(listed: readonly LimitInfo[]): string[] {
 
 function keyTable(keys: readonly LimitKeyInfo[]): string[] {
   return table(keys, {
-    key: (one) => one.key || '(none)',
+    key: (keyInfo) => keyInfo.key || '(none)',
     ...USE_COLUMNS,
-    'blocked by': (one) => one.heldBy,
+    'blocked by': (keyInfo) => keyInfo.heldBy,
   });
 }
 
 export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
   'pause-limit': {
     summary: 'Pause a limit, so that no job under it starts',
-    forms: [['NAME', 'pause the limit on all nodes until you resume it; running jobs continue']],
+    usages: [['NAME', 'pause the limit on all nodes until you resume it; running jobs continue']],
     flags: ['yes'],
     maxWords: 1,
-    run: (call) => onLimit(call, { kind: 'pause_limit' }, 'resume-limit'),
+    run: (call) => actOnLimit(call, { kind: 'pause_limit' }, 'resume-limit'),
   },
   'resume-limit': {
     summary: 'Resume a limit that is paused or on hold',
-    forms: [
+    usages: [
       ['NAME', 'end the pause and all holds, including the holds on single keys'],
       ['NAME --key KEY', 'end only the hold on that key'],
     ],
     flags: ['key', 'yes'],
     maxWords: 1,
-    run: (call) => onLimit(call, { kind: 'resume_limit', key: call.flags.text('key') }),
+    run: (call) => actOnLimit(call, { kind: 'resume_limit', key: call.flags.text('key') }),
   },
   'hold-limit': {
     summary: 'Put a limit on hold, so that no job under it starts for a given time',
-    forms: [
+    usages: [
       ['NAME DURATION', 'hold the limit for a duration such as 30s; an existing longer hold is kept'],
       ['NAME DURATION --key KEY', 'hold only the jobs with that key'],
     ],
@@ -118,24 +122,24 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
     run(call) {
       const duration =
         call.words.slice(1).join(' ') ||
-        call.misused('Specify the name of a limit and a duration, such as 30s.');
-      return onLimit(call, { kind: 'hold_limit', duration, key: call.flags.text('key') }, 'resume-limit');
+        call.throwUsageError('Specify the name of a limit and a duration, such as 30s.');
+      return actOnLimit(call, { kind: 'hold_limit', duration, key: call.flags.text('key') }, 'resume-limit');
     },
   },
   'set-limit': {
     summary: 'Change the concurrency or rate of a limit on all nodes',
-    forms: [
+    usages: [
       ['NAME [--concurrency N] [--rate RATE]', 'override the values in your code until you run clear-limit'],
     ],
     flags: ['concurrency', 'rate', 'yes'],
     // A rate may be typed as several arguments without quotes, such as `--rate 100 / 1m`.
     maxWords: Infinity,
     run(call) {
-      const { flags, words, misused } = call;
+      const { flags, words, throwUsageError: misused } = call;
       if (!flags.has('rate') && (words.length > 1 || !flags.has('concurrency')))
         misused('Specify exactly one limit, and pass --concurrency, --rate or both.');
       const rate = flags.has('rate') ? [flags.text('rate'), ...words.slice(1)].join(' ') : undefined;
-      return onLimit(
+      return actOnLimit(
         call,
         { kind: 'set_limit', concurrency: flags.text('concurrency'), rate },
         'clear-limit',
@@ -144,36 +148,40 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
   },
   'clear-limit': {
     summary: 'Remove the values that set-limit has set',
-    forms: [['NAME', 'use the concurrency and rate from your code again']],
+    usages: [['NAME', 'use the concurrency and rate from your code again']],
     flags: ['yes'],
     maxWords: 1,
-    run: (call) => onLimit(call, { kind: 'clear_limit' }),
+    run: (call) => actOnLimit(call, { kind: 'clear_limit' }),
   },
   'unblock-limit': {
     summary: 'Unblock the jobs that wait behind a failed job under a limit',
-    forms: [
+    usages: [
       ['NAME --key KEY', 'unblock the jobs with that key; the failed job stays in the dead letter'],
       ['NAME', 'unblock a limit that has no keys'],
     ],
     flags: ['key', 'yes'],
     maxWords: 1,
-    run: (call) => onLimit(call, { kind: 'unblock_limit', key: call.flags.text('key') }),
+    run: (call) => actOnLimit(call, { kind: 'unblock_limit', key: call.flags.text('key') }),
   },
 };
 
 /** @param undo - The name of the command that reverses this action. It is suggested in a hint. */
-async function onLimit(call: Call, wish: LimitActionText, undo?: string): Promise<Answer> {
-  const { exactWords, session, misused } = call;
+async function actOnLimit(
+  call: CommandContext,
+  request: LimitActionText,
+  undo?: string,
+): Promise<CommandResult> {
+  const { exactWords, session, throwUsageError: misused } = call;
   const typed =
     exactWords[0] || misused('Specify the name of a limit. The command "limits" lists all limits.');
   // Validate the action first, so that a usage error is reported without connecting to the database.
-  readAction({ ...wish, limit: typed });
-  const app = await session.app(ACTING);
-  return inAnyCase(typed, async (limit) => {
-    const action = readAction({ ...wish, limit });
-    const ofKey = wish.key === undefined ? [] : [`--key=${wish.key}`];
+  readAction({ ...request, limit: typed });
+  const app = await session.app(ACTION_APP_OPTIONS);
+  return withLimitName(typed, async (limit) => {
+    const action = readAction({ ...request, limit });
+    const keyFlags = request.key === undefined ? [] : [`--key=${request.key}`];
     const hints = undo
-      ? [`To undo this, run: ${session.suggest(undo, ...ofKey, ...asPositional(limit))}`]
+      ? [`To undo this, run: ${session.suggest(undo, ...keyFlags, ...asPositional(limit))}`]
       : [];
     if (action.kind === 'set_limit') {
       const { concurrency, keyed } = (await app.get(Operator).limit(limit, { limit: 1 })).limit;
@@ -197,12 +205,12 @@ async function onLimit(call: Call, wish: LimitActionText, undo?: string): Promis
  * Calls `use` with the limit's name as typed. If no limit has that name, tries again with the only known name that
  * differs just in letter case or surrounding white space. Lane names are matched by the same rule.
  */
-async function inAnyCase<T>(typed: string, use: (name: string) => Promise<T>): Promise<T> {
+async function withLimitName<T>(typed: string, use: (name: string) => Promise<T>): Promise<T> {
   try {
     return await use(typed);
   } catch (error) {
     const known = error instanceof LimitNotFoundError ? error.known : [];
-    const alike = onlyAlike(typed, known);
+    const alike = findLooseMatch(typed, known);
     if (alike === undefined) throw error;
     return use(alike);
   }

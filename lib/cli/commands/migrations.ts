@@ -11,7 +11,7 @@ import { Failure } from '../failure.js';
 
 export const migrate: Command = {
   summary: 'Create the schema, or bring it up to date',
-  forms: [['', 'apply the missing migrations, in one transaction']],
+  usages: [['', 'apply the missing migrations, in one transaction']],
   async run({ session }) {
     const database = await session.database();
     const { version: from, needed, role, migrations } = database;
@@ -38,7 +38,7 @@ export const migrate: Command = {
 
 export const sql: Command = {
   summary: 'Print the migrations as SQL, without connecting to a database',
-  forms: [
+  usages: [
     ['', 'print all migrations, for an empty database'],
     ['--from N', 'print the migrations after migration N; "status" shows the current N'],
   ],

@@ -6,12 +6,12 @@ import type { INestApplicationContext } from '@nestjs/common';
 import { Operator } from '../../admin/operator/operator.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RecurringScheduleInfo } from '../../client/schedules/schedule-info.js';
-import type { Answer, Call, Command } from '../command.js';
+import type { CommandResult, CommandContext, Command } from '../command.js';
 import { facts, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 export const schedules: Command = {
   summary: 'List recurring schedules, or show one schedule with its occurrences',
-  forms: [
+  usages: [
     ['', 'list all schedules, with their last and next occurrence'],
     ['ID', 'show one schedule and the outcomes of its latest occurrences'],
   ],
@@ -21,7 +21,7 @@ export const schedules: Command = {
     call.exactWords[0] === undefined ? listSchedules(call) : showSchedule(call, call.exactWords[0]),
 };
 
-async function listSchedules({ flags, session }: Call): Promise<Answer> {
+async function listSchedules({ flags, session }: CommandContext): Promise<CommandResult> {
   const options = { limit: flags.limit, after: flags.text('cursor') };
   const page = await (await session.app()).get(Operator).schedules(options);
   return {
@@ -31,7 +31,10 @@ async function listSchedules({ flags, session }: Call): Promise<Answer> {
   };
 }
 
-async function showSchedule({ flags, session, misused }: Call, typed: string): Promise<Answer> {
+async function showSchedule(
+  { flags, session, throwUsageError: misused }: CommandContext,
+  typed: string,
+): Promise<CommandResult> {
   if (flags.has('cursor'))
     misused('--cursor cannot be combined with a schedule id. To see more occurrences, raise --limit.');
   const options = { limit: flags.limit };
@@ -39,14 +42,14 @@ async function showSchedule({ flags, session, misused }: Call, typed: string): P
   const { schedule, occurrences } = await app.get(Operator).schedule(await scheduleIdOf(app, typed), options);
   const { name, lane, priority, payload } = schedule?.job ?? {};
   const history = table(occurrences, {
-    'scheduled for': (one) => one.scheduledFor,
-    outcome: (one) =>
-      one.outcome +
-      (one.count > 1 ? ` (${one.count} times)` : '') +
-      (one.triggered ? ', triggered manually' : ''),
-    job: (one) => one.jobId,
-    status: (one) => one.jobStatus,
-    'business key held by': (one) => one.heldBy,
+    'scheduled for': (occurrence) => occurrence.scheduledFor,
+    outcome: (occurrence) =>
+      occurrence.outcome +
+      (occurrence.count > 1 ? ` (${occurrence.count} times)` : '') +
+      (occurrence.triggered ? ', triggered manually' : ''),
+    job: (occurrence) => occurrence.jobId,
+    status: (occurrence) => occurrence.jobStatus,
+    'business key held by': (occurrence) => occurrence.heldBy,
   });
   return {
     json: { schedule, occurrences },
@@ -69,11 +72,11 @@ export async function scheduleIdOf(app: INestApplicationContext, typed: string):
 
 function scheduleTable(listed: readonly RecurringScheduleInfo[]): string[] {
   return table(listed, {
-    id: (one) => one.id,
-    expression: (one) => one.expression,
-    'time zone': (one) => one.timeZone,
-    'last occurrence': (one) => one.lastOccurrence ?? 'never',
-    'next occurrence': (one) => one.nextOccurrence ?? '-',
+    id: (schedule) => schedule.id,
+    expression: (schedule) => schedule.expression,
+    'time zone': (schedule) => schedule.timeZone,
+    'last occurrence': (schedule) => schedule.lastOccurrence ?? 'never',
+    'next occurrence': (schedule) => schedule.nextOccurrence ?? '-',
     state: stateOf,
   });
 }

@@ -9,17 +9,17 @@ import { countsText } from '../../admin/operator/step-words.js';
 import type { Command } from '../command.js';
 import { timelineLines } from '../step-text.js';
 import { facts } from '../text.js';
-import { act, ACTING } from './actions.js';
-import { idIn } from './jobs.js';
+import { act, ACTION_APP_OPTIONS } from './actions.js';
+import { readIdArgument } from './jobs.js';
 
 export const steps: Command = {
   summary: 'Show the steps of a job',
-  forms: [['ID', "list the job's steps, waits, batches and undo, in the order in which they started"]],
+  usages: [['ID', "list the job's steps, waits, batches and undo, in the order in which they started"]],
   flags: ['limit'],
   ownFlags: { limit: { value: 'N', help: 'show only the last N steps, 1 to 1000 (default: 200)' } },
   maxWords: 1,
   async run(call) {
-    const id = idIn(call, 'job');
+    const id = readIdArgument(call, 'job');
     const { limit } = call.flags;
     const timeline = await (await call.session.app()).get(Operator).steps(id, limit);
     return {
@@ -31,10 +31,10 @@ export const steps: Command = {
 
 export const batch: Command = {
   summary: 'Show the progress of a batch',
-  forms: [['ID', 'show the status and job counts of the batch; "jobs --batch ID" lists its jobs']],
+  usages: [['ID', 'show the status and job counts of the batch; "jobs --batch ID" lists its jobs']],
   maxWords: 1,
   async run(call) {
-    const id = idIn(call, 'batch');
+    const id = readIdArgument(call, 'batch');
     const progress = await (await call.session.app()).get(Operator).batch(id);
     const { name, status, parentId: parent, failed } = progress;
     const list = call.session.suggest('jobs', '--batch', id, ...(failed > 0 ? ['--status', 'failed'] : []));
@@ -48,7 +48,7 @@ export const batch: Command = {
 
 export const signal: Command = {
   summary: 'Send a signal to the jobs that wait for it',
-  forms: [
+  usages: [
     ['NAME', 'send the signal; for example shipment.delivered --key 42 --payload \'{"signedBy":"Ann"}\''],
   ],
   flags: ['key', 'id', 'payload'],
@@ -65,7 +65,7 @@ export const signal: Command = {
       exactWords: [name],
       flags,
       session,
-      misused,
+      throwUsageError: misused,
     } = call;
     if (!name) misused('Specify the name of the signal.');
     const [key, id, payload] = [flags.text('key'), flags.text('id'), flags.text('payload')];
@@ -76,6 +76,6 @@ export const signal: Command = {
           'Check whether your script has Windows line endings.'
         : [],
     );
-    return { ...(await act(call, await session.app(ACTING), action)), hints };
+    return { ...(await act(call, await session.app(ACTION_APP_OPTIONS), action)), hints };
   },
 };
