@@ -13,7 +13,7 @@ export async function drainBare({ url, dist, name, slots }) {
     'stores/postgres/exchange/exchange',
   );
   const { pinnedOptions } = await load('stores/postgres/connections/driver');
-  const { MOST_CLAIMS } = await load('worker/claimer');
+  const { MAX_JOBS_PER_CLAIM } = await load('worker/claimer');
 
   const connection = () => new pg.Client({ connectionString: url, options: pinnedOptions(), pipeline: true });
   const [claims, outcomes] = [connection(), connection()];
@@ -41,7 +41,7 @@ export async function drainBare({ url, dist, name, slots }) {
     return { ...statement, values: exchangeParameters(request, 0, statement) };
   }
   const lock = { ...lockBucket('ratchet'), values: [bucket.id, bucket.epoch] };
-  const claim = queryFor({ want: slots, wantAhead: MOST_CLAIMS - slots });
+  const claim = queryFor({ want: slots, wantAhead: MAX_JOBS_PER_CLAIM - slots });
 
   async function record(jobs) {
     const settle = jobs.map(([id, claimSeq]) => ({

@@ -8,7 +8,7 @@ import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
-import { PROGRAM } from '../store/findings/mends.js';
+import { PROGRAM } from '../store/findings/fixes.js';
 import type { CommandResult, Command } from './command.js';
 import { abandon, cancel, drain, pause, redrive, resume, runNow } from './commands/actions.js';
 import { dashboard, diagnose, status } from './commands/cluster.js';

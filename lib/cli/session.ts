@@ -15,7 +15,7 @@ import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import type { RatchetOptions } from '../nest/options.js';
 import { resolveOptions } from '../nest/resolve-options.js';
-import { PROGRAM } from '../store/findings/mends.js';
+import { PROGRAM } from '../store/findings/fixes.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { loadConfig } from './config-file.js';
 import { hasDotEnv } from './env-file.js';

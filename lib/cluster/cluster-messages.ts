@@ -167,7 +167,7 @@ export class Listeners<Message> {
 
   /** Adds a listener, and returns a function that removes it. A listener that is added twice is called twice. */
   add(callback: (message: Message) => void): () => void {
-    const listener = { hear: callback };
+    const listener = { callback };
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }

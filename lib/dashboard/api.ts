@@ -13,7 +13,7 @@ import { Operator } from '../admin/operator/operator.js';
 import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
-import { QueryCache } from '../admin/statistics/shared-answers.js';
+import { QueryCache } from '../admin/statistics/query-cache.js';
 import { realTime } from '../support/timing/clock.js';
 import { Refusal } from './http.js';
 

@@ -116,7 +116,7 @@ export class RatchetEvents {
     const unsubscribe = BRIDGES[name](this.#engine, (payload) =>
       this.#callListeners(name, registrations, payload),
     );
-    const group = { registrations, leave: unsubscribe };
+    const group = { registrations, unsubscribe };
     this.#groups.set(name, group);
     return group;
   }

@@ -10,7 +10,7 @@ import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
-import { QueryCache } from '../admin/statistics/shared-answers.js';
+import { QueryCache } from '../admin/statistics/query-cache.js';
 import type { NodeRef } from '../store/membership.js';
 import type { LimitInfo, LimitStore } from '../store/limit-store.js';
 import type { LockStore } from '../store/lock-store.js';

@@ -8,7 +8,7 @@ import { DiscoveryService, ExternalContextCreator, ModulesContainer } from '@nes
 import { BrokerCoordinator } from '../cluster/brokers/broker-coordinator.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
-import { healthToEvents } from '../cluster/coordinators/hearing.js';
+import { healthToEvents } from '../cluster/coordinators/connection-health.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LeaseStartupCoordinator } from '../cluster/startup-coordinator.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';

@@ -6,7 +6,7 @@ import type { Provider } from '@nestjs/common';
 import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { ResolvedOptions } from './resolve-options.js';
-import { NodeCounters } from '../worker/node/node-tally.js';
+import { NodeCounters } from '../worker/node/node-counters.js';
 import type { NodeView } from '../store/membership.js';
 import type { StoreConnection } from '../store/store.js';
 import { loggerOf } from '../support/logging/line-logger.js';

@@ -12,7 +12,7 @@ import type { BucketKind, BucketStatus, NodeProfile } from './membership.js';
 import type { NodeVitals } from './node-vitals.js';
 import type { WaitCycle } from './wait-graph.js';
 
-export { MAX_COUNTED as MOST_COUNTED } from './findings/words.js';
+export { MAX_COUNTED } from './findings/words.js';
 
 /**
  * Reads facts about jobs and nodes for `explain` and `diagnose`. Every read must do a bounded amount of work and change

@@ -3,7 +3,7 @@
  * test may call `compile()` without `init()`, and may pass a mock as `transaction`. Nothing here may start a timer or
  * depend on real time.
  */
-import { requireAccepted } from '../client/intake/gathering.js';
+import { requireAccepted } from '../client/intake/insert-batcher.js';
 import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';

@@ -23,7 +23,7 @@ import type { StoreConnection } from '../store/store.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { PeriodicTask } from '../support/timing/periodic-task.js';
-import { KeyedMutex } from '../support/timing/turns.js';
+import { KeyedMutex } from '../support/timing/keyed-mutex.js';
 import { type BucketOptions, WorkerBucket } from './bucket.js';
 import { FallbackBuckets } from './buckets/fallback-buckets.js';
 import { Rescuer } from './buckets/rescuer.js';
@@ -37,16 +37,16 @@ import { Maintenance } from './maintenance/maintenance.js';
 import { NodeLimits } from './node-limits.js';
 import { BlockedLanes } from './node/blocked-lanes.js';
 import { NodeBuckets } from './node/node-buckets.js';
-import type { NodeCounters } from './node/node-tally.js';
+import type { NodeCounters } from './node/node-counters.js';
 import { describeNode, Registration } from './node/registration.js';
-import { NodeStatsCollector } from './node/vitals.js';
+import { NodeStatsCollector } from './node/node-stats-collector.js';
 import { WorkerNode } from './node/worker-node.js';
 import { Recorder } from './recorder.js';
 import type { ParentWaker } from './running.js';
 import type { WorkerParts } from './runtime.js';
 import { NodeSlots, Suspects } from './slots.js';
 import { StoreRetries } from './store-retries.js';
-import { OrphanedClaims } from './strays.js';
+import { OrphanedClaims } from './orphaned-claims.js';
 
 /** The services that the app supplies: everything that `RatchetRuntime` needs, plus the dependencies of its node. */
 export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {

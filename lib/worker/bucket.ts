@@ -31,7 +31,7 @@ import { Outbox } from './outbox.js';
 import { Poll, type PollSituation } from './poll.js';
 import { releaseOf, RunningJobs, type RunningParts } from './running.js';
 import type { BucketSlots, NodeSlots } from './slots.js';
-import { StreamCursors, type StreamCursorsParts } from './stream-places.js';
+import { StreamCursors, type StreamCursorsParts } from './stream-cursors.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**

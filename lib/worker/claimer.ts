@@ -19,7 +19,7 @@ import { Loop } from '../support/timing/loop.js';
 import type { WorkerBucket } from './bucket.js';
 import type { NodeLimits } from './node-limits.js';
 import { Suspects } from './slots.js';
-import type { OrphanedClaims } from './strays.js';
+import type { OrphanedClaims } from './orphaned-claims.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**

@@ -16,10 +16,10 @@ import type { WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
 import { toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from './node-limits.js';
-import type { NodeCounters } from './node/node-tally.js';
+import type { NodeCounters } from './node/node-counters.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
 import { type ParentWaker, emitLost, emitSettled } from './running.js';
-import type { OrphanedClaims } from './strays.js';
+import type { OrphanedClaims } from './orphaned-claims.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**

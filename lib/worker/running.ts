@@ -15,7 +15,7 @@ import type { Execution, ExecutionListener, Executor } from './execution/executi
 import { logFailure, outcomeOf } from './execution/outcome.js';
 import { type LateCause, toLateOutcome, type LateOutcomes } from './late-outcomes.js';
 import type { NodeLimits } from './node-limits.js';
-import type { NodeCounters } from './node/node-tally.js';
+import type { NodeCounters } from './node/node-counters.js';
 import type { JobFacts, Outbox, Outcome } from './outbox.js';
 import { type BucketSlots, Suspects } from './slots.js';
 import type { NodeBasics } from './node-basics.js';
@@ -56,12 +56,12 @@ export interface RunningListener {
 /**
  * The state of a running job's claim:
  *
- * - `stands`: The claim is still held and has no outcome yet.
+ * - `held`: The claim is still held and has no outcome yet.
  * - An `Outcome`: This outcome was added to the outbox.
  * - `committed`: The handler's own transaction has committed the outcome.
  * - `canceled` or `lost`: This node no longer holds the claim.
  */
-type ClaimState = 'stands' | Outcome | 'committed' | LateCause;
+type ClaimState = 'held' | Outcome | 'committed' | LateCause;
 
 /** The executions of one bucket whose handlers have not ended. */
 export class RunningJobs implements ExecutionListener {
@@ -116,7 +116,7 @@ export class RunningJobs implements ExecutionListener {
   start(job: ClaimedJob, bufferedMs: number): void {
     const { executor, events, suspects } = this.parts;
     const execution = executor.prepare(job, this);
-    this.#claims.set(execution, 'stands');
+    this.#claims.set(execution, 'held');
     this.slots.take();
     this.parts.tally?.started(job.lane, job.waitedMs + bufferedMs);
     if (Suspects.is(job)) suspects.started();
@@ -201,7 +201,7 @@ export class RunningJobs implements ExecutionListener {
   }
 
   #isHeld(execution: Execution): boolean {
-    return this.#claims.get(execution) === 'stands';
+    return this.#claims.get(execution) === 'held';
   }
 
   /**

@@ -4,7 +4,7 @@ import { FakeClock, settled } from '../support/fake-clock.js';
 
 describe('delays', () => {
   it('double up to their limit, less what chance takes off', () => {
-    const pace = { firstMs: 100, mostMs: 500, jitter: 0.25 };
+    const pace = { firstMs: 100, maxMs: 500, jitter: 0.25 };
     expect([1, 2, 3, 4, 5_000].map((n) => retryDelayMs(pace, n, () => 1))).toEqual([100, 200, 400, 500, 500]);
     expect(retryDelayMs(pace, 2, () => 0)).toBe(150);
   });

@@ -6,7 +6,7 @@ import {
   type CursorsInUse,
   PASS_OVER_MS,
   PassOver,
-} from '../../lib/worker/stream-places.js';
+} from '../../lib/worker/stream-cursors.js';
 import fc from 'fast-check';
 
 const SLOW = FAST_PROBE_MS * 5;

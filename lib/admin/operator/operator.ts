@@ -40,7 +40,7 @@ import {
   performAction,
   previewAction,
   type Services,
-} from './deeds.js';
+} from './perform-action.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
 

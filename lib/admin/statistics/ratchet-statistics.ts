@@ -27,7 +27,7 @@ import {
   TALLY_STEPS_MS,
 } from '../../store/statistics-store.js';
 import type { Clock } from '../../support/timing/clock.js';
-import { QueryCache } from './shared-answers.js';
+import { QueryCache } from './query-cache.js';
 
 /** The counts of live jobs for one lane and priority. */
 export interface BacklogInfo extends Omit<BacklogView, 'priority'> {

@@ -16,7 +16,7 @@ import {
   readAction,
 } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { asPositional } from '../../store/findings/mends.js';
+import { asPositional } from '../../store/findings/fixes.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';

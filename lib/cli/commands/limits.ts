@@ -7,7 +7,7 @@ import { readAction } from '../../admin/operator/action.js';
 import type { LimitActionText } from '../../admin/operator/limit-action.js';
 import { numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
-import { asPositional } from '../../store/findings/mends.js';
+import { asPositional } from '../../store/findings/fixes.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limit-store.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { type Cell, facts, findLooseMatch, paragraphs, section, table } from '../text.js';

@@ -22,8 +22,8 @@ import {
   Backlog,
   type BacklogLimits,
   InsertBatcher,
-  KeyedMutex,
-} from './gathering.js';
+  KeyedInsertQueue,
+} from './insert-batcher.js';
 import { enqueueError, InsertRetry } from './insert-retry.js';
 import type { JoinedCall, Transactions } from '../../store/transactions.js';
 import { type Buffered, SaveBuffer, UnsavedReport } from './save-buffer.js';
@@ -88,7 +88,7 @@ export class Intake {
   readonly #batcher: InsertBatcher;
   readonly #report: UnsavedReport;
   readonly #buffer: SaveBuffer;
-  readonly #keyed = new KeyedMutex();
+  readonly #keyed = new KeyedInsertQueue();
   /** The jobs with keys that are queued or running in `#keyed`. */
   readonly #waiting: Backlog;
   readonly #outstanding = new Outstanding();

@@ -13,7 +13,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import { faultKindOf } from '../../store/store-fault.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
-import { Backlog, type BacklogLimits, InsertBatcher } from './gathering.js';
+import { Backlog, type BacklogLimits, InsertBatcher } from './insert-batcher.js';
 import { enqueueError, type InsertRetry } from './insert-retry.js';
 
 const UNBOUNDED: BacklogLimits = { jobs: Infinity, bytes: Infinity };

@@ -8,7 +8,7 @@ import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
 import type { WaitCycle, WaitLink } from '../../store/wait-graph.js';
 import type { Because, Finding } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
-import { command } from '../../store/findings/mends.js';
+import { command } from '../../store/findings/fixes.js';
 
 const MAX_DESCRIBED_LINKS = 6;
 

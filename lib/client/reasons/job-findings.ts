@@ -8,7 +8,7 @@ import type { BacklogView } from '../../store/statistics-store.js';
 import { cycleFindings } from './cycle-reasons.js';
 import type { Finding } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
-import { asPositional, command, START_A_WORKER } from '../../store/findings/mends.js';
+import { asPositional, command, START_A_WORKER } from '../../store/findings/fixes.js';
 import { candidatesFor, isFull, sum } from './nodes.js';
 import { type Obstacle, obstacleTo, pauseOf } from './reasons.js';
 import {

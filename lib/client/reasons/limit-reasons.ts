@@ -8,7 +8,7 @@ import { isoText } from '../../jobs/json-writer.js';
 import type { WaitingForLimit } from '../../store/job-control.js';
 import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
 import type { Because, Finding } from './explanation.js';
-import { command, commandOn } from '../../store/findings/mends.js';
+import { command, commandOn } from '../../store/findings/fixes.js';
 import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
 
 type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;

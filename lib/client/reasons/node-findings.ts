@@ -15,7 +15,7 @@ import {
   STOP_AT_SIGNAL,
   undrain,
   UNBLOCK_EVENT_LOOP,
-} from '../../store/findings/mends.js';
+} from '../../store/findings/fixes.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
   firstLine,

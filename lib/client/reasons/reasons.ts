@@ -25,7 +25,7 @@ import {
   STOP_AT_SIGNAL,
   undrain,
   UNBLOCK_EVENT_LOOP,
-} from '../../store/findings/mends.js';
+} from '../../store/findings/fixes.js';
 import {
   abortedOn,
   type Candidates,

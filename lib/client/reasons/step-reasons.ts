@@ -7,10 +7,10 @@ import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
 import type { StepWait } from '../../store/job-control.js';
-import { type JobFacts, MOST_COUNTED } from '../../store/reason-store.js';
+import { type JobFacts, MAX_COUNTED } from '../../store/reason-store.js';
 import { NOTES } from '../../store/step-store.js';
 import type { Because } from './explanation.js';
-import { command, commandOn } from '../../store/findings/mends.js';
+import { command, commandOn } from '../../store/findings/fixes.js';
 import { errorSuffix, msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
 
 type Held = Because<'signal' | 'sleeping' | 'step_retry' | 'batch'>;
@@ -81,7 +81,7 @@ function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {
   if (!facts.steps?.batch) return { ...held, sentence: `${waited}.` };
   const { name, total, live, failed, canceled, exampleId } = facts.steps.batch;
   const some = (count: number): string =>
-    `${count >= MOST_COUNTED && count < total ? 'at least ' : ''}${count}`;
+    `${count >= MAX_COUNTED && count < total ? 'at least ' : ''}${count}`;
   return {
     ...held,
     sentence: `${waited}. The batch has ${counted(total, 'job')} named ${quoted(name)}: ${some(live)} unfinished, ${some(failed)} failed, ${some(canceled)} canceled.`,

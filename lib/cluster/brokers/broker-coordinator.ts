@@ -12,7 +12,7 @@ import {
   type ListenTiming,
   reasonOf,
   reconnectPace,
-} from '../coordinators/hearing.js';
+} from '../coordinators/connection-health.js';
 import { OptionSection } from '../../support/input/option-section.js';
 import type { Duration } from '../../support/input/values.js';
 import type { WithStrings } from '../../support/input/with-strings.js';

@@ -78,7 +78,7 @@ export function rateCapacity(
   starts: readonly Start[],
   { max, durationMs }: NonNullable<LimitNumbers['rateLimit']>,
   nowMs: number,
-): Pick<Permit, 'room' | 'freeAtMs'> {
+): Pick<Permit, 'capacity' | 'freeAtMs'> {
   for (let index = Math.max(0, starts.length - max); index < starts.length; index += 1) {
     const { atMs, isConfirmed } = starts[index] as Start;
     if (atMs + durationMs + (isConfirmed ? 0 : UNCONFIRMED_MS) <= nowMs) continue;

@@ -12,7 +12,7 @@ import type {
   NodeRegistration,
   Notice,
 } from '../../store/membership.js';
-import { type Departure, MOST_COUNTED } from '../../store/reason-store.js';
+import { type Departure, MAX_COUNTED } from '../../store/reason-store.js';
 
 export interface MemoryNode extends NodeRef {
   readonly registration: NodeRegistration;
@@ -76,7 +76,7 @@ export class ClusterTable {
     const seenAt = draining && !crashed ? now : node.heartbeatAt;
     this.departures = [{ node: id, seenAt, handlers, crashed, draining }, ...this.departures].slice(
       0,
-      MOST_COUNTED,
+      MAX_COUNTED,
     );
     this.nodes.delete(id);
   }

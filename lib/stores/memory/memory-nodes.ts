@@ -64,7 +64,7 @@ export class MemoryNodes implements NodeRegistry {
     return this.session.run((now) => {
       const { schedules } = this.session.data;
       const node = this.#cluster.node(request.node);
-      if (node) Object.assign(node, { heartbeatAt: now, lastBeat: request });
+      if (node) Object.assign(node, { heartbeatAt: now, lastHeartbeat: request });
       const others = [...this.#cluster.nodes.values()].filter(({ id }) => id !== request.node.id);
       return {
         alive: node !== undefined,

@@ -11,7 +11,7 @@ import {
   type Examination,
   type JobFacts,
   type JobsFacts,
-  MOST_COUNTED,
+  MAX_COUNTED,
   type NodeFacts,
   type NodesFacts,
   ReasonStore,
@@ -94,7 +94,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
       const recently = { from: new Date(now.getTime() - RECENTLY_MS) };
       for (const { job } of [...matchingJobs(jobs, { statuses: ['failed'], ended: recently }, now)].slice(
         0,
-        MOST_COUNTED,
+        MAX_COUNTED,
       ))
         failed.set(job.name, (failed.get(job.name) ?? 0) + 1);
       const queues = [...limits.queues.byId.values()];
@@ -169,7 +169,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
     for (const { kind, priority, jobs } of this.#data.jobs.streams(job.state.lane)) {
       for (const other of kind === 'plain' && priority >= job.priority ? jobs : []) {
         if (
-          count === MOST_COUNTED ||
+          count === MAX_COUNTED ||
           (priority === job.priority ? compareDue(other, job) >= 0 : other.scheduledAt > now)
         )
           break;

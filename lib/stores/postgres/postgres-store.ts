@@ -23,7 +23,7 @@ import { PostgresReasonStore } from './reasons/postgres-reason-store.js';
 import { maxConnections } from './sql.js';
 import { CallersTransactions } from './transactions/callers-transactions.js';
 import { PostgresCoordinator } from './wakeups/postgres-coordinator.js';
-import { healthToEvents } from '../../cluster/coordinators/hearing.js';
+import { healthToEvents } from '../../cluster/coordinators/connection-health.js';
 
 export { CallersTransactions };
 

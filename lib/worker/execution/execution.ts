@@ -40,7 +40,7 @@ import type { StepTransactionSource } from './handler-transactions.js';
 import type { KeptLog, LogKeeper } from './log-keeper.js';
 import { ExecutionLog, type ExecutionSettings, outcomeOf, SettlementMaker } from './outcome.js';
 import { type Affected, Setbacks } from './setbacks.js';
-import { HungHandlerWatch } from './stragglers.js';
+import { HungHandlerWatch } from './hung-handler-watch.js';
 
 const NOT_IN_TRANSACTION =
   'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +

@@ -14,7 +14,7 @@ import type { ExecutionLog, SettlementMaker } from './outcome.js';
 
 const MIN_PAUSE_MS = 5_000;
 export const MAX_PAUSE_MS = 60_000;
-const AFTER_LOST_CLAIMS = { firstMs: 500, mostMs: MAX_PAUSE_MS, jitter: 0 };
+const AFTER_LOST_CLAIMS = { firstMs: 500, maxMs: MAX_PAUSE_MS, jitter: 0 };
 /** Two lost claims of one job count as consecutive only if they are less than this time apart. */
 const SERIES_GAP_MS = 10 * MAX_PAUSE_MS;
 const MAX_REMEMBERED_JOBS = 10_000;

@@ -33,7 +33,7 @@ import type { BlockedLanes } from './blocked-lanes.js';
 import type { NodeBuckets } from './node-buckets.js';
 import type { Registration } from './registration.js';
 import { bucketSnapshot, laneSnapshot, type NodeReport } from './snapshot.js';
-import type { NodeStatsCollector } from './vitals.js';
+import type { NodeStatsCollector } from './node-stats-collector.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**

@@ -9,7 +9,7 @@ import type { StepRecord, StepStore } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
-import { KeyedMutex } from '../../support/timing/turns.js';
+import { KeyedMutex } from '../../support/timing/keyed-mutex.js';
 import { StepsTooLargeError } from './errors.js';
 import { type Journal, LOST } from './journal.js';
 import { Halt, type Replay } from './replay.js';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { LISTEN_TIMING } from '../../../lib/cluster/coordinators/hearing.js';
+import { LISTEN_TIMING } from '../../../lib/cluster/coordinators/connection-health.js';
 import { ListenConnection } from '../../../lib/stores/postgres/wakeups/listen-connection.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 

@@ -31,7 +31,7 @@ const RETRY_MS = 1_000;
  * A connection counts as dead if a heartbeat takes longer than this. The limit is also capped at a third of the grace
  * period, which leaves time for another attempt.
  */
-const MOST_BEAT_MS = 5_000;
+const MAX_HEARTBEAT_MS = 5_000;
 
 const { statement, pinned, offsetMs, graceMs, stallMs, applicationName } = workerData;
 const shared = new BigInt64Array(workerData.shared);
@@ -64,7 +64,7 @@ let withOptions = true;
  * time, the previous settings are used.
  */
 let settings = workerData.settings;
-let askedFor;
+let onSettings;
 
 const nowMs = () => Math.floor(performance.timeOrigin + performance.now());
 const read = (index) => Number(Atomics.load(shared, index));
@@ -72,7 +72,7 @@ const read = (index) => Number(Atomics.load(shared, index));
 parentPort.on('message', (message) => {
   if (message.type === 'settings') {
     settings = message.settings;
-    askedFor?.();
+    onSettings?.();
   } else if (message.type === 'node') {
     ({ node, naming } = message);
     beatNow();
@@ -111,7 +111,7 @@ async function beat() {
     // Remember which identity this heartbeat is for. The node may get a new epoch before the reply arrives, and the
     // reply says nothing about that new epoch.
     const asked = node;
-    const askedNaming = naming;
+    const sentNaming = naming;
     try {
       const lagMs = Math.max(read(LAG), aliveAgoMs);
       const row = await send([
@@ -123,7 +123,7 @@ async function beat() {
         Math.min(lagMs, 2_000_000_000),
       ]);
       if (row.alive === 'true') {
-        Atomics.store(shared, ACKNOWLEDGED, (BigInt(askedNaming) << TIME_BITS) | BigInt(sentAtMs));
+        Atomics.store(shared, ACKNOWLEDGED, (BigInt(sentNaming) << TIME_BITS) | BigInt(sentAtMs));
       }
       parentPort.postMessage({ type: 'answered', reply: row, node: asked });
     } catch (error) {
@@ -139,7 +139,7 @@ async function beat() {
 }
 
 async function send(beatValues) {
-  const limitMs = Math.min(MOST_BEAT_MS, graceMs / 3);
+  const limitMs = Math.min(MAX_HEARTBEAT_MS, graceMs / 3);
   client ??= await connect(limitMs);
   const used = client;
   // Compute the age of the node stats after connecting. Otherwise the time spent connecting would make the node's clock
@@ -190,13 +190,13 @@ async function connect(limitMs) {
 async function freshSettings(limitMs) {
   await new Promise((resolve) => {
     const limit = setTimeout(resolve, settings ? Math.min(500, limitMs) : limitMs);
-    askedFor = () => {
+    onSettings = () => {
       clearTimeout(limit);
       resolve();
     };
     parentPort.postMessage({ type: 'settings?' });
   });
-  askedFor = undefined;
+  onSettings = undefined;
   if (!settings) throw new Error('the heartbeat thread did not receive the connection settings in time');
 }
 
@@ -228,7 +228,7 @@ async function within(ms, used, reply) {
 async function stop() {
   stopped = true;
   clearTimeout(timer);
-  askedFor?.();
+  onSettings?.();
   if (connecting) drop(connecting);
   const used = client;
   client = undefined;

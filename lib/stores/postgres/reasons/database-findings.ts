@@ -7,7 +7,7 @@ import { escapeControls } from '../../../errors/wording.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { quoteLiteral } from '../sql.js';
 import { clockSkew, type Finding } from '../../../store/findings/finding.js';
-import { command } from '../../../store/findings/mends.js';
+import { command } from '../../../store/findings/fixes.js';
 import { firstLine, quoted, roundedDuration } from '../../../store/findings/words.js';
 
 export interface SchemaFacts {

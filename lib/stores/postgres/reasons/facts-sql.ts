@@ -3,7 +3,7 @@
  * offset as `$1`, and returns its facts as one JSON string. The cost may grow with the number of nodes and lanes, but
  * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
-import { MOST_COUNTED } from '../../../store/reason-store.js';
+import { MAX_COUNTED } from '../../../store/reason-store.js';
 import { NOTES } from '../../../store/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
@@ -64,8 +64,8 @@ select ${NOW} as now,
            select from ${schema}.job j
             where j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = v.lane and j.priority = p::smallint
               and (j.scheduled_at, j.id) < (case when p = v.priority then v.scheduled_at else ${NOW} end, v.id)
-            order by j.lane, j.priority, j.scheduled_at, j.id limit ${MOST_COUNTED}) s
-          limit ${MOST_COUNTED}) a) end as ahead
+            order by j.lane, j.priority, j.scheduled_at, j.id limit ${MAX_COUNTED}) s
+          limit ${MAX_COUNTED}) a) end as ahead
   from ${schema}.jobs v, lateral (select ${viewStatus(schema, 'v', NOW)} as status) shown
  where v.id = $2::uuid and (v.ended_at is null or v.ended_at >= $3::timestamptz)`)}`,
 });
@@ -76,7 +76,7 @@ select ${NOW} as now,
  */
 export const selectStepFacts: MakeStatement = (schema) => {
   const inBatch = (table: string, id: string): string =>
-    `(select count(*) from (select from ${schema}.${table} x where ${isInBatch(`x.${id}`)} order by x.${id} limit ${MOST_COUNTED}) c)`;
+    `(select count(*) from (select from ${schema}.${table} x where ${isInBatch(`x.${id}`)} order by x.${id} limit ${MAX_COUNTED}) c)`;
   return {
     text: `with ${CLOCK} ${facts(`
 select ${jsonArray(`
@@ -132,7 +132,7 @@ export const selectNodesFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${NOW} as now,
        ${jsonArray(`select node_id as node, seen_at as "seenAt", state = 'draining' as draining from ${schema}.departure
-               where crashed and seen_at > ${RECENTLY} order by seen_at desc limit ${MOST_COUNTED}`)} as crashed,
+               where crashed and seen_at > ${RECENTLY} order by seen_at desc limit ${MAX_COUNTED}`)} as crashed,
        (select lost_commits_at from ${schema}.generation where is_only and lost_commits_at > ${RECENTLY}) as "lostCommitsAt",
        ${jsonArray(`select id, lane, node_id as node from ${schema}.bucket
                where status = 'lost' and (drainer_id is not null or status_at < ${NOW} - interval '1 minute')
@@ -182,7 +182,7 @@ sampled as (
   union
   select ${columns} from ${schema}.job j where j.id = any (array(select head from kinds)) and (${WAITING}) is true
   union all
-  (select ${columns} from ${schema}.job j where j.status = ${STATUS.pending} and j.crashes >= 2 order by j.lane, j.scheduled_at, j.id limit ${MOST_COUNTED})
+  (select ${columns} from ${schema}.job j where j.status = ${STATUS.pending} and j.crashes >= 2 order by j.lane, j.scheduled_at, j.id limit ${MAX_COUNTED})
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,
@@ -194,11 +194,11 @@ select ${NOW} as now, $2::text as schema,
                      d.id as "jobId", d.ended_at as "failedAt"
                 from (select distinct on (d.line) d.* from (
                         select d.id, d.line, d.turns[1] as turn, d.ended_at from ${schema}.dead_letter d
-                         where ${holdsLine('d')} order by d.line limit ${MOST_COUNTED}) d order by d.line, d.ended_at) d
+                         where ${holdsLine('d')} order by d.line limit ${MAX_COUNTED}) d order by d.line, d.ended_at) d
                cross join lateral (${frontOf(schema, 'd.line', 1)}) q order by d.ended_at`)} as "blockedLines",
        (select lane from first_lanes where hops = ${MAX_LANES} and (select count(*) from first_lanes) > hops) as "cutAfterLane",
        ${jsonArray(`select name, count(*) from (
-                select name from ${schema}.dead_letter where ended_at > ${RECENTLY} order by ended_at desc limit ${MOST_COUNTED}) d
+                select name from ${schema}.dead_letter where ended_at > ${RECENTLY} order by ended_at desc limit ${MAX_COUNTED}) d
                group by name order by count(*) desc, name`)} as failed,
        ${jsonArray(`select id, fault from (select id, fault, removed_at from ${schema}.schedule limit ${MAX_SCHEDULES}) s
                where fault is not null and removed_at is null limit ${MAX_LISTED}`)} as "brokenSchedules",

@@ -14,7 +14,7 @@ import type { JobStore } from '../../../store/job-store.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
 import type { CommitWatch } from './commit-watch.js';
-import { KeyedMutex } from '../../../support/timing/turns.js';
+import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
 import type { JoinedCall } from '../../../store/transactions.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 

@@ -10,7 +10,7 @@ import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { TransactionBoundaries } from './after-commit.js';
-import { KeyedMutex } from '../../../support/timing/turns.js';
+import { KeyedMutex } from '../../../support/timing/keyed-mutex.js';
 import { TransactionEnd } from '../../../store/transaction-end.js';
 
 /** Matches raw SQL that may begin or end a transaction or savepoint. A false match only costs one extra statement. */

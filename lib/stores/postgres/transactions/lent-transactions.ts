@@ -215,12 +215,12 @@ class LentTransaction implements BegunTransaction {
 
   /** Stops the pool from reusing the connection, if the client allows that. A rollback must follow. Never rejects. */
   async discard(): Promise<void> {
-    const { discardOnRelease, discardNow, dropsLateStatements: dropsLate } = this.#own;
+    const { discardOnRelease, discardNow, dropsLateStatements } = this.#own;
     if (discardOnRelease?.() || !discardNow) return;
     await within(realTime, DISCARD_MS, discardNow());
     // postgres.js must notice the lost connection before the callback ends (see `Loan.isLost`). The wait is repeated,
     // because after a blocked event loop the first timer can fire before the socket is read.
-    if (dropsLate && !(await within(realTime, DISCARD_MS, this.loan.ended)))
+    if (dropsLateStatements && !(await within(realTime, DISCARD_MS, this.loan.ended)))
       await within(realTime, DISCARD_MS, this.loan.ended);
   }
 

@@ -9,7 +9,11 @@ import { destroySocket, guarded, plainRows, plainTypes } from '../connections/dr
 import { meetSession } from '../connections/server-session.js';
 import type { Row } from '../sql.js';
 import { type Clock, sleep, within } from '../../../support/timing/clock.js';
-import { type ListenTiming, reasonOf, reconnectPace } from '../../../cluster/coordinators/hearing.js';
+import {
+  type ListenTiming,
+  reasonOf,
+  reconnectPace,
+} from '../../../cluster/coordinators/connection-health.js';
 
 /**
  * The reason that is reported behind a pooler in transaction mode. Unlike the other reasons, this problem does not go

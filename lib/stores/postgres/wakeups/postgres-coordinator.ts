@@ -12,7 +12,11 @@ import type { MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
-import { ConnectionHealth, LISTEN_TIMING, type ListenTiming } from '../../../cluster/coordinators/hearing.js';
+import {
+  ConnectionHealth,
+  LISTEN_TIMING,
+  type ListenTiming,
+} from '../../../cluster/coordinators/connection-health.js';
 import { ListenConnection, SHARED_SESSIONS } from './listen-connection.js';
 
 export interface PostgresCoordinatorOptions {

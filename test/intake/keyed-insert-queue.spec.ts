@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { KeyedMutex } from '../../lib/client/intake/gathering.js';
+import { KeyedInsertQueue } from '../../lib/client/intake/insert-batcher.js';
 
 /** Work that is held until the test ends it, and tells when it began. */
 function held(log: string[], name: string) {
@@ -16,9 +16,9 @@ function held(log: string[], name: string) {
   return { work, end: () => end(), begun };
 }
 
-describe('KeyedTurns', () => {
+describe('KeyedInsertQueue', () => {
   it('takes one at a time per key, in call order, and other keys beside it', async () => {
-    const turns = new KeyedMutex();
+    const turns = new KeyedInsertQueue();
     const log: string[] = [];
     const [a, b, c] = [held(log, 'a'), held(log, 'b'), held(log, 'c')];
     const first = turns.run(['k'], a.work);
@@ -35,7 +35,7 @@ describe('KeyedTurns', () => {
   });
 
   it('waits for all of its keys, in whatever order they are named', async () => {
-    const turns = new KeyedMutex();
+    const turns = new KeyedInsertQueue();
     const log: string[] = [];
     const a = held(log, 'a');
     const first = turns.run(['k', 'l'], a.work);
@@ -50,7 +50,7 @@ describe('KeyedTurns', () => {
   });
 
   it('goes on after a failure', async () => {
-    const turns = new KeyedMutex();
+    const turns = new KeyedInsertQueue();
     const failing = turns.run(['k'], () => Promise.reject(new Error('no')));
     const next = turns.run(['k'], () => Promise.resolve('yes'));
     await expect(failing).rejects.toThrow('no');
@@ -58,7 +58,7 @@ describe('KeyedTurns', () => {
   });
 
   it('runs a few keys at once', async () => {
-    const turns = new KeyedMutex();
+    const turns = new KeyedInsertQueue();
     const log: string[] = [];
     const works = Array.from({ length: 8 }, (_, index) => held(log, String(index)));
     const runs = works.map(({ work }, index) => turns.run([`k${index}`], work));
@@ -70,7 +70,7 @@ describe('KeyedTurns', () => {
   });
 
   it('lets nobody in beside the one whose turn it is', async () => {
-    const turns = new KeyedMutex();
+    const turns = new KeyedInsertQueue();
     let running = 0;
     let most = 0;
     let comers = 40;

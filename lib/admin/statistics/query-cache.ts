@@ -37,7 +37,7 @@ export class QueryCache {
     if (!last && this.#entries.size >= MAX_ENTRIES) this.clear();
     const result = query();
     const entry = {
-      answer: result,
+      result,
       untilMs: startedMs + MAX_CACHE_MS,
       costMs: last?.costMs ?? FIRST_COST_MS,
     };

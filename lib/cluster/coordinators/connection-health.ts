@@ -34,7 +34,7 @@ export const LISTEN_TIMING: ListenTiming = {
  * connect.
  */
 export function reconnectPace(timing: ListenTiming): (lastedMs: number) => number {
-  const pace = { firstMs: timing.firstRetryMs, mostMs: timing.lastRetryMs, jitter: 0.5 };
+  const pace = { firstMs: timing.firstRetryMs, maxMs: timing.lastRetryMs, jitter: 0.5 };
   let failures = 0;
   return (lastedMs) => {
     // A connection that lasted longer than one check interval was healthy, so start again with the shortest delay.

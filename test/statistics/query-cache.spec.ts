@@ -1,5 +1,5 @@
 import { describe, expect, it } from '@jest/globals';
-import { QueryCache } from '../../lib/admin/statistics/shared-answers.js';
+import { QueryCache } from '../../lib/admin/statistics/query-cache.js';
 import { FakeClock } from '../support/fake-clock.js';
 
 describe('SharedAnswers', () => {

@@ -1,7 +1,7 @@
 /**
  * Controls how enqueues outside a transaction wait for their insert. `Intake` and `SaveBuffer` use these classes.
  * - `InsertBatcher` combines jobs that have no business key or idempotency key into one statement.
- * - `KeyedMutex` runs the inserts for the same key one after another.
+ * - `KeyedInsertQueue` runs the inserts for the same key one after another.
  * - `Backlog` caps how many jobs and bytes may wait.
  */
 import { setImmediate } from 'node:timers';
@@ -212,7 +212,7 @@ const MAX_KEYED_INSERTS = 5;
  * total. Without this class, a thousand enqueues with the same key would wait for each other inside the database, and
  * each would hold a connection from the app's pool.
  */
-export class KeyedMutex {
+export class KeyedInsertQueue {
   readonly #tails = new Map<string, Promise<void>>();
   readonly #queue: (() => void)[] = [];
   #running = 0;
