@@ -250,8 +250,8 @@ export class JobControl {
       return messages.newWork(lane, rankOf('normal'), { behind: true });
     }
     this.onCanceled(jobId);
-    if (events.heard('withdrawn')) {
-      events.emit('withdrawn', { jobId, name, lane, running: claimSeq !== undefined });
+    if (events.heard('job_canceled')) {
+      events.emit('job_canceled', { jobId, name, lane, running: claimSeq !== undefined });
     }
   }
 }

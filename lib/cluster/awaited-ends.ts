@@ -77,9 +77,9 @@ export class AwaitedEnds {
       events.on('settled', ({ jobId, outcome }) => {
         if (outcome === 'succeeded' || outcome === 'failed') this.#ended(jobId);
       }),
-      events.on('buried', ({ jobId }) => this.#ended(jobId)),
-      events.on('withdrawn', ({ jobId }) => this.#ended(jobId)),
-      events.on('canceled', ({ jobId }) => this.#ended(jobId)),
+      events.on('job_failed_in_rescue', ({ jobId }) => this.#ended(jobId)),
+      events.on('job_canceled', ({ jobId }) => this.#ended(jobId)),
+      events.on('execution_aborted', ({ jobId }) => this.#ended(jobId)),
     ];
     this.#sweepLater();
   }

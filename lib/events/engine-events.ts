@@ -60,6 +60,8 @@ export interface EngineEventMap {
     readonly unbegun?: number;
   };
   /** A rescue moved a job to the dead letter. */
+  job_failed_in_rescue: EngineEventMap['buried'];
+  /** @deprecated Use `job_failed_in_rescue`. */
   buried: {
     readonly jobId: string;
     readonly name: string;
@@ -97,6 +99,8 @@ export interface EngineEventMap {
   /** This process changed the status of a bucket, for example while draining or rescuing it. */
   bucket: { readonly bucket: string; readonly lane: string; readonly from: string; readonly to: string };
   /** A bucket has received and processed the reply to an exchange. */
+  round_trip: EngineEventMap['turn'];
+  /** @deprecated Use `round_trip`. */
   turn: {
     readonly bucket: string;
     readonly lane: string;
@@ -124,9 +128,14 @@ export interface EngineEventMap {
   /** A job that was enqueued with `durability: 'buffered'` could not be saved. */
   unsaved: JobUnsavedEvent;
   /** This process canceled a job. */
+  job_canceled: EngineEventMap['withdrawn'];
+  /** @deprecated Use `job_canceled`. */
   withdrawn: JobCanceledEvent;
   /** A cancel, a failure or a rescue in this process has started the undo of a job. */
   undoing: JobUndoingEvent;
+  /** The handler of a job has started. */
+  job_started: EngineEventMap['claimed'];
+  /** @deprecated Use `job_started`. */
   claimed: ExecutionEvent & { readonly bucket: string; readonly waitedMs: number };
   /** The outcome of an execution has been committed. */
   settled: SettledExecution;
@@ -146,6 +155,8 @@ export interface EngineEventMap {
    */
   lost: ExecutionEvent & { readonly bucket: string; readonly reason: 'canceled' | 'claim' };
   /** An execution was aborted because its job was canceled. */
+  execution_aborted: EngineEventMap['canceled'];
+  /** @deprecated Use `execution_aborted`. */
   canceled: { readonly jobId: string; readonly claimSeq: string };
   /**
    * A handler ended after its execution had already been closed, for example by a timeout. `recorded` is true if the
@@ -179,6 +190,8 @@ export interface EngineEventMap {
     readonly lost: number;
   };
   /** A bucket was taken away from this node. */
+  bucket_superseded: EngineEventMap['deposed'];
+  /** @deprecated Use `bucket_superseded`. */
   deposed: { readonly bucket: string; readonly lane: string };
   /** A bucket checked for pending jobs that lie before its scan cursors. */
   probe: {
@@ -188,6 +201,8 @@ export interface EngineEventMap {
     readonly tookMs: number;
   };
   /** The scan cursor of one lane and priority was moved or dropped. Claims start to scan at that position (`place`). */
+  cursor_moved: EngineEventMap['floor'];
+  /** @deprecated Use `cursor_moved`. */
   floor: {
     readonly bucket: string;
     readonly lane: string;
@@ -259,6 +274,17 @@ export type DrainStep = (typeof DRAIN_STEPS)[number];
 export type EngineEvent = keyof EngineEventMap;
 type Listener = (payload: never) => void;
 
+/** Each deprecated event name, with the name that replaces it. Both names reach the same listeners. */
+const RENAMED_EVENTS: readonly (readonly [EngineEvent, EngineEvent])[] = [
+  ['claimed', 'job_started'],
+  ['withdrawn', 'job_canceled'],
+  ['buried', 'job_failed_in_rescue'],
+  ['canceled', 'execution_aborted'],
+  ['deposed', 'bucket_superseded'],
+  ['turn', 'round_trip'],
+  ['floor', 'cursor_moved'],
+];
+
 /**
  * Says whether a listener currently needs events. A diagnostics channel fits this interface. A channel does not
  * announce new subscribers, so `hasSubscribers` is read again for each event.
@@ -281,6 +307,10 @@ export class EngineEvents {
 
   constructor(onListenerError: (event: EngineEvent, error: unknown) => void = () => {}) {
     this.#onListenerError = onListenerError;
+    for (const [deprecated, current] of RENAMED_EVENTS) {
+      const listeners = new Map<Listener, Demand>();
+      this.#listeners.set(deprecated, listeners).set(current, listeners);
+    }
   }
 
   /** Adds a listener, and returns a function that removes it. */
@@ -321,7 +351,7 @@ export class EngineEvents {
 
   emit<E extends EngineEvent>(event: E, payload: EngineEventMap[E]): void {
     const listeners = this.#listeners.get(event);
-    if (!listeners) return;
+    if (!listeners?.size) return;
     const wanted: Listener[] = [];
     for (const [listener, demand] of listeners) if (demand.hasSubscribers) wanted.push(listener);
     for (const listener of wanted) {

@@ -175,7 +175,7 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'job.enqueued': (engine, emit) => engine.on('enqueued', emit),
   'job.unsaved': (engine, emit) => engine.on('unsaved', emit),
   'job.started': (engine, emit) =>
-    engine.on('claimed', (claimed) => emit({ ...executionOf(claimed), waitedMs: claimed.waitedMs })),
+    engine.on('job_started', (claimed) => emit({ ...executionOf(claimed), waitedMs: claimed.waitedMs })),
   'job.succeeded': (engine, emit) =>
     onOutcome(engine, 'succeeded', (settled) =>
       emit({ ...executionOf(settled), durationMs: durationOf(settled) }),
@@ -201,7 +201,7 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
           durationMs: durationOf(settled),
         }),
       ),
-      engine.on('buried', (deadLettered) => emit({ ...deadLettered })),
+      engine.on('job_failed_in_rescue', (deadLettered) => emit({ ...deadLettered })),
     ];
     return () => {
       for (const off of unsubscribe) off();
@@ -230,7 +230,7 @@ export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
     ),
   'job.lost': (engine, emit) =>
     engine.on('lost', (lost) => emit({ ...executionOf(lost), reason: lost.reason })),
-  'job.canceled': (engine, emit) => engine.on('withdrawn', emit),
+  'job.canceled': (engine, emit) => engine.on('job_canceled', emit),
   'step.succeeded': (engine, emit) => onStep(engine, false, emit),
   'step.failed': (engine, emit) => onStep(engine, true, emit),
   'lane.blocked': (engine, emit) => engine.on('lane_blocked', emit),

@@ -211,7 +211,7 @@ export class EngineMeter implements JobMeter {
     count('schedule_skipped', occurrences.of('skipped'));
     count('schedule_missed', occurrences.of('missed'), (missed) => missed.count);
     events.on('lost', (job) => this.settled(job, 'lost'));
-    events.on('buried', (job) => (this.#job(job).dead.value += 1));
+    events.on('job_failed_in_rescue', (job) => (this.#job(job).dead.value += 1));
   }
 
   #watchDatabase(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
@@ -220,7 +220,7 @@ export class EngineMeter implements JobMeter {
     if (!store.watchRequests) {
       // A custom store may not report its requests. Fall back to the worker's own requests, which claim and settle
       // jobs.
-      events.on('turn', ({ tookMs }) => databaseTime.of('exchange').add(tookMs));
+      events.on('round_trip', ({ tookMs }) => databaseTime.of('exchange').add(tookMs));
       events.on('fault', ({ kind }) => (databaseErrors.of(kind).value += 1));
       return;
     }

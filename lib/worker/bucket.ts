@@ -271,7 +271,7 @@ export class WorkerBucket {
       this.row.markDrainedByHand();
       this.options.onEnded('drained');
     } else if (answer.paused) this.releaseUnstarted(this.buffer.takeAll());
-    this.parts.events.emit('turn', {
+    this.parts.events.emit('round_trip', {
       bucket: this.ref.id,
       lane: this.ref.lane,
       sent: request.settle.length,
@@ -387,7 +387,7 @@ export class WorkerBucket {
     this.finish();
     this.#state = 'lost';
     this.running.abort('lost');
-    this.parts.events.emit('deposed', { bucket: this.ref.id, lane: this.ref.lane });
+    this.parts.events.emit('bucket_superseded', { bucket: this.ref.id, lane: this.ref.lane });
     this.options.onEnded('lost');
   }
 

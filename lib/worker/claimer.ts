@@ -106,7 +106,7 @@ export class Claimer extends Loop {
     for (const bucket of this.buckets) {
       if (!bucket.cancel(jobId, claimSeq)) continue;
       wasHere = true;
-      this.parts.events.emit('canceled', { jobId, claimSeq: claimSeq ?? '' });
+      this.parts.events.emit('execution_aborted', { jobId, claimSeq: claimSeq ?? '' });
     }
     return wasHere;
   }

@@ -238,7 +238,8 @@ type Holder = Pick<BucketRef, 'id' | 'node'>;
 /** Reports the start of an execution. To save work, the event object is built only if the event has listeners. */
 export function emitStarted(events: EngineEvents, job: ClaimedJob, waitedMs: number, bucket: Holder): void {
   events.meter?.started(job, waitedMs);
-  if (events.heard('claimed')) events.emit('claimed', Object.assign(eventOf(job, bucket), { waitedMs }));
+  if (events.heard('job_started'))
+    events.emit('job_started', Object.assign(eventOf(job, bucket), { waitedMs }));
 }
 
 export function emitLost(
@@ -286,7 +287,7 @@ export function emitSettled(
   }
   const { id: jobId, name, lane } = job;
   if (beginsUndo) events.emit('undoing', { jobId, name, lane, cause: 'failed', error: error ?? '' });
-  if (outcome === 'undone') events.emit('withdrawn', { jobId, name, lane, running: false });
+  if (outcome === 'undone') events.emit('job_canceled', { jobId, name, lane, running: false });
   if (!job.metadata || (outcome !== 'succeeded' && outcome !== 'failed' && outcome !== 'undone')) return;
   const scheduleId = recurrenceOf(job.metadata)?.scheduleId;
   if (scheduleId !== undefined) events.emit('schedule_job_ended', { scheduleId, jobId });

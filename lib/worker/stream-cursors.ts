@@ -426,7 +426,7 @@ export class StreamCursors {
       if (this.#stopped) return;
       const changes = this.#cursors.probed(probe, answer, this.#nowMs());
       events.emit('probe', { bucket, lane, streams: probe.streams.length, tookMs: answer.tookMs });
-      for (const change of changes) events.emit('floor', { bucket, lane, ...change });
+      for (const change of changes) events.emit('cursor_moved', { bucket, lane, ...change });
       // Claim again even if no cursor has moved: a job can have the cursor's due time but an id before the cursor's id.
       const behind = Object.keys(answer.oldest).some((priority) => priority in this.#cursors.inUse().floors);
       if (behind || changes.some(({ change }) => change !== 'raised')) this.onChange();

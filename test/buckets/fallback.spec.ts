@@ -46,7 +46,9 @@ describe('fallback buckets', () => {
       ['a', 'b', 'c'].map((name) => boot({ nodeId: name, handlers: handlers(name) })),
     );
     const opened = Promise.race(nodes.map((node) => change(node, 'opened')));
-    const begun = Promise.race(nodes.map((node) => node.count('claimed', 3, ({ lane }) => lane === 'mial')));
+    const begun = Promise.race(
+      nodes.map((node) => node.count('job_started', 3, ({ lane }) => lane === 'mial')),
+    );
     const later = newJob({ name: 'work', lane: 'mial', delayMs: 3_600_000 });
     await nodes[0]!.store.insert([old(), old({ priority: 4 }), old({ priority: 0 }), later]);
     await opened;
@@ -147,7 +149,7 @@ describe('fallback buckets', () => {
     const hold = deferred();
     const maker = await boot({ nodeId: 'maker', handlers: { work: () => hold.promise, quick: () => {} } });
     const opened = change(maker, 'opened');
-    const begun = maker.count('claimed', 1);
+    const begun = maker.count('job_started', 1);
     await maker.store.insert([old(), newJob({ name: 'work', lane: 'mial', delayMs: 3_600_000 })]);
     const { bucket } = await opened;
     await begun;
@@ -240,7 +242,7 @@ describe('fallback buckets', () => {
   it('leaves with its node, which looks no more once it drains', async () => {
     const hold = deferred();
     const one = await boot({ nodeId: 'one', handlers: { work: () => hold.promise } });
-    const begun = one.count('claimed', 1);
+    const begun = one.count('job_started', 1);
     await one.store.insert([old()]);
     await begun;
     let looked = 0;

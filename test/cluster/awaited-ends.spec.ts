@@ -55,11 +55,14 @@ describe('the ends of jobs that other processes await', () => {
       'a failure for good',
       (events: EngineEvents) => events.emit('settled', { jobId: 'j', outcome: 'failed' } as never),
     ],
-    ['a job that a rescue buries', (events: EngineEvents) => events.emit('buried', { jobId: 'j' } as never)],
-    ['a cancel', (events: EngineEvents) => events.emit('withdrawn', { jobId: 'j', running: false })],
+    [
+      'a job that a rescue buries',
+      (events: EngineEvents) => events.emit('job_failed_in_rescue', { jobId: 'j' } as never),
+    ],
+    ['a cancel', (events: EngineEvents) => events.emit('job_canceled', { jobId: 'j', running: false })],
     [
       'a cancel that is heard of',
-      (events: EngineEvents) => events.emit('canceled', { jobId: 'j', claimSeq: '1' }),
+      (events: EngineEvents) => events.emit('execution_aborted', { jobId: 'j', claimSeq: '1' }),
     ],
   ])('are told once: %s', (_, end) => {
     const { events, awaited, told } = setUp();

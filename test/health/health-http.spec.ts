@@ -118,7 +118,7 @@ describe('health over HTTP', () => {
 
   it('is live but not ready from the first word of a shutdown on, while jobs hold the drain', async () => {
     const app = await fixture.boot({ connection: fixture.database.url });
-    const begun = app.events.next('claimed');
+    const begun = app.events.next('job_started');
     await app.app.get(JobScheduler).enqueueNamed('held', {});
     await begun;
     expect(await app.ready()).toMatchObject({ code: 200, details: { running: 1 } });

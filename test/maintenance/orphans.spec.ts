@@ -55,7 +55,7 @@ describe('claims of a bucket that was deleted', () => {
     const swept = one.events.next('maintenance', ({ task }) => task === 'ratchet:sweeps');
     await one.runtime.start();
     await swept;
-    const claimed = one.count('claimed', 2);
+    const claimed = one.count('job_started', 2);
     await one.enqueue({}, {});
     await claimed;
     const settled = one.count('settled', 2, ({ outcome }) => outcome === 'succeeded');

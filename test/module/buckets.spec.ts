@@ -84,7 +84,7 @@ describe('RatchetBuckets of a process that only enqueues', () => {
     await buckets.pauseLane('mail');
     const { id } = await node.get(JobScheduler).enqueue(Mail);
     // A turn that finds nothing, although the job is there.
-    await node.get(EngineEvents, { strict: false }).next('turn', ({ lane }) => lane === 'mail');
+    await node.get(EngineEvents, { strict: false }).next('round_trip', ({ lane }) => lane === 'mail');
     expect(await app.get(JobScheduler).get(id)).toMatchObject({ status: 'pending' });
     await buckets.resumeLane('mail');
     expect(await ended(node, id)).toMatchObject({ status: 'succeeded' });

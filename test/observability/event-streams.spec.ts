@@ -9,7 +9,7 @@ describe('events$ and the channels', () => {
   let engine: EngineEvents;
   let events: RatchetEvents;
   let reported: unknown[];
-  const cancel = () => engine.emit('withdrawn', { jobId: 'a', running: false });
+  const cancel = () => engine.emit('job_canceled', { jobId: 'a', running: false });
 
   beforeEach(() => {
     reported = [];
@@ -23,7 +23,7 @@ describe('events$ and the channels', () => {
   });
 
   it('have the engine make events only while somebody subscribes', () => {
-    const heard = () => [engine.heard('settled'), engine.heard('claimed')];
+    const heard = () => [engine.heard('settled'), engine.heard('job_started')];
     const hear = () => {};
     expect(heard()).toEqual([false, false]);
     subscribe('nestjs-ratchet:job.failed', hear);

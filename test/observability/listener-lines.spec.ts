@@ -19,7 +19,7 @@ it('a listener that fails for every job writes a line a second for each event, w
   };
   events.on('job.canceled', fail);
   events.on('job.enqueued', fail);
-  const cancel = (): void => engine.emit('withdrawn', { jobId: 'j', running: false });
+  const cancel = (): void => engine.emit('job_canceled', { jobId: 'j', running: false });
   for (let n = 0; n < 500; n += 1) cancel();
   engine.emit('enqueued', { jobId: 'j', name: 'work', lane: 'default', priority: 'high' });
   clock.advance(1_000);

@@ -106,7 +106,7 @@ describe('events of the engine', () => {
       handlers: { work: () => new Promise(() => {}) },
     });
     await dead.runtime.start();
-    const begun = dead.events.next('claimed');
+    const begun = dead.events.next('job_started');
     const [id = ''] = await dead.enqueue({});
     await begun;
     const next = await fixture.node({
@@ -149,7 +149,7 @@ describe('events of the engine', () => {
     const { of } = record(one);
     await one.runtime.start();
     await one.events.next('idle');
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     void begun.then(() => one.faults.fail('exchange', { kind: 'unknown', when: 'after' }));
     const reconciled = one.events.next('reconciled', ({ cause }) => cause === 'unknown_commit');
     const settled = one.events.next('settled');
@@ -170,7 +170,7 @@ describe('events of the engine', () => {
     });
     const { of } = record(one);
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const late = one.events.next('late');
     const [id = ''] = await one.enqueue({});
     await begun;
@@ -191,7 +191,7 @@ describe('events of the engine', () => {
     });
     const { told } = record(one);
     await one.runtime.start();
-    const begun = one.count('claimed', 3);
+    const begun = one.count('job_started', 3);
     await one.enqueue({}, {}, {});
     await begun;
     const lost = one.count('lost', 3);
@@ -218,7 +218,7 @@ describe('events of the engine', () => {
     });
     const { told, of } = record(one);
     await one.runtime.start();
-    const held = one.events.next('claimed', ({ name }) => name === 'long');
+    const held = one.events.next('job_started', ({ name }) => name === 'long');
     const done = one.count('settled', 30);
     const [long = ''] = await one.enqueue(
       { name: 'long' },

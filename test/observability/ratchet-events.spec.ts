@@ -22,13 +22,13 @@ describe('RatchetEvents', () => {
     events = new RatchetEvents(engine, (event, error) => void failed.push([event, error]));
   });
 
-  const cancel = (jobId = 'j'): void => engine.emit('withdrawn', { jobId, running: false });
+  const cancel = (jobId = 'j'): void => engine.emit('job_canceled', { jobId, running: false });
 
   it('makes of each thing that the engine tells the event that it is', () => {
     const heard: [string, unknown][] = [];
     for (const name of ALL) events.on(name, (event) => heard.push([name, event]));
     engine.emit('enqueued', { jobId: 'j', name: 'work', lane: 'default', priority: 'high' });
-    engine.emit('claimed', { ...EXECUTION, bucket: 'b', waitedMs: 7 });
+    engine.emit('job_started', { ...EXECUTION, bucket: 'b', waitedMs: 7 });
     engine.emit('settled', { ...SETTLED, outcome: 'succeeded' });
     engine.emit('settled', { ...SETTLED, outcome: 'retried', error: 'Error: x', delayMs: 10 });
     engine.emit('settled', { ...SETTLED, outcome: 'failed', error: 'Error: x' });
@@ -122,14 +122,14 @@ describe('RatchetEvents', () => {
   });
 
   it('has the engine make nothing while nobody listens', () => {
-    const sources = ['enqueued', 'withdrawn', 'claimed', 'settled', 'lost'] as const;
+    const sources = ['enqueued', 'job_canceled', 'job_started', 'settled', 'lost'] as const;
     const heard = (): string[] => sources.filter((source) => engine.heard(source));
     const offs = ALL.map((name) => events.on(name, () => {}));
     expect(heard()).toEqual(sources);
     for (const off of offs) off();
     expect(heard()).toEqual([]);
     events.on('job.started', () => {});
-    expect(heard()).toEqual(['claimed']);
+    expect(heard()).toEqual(['job_started']);
   });
 
   it('refuses an event that there is not, and names the one that was meant', () => {
@@ -188,11 +188,11 @@ describe('RatchetEvents', () => {
           } else {
             const now = expected.map((one) => one.who);
             got.length = 0;
-            bus.emit('withdrawn', { jobId: 'j', running: false });
+            bus.emit('job_canceled', { jobId: 'j', running: false });
             expect(got).toEqual(now);
             expected = expected.filter(({ then }) => then !== 'leave');
           }
-          expect(bus.heard('withdrawn')).toBe(expected.length > 0);
+          expect(bus.heard('job_canceled')).toBe(expected.length > 0);
         }
       }),
     );

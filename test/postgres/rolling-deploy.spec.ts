@@ -49,7 +49,7 @@ describe('a rolling deploy', () => {
     const one = await fixture.node({ handlers, settings });
     const two = await fixture.node({ handlers: { work: () => {} }, settings });
     await Promise.all([one.runtime.start(), two.runtime.start()]);
-    const claimed = one.count('claimed', 2, ({ name }) => name === 'hold');
+    const claimed = one.count('job_started', 2, ({ name }) => name === 'hold');
     const holding = await one.enqueue({ name: 'hold' }, { name: 'hold' });
     await claimed;
     // A process that died under the old schema, with a job.

@@ -58,7 +58,7 @@ describe('a job that is born claimed', () => {
     const { app, scheduler, engine, born } = await idleApp();
     const wakeups = jest.spyOn(app.get(ClusterCoordinator), 'notifyNewWork');
     let wanted = 0;
-    engine.on('turn', (turn) => (wanted += turn.wanted));
+    engine.on('round_trip', (turn) => (wanted += turn.wanted));
     const options = { priority: 'high', tags: ['a'], metadata: { trace: 1 } } as const;
     for (let n = 0; n < 3; n += 1) {
       const job = await scheduler.enqueue(Work, { n }, options);
@@ -241,7 +241,7 @@ describe('a job is not born claimed', () => {
   it('without a free slot', async () => {
     const hold = deferred();
     const { scheduler, engine, born } = await idleApp({ slow: () => hold.promise }, { concurrency: 1 });
-    await Promise.all([engine.next('claimed'), scheduler.enqueueNamed('slow')]);
+    await Promise.all([engine.next('job_started'), scheduler.enqueueNamed('slow')]);
     const job = await scheduler.enqueue(Work, 1);
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending' });
     hold.resolve();

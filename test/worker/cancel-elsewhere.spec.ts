@@ -23,12 +23,12 @@ describe('a job that is canceled through another node, without a coordinator', (
     });
     const other = await fixture.node({ settings, handlers: { other: () => {} } });
     await Promise.all([owner.runtime.start(), other.runtime.start()]);
-    const claimed = owner.events.next('claimed');
+    const claimed = owner.events.next('job_started');
     const [id] = await owner.enqueue({});
     const { claimSeq } = await claimed;
     // The first one after the statement may have been on its way already: the second one cannot.
     const beats = owner.count('beat', 2);
-    const canceled = owner.events.next('canceled');
+    const canceled = owner.events.next('execution_aborted');
     const told = Promise.race([canceled, beats.then(() => 'two heartbeats went by')]);
     expect(await other.jobs.cancel(id as string)).toMatchObject({
       outcome: 'canceled_running',

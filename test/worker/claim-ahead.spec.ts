@@ -45,7 +45,10 @@ function recorded(node: Node, count: number, outcome = 'succeeded'): Promise<voi
 async function workOff(node: PacedNode, count: number): Promise<number> {
   let claims = 0;
   let most = 0;
-  node.events.on('turn', ({ claimed }) => (most = Math.max(most, (claims += claimed) - node.ran.length)));
+  node.events.on(
+    'round_trip',
+    ({ claimed }) => (most = Math.max(most, (claims += claimed) - node.ran.length)),
+  );
   await Promise.all([recorded(node, count), node.runtime.start()]);
   return most;
 }
@@ -136,7 +139,7 @@ describe('a bucket that claims ahead', () => {
     const [id] = await node.enqueue({ lane: 'aside', runAt: new Date(Date.now() - 1_000) }, ...many(300));
     await fixture.other.makeSuspect(id!);
     const done = workOff(node, 301);
-    await node.count('claimed', 50);
+    await node.count('job_started', 50);
     await node.connection.buckets!.move({ from: 'aside', to: 'default' });
     const before = node.ran.length;
     await done;
@@ -149,7 +152,7 @@ describe('a bucket that claims ahead', () => {
       const node = await pacedNode();
       node.clock.go();
       let turns = 0;
-      node.events.on('turn', () => {
+      node.events.on('round_trip', () => {
         if ((turns += 1) % 5 === 0) void node.faults.fail('exchange', { kind: 'unknown', when });
       });
       const ids = await node.enqueue(...many(200));
@@ -207,9 +210,9 @@ describe('a bucket that claims ahead', () => {
       handlers: { work: run, mail: { policy: { lane: 'mail' }, run } },
     });
     const lanes: string[] = [];
-    node.events.on('claimed', ({ lane }) => lanes.push(lane));
+    node.events.on('job_started', ({ lane }) => lanes.push(lane));
     await Promise.all([node.count('idle', 2), node.runtime.start()]);
-    const half = node.count('claimed', 1_000);
+    const half = node.count('job_started', 1_000);
     await node.enqueue(...many(1_000), ...many(1_000, { name: 'mail', lane: 'mail' }));
     await half;
     const mails = lanes.slice(0, 1_000).filter((lane) => lane === 'mail').length;
@@ -230,9 +233,9 @@ describe('a full buffer', () => {
       size,
     );
     await node.enqueue(...many(size, { name: 'quick' }));
-    const exhausted = node.events.next('turn', ({ wanted, claimed }) => claimed < wanted);
+    const exhausted = node.events.next('round_trip', ({ wanted, claimed }) => claimed < wanted);
     await Promise.all([exhausted, recorded(node, size), node.runtime.start()]);
-    const filled = node.events.next('turn', ({ claimed }) => claimed > 0);
+    const filled = node.events.next('round_trip', ({ claimed }) => claimed > 0);
     const ids = await node.enqueue(...many(SLOTS + size));
     expect(await filled).toMatchObject({ claimed: SLOTS + size });
     const running = ids.slice(0, SLOTS);
@@ -422,7 +425,7 @@ describe('a full buffer', () => {
       await fixture.loseBuckets();
       node.clock.block(200);
       finish();
-      await node.events.next('deposed');
+      await node.events.next('bucket_superseded');
       await node.runtime.drain();
       expect(node.ran).toEqual(running);
     });

@@ -143,7 +143,7 @@ describe('the claimer', () => {
         await one.jobs.insert([newJob({ name: 'work', payload: JSON.stringify({ n, filling }) })]);
       }
       const claims: number[] = [];
-      one.events.on('turn', ({ claimed }) => {
+      one.events.on('round_trip', ({ claimed }) => {
         if (claimed > 0) claims.push(claimed);
       });
       const settled = one.count('settled', jobs);
@@ -165,7 +165,7 @@ describe('the claimer', () => {
     });
     await one.jobs.insert(Array.from({ length: 1_200 }, () => newJob({ name: 'work' })));
     const claims: number[] = [];
-    one.events.on('turn', ({ claimed }) => void claims.push(claimed));
+    one.events.on('round_trip', ({ claimed }) => void claims.push(claimed));
     const settled = one.count('settled', 1_200);
     await one.runtime.start();
     await settled;
@@ -176,7 +176,7 @@ describe('the claimer', () => {
     const hold = deferred();
     const one = await fixture.node({ settings: { concurrency: 2 }, handlers: { work: () => hold.promise } });
     await one.enqueue({}, {}, {});
-    await Promise.all([one.count('claimed', 2), one.runtime.start()]);
+    await Promise.all([one.count('job_started', 2), one.runtime.start()]);
     const before = one.faults.calls('exchange');
     for (let times = 0; times < 3; times += 1) await one.enqueue({});
     expect(one.faults.calls('exchange')).toBe(before);
@@ -196,10 +196,10 @@ describe('the claimer', () => {
     const recorder = holdAt(one.debug, 'record.sending');
     await one.enqueue(...many(jobs));
     // A claim that would not fit is not sent.
-    await Promise.all([one.count('claimed', MAX_UNRECORDED - 500 - concurrency), one.runtime.start()]);
+    await Promise.all([one.count('job_started', MAX_UNRECORDED - 500 - concurrency), one.runtime.start()]);
     let claiming = false as boolean;
     one.debug.at('claim.sending', () => void (claiming = true));
-    one.events.on('turn', () => (claiming = false));
+    one.events.on('round_trip', () => (claiming = false));
     for (let before = 0; before < ran || claiming;) {
       before = ran;
       await nextTurn();

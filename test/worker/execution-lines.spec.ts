@@ -29,7 +29,7 @@ describe('the lines about an execution', () => {
     await sending.promise;
     expect(told(/for good/)).toEqual([]);
     free();
-    const turn = one.events.next('turn', ({ recorded }) => recorded === 1);
+    const turn = one.events.next('round_trip', ({ recorded }) => recorded === 1);
     hold.resolve();
     await turn;
     expect(told(/for good/)).toEqual([

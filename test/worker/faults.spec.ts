@@ -20,7 +20,7 @@ describe('a database that fails', () => {
       handlers: { work: () => hold.promise },
     });
     await one.runtime.start();
-    const begun = one.count('claimed', 3);
+    const begun = one.count('job_started', 3);
     const ids = await one.enqueue({}, { lane: 'a' }, { lane: 'b' });
     await begun;
     const failures = one.count('fault', 12);

@@ -27,7 +27,7 @@ describe('a node that leaves', () => {
       parts: { messages },
     });
     await one.runtime.start();
-    const claimed = one.count('claimed', 1);
+    const claimed = one.count('job_started', 1);
     await one.enqueue({});
     await claimed;
     heard.length = 0;

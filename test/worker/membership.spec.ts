@@ -44,7 +44,7 @@ describe('a node as a member', () => {
     await one.runtime.start();
     expect((await lost).held).toBe(false);
     let claimed = 0;
-    one.events.on('claimed', () => (claimed += 1));
+    one.events.on('job_started', () => (claimed += 1));
     const [id] = await one.enqueue({});
     for (let looks = 0; looks < 30; looks += 1) expect((await one.jobs.get(id!))!.status).toBe('pending');
     expect(claimed).toBe(0);

@@ -95,8 +95,8 @@ describe('the buckets of a node', () => {
       },
     });
     await one.runtime.start();
-    const both = one.count('claimed', 2);
-    const third = one.count('claimed', 3, ({ lane }) => lane === 'default');
+    const both = one.count('job_started', 2);
+    const third = one.count('job_started', 3, ({ lane }) => lane === 'default');
     await one.enqueue(...Array.from({ length: 8 }, () => ({})));
     await both;
     expect(one.runtime.snapshot().lanes.map(({ lane, running }) => [lane, running])).toEqual([
@@ -124,10 +124,10 @@ describe('the buckets of a node', () => {
       },
     });
     await one.runtime.start();
-    const three = one.count('claimed', 3);
+    const three = one.count('job_started', 3);
     await one.enqueue(...Array.from({ length: 6 }, () => ({})));
     await three;
-    const mail = one.count('claimed', 1, ({ lane }) => lane === 'mail');
+    const mail = one.count('job_started', 1, ({ lane }) => lane === 'mail');
     await one.enqueue(...Array.from({ length: 3 }, () => ({ name: 'mail', lane: 'mail' })));
     await mail;
     expect(one.runtime.snapshot().lanes.map(({ lane, running, slots }) => [lane, running, slots])).toEqual([
@@ -145,7 +145,7 @@ describe('the buckets of a node', () => {
     });
     await one.runtime.start();
     const waits = one.count('pace', 1, ({ lane, state }) => lane === 'mail' && state === 'saturated');
-    const begun = one.count('claimed', 1);
+    const begun = one.count('job_started', 1);
     await one.enqueue({});
     await begun;
     // No wakeup tells of it, and there is no room when the bucket looks.
@@ -167,7 +167,7 @@ describe('the buckets of a node', () => {
     await one.enqueue(...many(5, { lane: 'mail' }));
     await Promise.all([one.count('settled', 5), one.runtime.start()]);
     await one.events.next('idle', ({ lane }) => lane === 'mail');
-    const claimed = one.count('turn', 1, (turn) => turn.lane === 'mail' && turn.claimed === 5);
+    const claimed = one.count('round_trip', 1, (turn) => turn.lane === 'mail' && turn.claimed === 5);
     await one.enqueue(...many(5, { name: 'mail', lane: 'mail' }));
     await claimed;
     await one.enqueue({}, {}, {});
@@ -235,7 +235,7 @@ describe('the buckets of a node', () => {
         handlers: { work: () => hold.promise, quick: () => {} },
       });
       await one.runtime.start();
-      const begun = one.count('claimed', 1);
+      const begun = one.count('job_started', 1);
       const [id] = await one.enqueue({});
       await begun;
       await drainBuckets();
@@ -301,15 +301,15 @@ describe('the buckets of a node', () => {
         handlers: { work: () => hold.promise },
       });
       await one.runtime.start();
-      const begun = one.count('claimed', 1);
+      const begun = one.count('job_started', 1);
       await one.enqueue({});
       await begun;
       const followed = drainBuckets();
-      const more = one.count('claimed', 1);
+      const more = one.count('job_started', 1);
       await followed;
       await one.enqueue({});
       await more;
-      const deposed = one.count('deposed', 1);
+      const deposed = one.count('bucket_superseded', 1);
       await fixture.loseBuckets(({ status }) => status === 'completing');
       hold.resolve();
       await deposed;
@@ -335,7 +335,7 @@ describe('the buckets of a node', () => {
       const drained = deferred();
       const openBucket = one.nodes.openBucket.bind(one.nodes);
       one.nodes.openBucket = (...given) => drained.promise.then(() => openBucket(...given));
-      const deposed = one.count('deposed', 4);
+      const deposed = one.count('bucket_superseded', 4);
       await fixture.loseBuckets();
       await cordon(one, true);
       drained.resolve();

@@ -174,13 +174,13 @@ describe('the life of a node', () => {
         const hold = deferred();
         const one = await node(id, () => hold.promise);
         await one.runtime.start();
-        const begun = one.events.next('claimed');
+        const begun = one.events.next('job_started');
         const [held] = await one.enqueue({ name: 'mail', lane: 'mail' });
         await begun;
         const registered: string[] = [];
         one.events.on('registered', (event) => registered.push(event.node));
         const deposed: string[] = [];
-        one.events.on('deposed', ({ lane }) => deposed.push(lane));
+        one.events.on('bucket_superseded', ({ lane }) => deposed.push(lane));
         void one.faults.fail(method, { kind, when: 'before' }, { kind, when: 'after' });
         const taker = await takeId(id);
         await takeBuckets(['default']);
@@ -207,7 +207,7 @@ describe('the life of a node', () => {
     const first = await node('frozen');
     await first.runtime.start();
     await works(first);
-    const deposed = first.count('deposed', 2);
+    const deposed = first.count('bucket_superseded', 2);
     const renamed = first.events.next('registered');
     const second = await node('frozen');
     await second.runtime.start();
@@ -266,7 +266,7 @@ describe('the life of a node', () => {
           if (outcome === 'succeeded') ended.add(jobId);
         });
         const deposed: string[] = [];
-        one.events.on('deposed', ({ bucket }) => deposed.push(bucket));
+        one.events.on('bucket_superseded', ({ bucket }) => deposed.push(bucket));
         const taken: string[] = [];
         /** Without its id everything that it holds is somebody else's. */
         let idTaken = false;

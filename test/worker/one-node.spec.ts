@@ -53,7 +53,7 @@ describe('one node', () => {
       },
     });
     const turns: number[] = [];
-    one.events.on('turn', ({ claimed }) => turns.push(claimed));
+    one.events.on('round_trip', ({ claimed }) => turns.push(claimed));
     await one.enqueue(...Array.from({ length: 2_000 }, () => ({})));
     const done = one.count('settled', 2_000);
     await one.runtime.start();
@@ -81,7 +81,7 @@ describe('one node', () => {
       handlers: { work: () => hold.promise, mail: { policy: { lane: 'mail' }, run: () => {} } },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     await one.enqueue({});
     await begun;
     const mailed = one.events.next('settled');

@@ -106,7 +106,7 @@ describe('the async context of jobs', () => {
         parts: { clock: new StoppedClock() },
         handlers: { work: when === 'after an await' ? enterLater : enter },
       });
-      for (const event of ['claimed', 'settled'] as const)
+      for (const event of ['job_started', 'settled'] as const)
         one.events.on(event, () => seen.add(request.getStore()));
       await one.enqueue(...many(60));
       await Promise.all([one.count('settled', 60), one.runtime.start()]);
@@ -128,7 +128,7 @@ describe('the async context of jobs', () => {
       },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     const { claimSeq } = await begun;
     const late = one.events.next('late');

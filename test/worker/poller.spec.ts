@@ -50,7 +50,7 @@ describe('the poller of a node', () => {
     const states = new Set<string>();
     one.events.on('pace', ({ state }) => states.add(state));
     // Long after deep idle would have begun.
-    const turns = one.count('turn', 20);
+    const turns = one.count('round_trip', 20);
     await one.runtime.start();
     await turns;
     const settled = one.count('settled', 1);
@@ -72,10 +72,10 @@ describe('the poller of a node', () => {
     const burst = one.events.next('pace');
     const settled = one.count('settled', 2);
     let polls = 0;
-    one.events.on('turn', ({ sent }) => void (polls += sent === 0 ? 1 : 0));
+    one.events.on('round_trip', ({ sent }) => void (polls += sent === 0 ? 1 : 0));
     // Another node, of other jobs, measures the time: it polls at the same pace.
     const other = await fixture.node({ handlers: { other: () => {} }, settings: pollEvery(20) });
-    const polled = other.count('turn', 10);
+    const polled = other.count('round_trip', 10);
     await other.runtime.start();
     await polled;
     expect(polls).toBe(0);

@@ -12,7 +12,7 @@ describe('the recorder', () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     const [id] = await one.enqueue({});
-    await Promise.all([one.events.next('claimed'), one.runtime.start()]);
+    await Promise.all([one.events.next('job_started'), one.runtime.start()]);
     const claim = holdAt(one.debug, 'claim.answered');
     await one.enqueue({});
     await claim.reached;
@@ -26,11 +26,11 @@ describe('the recorder', () => {
   it('keeps no slot waiting, and writes all that has ended since its last write in one batch', async () => {
     const one = await fixture.node({ settings: { concurrency: 1 }, handlers: { work: () => {} } });
     const batches: number[] = [];
-    one.events.on('turn', ({ sent }) => sent > 0 && batches.push(sent));
+    one.events.on('round_trip', ({ sent }) => sent > 0 && batches.push(sent));
     const write = holdAt(one.debug, 'record.sending');
     await one.enqueue({});
     await Promise.all([write.reached, one.runtime.start()]);
-    await Promise.all([one.count('claimed', 9), one.enqueue(...many(9))]);
+    await Promise.all([one.count('job_started', 9), one.enqueue(...many(9))]);
     write.goOn();
     await one.count('settled', 10);
     expect(batches).toEqual([1, 9]);
@@ -100,7 +100,7 @@ describe('the recorder', () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     const [jobId] = await one.enqueue({});
-    await Promise.all([one.events.next('claimed'), one.runtime.start()]);
+    await Promise.all([one.events.next('job_started'), one.runtime.start()]);
     await fixture.other.takeOver(jobId!, one.opened[0]);
     const drained = one.runtime.drain({ timeout: 0 });
     expect(await one.events.next('lost')).toMatchObject({ jobId, reason: 'claim' });

@@ -11,7 +11,7 @@ describe('rules of the exchange', () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     const { claimSeq } = await fixture.other.takeOver(id!, one.opened[0]);
@@ -29,7 +29,7 @@ describe('rules of the exchange', () => {
     one.queue.exchange = (request) =>
       real({ ...request, settle: request.settle.map((settlement) => ({ ...settlement, claimSeq })) });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     const { claimSeq } = await fixture.other.takeOver(id!, one.opened[0]);
@@ -55,10 +55,10 @@ describe('rules of the exchange', () => {
       },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [held] = await one.enqueue({});
     await begun;
-    const deposed = one.events.next('deposed');
+    const deposed = one.events.next('bucket_superseded');
     await fixture.loseBuckets();
     const done = one.events.next('settled', ({ jobId }) => jobId !== held);
     await one.enqueue({});
@@ -101,7 +101,7 @@ describe('rules of the exchange', () => {
     await one.events.next('idle');
     const settled = one.events.next('settled');
     void one.events
-      .next('claimed')
+      .next('job_started')
       .then(() => one.faults.fail('exchange', { kind: 'unknown', when: 'before' }));
     const [id] = await one.enqueue({});
     await settled;
@@ -114,7 +114,7 @@ describe('rules of the exchange', () => {
     await one.events.next('idle');
     const settled = one.events.next('settled');
     void one.events
-      .next('claimed')
+      .next('job_started')
       .then(() => one.faults.fail('exchange', { kind: 'unknown', when: 'after' }));
     await one.enqueue({});
     expect(await settled).toMatchObject({ outcome: 'succeeded' });

@@ -21,7 +21,7 @@ describe('start and shutdown', () => {
       },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     const steps: string[] = [];
@@ -52,7 +52,7 @@ describe('start and shutdown', () => {
       },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     const late = one.events.next('late');
@@ -75,7 +75,7 @@ describe('start and shutdown', () => {
       handlers: { work: () => hold.promise },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     const beganMs = performance.now();
@@ -129,7 +129,7 @@ describe('start and shutdown', () => {
       handlers: { work: () => hold.promise },
     });
     await first.runtime.start();
-    const begun = first.events.next('claimed');
+    const begun = first.events.next('job_started');
     const [id] = await first.enqueue({});
     await begun;
     // As by SIGKILL: nothing is said to the database any more.
@@ -186,7 +186,7 @@ describe('start and shutdown', () => {
         handlers: { work: () => hold.promise },
       });
       await one.runtime.start();
-      const begun = one.events.next('claimed');
+      const begun = one.events.next('job_started');
       await one.enqueue({});
       await begun;
       if (fault === 'is silent') network.swallow();

@@ -36,7 +36,7 @@ describe('signals to running executions', () => {
       const { run, reason } = obedient();
       const one = await fixture.node({ settings: { ...pollEvery(25), heartbeat }, handlers: { work: run } });
       await one.runtime.start();
-      const begun = one.events.next('claimed');
+      const begun = one.events.next('job_started');
       const [id] = await one.enqueue({});
       const { claimSeq } = await begun;
       const late = one.events.next('late');
@@ -73,7 +73,7 @@ describe('signals to running executions', () => {
     const { run } = obedient();
     const one = await fixture.node({ settings: { ...pollEvery(25), heartbeat }, handlers: { work: run } });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     const { claimSeq } = await begun;
     const late = one.events.next('late');
@@ -103,7 +103,7 @@ describe('signals to running executions', () => {
       },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     one.messages.signal({ kind: 'cancel', jobId: id!, claimSeq: '99' });
@@ -127,8 +127,8 @@ describe('signals to running executions', () => {
       },
     });
     await one.runtime.start();
-    const reported = one.count('turn', 1, ({ sent, claimed }) => sent === 0 && claimed === 0);
-    const begun = one.events.next('claimed');
+    const reported = one.count('round_trip', 1, ({ sent, claimed }) => sent === 0 && claimed === 0);
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     await reported;

@@ -58,7 +58,7 @@ describe('what stands at the head of a stream', () => {
         return exchange(request);
       };
       await one.runtime.start();
-      const raised = one.events.next('floor', ({ change }) => change === 'raised');
+      const raised = one.events.next('cursor_moved', ({ change }) => change === 'raised');
       const probed = one.events.next('probe');
       await one.enqueue({});
       await probed;
@@ -76,7 +76,7 @@ describe('what stands at the head of a stream', () => {
         if (hint) one.messages.newWork('default', 2, hint);
         expect(await settled).toMatchObject({ jobId: (hidden as { id: string }).id });
       }
-      const dropped = one.events.next('floor', ({ change }) => change === 'dropped');
+      const dropped = one.events.next('cursor_moved', ({ change }) => change === 'dropped');
       one.queue.probe = async (request): Promise<ProbeAnswer> => ({ ...(await probe(request)), tookMs: 0.1 });
       expect(await dropped).toMatchObject({ place: undefined });
     },
@@ -94,7 +94,7 @@ describe('what stands at the head of a stream', () => {
       const elsewhere = await one.nodes.openBucket(await registerTestNode(one.nodes), 'default');
       await one.queue.exchange(turn(elsewhere, { handlers: [{ name: 'work', version: 1 }] }));
       await one.runtime.start();
-      for (const event of ['probe', 'floor'] as const)
+      for (const event of ['probe', 'cursor_moved'] as const)
         await Promise.all([one.events.next(event), one.events.next('settled'), one.enqueue({ runAt })]);
       const [[last]] = await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
       await Promise.all([one.enqueue({ runAt }), one.events.next('settled')]);
@@ -113,7 +113,7 @@ describe('what stands at the head of a stream', () => {
     // As if a pinned snapshot kept a million dead entries before the floor.
     one.queue.probe = (): Promise<ProbeAnswer> => Promise.resolve({ oldest: {}, tookMs: 5 });
     await one.runtime.start();
-    const raised = one.events.next('floor', ({ change }) => change === 'raised');
+    const raised = one.events.next('cursor_moved', ({ change }) => change === 'raised');
     const probed = one.events.next('probe');
     await one.enqueue({});
     await probed;
@@ -136,7 +136,7 @@ describe('what stands at the head of a stream', () => {
   it('an idle bucket without a floor sends no probe', async () => {
     const one = await fixture.node({ settings: { ...pollEvery(10) }, handlers: { work: () => {} } });
     await one.runtime.start();
-    await one.count('turn', 20);
+    await one.count('round_trip', 20);
     expect(one.faults.calls('probe')).toBe(0);
   });
 });

@@ -21,7 +21,7 @@ describe("a node with worker: 'drain'", () => {
       },
     });
     const claimed: string[] = [];
-    drainer.events.on('claimed', ({ jobId }) => claimed.push(jobId));
+    drainer.events.on('job_started', ({ jobId }) => claimed.push(jobId));
     const looked: unknown[] = [];
     drainer.events.on('schedules_looked', (look) => looked.push(look));
 

@@ -371,14 +371,14 @@ export function emitEnqueued(
     events.meter?.enqueued(job);
     if (!hasListeners) return;
     if (answer.replaced !== undefined) {
-      events.emit('withdrawn', { jobId: answer.replaced, running: false });
+      events.emit('job_canceled', { jobId: answer.replaced, running: false });
     }
     events.emit('enqueued', enqueuedEvent(job, nowMs));
   });
 }
 
 function hasEnqueueListeners(events: EngineEvents): boolean {
-  return events.heard('enqueued') || events.heard('withdrawn');
+  return events.heard('enqueued') || events.heard('job_canceled');
 }
 
 function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {

@@ -288,9 +288,9 @@ export class ResultWaiter {
       events.on('settled', ({ jobId, outcome }) => {
         if (outcome === 'succeeded' || outcome === 'failed') this.#pollSoon(jobId);
       }),
-      events.on('buried', ({ jobId }) => this.#pollSoon(jobId)),
-      events.on('withdrawn', ({ jobId }) => this.#pollSoon(jobId)),
-      events.on('canceled', ({ jobId }) => this.#pollSoon(jobId)),
+      events.on('job_failed_in_rescue', ({ jobId }) => this.#pollSoon(jobId)),
+      events.on('job_canceled', ({ jobId }) => this.#pollSoon(jobId)),
+      events.on('execution_aborted', ({ jobId }) => this.#pollSoon(jobId)),
     ];
     this.#stopListeningToSignals ??= messages.onSignal((signal) => {
       // A cancel message also means that the job has ended. A running job is canceled at once, even if its handler

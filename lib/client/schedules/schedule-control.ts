@@ -341,7 +341,7 @@ export class ScheduleControl {
       for (const { id, canceled } of deleted) {
         const { name, lane } = templates.get(id) ?? {};
         const about = name === undefined || lane === undefined ? {} : { name, lane };
-        for (const jobId of canceled) events.emit('withdrawn', { jobId, ...about, running: false });
+        for (const jobId of canceled) events.emit('job_canceled', { jobId, ...about, running: false });
       }
       const ids = deleted.map(({ id }) => id);
       if (ids.length === 0) return;

@@ -164,6 +164,6 @@ export function emitRescued(events: EngineEvents, { buried = [], ...counts }: Re
         cause: 'failed',
         error: job.error,
       });
-    else events.emit('buried', { ...job, jobId: id, execution: executions, node: node ?? '' });
+    else events.emit('job_failed_in_rescue', { ...job, jobId: id, execution: executions, node: node ?? '' });
   }
 }

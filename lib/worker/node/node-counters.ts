@@ -41,7 +41,7 @@ export class NodeCounters {
   ) {
     this.#alarm = new Alarm(clock, { background: true });
     this.#hourly = new Throttle({ clock, gapMs: HOUR_MS });
-    events.on('buried', ({ lane }) => this.settled(lane, 'failed', undefined));
+    events.on('job_failed_in_rescue', ({ lane }) => this.settled(lane, 'failed', undefined));
     events.on('drain', ({ step }) => {
       if (step === 'deregister') void this.close();
     });

@@ -108,7 +108,7 @@ describe('a job that is enqueued on one node and run by another', () => {
     });
     const { id } = await enqueuer.get(JobScheduler).enqueue(Endless);
     await started;
-    const aborted = eventsOf(runner).next('canceled', ({ jobId }) => jobId === id);
+    const aborted = eventsOf(runner).next('execution_aborted', ({ jobId }) => jobId === id);
     const beganMs = performance.now();
     await enqueuer.get(JobScheduler).cancel(id);
     await aborted;

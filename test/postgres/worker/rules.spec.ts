@@ -10,7 +10,7 @@ describe('rules of the exchange', () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     const holder = await fixture.database.connect();
@@ -23,7 +23,7 @@ describe('rules of the exchange', () => {
       return real(request);
     };
     let skips = 0;
-    one.events.on('turn', ({ skipped }) => (skips += skipped));
+    one.events.on('round_trip', ({ skipped }) => (skips += skipped));
     hold.resolve();
     await waits.promise;
     expect(skips).toBe(5);

@@ -12,7 +12,7 @@ describe('start and shutdown', () => {
       handlers: { work: () => hold.promise },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     const [id] = await one.enqueue({});
     await begun;
     const holder = await fixture.database.connect();
@@ -45,7 +45,7 @@ describe('start and shutdown', () => {
       handlers: { work: () => hold.promise },
     });
     await one.runtime.start();
-    const begun = one.events.next('claimed');
+    const begun = one.events.next('job_started');
     await one.enqueue({});
     await begun;
     await locker.query('begin; select from ratchet.job for update');

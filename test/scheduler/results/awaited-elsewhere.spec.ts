@@ -87,7 +87,7 @@ describe('a job that is awaited in another process', () => {
       await end.promise;
       return finish();
     });
-    const begun = node.events.next('claimed');
+    const begun = node.events.next('job_started');
     const [id] = await node.enqueue({});
     node.messages.newWork('default', 2);
     await begun;
@@ -132,7 +132,7 @@ describe('a job that is awaited in another process', () => {
     for (let n = 0; n < 40; n += 1) await web.pass(100);
     await web.pass(60);
     await node.store.cancel(id as string);
-    web.events.emit('withdrawn', { jobId: id as string, running: false });
+    web.events.emit('job_canceled', { jobId: id as string, running: false });
     await web.pass(50);
     expect(await Promise.race([result, settled()])).toMatchObject({ code: 'JOB_CANCELED' });
     await web.results.close();
