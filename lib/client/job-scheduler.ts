@@ -355,7 +355,7 @@ export class JobScheduler {
    * is reported as a finding.
    *
    * @example
-   * for (const { severity, sentence, mend } of await scheduler.diagnose()) console.log(severity, sentence, mend);
+   * for (const { severity, sentence, fix } of await scheduler.diagnose()) console.log(severity, sentence, fix);
    */
   diagnose(): Promise<readonly Finding[]> {
     return diagnose(this.#parts.reasons);

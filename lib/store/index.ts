@@ -48,7 +48,7 @@ export type {
   Settlement,
   StreamPlace,
 } from './exchange.js';
-export { type Finding, FINDING_CODES, type FindingCode } from './findings/finding.js';
+export { type Finding, FINDING_CODES, type FindingCode, type FindingDraft } from './findings/finding.js';
 export type { HeartbeatThread, NoHeartbeatThread } from './heartbeat-thread.js';
 export type {
   Canceled,

@@ -6,7 +6,7 @@ import type { RowHolder } from '../errors/control-errors.js';
 import type { BatchProgress } from '../jobs/batches.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { ExecutionView, JobView, WaitingForLimit } from './job-control.js';
-import type { Finding } from './findings/finding.js';
+import type { FindingDraft } from './findings/finding.js';
 import type { BacklogView } from './statistics-store.js';
 import type { BucketKind, BucketStatus, NodeProfile } from './membership.js';
 import type { NodeVitals } from './node-vitals.js';
@@ -33,9 +33,9 @@ export interface Examination {
    * Checks whether the tables are up to date. If this method returns any finding, `diagnose` does not check nodes and
    * jobs.
    */
-  schema(): Promise<readonly Finding[]>;
+  schema(): Promise<readonly FindingDraft[]>;
   /** Checks the database server. Must work without Ratchet's tables. */
-  server(): Promise<readonly Finding[]>;
+  server(): Promise<readonly FindingDraft[]>;
   nodes(): Promise<NodesFacts>;
   jobs(): Promise<JobsFacts>;
 }
@@ -197,7 +197,7 @@ export interface JobsFacts {
   readonly failed: readonly { readonly name: string; readonly count: number }[];
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
   /** The store's own findings about how it keeps jobs. */
-  readonly findings?: readonly Finding[];
+  readonly findings?: readonly FindingDraft[];
 }
 
 /** A group of pending or waiting jobs that have the same name, version, lane and priority. */

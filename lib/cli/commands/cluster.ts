@@ -114,9 +114,12 @@ export const diagnose: Command = {
   usages: [['', 'list each problem with its fix, worst first; exits with 6 if a problem is critical']],
   async run({ session }) {
     const found = await (await session.app({ anySchema: true })).get(Operator).findings();
-    const findings = found.map((finding) => ({ ...finding, mend: session.retargetCommands(finding.mend) }));
-    const sections = findings.map(({ severity, code, sentence, mend }) =>
-      section(`${severity.toUpperCase()} ${code}`, [sentence, `Fix: ${mend}`]),
+    const findings = found.map((finding) => {
+      const fix = session.retargetCommands(finding.fix ?? '');
+      return { ...finding, fix, mend: fix };
+    });
+    const sections = findings.map(({ severity, code, sentence, fix }) =>
+      section(`${severity.toUpperCase()} ${code}`, [sentence, `Fix: ${fix}`]),
     );
     return {
       json: { findings },

@@ -115,7 +115,7 @@ export const explain: Command = {
     )
       .get(Operator)
       .job(id, EXPLAINED_STEPS);
-    const mend = explanation.mend && session.retargetCommands(explanation.mend);
+    const fix = explanation.fix && session.retargetCommands(explanation.fix);
     const attempts = table(executions, {
       '#': (execution) => execution.number,
       outcome: (execution) => execution.outcome,
@@ -131,9 +131,9 @@ export const explain: Command = {
       message: (line) => line.message,
     });
     return {
-      json: { ...explanation, mend, job, executions, logs, ...timeline },
+      json: { ...explanation, fix, mend: fix, job, executions, logs, ...timeline },
       lines: paragraphs(
-        [explanation.sentence, ...(mend ? [mend] : [])],
+        [explanation.sentence, ...(fix ? [fix] : [])],
         section('Job', job && jobFacts(job)),
         section('Error', job?.error?.split(/\r?\n/)),
         section('Steps', timelineLines(timeline)),

@@ -6,7 +6,7 @@
 import { counted } from '../../errors/wording.js';
 import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
 import type { WaitCycle, WaitLink } from '../../store/wait-graph.js';
-import type { Because, Finding } from './explanation.js';
+import type { Because, FindingDraft } from './explanation.js';
 import { limitNamed } from './limit-reasons.js';
 import { command } from '../../store/findings/fixes.js';
 
@@ -20,19 +20,19 @@ export function withCycle(because: Because, { job, cycle }: JobFacts): Because {
     sentence:
       `${because.sentence} This wait will never end by itself, because the job ${where} jobs ` +
       `that wait for each other in a cycle. ${describe(cycle)}.`,
-    mend: howToBreak(cycle),
+    fix: howToBreak(cycle),
     cycle,
   };
 }
 
-export function* cycleFindings({ cycles = [] }: JobsFacts): Iterable<Finding> {
+export function* cycleFindings({ cycles = [] }: JobsFacts): Iterable<FindingDraft> {
   for (const cycle of cycles) {
     const { limit, key, waitsFor: jobId } = linkToBreak(cycle) ?? {};
     yield {
       code: 'line_blocked',
       severity: 'critical',
       sentence: `Jobs are waiting for each other in a cycle, so none of them can continue. ${describe(cycle)}.`,
-      mend: howToBreak(cycle),
+      fix: howToBreak(cycle),
       data: { limit, ...(key !== undefined && { key }), jobId, cycle },
     };
   }

@@ -8,7 +8,7 @@ import { counted } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
-import { type Explanation, type Finding, FINDING_CODES } from './explanation.js';
+import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
 import { jobFindings } from './job-findings.js';
 import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
@@ -21,19 +21,19 @@ const SEVERITIES = ['critical', 'warning', 'info'];
  */
 const MAX_FINDINGS_PER_CODE = 10;
 
-const NOT_EXAMINABLE: Finding = {
+const NOT_EXAMINABLE: FindingDraft = {
   code: 'check_failed',
   severity: 'info',
   sentence:
     "Nothing was checked. A diagnosis needs Ratchet's own job store and real nodes, and this app does not use them.",
-  mend: 'Use `explain` to check a single job, and `RatchetMonitor` to check this process.',
+  fix: 'Use `explain` to check a single job, and `RatchetMonitor` to check this process.',
   data: {},
 };
 
 export async function explain(store: ReasonStore, id: string): Promise<Explanation> {
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
-  if (!facts) return { id, ...NOT_FOUND };
-  return defined({ id: facts.job.id, status: facts.job.status, ...reasonFor(facts) });
+  if (!facts) return { id, ...withMend(NOT_FOUND) };
+  return defined({ id: facts.job.id, status: facts.job.status, ...withMend(reasonFor(facts)) });
 }
 
 /**
@@ -41,11 +41,11 @@ export async function explain(store: ReasonStore, id: string): Promise<Explanati
  * pool.
  */
 export async function diagnose({ examination }: ReasonStore): Promise<readonly Finding[]> {
-  if (!examination) return [NOT_EXAMINABLE];
-  const findings: Finding[] = [];
+  if (!examination) return [withMend(NOT_EXAMINABLE)];
+  const findings: FindingDraft[] = [];
   const check = async (
     subject: keyof Examination,
-    judge: () => Promise<Iterable<Finding>>,
+    judge: () => Promise<Iterable<FindingDraft>>,
   ): Promise<void> => {
     if (findings.some(({ code }) => code === 'database_unreachable')) return;
     try {
@@ -61,10 +61,15 @@ export async function diagnose({ examination }: ReasonStore): Promise<readonly F
     await check('nodes', () => examination.nodes().then(nodeFindings));
     await check('jobs', () => examination.jobs().then(jobFindings));
   }
-  return sortBySeverity(findings);
+  return sortBySeverity(findings).map(withMend);
 }
 
-function failureOf(check: keyof Examination, error: unknown): Finding {
+/** Copies `fix` to its deprecated name. */
+function withMend<T extends { readonly fix?: string | undefined }>(result: T): T & { mend: T['fix'] } {
+  return { ...result, mend: result.fix };
+}
+
+function failureOf(check: keyof Examination, error: unknown): FindingDraft {
   const { code, message } = describeError(error);
   const data = { check, error: message };
   if (code === 'SCHEMA_NEWER') {
@@ -74,7 +79,7 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
       sentence:
         'The schema was migrated by a newer release of nestjs-ratchet that is not compatible with this release. ' +
         'Nodes and jobs were not checked.',
-      mend: 'Upgrade nestjs-ratchet in this process.',
+      fix: 'Upgrade nestjs-ratchet in this process.',
       data,
     };
   }
@@ -83,7 +88,7 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
       code: 'database_unreachable',
       severity: 'critical',
       sentence: `The database is not responding to this process (${firstLine(message)}).`,
-      mend: 'Check that the database address is correct, that the server is running, and that the connection pool of this process is not exhausted.',
+      fix: 'Check that the database address is correct, that the server is running, and that the connection pool of this process is not exhausted.',
       data,
     };
   }
@@ -91,7 +96,7 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
     code: 'check_failed',
     severity: 'warning',
     sentence: `The ${check} could not be checked (${firstLine(message)}).`,
-    mend: "Use a database role that can read all of Ratchet's tables, and check whether another session has locked one of them.",
+    fix: "Use a database role that can read all of Ratchet's tables, and check whether another session has locked one of them.",
     data,
   };
 }
@@ -100,7 +105,7 @@ function failureOf(check: keyof Examination, error: unknown): Finding {
  * Sorts the findings by severity and code. If a code has too many findings, the last one shown says how many were left
  * out.
  */
-function sortBySeverity(findings: readonly Finding[]): Finding[] {
+function sortBySeverity(findings: readonly FindingDraft[]): FindingDraft[] {
   return SEVERITIES.flatMap((severity) =>
     FINDING_CODES.flatMap((code) => {
       const alike = findings.filter((finding) => finding.severity === severity && finding.code === code);

@@ -133,6 +133,8 @@ export type Because<R extends Reason = Reason> = {
     /** The explanation in words. The text may change between releases, so do not parse it. */
     readonly sentence: string;
     /** How to fix the problem. Absent if there is nothing to do. */
+    readonly fix?: string | undefined;
+    /** @deprecated Use `fix`, which has the same value. */
     readonly mend?: string | undefined;
   };
 }[R];
@@ -140,4 +142,9 @@ export type Because<R extends Reason = Reason> = {
 /** Explains the current state of a job, such as why it is not running. Check `reason` to narrow the type. */
 export type Explanation = Because & { readonly id: string; readonly status?: JobStatus };
 
-export { type Finding, FINDING_CODES, type FindingCode } from '../../store/findings/finding.js';
+export {
+  type Finding,
+  FINDING_CODES,
+  type FindingCode,
+  type FindingDraft,
+} from '../../store/findings/finding.js';

@@ -6,7 +6,7 @@ import { counted } from '../../errors/wording.js';
 import { type ClusterFacts, type JobsFacts, NO_SLOT_MS, type WaitingJobs } from '../../store/reason-store.js';
 import type { BacklogView } from '../../store/statistics-store.js';
 import { cycleFindings } from './cycle-reasons.js';
-import type { Finding } from './explanation.js';
+import type { FindingDraft } from './explanation.js';
 import { limitFindings } from './limit-reasons.js';
 import { asPositional, command, START_A_WORKER } from '../../store/findings/fixes.js';
 import { candidatesFor, isFull, sum } from './nodes.js';
@@ -22,7 +22,7 @@ import {
 
 const OLD_BACKLOG_MS = 15 * 60_000;
 
-export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
+export function* jobFindings(facts: JobsFacts): Iterable<FindingDraft> {
   const { now, cluster, failed, brokenSchedules, findings = [], cutAfterLane } = facts;
   yield* cluster.nodes.every(({ silent }) => silent) ? [noNode(facts)] : waitingFindings(facts);
   for (const pause of cluster.pausedLanes) yield findingOf(pauseOf(pause, now), 'info');
@@ -35,7 +35,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
       code: 'jobs_failed',
       severity: 'warning',
       sentence: `In the last hour, ${jobsCounted(count)} failed permanently: ${listed(names)}.`,
-      mend: `Run ${command('jobs', '--errors')} to see the errors. Fix the cause, and then redrive the jobs.`,
+      fix: `Run ${command('jobs', '--errors')} to see the errors. Fix the cause, and then redrive the jobs.`,
       data: { count, names },
     };
   }
@@ -44,7 +44,7 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
       code: 'schedule_broken',
       severity: 'critical',
       sentence: `Schedule ${quoted(id)} is not creating jobs because of an error (${firstLine(fault)}).`,
-      mend:
+      fix:
         'Correct the schedule with a deploy or with `RecurringScheduler.update`. ' +
         `To try it again without a change, run ${command('resume', 'schedule', ...asPositional(id))}.`,
       data: { schedule: id, fault },
@@ -56,13 +56,13 @@ export function* jobFindings(facts: JobsFacts): Iterable<Finding> {
       code: 'check_failed',
       severity: 'info',
       sentence: `Too many lanes have waiting jobs to check them all. Lanes whose names sort after ${quoted(cutAfterLane)} were not checked.`,
-      mend: `To check a job in one of those lanes, run ${command('explain', 'ID')}.`,
+      fix: `To check a job in one of those lanes, run ${command('explain', 'ID')}.`,
       data: { check: 'jobs', cutAfterLane },
     };
   }
 }
 
-function noNode({ waiting, now }: JobsFacts): Finding {
+function noNode({ waiting, now }: JobsFacts): FindingDraft {
   const due = waiting.find(({ dueAt }) => dueAt <= now);
   return {
     code: 'no_node',
@@ -70,7 +70,7 @@ function noNode({ waiting, now }: JobsFacts): Finding {
     sentence: due
       ? `No node is alive, and jobs have been due for up to ${roundedDuration(msBetween(due.dueAt, now))}.`
       : 'No node is alive, so no jobs or schedules can run.',
-    mend: START_A_WORKER,
+    fix: START_A_WORKER,
     data: due ? { exampleId: due.exampleId, dueAt: due.dueAt } : {},
   };
 }
@@ -79,7 +79,7 @@ function noNode({ waiting, now }: JobsFacts): Finding {
  * Yields one finding for each obstacle (such as a missing handler), and one for each lane that is far behind without an
  * obstacle. The groups in `waiting` are sorted by due time, so the first group of a lane is the oldest.
  */
-function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterable<Finding> {
+function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterable<FindingDraft> {
   const held = new Map<string, { obstacle: Obstacle; first: WaitingJobs; count: number }>();
   const oldest = new Map<string, WaitingJobs>();
   for (const jobs of waiting) {
@@ -118,7 +118,7 @@ function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterab
       code: 'backlog_old',
       severity: waitedMs < OLD_BACKLOG_MS ? 'info' : 'warning',
       sentence: `The oldest job in lane ${quoted(lane)} has been due for ${roundedDuration(waitedMs)}${hasNoSlot ? ', and all slots for this lane are in use' : ''}.${others}`,
-      mend: hasNoSlot
+      fix: hasNoSlot
         ? `Run ${command('jobs', '--status=running')} to see which jobs use the slots. ` +
           'If those jobs hang, restart their process. Otherwise wait, raise `concurrency` or add a node.'
         : `Run ${command('explain', exampleId)} to see why that job has not started.`,
@@ -141,6 +141,9 @@ function lacksSlot(jobs: WaitingJobs, cluster: ClusterFacts): boolean {
   return candidatesFor(jobs, cluster).claiming.every((node) => isFull(node, jobs.lane));
 }
 
-function findingOf({ reason, sentence, mend, ...data }: Obstacle, severity: Finding['severity']): Finding {
-  return { code: reason, severity, sentence, mend, data };
+function findingOf(
+  { reason, sentence, fix, ...data }: Obstacle,
+  severity: FindingDraft['severity'],
+): FindingDraft {
+  return { code: reason, severity, sentence, fix, data };
 }

@@ -7,7 +7,7 @@ import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
 import type { WaitingForLimit } from '../../store/job-control.js';
 import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
-import type { Because, Finding } from './explanation.js';
+import type { Because, FindingDraft } from './explanation.js';
 import { command, commandOn } from '../../store/findings/fixes.js';
 import { msBetween, quoted, roundedDuration } from '../../store/findings/words.js';
 
@@ -31,7 +31,7 @@ function describeKeptPermits(
   { keptBy = [], cause, until }: WaitingForLimit,
   sentence: string,
   now: Date,
-): Pick<Because, 'sentence' | 'mend'> {
+): Pick<Because, 'sentence' | 'fix'> {
   const who =
     keptBy.length === 1
       ? `Job ${keptBy.join()} has timed out or was canceled, but its handler is still running and keeps its permit`
@@ -42,7 +42,7 @@ function describeKeptPermits(
       : '';
   return {
     sentence: `${sentence} ${who}.${latest}`,
-    mend:
+    fix:
       'Wait until the handler ends or `permitGrace` has passed, or drain the node that runs the handler. ' +
       'To prevent this, make handlers stop when `ctx.signal` is aborted.',
   };
@@ -51,7 +51,7 @@ function describeKeptPermits(
 function describeCause(
   waitingFor: WaitingForLimit,
   now: Date,
-): Pick<Because, 'sentence' | 'mend'> | undefined {
+): Pick<Because, 'sentence' | 'fix'> | undefined {
   const { limit, cause, behind, until } = waitingFor;
   const [first = 'ID'] = behind;
   const where = limitNamed(waitingFor);
@@ -64,12 +64,12 @@ function describeCause(
     case 'paused':
       return {
         sentence: `The job is waiting for limit ${quoted(limit)}, which is paused.`,
-        mend: resumeAdvice(limit),
+        fix: resumeAdvice(limit),
       };
     case 'hold':
       return {
         sentence: `The job is waiting for ${where}, which is on hold.${time ? ` The hold ends in ${time}.` : ''}`,
-        mend:
+        fix:
           `Wait, or run ${commandOn('resume-limit', limit)} to end all holds of the limit.` +
           (waitingFor.key === undefined
             ? ''
@@ -78,22 +78,22 @@ function describeCause(
     case 'blocked':
       return {
         sentence: `The job is waiting, because the queue for ${where} is blocked by job ${first}, which has failed or is paused.`,
-        mend: `If the blocking job is paused, run ${command('resume', first)}. If it has failed, ${unblockAdvice(waitingFor, first)}`,
+        fix: `If the blocking job is paused, run ${command('resume', first)}. If it has failed, ${unblockAdvice(waitingFor, first)}`,
       };
     case 'rate':
       return {
         sentence: `The job is waiting, because ${where} has reached its maximum rate.${others}${time ? ` The rate allows the next start in ${time}.` : ''}`,
-        mend: `Wait, or raise the rate with ${commandOn('set-limit', limit, '--rate', 'MAX/DURATION')}.`,
+        fix: `Wait, or raise the rate with ${commandOn('set-limit', limit, '--rate', 'MAX/DURATION')}.`,
       };
     case 'order':
       return {
         sentence: `The job is waiting for earlier jobs in the queue for ${where}.${others}${time ? ` The first waiting job is due in ${time}.` : ''}`,
-        mend: `Wait, or run ${command('explain', first)} to check the first job in the queue.`,
+        fix: `Wait, or run ${command('explain', first)} to check the first job in the queue.`,
       };
     case 'concurrency':
       return {
         sentence: `The job is waiting, because ${where} has reached its maximum concurrency.${others}`,
-        mend:
+        fix:
           `Wait, or raise the concurrency with ${commandOn('set-limit', limit, '--concurrency', 'N')}. ` +
           `To see the current usage, run ${commandOn('limits', limit, ...keyFlag(waitingFor))}.`,
       };
@@ -102,13 +102,17 @@ function describeCause(
   }
 }
 
-export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: JobsFacts): Iterable<Finding> {
+export function* limitFindings({
+  now,
+  pausedLimits = [],
+  blockedLines = [],
+}: JobsFacts): Iterable<FindingDraft> {
   for (const { limit, pausedAt, count, approximate } of pausedLimits) {
     yield {
       code: 'limit_paused',
       severity: 'info',
       sentence: `Limit ${quoted(limit)} has been paused for ${roundedDuration(msBetween(pausedAt, now))}, and ${approximate ? 'about ' : ''}${counted(count, 'job is', 'jobs are')} waiting for it.`,
-      mend: resumeAdvice(limit),
+      fix: resumeAdvice(limit),
       data: { limit, pausedAt, count },
     };
   }
@@ -117,7 +121,7 @@ export function* limitFindings({ now, pausedLimits = [], blockedLines = [] }: Jo
       code: 'line_blocked',
       severity: 'warning',
       sentence: `The queue for ${limitNamed(line)} is blocked by job ${line.jobId}, which failed ${roundedDuration(msBetween(line.failedAt, now))} ago. Later jobs in this queue cannot start.`,
-      mend: `To unblock the queue, ${unblockAdvice(line, line.jobId)}`,
+      fix: `To unblock the queue, ${unblockAdvice(line, line.jobId)}`,
       data: { ...line },
     };
   }

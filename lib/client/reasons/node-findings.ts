@@ -6,7 +6,7 @@ import { counted } from '../../errors/wording.js';
 import type { NodeVitals } from '../../store/node-vitals.js';
 import type { NodeFacts, NodesFacts } from '../../store/reason-store.js';
 import { clockSkew } from '../../store/findings/finding.js';
-import type { Finding } from './explanation.js';
+import type { FindingDraft } from './explanation.js';
 import {
   AWAIT_RESCUE,
   CHECK_TRANSACTIONS,
@@ -27,7 +27,7 @@ import {
 } from '../../store/findings/words.js';
 
 /** Checks one aspect of a node. `who` names the node at the start of a sentence, such as `Node "a"`. */
-type Check = (who: string, vitals: NodeVitals, node: NodeFacts) => Iterable<Finding>;
+type Check = (who: string, vitals: NodeVitals, node: NodeFacts) => Iterable<FindingDraft>;
 
 const CHECKS: readonly Check[] = [
   checkHeldSlots,
@@ -44,7 +44,7 @@ export function* nodeFindings({
   crashed,
   lostCommitsAt,
   lostBuckets,
-}: NodesFacts): Iterable<Finding> {
+}: NodesFacts): Iterable<FindingDraft> {
   for (const node of cluster.nodes) {
     for (const finding of findingsOf(node, now))
       yield { ...finding, data: { node: node.id, ...finding.data } };
@@ -56,7 +56,7 @@ export function* nodeFindings({
       sentence:
         'The database has lost committed changes, as happens after a failover to a standby that was behind. ' +
         `A node noticed the loss at ${lostCommitsAt.toISOString()}.`,
-      mend:
+      fix:
         'Jobs and signals that were sent shortly before the loss may be gone. Check whether your app must send them again. ' +
         'A synchronous standby prevents such a loss.',
       data: { noticedAt: lostCommitsAt },
@@ -69,7 +69,7 @@ export function* nodeFindings({
       code: 'node_crashed',
       severity: 'warning',
       sentence: `In the last hour, ${counted(crashed.length, 'process', 'processes')} stopped without finishing a drain: ${nodesNamed(nodes)}.`,
-      mend:
+      fix:
         duringDrain > 0
           ? 'At least one process was killed while it was draining. Give processes more time to stop than `drainTimeout`.'
           : 'Check for out-of-memory kills and calls to `process.exit()`, and make sure that SIGTERM reaches the Node.js process.',
@@ -81,7 +81,7 @@ export function* nodeFindings({
       code: 'bucket_stuck',
       severity: 'critical',
       sentence: `Jobs that node ${quoted(node)} had claimed in lane ${quoted(lane)} have not been rescued, so they cannot run again (bucket ${id}).`,
-      mend:
+      fix:
         'Make sure that at least one node is running, and end any transaction that locks the rows of these jobs. ' +
         'The logs of the nodes name the jobs.',
       data: { bucket: id, lane, node },
@@ -89,7 +89,7 @@ export function* nodeFindings({
   }
 }
 
-function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
+function* findingsOf(node: NodeFacts, now: Date): Iterable<FindingDraft> {
   const { id, silent, heartbeatAt, drainedAt, buckets, vitals } = node;
   const who = `Node ${quoted(id)}`;
   if (silent) {
@@ -98,7 +98,7 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
       code: 'node_silent',
       severity: 'critical',
       sentence: `${who} has not sent a heartbeat for ${roundedDuration(silentMs)}.`,
-      mend: `Check that the node's process is running and can reach the database. ${AWAIT_RESCUE}`,
+      fix: `Check that the node's process is running and can reach the database. ${AWAIT_RESCUE}`,
       data: { silentMs },
     };
     return;
@@ -108,7 +108,7 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
       code: 'node_drained',
       severity: 'info',
       sentence: `${who} was drained ${roundedDuration(msBetween(drainedAt, now))} ago and is not claiming jobs.`,
-      mend: undrain(id),
+      fix: undrain(id),
       data: { drainedAt },
     };
   }
@@ -117,7 +117,7 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
       code: 'lane_fallback',
       severity: 'warning',
       sentence: `${who} is running jobs of lane ${quoted(lane)} in a fallback bucket, because no node is configured to serve them.`,
-      mend:
+      fix:
         "If the lane's name is wrong, correct it where the jobs are enqueued. " +
         'Otherwise use `lanes` or `serveLanes` to make a node serve the lane and all of its priorities.',
       data: { lane },
@@ -126,7 +126,11 @@ function* findingsOf(node: NodeFacts, now: Date): Iterable<Finding> {
   if (vitals) for (const check of CHECKS) yield* check(who, vitals, node);
 }
 
-function* checkHeldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeFacts): Iterable<Finding> {
+function* checkHeldSlots(
+  who: string,
+  { hung, blocked }: NodeVitals,
+  node: NodeFacts,
+): Iterable<FindingDraft> {
   const holdAll = sum(hung.map(({ count }) => count)) >= slotsOf(node);
   for (const laneStats of hung) {
     const slots = slotsOf(node, laneStats.lane);
@@ -136,7 +140,7 @@ function* checkHeldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeF
       sentence:
         `${who} has ${laneStats.count} of ${counted(slots, 'slot')} in lane ${quoted(laneStats.lane)} held by handlers that are ` +
         `still running up to ${roundedDuration(laneStats.sinceMs)} after a timeout or cancel: ${listed(laneStats.handlers)}.`,
-      mend: STOP_AT_SIGNAL,
+      fix: STOP_AT_SIGNAL,
       data: { ...laneStats, slots },
     };
   }
@@ -147,7 +151,7 @@ function* checkHeldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeF
       sentence: `${who} has had no free slot for the due jobs of lane ${quoted(laneStats.lane)} for ${roundedDuration(laneStats.sinceMs)}. All slots are held by jobs named ${listed(laneStats.handlers)}.`,
       // The advice does not suggest a cancel, because a cancel gives up the work and does not free the slot of a hung
       // handler.
-      mend:
+      fix:
         `Run ${command('jobs', '--status=running')} to find these jobs. If they hang, restart the process so that they run again, ` +
         'and give them a `timeout`. If they are only slow, raise `concurrency`.',
       data: { ...laneStats },
@@ -155,7 +159,7 @@ function* checkHeldSlots(who: string, { hung, blocked }: NodeVitals, node: NodeF
   }
 }
 
-function* checkProgress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts): Iterable<Finding> {
+function* checkProgress(who: string, { lagMs, faults }: NodeVitals, node: NodeFacts): Iterable<FindingDraft> {
   const stall = stallOf(node);
   if (stall || lagMs >= STALLED_MS) {
     yield {
@@ -164,7 +168,7 @@ function* checkProgress(who: string, { lagMs, faults }: NodeVitals, node: NodeFa
       sentence: stall
         ? `${who} is not starting jobs, because ${stall}.`
         : `${who} had its event loop blocked for ${roundedDuration(lagMs)} in the last minute.`,
-      mend: UNBLOCK_EVENT_LOOP,
+      fix: UNBLOCK_EVENT_LOOP,
       data: stall ? {} : { lagMs },
     };
   }
@@ -173,7 +177,7 @@ function* checkProgress(who: string, { lagMs, faults }: NodeVitals, node: NodeFa
       code: 'node_failing',
       severity: faults.includes('exchange') ? 'critical' : 'warning',
       sentence: `${who} keeps retrying database operations that fail: ${listed(faults)}.`,
-      mend:
+      fix:
         "Read the node's log for the database error. " +
         "Check for missing grants, a full disk, locks, and triggers on Ratchet's tables.",
       data: { faults },
@@ -181,13 +185,13 @@ function* checkProgress(who: string, { lagMs, faults }: NodeVitals, node: NodeFa
   }
 }
 
-function* checkTransactions(who: string, { transactionFault: fault }: NodeVitals): Iterable<Finding> {
+function* checkTransactions(who: string, { transactionFault: fault }: NodeVitals): Iterable<FindingDraft> {
   if (fault === undefined) return;
   yield {
     code: 'transactions_failing',
     severity: 'critical',
     sentence: `${who} is postponing transactional handlers and steps, because their transactions fail (${firstLine(fault)}).`,
-    mend: CHECK_TRANSACTIONS,
+    fix: CHECK_TRANSACTIONS,
     data: { fault },
   };
 }
@@ -196,14 +200,14 @@ function* checkPool(
   who: string,
   { exhaustedPool, transactional }: NodeVitals,
   node: NodeFacts,
-): Iterable<Finding> {
+): Iterable<FindingDraft> {
   const slots = slotsOf(node);
   if (exhaustedPool) {
     yield {
       code: 'pool_too_small',
       severity: 'warning',
       sentence: `${who} has exhausted its pool of ${counted(exhaustedPool.size, 'connection')}, and ${counted(exhaustedPool.waiting, 'caller is', 'callers are')} waiting for a connection.`,
-      mend: `${ENLARGE_POOL} If the node uses Ratchet's own pool, raise \`pool.client\`.`,
+      fix: `${ENLARGE_POOL} If the node uses Ratchet's own pool, raise \`pool.client\`.`,
       data: { ...exhaustedPool, slots },
     };
   } else if (transactional && transactional.atOnce <= slots / 2) {
@@ -212,7 +216,7 @@ function* checkPool(
       code: 'pool_too_small',
       severity: 'info',
       sentence: `${who} has ${counted(slots, 'slot')}, but its pool of ${counted(size, 'connection')} lets only ${counted(atOnce, 'transactional handler')} run at a time.`,
-      mend: ENLARGE_POOL,
+      fix: ENLARGE_POOL,
       data: { size, atOnce, slots },
     };
   }
@@ -222,13 +226,13 @@ function* checkWakeups(
   who: string,
   { pooled, broker, coordinatorFault: fault }: NodeVitals,
   { coordinatorAdvice: advice = '' }: NodeFacts,
-): Iterable<Finding> {
+): Iterable<FindingDraft> {
   if (pooled) {
     yield {
       code: 'pooler',
       severity: fault === undefined || broker ? 'info' : 'warning',
       sentence: `${who} connects to the database through a connection pooler. This is slower, because each statement must be planned every time it runs.`,
-      mend: 'Set the option `connection` to a URL that reaches the database directly.',
+      fix: 'Set the option `connection` to a URL that reaches the database directly.',
       data: {},
     };
   }
@@ -237,7 +241,7 @@ function* checkWakeups(
       code: 'coordinator_down',
       severity: 'warning',
       sentence: `${who} is not receiving wakeups (${firstLine(fault)}). It finds new jobs only by polling, so jobs may start late.`,
-      mend: broker
+      fix: broker
         ? `Restore the node's connection to ${firstLine(broker)}.`
         : `Restore the coordinator's connection. ${advice}`.trim(),
       data: { fault },
@@ -249,13 +253,13 @@ function* checkHost(
   who: string,
   { diesOnSignal, clockMs }: NodeVitals,
   { state, vitalsAt }: NodeFacts,
-): Iterable<Finding> {
+): Iterable<FindingDraft> {
   if (diesOnSignal && state === 'running') {
     yield {
       code: 'shutdown_unsafe',
       severity: 'warning',
       sentence: `${who} has no shutdown hooks. SIGTERM would stop the node without a drain, and its running jobs would count as crashed.`,
-      mend: 'Call `app.enableShutdownHooks()`, or remove `shutdownSignals: false`.',
+      fix: 'Call `app.enableShutdownHooks()`, or remove `shutdownSignals: false`.',
       data: {},
     };
   }

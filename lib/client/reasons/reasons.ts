@@ -52,7 +52,7 @@ import {
 
 type WorkCase = Candidates & { readonly job: Work; readonly cluster: ClusterFacts; readonly now: Date };
 type JobCase = Candidates & JobFacts;
-export type Obstacle = Because<keyof ObstacleData> & { readonly mend: string };
+export type Obstacle = Because<keyof ObstacleData> & { readonly fix: string };
 
 /**
  * The rules that depend only on a job's name, version, lane and priority. `diagnose` applies them to groups of waiting
@@ -100,7 +100,7 @@ export const NOT_FOUND: Because = {
   sentence:
     'No job with this id was found. The transaction that enqueued it may still be open or may have been rolled back. ' +
     'The job may also have ended and no longer be stored.',
-  mend: 'Check the id, and check that you are using the right database and schema.',
+  fix: 'Check the id, and check that you are using the right database and schema.',
 };
 
 function ended({ job, now, isUndone }: JobCase): Because | undefined {
@@ -117,7 +117,7 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
     return {
       reason: 'failed',
       sentence: `The undo of this job failed ${when}${errorSuffix(job)}. Some of its steps have not been undone.`,
-      mend: `Fix the cause, then run ${command('redrive', id)} to continue the undo.`,
+      fix: `Fix the cause, then run ${command('redrive', id)} to continue the undo.`,
       ...failure,
       undoFailed: true,
     };
@@ -125,7 +125,7 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
   return {
     reason: 'failed',
     sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${undone}`,
-    mend: `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,
+    fix: `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,
     ...failure,
   };
 }
@@ -135,7 +135,7 @@ function paused({ job }: JobCase): Because | undefined {
   return {
     reason: 'paused',
     sentence: 'The job is paused.',
-    mend: `To resume the job, run ${command('resume', job.id)}.`,
+    fix: `To resume the job, run ${command('resume', job.id)}.`,
     dueAt: job.scheduledAt,
   };
 }
@@ -148,7 +148,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
     return {
       reason: 'node_lost',
       sentence: `The job is marked as running, but ${node === undefined ? 'its node' : `node ${quoted(node)}`} has stopped or has lost its claim. The job has not been rescued yet.`,
-      mend: `${AWAIT_RESCUE} If nothing changes, run ${command('diagnose')}.`,
+      fix: `${AWAIT_RESCUE} If nothing changes, run ${command('diagnose')}.`,
       node,
     };
   }
@@ -156,7 +156,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   if (owner.silent) {
     const silentMs = msBetween(owner.heartbeatAt, now);
     const sentence = `The job was running on ${where}, which has not sent a heartbeat for ${roundedDuration(silentMs)}.`;
-    return { reason: 'node_silent', sentence, mend: AWAIT_RESCUE, node: owner.id, silentMs };
+    return { reason: 'node_silent', sentence, fix: AWAIT_RESCUE, node: owner.id, silentMs };
   }
   const claim = `${job.id}/${job.claimSeq}`;
   const awaitsTransaction = owner.vitals?.awaitingTransaction?.includes(claim);
@@ -180,7 +180,7 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   return {
     reason: 'running',
     sentence: sentences.filter(Boolean).join(' '),
-    mend: stall ? UNBLOCK_EVENT_LOOP : awaitsTransaction ? ENLARGE_POOL : undefined,
+    fix: stall ? UNBLOCK_EVENT_LOOP : awaitsTransaction ? ENLARGE_POOL : undefined,
     node: owner.id,
     runningMs,
     execution: executions + (begunAt ? 0 : 1),
@@ -195,7 +195,7 @@ function atStep(context: JobCase): Because | undefined {
   return {
     ...held,
     sentence: `${held.sentence} ${obstacle.sentence}`,
-    mend: obstacle.mend,
+    fix: obstacle.fix,
     obstacle: obstacle.reason,
   };
 }
@@ -208,7 +208,7 @@ function delayed(context: JobCase): Because | undefined {
   const obstacle = firstOf(OBSTACLES, context);
   const but = obstacle ? `, but ${obstacle.sentence.replace(/^./, (first) => first.toLowerCase())}` : '.';
   const due = `is due in ${roundedDuration(dueInMs)}, at ${isoText(dueAt)}${but}`;
-  const delay = { mend: obstacle?.mend, dueAt, dueInMs, obstacle: obstacle?.reason };
+  const delay = { fix: obstacle?.fix, dueAt, dueInMs, obstacle: obstacle?.reason };
   switch (lastExecution?.outcome) {
     case 'retried':
       return {
@@ -232,7 +232,7 @@ function delayed(context: JobCase): Because | undefined {
           reason: 'database_fault',
           sentence: `The job was postponed (${firstLine(error)}). This did not use a retry. The job ${due}`,
           ...delay,
-          mend: delay.mend ?? CHECK_TRANSACTIONS,
+          fix: delay.fix ?? CHECK_TRANSACTIONS,
           error,
           since: outageAt,
         };
@@ -263,7 +263,7 @@ export function pauseOf({ lane, pausedAt }: ReasonData['lane_paused'], now: Date
   return {
     reason: 'lane_paused',
     sentence: `Lane ${quoted(lane)} has been paused for ${roundedDuration(msBetween(pausedAt, now))}.`,
-    mend: `To resume the lane, run ${command('resume', 'lane', ...asPositional(lane))}.`,
+    fix: `To resume the lane, run ${command('resume', 'lane', ...asPositional(lane))}.`,
     lane,
     pausedAt,
   };
@@ -273,7 +273,7 @@ function noNode(context: WorkCase): Obstacle | undefined {
   if (context.live.length > 0) return undefined;
   const { clause, ...last } = lastHandler(context);
   const sentence = `No node is alive to run job ${quoted(context.job.name)}.${clause}`;
-  return { reason: 'no_node', sentence, mend: START_A_WORKER, ...last };
+  return { reason: 'no_node', sentence, fix: START_A_WORKER, ...last };
 }
 
 function noHandler(context: WorkCase): Obstacle | undefined {
@@ -289,7 +289,7 @@ function noHandler(context: WorkCase): Obstacle | undefined {
   return {
     reason: 'no_handler',
     sentence: `No live node has a handler for job ${quoted(name)}.${hint}`,
-    mend:
+    fix:
       'Deploy a worker that has this @Job handler. ' +
       `To cancel all jobs with this name permanently, run ${command('cancel', `--name=${listItem(name)}`)}. ` +
       'If the jobs have steps to undo, use "abandon" instead of "cancel", because an undo needs the handler.',
@@ -329,7 +329,7 @@ function versionTooNew({ job, withHandler, withVersion }: WorkCase): Obstacle | 
     return {
       reason: 'version_too_new',
       sentence: `No live node can continue job ${quoted(name)} from its recorded steps. The release of nestjs-ratchet on ${nodesNamed(nodes)} ${lack}.`,
-      mend: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
+      fix: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
       name,
       version,
       newestVersion: Number.isFinite(newestVersion) ? newestVersion : version,
@@ -339,7 +339,7 @@ function versionTooNew({ job, withHandler, withVersion }: WorkCase): Obstacle | 
   return {
     reason: 'version_too_new',
     sentence: `No live node can run version ${version} of job ${quoted(name)}. The newest handler has version ${newestVersion}.`,
-    mend: `Deploy a worker that has version ${version} or later of the job's definition.`,
+    fix: `Deploy a worker that has version ${version} or later of the job's definition.`,
     name,
     version,
     newestVersion,
@@ -358,7 +358,7 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
     return {
       reason: 'node_drained',
       sentence: `Every node that can run job ${quoted(name)} in lane ${quoted(lane)} is ${drainedManually ? 'drained' : 'shutting down'}: ${nodesNamed(nodes)}.`,
-      mend: drainedManually ? undrain(drainedManually.id) : START_A_WORKER,
+      fix: drainedManually ? undrain(drainedManually.id) : START_A_WORKER,
       lane,
       nodes,
     };
@@ -375,7 +375,7 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
     return {
       reason: 'priority_disabled',
       sentence: `Priority "${priority}" of lane ${quoted(lane)} is disabled on ${nodesNamed(nodes)}.`,
-      mend: `Give this priority a bucket in the option \`lanes\`.${fallback}`,
+      fix: `Give this priority a bucket in the option \`lanes\`.${fallback}`,
       lane,
       priority,
       nodes,
@@ -390,7 +390,7 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
             lane,
             live.flatMap(({ lanes }) => lanes),
           )}`,
-    mend:
+    fix:
       'Add the lane to `lanes` or `serveLanes` on a node that has the handler, ' +
       `or move the jobs to another lane with \`RatchetBuckets.moveLane\`.${fallback}`,
     lane,
@@ -411,7 +411,7 @@ function rowLocked({ holder, holderAdvice }: JobCase): Because | undefined {
   return {
     reason: 'row_locked',
     sentence: `Nodes are skipping the job, because its row is locked by a transaction of database session ${pid} (application ${quoted(redactSecrets(application))}).`,
-    mend: holderAdvice ?? 'Commit or roll back that transaction.',
+    fix: holderAdvice ?? 'Commit or roll back that transaction.',
     holder,
   };
 }
@@ -429,7 +429,7 @@ function nodesStalled({ claiming }: JobCase): Because | undefined {
   return {
     reason: 'node_stalled',
     sentence: `The job is due, but ${nodesNamed(nodes)} cannot start it, because ${[...new Set(stalls)].slice(0, 2).join(', or because ')}.`,
-    mend: `Read the log of ${nodes.length === 1 ? 'that node' : 'each of these nodes'}, and run ${command('diagnose')}.`,
+    fix: `Read the log of ${nodes.length === 1 ? 'that node' : 'each of these nodes'}, and run ${command('diagnose')}.`,
     nodes,
   };
 }
@@ -446,7 +446,7 @@ function slotsFull({ job: { lane }, claiming, ahead }: JobCase): Because | undef
   return {
     reason: 'slots_full',
     sentence: `The job is due, but all slots for lane ${quoted(lane)} on ${nodesNamed(nodes)} are in use.${byHung}${behind(ahead)}`,
-    mend:
+    fix:
       hung > 0
         ? STOP_AT_SIGNAL
         : `Wait, raise \`concurrency\` or add a node. Run ${command('jobs', '--status=running')} to see which jobs use the slots.`,
@@ -479,7 +479,7 @@ function queued({ job, now, claiming, ahead }: JobCase): Because {
   return {
     reason: 'queued',
     sentence: `The job has been due for ${roundedDuration(waitedMs)} and is waiting for ${nodesNamed(nodes)} to ${polls ? 'poll for new jobs' : 'claim it'}.${behind(ahead)}`,
-    mend: polls
+    fix: polls
       ? `Wakeups are not arriving, so jobs may start late. Run ${command('diagnose')} to see why.`
       : undefined,
     nodes,

@@ -67,8 +67,8 @@ function retry(facts: JobFacts, waits: readonly StepWait[], timers: readonly Tim
       ? ' The step may already have had an effect, so it must return a result before its compensation can run.'
       : '';
   const sentence = `${what} has failed${failures ? ` ${counted(failures, 'time')}` : ''}${errorSuffix({ error })} and will be retried ${words}.${why}`;
-  const mend = `Wait, or run ${command('run-now', facts.job.id)} to retry immediately.`;
-  return { reason: 'step_retry', sentence, mend, step, since, waits, until, error, failures };
+  const fix = `Wait, or run ${command('run-now', facts.job.id)} to retry immediately.`;
+  return { reason: 'step_retry', sentence, fix, step, since, waits, until, error, failures };
 }
 
 function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {
@@ -85,7 +85,7 @@ function batch(facts: JobFacts, waits: readonly StepWait[]): Held | undefined {
   return {
     ...held,
     sentence: `${waited}. The batch has ${counted(total, 'job')} named ${quoted(name)}: ${some(live)} unfinished, ${some(failed)} failed, ${some(canceled)} canceled.`,
-    mend: exampleId
+    fix: exampleId
       ? `Wait, or run ${command('explain', exampleId)} to check the first unfinished job of the batch.`
       : `A worker should complete the batch shortly. If nothing changes, run ${command('diagnose')}.`,
     counts: { total, live, failed, canceled },
@@ -115,7 +115,7 @@ function signal(facts: JobFacts, waits: readonly StepWait[], timers: readonly Ti
   return {
     reason: 'signal',
     sentence: `${clauses.filter(Boolean).join('')}.`,
-    mend: `Wait, or send the signal with ${commandOn('signal', name, ...keyFlag, '--payload', 'JSON')}.`,
+    fix: `Wait, or send the signal with ${commandOn('signal', name, ...keyFlag, '--payload', 'JSON')}.`,
     step,
     since,
     waits,
@@ -147,10 +147,10 @@ export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): 
   return {
     reason: 'undoing',
     sentence: `${what} when its steps have been undone. ${meanwhile.sentence}`,
-    mend:
+    fix:
       meanwhile.reason === 'no_handler'
         ? `Deploy a worker that has this @Job handler, or run ${command('abandon', job.id)} to end the job without the rest of its undo.`
-        : meanwhile.mend,
+        : meanwhile.fix,
     after,
     error,
     since,

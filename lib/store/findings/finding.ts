@@ -62,22 +62,30 @@ export interface Finding {
   readonly severity: 'critical' | 'warning' | 'info';
   /** A human-readable description of what was found. */
   readonly sentence: string;
-  /** Human-readable advice on how to fix the problem. */
+  /**
+   * Human-readable advice on how to fix the problem. `diagnose` always sets this field. It is optional only so that
+   * findings which your own code builds, such as in a mock, need not have it.
+   */
+  readonly fix?: string;
+  /** @deprecated Use `fix`, which has the same value. */
   readonly mend: string;
   /** The values that appear in `sentence`, for use in code. */
   readonly data: Readonly<Record<string, unknown>>;
 }
 
+/** A finding as a check reports it. `diagnose` adds the deprecated field `mend`. */
+export type FindingDraft = Omit<Finding, 'mend'> & { readonly fix: string };
+
 /** Smaller clock differences are not reported, because the network delay of a heartbeat could explain them. */
 const MAX_SKEW_MS = 5_000;
 
-export function* clockSkew(subject: string, skewMs: number): Iterable<Finding> {
+export function* clockSkew(subject: string, skewMs: number): Iterable<FindingDraft> {
   if (Math.abs(skewMs) <= MAX_SKEW_MS) return;
   yield {
     code: 'clock_skew',
     severity: 'warning',
     sentence: `${subject} has a clock that is ${roundedDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the database's clock. This shifts every \`runAt\` that is computed from the local time.`,
-    mend: 'Synchronize the clocks of both hosts with NTP.',
+    fix: 'Synchronize the clocks of both hosts with NTP.',
     data: { skewMs },
   };
 }

@@ -6,7 +6,7 @@ import { defined } from '../../../support/collections/defined.js';
 import { escapeControls } from '../../../errors/wording.js';
 import { redactSecrets } from '../../../support/logging/redact-secrets.js';
 import { quoteLiteral } from '../sql.js';
-import { clockSkew, type Finding } from '../../../store/findings/finding.js';
+import { clockSkew, type FindingDraft } from '../../../store/findings/finding.js';
 import { command } from '../../../store/findings/fixes.js';
 import { firstLine, quoted, roundedDuration } from '../../../store/findings/words.js';
 
@@ -75,7 +75,7 @@ const MANY_TRANSACTIONS = 50_000;
 const MANY_DEAD_ROWS = { rows: 50_000, part: 0.2 };
 const VACUUM_OVERDUE_MS = 5 * 60_000;
 
-export function* schemaFindings({ schema, found, needed }: SchemaFacts): Iterable<Finding> {
+export function* schemaFindings({ schema, found, needed }: SchemaFacts): Iterable<FindingDraft> {
   if (found >= needed) return;
   const flag = schema === 'ratchet' ? [] : [`--schema=${schema}`];
   const state =
@@ -84,21 +84,21 @@ export function* schemaFindings({ schema, found, needed }: SchemaFacts): Iterabl
     code: found === 0 ? 'schema_missing' : 'schema_behind',
     severity: 'critical',
     sentence: `Schema ${quoted(schema)} ${state}. Nodes and jobs were not checked.`,
-    mend:
+    fix:
       `Run ${command('migrate', ...flag)}, or ask the owner of the database to run the SQL that ` +
       `${command('sql', `--from=${found}`, ...flag)} prints.`,
     data: { schema, found, needed },
   };
 }
 
-export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
+export function* serverFindings(facts: ServerFacts): Iterable<FindingDraft> {
   const { readOnly, connections, pins, skewMs } = facts;
   if (readOnly) {
     yield {
       code: 'database_read_only',
       severity: 'warning',
       sentence: 'This database connection is read-only, so it cannot be used to enqueue, run or change jobs.',
-      mend: 'Connect to the primary server, and check that `default_transaction_read_only` is off.',
+      fix: 'Connect to the primary server, and check that `default_transaction_read_only` is off.',
       data: {},
     };
   }
@@ -109,7 +109,7 @@ export function* serverFindings(facts: ServerFacts): Iterable<Finding> {
       sentence:
         `${connections.used} of the ${connections.of}'s ${connections.max} connections are in use, ` +
         'so new nodes may fail to start.',
-      mend:
+      fix:
         'Make the connection pools of your apps smaller, or raise ' +
         `${connections.of === 'server' ? '`max_connections`' : `the ${connections.of}'s \`connection limit\``}.`,
       data: connections,
@@ -124,7 +124,7 @@ function isOld({ ageMs, transactions }: VacuumBlocker): boolean {
   return ageMs === undefined ? transactions >= MANY_TRANSACTIONS : ageMs >= LONG_TRANSACTION_MS;
 }
 
-function longTransaction(pin: VacuumBlocker): Finding {
+function longTransaction(pin: VacuumBlocker): FindingDraft {
   const finding = { code: 'long_transaction', severity: 'warning', data: pin } as const;
   const age =
     pin.ageMs === undefined ? `the last ${pin.transactions} transactions` : roundedDuration(pin.ageMs);
@@ -138,7 +138,7 @@ function longTransaction(pin: VacuumBlocker): Finding {
       `A transaction of session ${pin.pid} (${quoted(redactSecrets(pin.application))}) ` +
       `${effect}. ${query}`;
     const data = defined({ ...pin, query: pin.query && redactSecrets(pin.query) });
-    return { ...finding, sentence, mend: endSessionAdvice(pin.pid), data };
+    return { ...finding, sentence, fix: endSessionAdvice(pin.pid), data };
   }
   const name = escapeControls(quoteLiteral(pin.name));
   const [what, end] =
@@ -148,11 +148,11 @@ function longTransaction(pin: VacuumBlocker): Finding {
   return {
     ...finding,
     sentence: `${what} ${quoted(pin.name)} ${effect}.`,
-    mend: `If this ${what.toLowerCase()} is no longer needed, run \`${end}\`.`,
+    fix: `If this ${what.toLowerCase()} is no longer needed, run \`${end}\`.`,
   };
 }
 
-function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
+function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<FindingDraft> {
   if (!vacuum) return;
   const { enabled, running, ...data } = vacuum;
   const { deadRows, liveRows, lastAgoMs } = data;
@@ -161,7 +161,7 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
       code: 'autovacuum_off',
       severity: 'warning',
       sentence: 'Autovacuum is off for the job table, so the table grows with every job and never shrinks.',
-      mend: `Set \`autovacuum = on\`, and run \`alter table ${schema}.job reset (autovacuum_enabled)\`.`,
+      fix: `Set \`autovacuum = on\`, and run \`alter table ${schema}.job reset (autovacuum_enabled)\`.`,
       data,
     };
   }
@@ -175,7 +175,7 @@ function* vacuumFindings({ vacuum, schema }: ServerFacts): Iterable<Finding> {
       code: 'autovacuum_lagging',
       severity: 'warning',
       sentence: `The job table has ${deadRows} dead rows (live rows: ${liveRows}), and ${last}.`,
-      mend:
+      fix:
         `Run \`vacuum ${schema}.job\`. If the problem returns, raise \`autovacuum_max_workers\` or lower ` +
         '`autovacuum_naptime`.',
       data,
@@ -187,12 +187,12 @@ export const endSessionAdvice = (pid: number): string =>
   `Commit or roll back that transaction, or end it with \`select pg_terminate_backend(${pid})\`.`;
 
 /** @param schema - The schema name, quoted for SQL. */
-export function partitionsMissing(schema: string): Finding {
+export function partitionsMissing(schema: string): FindingDraft {
   return {
     code: 'partitions_missing',
     severity: 'warning',
     sentence: 'The job history table is missing a partition for today or for one of the next 3 days.',
-    mend:
+    fix:
       `Run \`select ${schema}.ensure_partitions(14)\`. ` +
       'Then check the logs of the nodes to see why they did not create the partition.',
     data: {},

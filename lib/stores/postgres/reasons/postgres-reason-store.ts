@@ -16,7 +16,7 @@ import {
   type WaitingJobs,
 } from '../../../store/reason-store.js';
 import { findCycleOf, findCycles } from '../../../store/wait-graph.js';
-import type { Finding } from '../../../store/findings/finding.js';
+import type { FindingDraft } from '../../../store/findings/finding.js';
 import {
   endSessionAdvice,
   partitionsMissing,
@@ -87,7 +87,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     return { ...facts, holder, holderAdvice: holder && endSessionAdvice(holder.pid) };
   }
 
-  async schema(): Promise<Finding[]> {
+  async schema(): Promise<FindingDraft[]> {
     const { schemaName: schema } = this.session;
     const found = await new Migrator(this.session.client, schema, 'check').migrate().then(
       () => SCHEMA_VERSION,
@@ -99,7 +99,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
     return [...schemaFindings({ schema, found, needed: SCHEMA_VERSION })];
   }
 
-  async server(): Promise<Finding[]> {
+  async server(): Promise<FindingDraft[]> {
     const requestedAtMs = this.clock.now().getTime();
     const { now, ...facts } = await this.#read<Omit<ServerFacts, 'skewMs'> & { now: Date }>(
       selectServerFacts,
