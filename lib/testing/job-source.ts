@@ -66,9 +66,9 @@ export type Settled = 'recorded' | 'undoing' | 'lost';
 export class JobSource {
   readonly store: JobSourceParts['store'];
   readonly shared: SharedStore | undefined;
-  readonly #buckets = new Map<string, Bucket>();
+  readonly #buckets = new Map<string, OwnedBucket>();
   /** The bucket of each claimed job, by job id. */
-  readonly #claims = new Map<string, Bucket>();
+  readonly #claims = new Map<string, OwnedBucket>();
   #registering: Promise<void> | undefined;
   #node: NodeRef | undefined;
   #declared: readonly DeclaredLimit[] | undefined;

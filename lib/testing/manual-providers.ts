@@ -23,11 +23,11 @@ import { VirtualClock } from './virtual-clock.js';
  */
 export function manualProviders(baseMs: () => number): FactoryProvider[] {
   return [
-    made(Clock, [], () => new VirtualClock(baseMs)),
-    made(ClusterCoordinator, [], () => new NoCoordinator()),
+    factoryProvider(Clock, [], () => new VirtualClock(baseMs)),
+    factoryProvider(ClusterCoordinator, [], () => new NoCoordinator()),
     // The timeout of `result()` follows the tester's clock. Polling uses real time, so that `result()` notices a
     // finished job even if the test does not move the clock.
-    madeOf(
+    providerWithServices(
       ResultWaiter,
       RESULT_SERVICES,
       ({ store, options, ...rest }) =>

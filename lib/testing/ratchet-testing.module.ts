@@ -196,18 +196,22 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
       (given) => new ImmediateIntake({ ...intakeOptions(given), clock: given.clock }),
     ),
     // This scheduler gets no access to transactions, so it ignores a transaction that is passed with a schedule change.
-    madeOf(RecurringScheduler, RECURRING_SERVICES, recurringScheduler),
+    providerWithServices(RecurringScheduler, RECURRING_SERVICES, recurringScheduler),
     // This `RatchetLimits` emits no events, so a pause or hold in a test's setup does not appear in the events that the
     // test asserts.
-    made(
+    factoryProvider(
       RatchetLimits,
       [LimitStore, ClusterMessages],
       (store, messages) => new RatchetLimits({ store, messages }),
     ),
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
-    made(RatchetStatistics, [StatisticsStore, Clock], (store, clock) => new RatchetStatistics(store, clock)),
-    madeOf(RatchetTester, TESTER_SERVICES, testerOf),
-    made(
+    factoryProvider(
+      RatchetStatistics,
+      [StatisticsStore, Clock],
+      (store, clock) => new RatchetStatistics(store, clock),
+    ),
+    providerWithServices(RatchetTester, TESTER_SERVICES, testerOf),
+    factoryProvider(
       RatchetRuntime,
       [WORKER_PARTS, RatchetTester],
       (parts: WorkerParts, tester) => new ManualRuntime(parts, tester),

@@ -21,7 +21,7 @@ const SUITES = {
   /** These specs need much CPU time, because they compile programs, start many processes or fill large tables. */
   slow: [
     'sample/lanes/',
-    'test/buckets/fleet(-teeth|\\.property)',
+    'test/buckets/fleet(-mutations|\\.property)',
     'test/cli/cluster',
     'test/docs/snippets',
     'test/limits/(sharing|woken-jobs)',

@@ -79,6 +79,6 @@ function describeCoordinator(suite: StoreSuite): void {
   };
   const bench = new CoordinatorBench(runner, true, () => Promise.resolve({ create, close: () => undefined }));
   runner.beforeAll(() => bench.open());
-  runner.describe('manners', () => describeManners(bench));
+  runner.describe('life cycle', () => describeManners(bench));
   runner.describe('messages', () => describeMessages(bench));
 }
