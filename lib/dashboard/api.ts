@@ -57,7 +57,7 @@ function servicesOf(providers: Providers) {
       monitor: providers.get(RatchetMonitor, anywhere),
       recurring: providers.get(RecurringScheduler, anywhere),
       // Lets all viewers share the results of identical queries. `RatchetStatistics` has its own cache.
-      shared: new SharedAnswers(realTime),
+      shared: new QueryCache(realTime),
     };
   } catch (cause) {
     throw new DashboardWithoutEngineError(cause);

@@ -1,5 +1,5 @@
 /** The list of recurring schedules, and the view of a single schedule with the outcomes of its occurrences. */
-import { MOST_LIVE_COUNTED } from '../../lib/jobs/job-status.js';
+import { MAX_LIVE_COUNTED } from '../../lib/jobs/job-status.js';
 import { type Answer, useAnswer } from '../api.js';
 import { counted, headline } from '../format.js';
 import { Act } from '../parts/actions.js';
