@@ -34,7 +34,7 @@ import type { Services } from '../nest/services.js';
 /** The maximum number of running jobs to read when searching for jobs that an earlier process left running. */
 const MAX_RUNNING = 1_000;
 /** The number of jobs to read in one query. */
-const PAGE = 500;
+const PAGE_SIZE = 500;
 /**
  * A logger that discards everything. Otherwise every test's application would log its schedules and clutter the output.
  */
@@ -109,7 +109,7 @@ export class JobSource {
     const handlers = this.#handlers().filter((handler) => name === undefined || handler.name === name);
     const first = await this.#claim(handlers);
     if (first.job) return first;
-    const { nextInMs, mayStart } = await this.#outlook(handlers);
+    const { nextInMs, mayStart } = await this.#nextLimitedStart(handlers);
     // Real time has passed since the first attempt, so a limit may allow a job by now. In that case, claim again.
     const { job, nextDueInMs = Infinity } = mayStart ? await this.#claim(handlers) : first;
     return { job, nextDueInMs: job ? undefined : Math.min(nextDueInMs, nextInMs) };
@@ -260,7 +260,9 @@ export class JobSource {
    * Returns the time until a job with limits can start, and whether such a job can start now. The reply to an admission
    * does not have this information. It only says when to poll again, which is every second while any job waits.
    */
-  async #outlook(handlers: readonly HandlerFilter[]): Promise<{ nextInMs: number; mayStart: boolean }> {
+  async #nextLimitedStart(
+    handlers: readonly HandlerFilter[],
+  ): Promise<{ nextInMs: number; mayStart: boolean }> {
     const names = handlers.map(({ name }) => name);
     // A job may have been enqueued with limits that its handler's definition does not have.
     this.#usesLimits ||= ((await this.store.limits?.waitingNames(names)) ?? []).length > 0;
@@ -280,7 +282,10 @@ export class JobSource {
   async #find(query: JobQuery): Promise<JobView[]> {
     const found: JobView[] = [];
     for (;;) {
-      const { jobs, more } = await this.store.jobs.find(query, { limit: PAGE, before: found.at(-1)?.id });
+      const { jobs, more } = await this.store.jobs.find(query, {
+        limit: PAGE_SIZE,
+        before: found.at(-1)?.id,
+      });
       found.push(...jobs);
       if (!more) return found;
     }

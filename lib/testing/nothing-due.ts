@@ -16,13 +16,13 @@ export interface RunnerFacts {
 }
 
 /** True if the job is still waiting to run, and needs no resume or redrive first. */
-export function isToRun({ status }: Pick<JobView, 'status'>): boolean {
+export function isWaitingToRun({ status }: Pick<JobView, 'status'>): boolean {
   return status === 'pending' || status === 'waiting';
 }
 
 /** Returns why a job cannot run now, as a sentence without its subject. Returns `undefined` if the job can run. */
 export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts): string | undefined {
-  if (!isToRun(job)) return `is ${job.status}`;
+  if (!isWaitingToRun(job)) return `is ${job.status}`;
   const handler = handlers.find(job.name);
   if (!handler) return 'has no @Job handler in this application';
   if (job.version > handler.definition.version) {
@@ -39,15 +39,16 @@ export function obstacleOf(job: JobView, { now, lanes, handlers }: RunnerFacts):
     );
   }
   if (job.waitingFor?.reason === 'step')
-    return `waits ${job.waitingFor.waits.map((wait) => spellWait(wait, now)).join(', or ')}`;
+    return `waits ${job.waitingFor.waits.map((wait) => formatWait(wait, now)).join(', or ')}`;
   if (job.waitingFor) return limitObstacle(job.waitingFor, now);
-  return job.scheduledAt > now ? `is due in ${spellUntil(job.scheduledAt, now)}` : undefined;
+  return job.scheduledAt > now ? `is due in ${formatTimeUntil(job.scheduledAt, now)}` : undefined;
 }
 
-function spellWait({ step, signal, key, batchId, until = new Date(0), retry }: StepWait, now: Date): string {
+function formatWait({ step, signal, key, batchId, until = new Date(0), retry }: StepWait, now: Date): string {
   const at = `at ${showValue(step)} for`;
   if (batchId !== undefined) return `${at} the jobs of batch ${batchId}`;
-  if (signal === undefined) return `${at} ${retry ? 'its next attempt in ' : ''}${spellUntil(until, now)}`;
+  if (signal === undefined)
+    return `${at} ${retry ? 'its next attempt in ' : ''}${formatTimeUntil(until, now)}`;
   return `${at} signal ${showValue(signal)}${key === undefined ? '' : `, key ${showValue(key)}`}`;
 }
 
@@ -56,7 +57,7 @@ function limitObstacle(
   now: Date,
 ): string | undefined {
   if (cause === 'claim') return undefined;
-  const time = until ? ` for ${spellUntil(until, now)}` : '';
+  const time = until ? ` for ${formatTimeUntil(until, now)}` : '';
   const jobs = behind.join(', ') || 'other jobs';
   const why = {
     paused: 'The limit is paused until you call RatchetLimits.resume()',
@@ -136,14 +137,14 @@ function hint(jobs: readonly JobView[], live: readonly JobView[], { handlers }: 
   return `This application has not enqueued any job${none ? ', and has no provider with a @Job method' : ''}.`;
 }
 
-function spellUntil(time: Date, now: Date): string {
-  return `${spell(Math.max(0, time.getTime() - now.getTime()))} (${time.toISOString()})`;
+function formatTimeUntil(time: Date, now: Date): string {
+  return `${formatDuration(Math.max(0, time.getTime() - now.getTime()))} (${time.toISOString()})`;
 }
 
 /**
  * Formats a duration with its two largest units, such as `1h 30m`. A duration below a second is shown in milliseconds.
  */
-function spell(ms: number): string {
+function formatDuration(ms: number): string {
   const first = TIME_UNITS.findIndex(([, unit]) => ms >= unit);
   if (first < 0) return `${Math.ceil(ms)}ms`;
   let left = ms;

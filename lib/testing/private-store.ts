@@ -97,22 +97,22 @@ export class ImmediateIntake extends Intake {
     super(parts);
   }
 
-  override async submit(making: Promise<NewJob>): Promise<Submitted> {
-    const [inserted] = await this.submitMany(making.then((job) => [job]));
+  override async submit(pendingJobs: Promise<NewJob>): Promise<Submitted> {
+    const [inserted] = await this.submitMany(pendingJobs.then((job) => [job]));
     if (!inserted) throw new TypeError('The job store returned no result for an inserted job.');
     return inserted;
   }
 
-  override async submitMany(making: Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
+  override async submitMany(pendingJobs: Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
     const { store, events, clock } = this.parts;
-    const jobs = await making;
+    const jobs = await pendingJobs;
     const inserted = await store.insert(jobs);
     emitEnqueued(events, jobs, inserted, clock.now().getTime());
     return requireAccepted(jobs, inserted);
   }
 
-  override async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {
-    await this.submitMany(making);
+  override async submitBuffered(pendingJobs: Promise<readonly NewJob[]>): Promise<Buffered> {
+    await this.submitMany(pendingJobs);
     return { saved: Promise.resolve() };
   }
 

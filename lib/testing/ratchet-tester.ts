@@ -8,10 +8,10 @@ import type { Duration } from '../support/input/values.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { jobInfo } from '../client/job-info.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { isToRun, nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
+import { isWaitingToRun, nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
 import {
   type EnqueuedJob,
-  eventLoopTurns,
+  waitForTicks,
   type RanJob,
   type RatchetTesterParts,
   TestExecutions,
@@ -22,8 +22,8 @@ import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-
 /**
  * The maximum number of times that one clock move stops to fire occurrences. The remaining occurrences fire at its end.
  */
-const MOST_STEPS = 250;
-const NOTHING: Awaited<ReturnType<TestSchedules['look']>> = { fired: false };
+const MAX_CLOCK_STOPS = 250;
+const NOTHING: Awaited<ReturnType<TestSchedules['fireDue']>> = { fired: false };
 
 /** The part of a `TestingModule` or an `INestApplication` that {@link RatchetTester.of} uses. */
 export interface AppUnderTest {
@@ -91,7 +91,7 @@ export class RatchetTester {
 
   constructor(parts: RatchetTesterParts) {
     this.#parts = parts;
-    this.#executions = new TestExecutions(parts, (work) => this.#turn(work));
+    this.#executions = new TestExecutions(parts, (work) => this.#runExclusive(work));
     this.#schedules = new TestSchedules(parts);
     this.#unsubscribes = [
       parts.messages.onSignal((signal) => {
@@ -101,7 +101,7 @@ export class RatchetTester {
       // the tester reports it.
       parts.events.on(
         'schedule_used',
-        () => void this.#turn(() => parts.source.holdSchedules()).catch(() => {}),
+        () => void this.#runExclusive(() => parts.source.holdSchedules()).catch(() => {}),
       ),
     ];
   }
@@ -142,7 +142,7 @@ export class RatchetTester {
     await this.#parts.steps?.whenIdle();
     const jobs = await this.#parts.source.jobs();
     return jobs
-      .filter((job) => isToRun(job) && (!definition || job.name === definition.name))
+      .filter((job) => isWaitingToRun(job) && (!definition || job.name === definition.name))
       .map((job) => jobInfo(job) as EnqueuedJob<In>);
   }
 
@@ -183,7 +183,7 @@ export class RatchetTester {
         ran.push(await started.ran);
         continue;
       }
-      const { fired, nextInMs = Infinity } = leftMs > 0 ? await this.#look() : NOTHING;
+      const { fired, nextInMs = Infinity } = leftMs > 0 ? await this.#fireDueSchedules() : NOTHING;
       if (fired) continue;
       const waitMs = Math.ceil(Math.min(started.nextDueInMs ?? Infinity, nextInMs));
       if (waitMs > leftMs) return ran;
@@ -207,7 +207,7 @@ export class RatchetTester {
    * expect(await tester.runNext()).toMatchObject({ outcome: 'succeeded' });
    */
   async fire(scheduleId: string, { at, previous, missed }: FireOptions = {}): Promise<EnqueuedJob> {
-    const id = await this.#scheduleTurn(() =>
+    const id = await this.#runExclusiveWithSchedules(() =>
       this.#schedules.fire(
         scheduleId,
         defined({ scheduledFor: at ?? undefined, previous: previous ?? undefined, missed }),
@@ -274,14 +274,14 @@ export class RatchetTester {
    */
   async clear({ all = false }: ClearOptions = {}): Promise<void> {
     // Wait for any claim in progress to start its handler, so that the release below includes that job.
-    await this.#turn(() => Promise.resolve());
+    await this.#runExclusive(() => Promise.resolve());
     await this.#executions.release();
-    await this.#turn(() => this.#parts.source.clear(all));
+    await this.#runExclusive(() => this.#parts.source.clear(all));
   }
 
   /** Writes the application's limits and `@Recurring` schedules to the store. `app.init()` calls this for you. */
   async register(): Promise<void> {
-    await this.#turn(() => this.#parts.source.register());
+    await this.#runExclusive(() => this.#parts.source.register());
   }
 
   /** Releases the running jobs and aborts their handlers. `app.close()` calls this for you. */
@@ -293,7 +293,7 @@ export class RatchetTester {
   async #close(): Promise<void> {
     for (const off of this.#unsubscribes) off();
     await this.#executions.release();
-    await this.#turn(() => this.#parts.source.close());
+    await this.#runExclusive(() => this.#parts.source.close());
   }
 
   /**
@@ -301,7 +301,7 @@ export class RatchetTester {
    * `runNext`, the handler is therefore already running.
    */
   #start(name?: string): Promise<{ ran?: Promise<RanJob>; nextDueInMs: number | undefined }> {
-    return this.#turn(async () => {
+    return this.#runExclusive(async () => {
       await this.#schedules.promote();
       for (let isSwept = false; ;) {
         const { job, nextDueInMs } = await this.#parts.source.claim(name);
@@ -331,39 +331,39 @@ export class RatchetTester {
   /** Moves the clock in steps, and stops at each occurrence of a recurring schedule to fire it. */
   async #advance(ms: number): Promise<void> {
     let leftMs = ms;
-    for (let steps = 0; steps < MOST_STEPS; steps += 1) {
-      const { nextInMs = Infinity } = await this.#look();
+    for (let steps = 0; steps < MAX_CLOCK_STOPS; steps += 1) {
+      const { nextInMs = Infinity } = await this.#fireDueSchedules();
       if (nextInMs > leftMs) return await this.#move(leftMs);
       const stepMs = Math.max(1, nextInMs);
       await this.#move(stepMs);
       leftMs -= stepMs;
     }
     await this.#move(Math.max(0, leftMs));
-    await this.#look();
+    await this.#fireDueSchedules();
   }
 
   async #move(ms: number): Promise<void> {
-    await eventLoopTurns();
-    await this.#turn(async () => {
+    await waitForTicks();
+    await this.#runExclusive(async () => {
       await this.#parts.source.shared?.travel(ms);
       this.#parts.clock.advance(ms);
     });
-    await eventLoopTurns();
+    await waitForTicks();
   }
 
-  #look(): ReturnType<TestSchedules['look']> {
-    return this.#scheduleTurn(() => this.#schedules.look());
+  #fireDueSchedules(): ReturnType<TestSchedules['fireDue']> {
+    return this.#runExclusiveWithSchedules(() => this.#schedules.fireDue());
   }
 
-  #scheduleTurn<T>(work: () => Promise<T>): Promise<T> {
-    return this.#turn(async () => {
+  #runExclusiveWithSchedules<T>(work: () => Promise<T>): Promise<T> {
+    return this.#runExclusive(async () => {
       await this.#parts.source.register();
       await this.#parts.source.holdSchedules();
       return work();
     });
   }
 
-  #turn<T>(work: () => Promise<T>): Promise<T> {
+  #runExclusive<T>(work: () => Promise<T>): Promise<T> {
     // Catch up before and after each operation, so that callers who watch a job see every change, however fast the test
     // is.
     const { results, steps } = this.#parts;

@@ -127,7 +127,7 @@ export class RatchetTestingModule {
 }
 
 /** The options of `RatchetModule` that need a database. The testing module rejects them. */
-const NEED_DATABASE: readonly string[] = [
+const DATABASE_OPTIONS: readonly string[] = [
   'dataSource',
   'connection',
   'database',
@@ -135,7 +135,7 @@ const NEED_DATABASE: readonly string[] = [
   'transaction',
   ...Object.keys(PORT_TOKENS).filter((port) => port !== 'retryPolicy'),
 ];
-const OF_THE_MODULE: readonly string[] = [
+const MODULE_ONLY_OPTIONS: readonly string[] = [
   'isGlobal',
   'imports',
   'extraProviders',
@@ -151,10 +151,10 @@ const OF_THE_MODULE: readonly string[] = [
 function resolveTestingOptions(options: TestingOptionsInput, clock: Clock): ResolvedOptions {
   const settings: Record<string, unknown> = {};
   for (const [key, value] of Object.entries<unknown>(options)) {
-    if (NEED_DATABASE.includes(key) && value !== undefined) {
+    if (DATABASE_OPTIONS.includes(key) && value !== undefined) {
       throw new TestingNeedsDatabaseError(`RatchetTestingModule.forRoot: ${key}`);
     }
-    if (!OF_THE_MODULE.includes(key)) settings[key] = value;
+    if (!MODULE_ONLY_OPTIONS.includes(key)) settings[key] = value;
   }
   const resolved = resolveOptions({ ...settings, store: new MemoryStore(clock, { isRealTime: false }) });
   // With `worker: false`, an app may boot with transactional handlers and no database. The tester throws only when such

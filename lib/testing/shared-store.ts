@@ -12,7 +12,7 @@ import type { Traces } from './traces.js';
 import type { Services } from '../nest/services.js';
 
 /** The earliest date that JavaScript can represent. */
-const EVER = new Date(-8.64e15);
+const EARLIEST_DATE = new Date(-8.64e15);
 
 /** The jobs of this application that another application has run or created. */
 export interface Others {
@@ -40,7 +40,7 @@ export class SharedStore {
   #rewoundIds: readonly string[] = [];
   #holder: NodeRef | undefined;
   #hasWarned = false;
-  #startedAt = EVER;
+  #startedAt = EARLIEST_DATE;
   #offsetMs = 0;
 
   constructor(private readonly parts: SharedStoreParts) {
@@ -64,7 +64,7 @@ export class SharedStore {
    */
   firesFrom(scheduleId: string): Date | undefined {
     const { ownOnly, handlers } = this.parts;
-    if (!ownOnly) return EVER;
+    if (!ownOnly) return EARLIEST_DATE;
     const isOwn =
       this.#usedSchedules.has(scheduleId) || handlers.schedules().some(({ spec }) => spec.id === scheduleId);
     return isOwn ? this.#startedAt : undefined;

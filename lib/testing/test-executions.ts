@@ -72,7 +72,7 @@ export interface RanJob<Payload = unknown, Result = unknown> {
 export type EnqueuedJob<Payload = unknown> = Omit<JobInfo, 'payload'> & { readonly payload: Payload };
 
 /** A running execution. `cut` makes the tester stop waiting for it, and sets the outcome to report. */
-interface Cuttable {
+interface ActiveExecution {
   readonly execution: RunningExecution;
   readonly cut: (kind: 'canceled' | 'released') => void;
 }
@@ -94,7 +94,7 @@ export interface RatchetTesterParts extends Services<
 
 /** Runs claimed jobs with the production executor, and records their outcomes. */
 export class TestExecutions {
-  readonly #running = new Map<string, Cuttable>();
+  readonly #running = new Map<string, ActiveExecution>();
   /** The jobs whose handlers still run after a timeout or cancel, and therefore keep their permits. */
   readonly #keeping = new Set<ClaimedJob>();
   /** The error that caused each ongoing undo, by job id. */
@@ -103,7 +103,7 @@ export class TestExecutions {
   /** @param runExclusive - Runs `work` under the tester's mutex, after all earlier operations have finished. */
   constructor(
     private readonly parts: RatchetTesterParts,
-    private readonly turn: <T>(work: () => Promise<T>) => Promise<T>,
+    private readonly runExclusive: <T>(work: () => Promise<T>) => Promise<T>,
   ) {}
 
   get running(): number {
@@ -175,7 +175,7 @@ export class TestExecutions {
     const progressed = (report: Parameters<typeof source.report>[0]): void => {
       // A lost progress report only affects what is displayed, so ignore the error as a real node does. If the store is
       // unavailable, settling the job fails too and reports it.
-      reports.push(this.turn(() => source.report(report)).catch(() => undefined));
+      reports.push(this.runExclusive(() => source.report(report)).catch(() => undefined));
     };
     const executor = new Executor({
       settings,
@@ -189,7 +189,8 @@ export class TestExecutions {
       transactions: transactions ?? noTransactions,
       steps: this.parts.steps?.node,
       outages: source.store.queue.features?.outages,
-      holdLimit: (name, key, forMs) => this.turn(async () => source.store.limits?.hold(name, key, forMs)),
+      holdLimit: (name, key, forMs) =>
+        this.runExclusive(async () => source.store.limits?.hold(name, key, forMs)),
     });
     emitStarted(this.parts.events, job, job.waitedMs, this.#holder);
     const execution = executor.start(job, progressed);
@@ -207,9 +208,9 @@ export class TestExecutions {
     for (const [key, { execution, cut }] of this.#running) {
       const { job } = execution;
       if (job.id !== jobId || (claimSeq !== undefined && key !== keyOf(jobId, claimSeq))) continue;
-      this.#tellLost(job, 'canceled');
+      this.#emitLost(job, 'canceled');
       // Ignore errors, because the source may already be closed. In that case, no job is waiting for the permits.
-      this.turn(() => this.#keepPermits(job)).catch(() => undefined);
+      this.runExclusive(() => this.#keepPermits(job)).catch(() => undefined);
       execution.abort('canceled');
       cut('canceled');
     }
@@ -222,8 +223,8 @@ export class TestExecutions {
       // The handler's transaction may be committing, so the database decides this job's outcome.
       if (execution.commit === 'pending') continue;
       const settlement: Settlement = { id, claimSeq, outcome: 'released' };
-      if ((await this.turn(() => this.parts.source.settle(settlement))) !== 'lost') {
-        this.#tellEnd(execution.job, settlement, undefined);
+      if ((await this.runExclusive(() => this.parts.source.settle(settlement))) !== 'lost') {
+        this.#emitSettled(execution.job, settlement, undefined);
       }
       execution.abort('shutdown');
       cut('released');
@@ -242,24 +243,24 @@ export class TestExecutions {
     const settlement = await Promise.race([execution.settlement, cut, lost]);
     await Promise.all(reports);
     if (typeof settlement === 'string') {
-      if (settlement === 'lost') this.#tellLost(execution.job, 'claim');
+      if (settlement === 'lost') this.#emitLost(execution.job, 'claim');
       // A handler that respects its abort signal ends now. Wait briefly, so that its late outcome is recorded before
       // the test continues.
-      await endedSoon(ended);
+      await waitBrieflyForEnd(ended);
       return ranJob(execution.job, settlement);
     }
     const { job } = execution;
     const settled =
-      execution.commit === 'done' ? 'recorded' : await this.turn(() => this.#settle(job, settlement));
+      execution.commit === 'done' ? 'recorded' : await this.runExclusive(() => this.#settle(job, settlement));
     if (settled === 'lost') {
-      this.#tellLost(job, 'claim');
-      await endedSoon(ended);
+      this.#emitLost(job, 'claim');
+      await waitBrieflyForEnd(ended);
       return ranJob(job, 'lost');
     }
-    const error = thrown.behind(settlement, this.#undoCauses.get(job.id));
+    const error = thrown.originalErrorOf(settlement, this.#undoCauses.get(job.id));
     const tookMs = this.parts.clock.monotonicMs() - beganMs;
     const ran = await this.#recorded(job, settlement, settled, error, tookMs);
-    await endedSoon(ended);
+    await waitBrieflyForEnd(ended);
     return ran;
   }
 
@@ -287,11 +288,11 @@ export class TestExecutions {
   ): Promise<RanJob> {
     if (settled === 'undoing') {
       this.#undoCauses.set(job.id, error);
-      this.#tellEnd(job, settlement, tookMs, true);
+      this.#emitSettled(job, settlement, tookMs, true);
       return ranJob(job, 'undoing', settlement, error);
     }
     if (settlement.outcome === 'failed') this.#undoCauses.delete(job.id);
-    this.#tellEnd(job, settlement, tookMs);
+    this.#emitSettled(job, settlement, tookMs);
     // Notify callers that are waiting for the job's result.
     this.parts.messages.signal({ kind: 'ended', jobId: job.id });
     if (job.parentId) await this.parts.steps?.childEnded(job.id);
@@ -305,15 +306,20 @@ export class TestExecutions {
     this.#running.delete(keyOf(job.id, job.claimSeq));
     // Ignore errors below, because the source may already be closed. In that case, no test needs these writes.
     if (this.#keeping.delete(job))
-      await this.turn(async () => store.limits?.releasePermits([job])).catch(() => undefined);
-    if (late) await this.turn(() => store.queue.recordLate(late)).catch(() => undefined);
+      await this.runExclusive(async () => store.limits?.releasePermits([job])).catch(() => undefined);
+    if (late) await this.runExclusive(() => store.queue.recordLate(late)).catch(() => undefined);
   }
 
-  #tellEnd(job: ClaimedJob, settlement: Settlement, tookMs: number | undefined, beginsUndo = false): void {
+  #emitSettled(
+    job: ClaimedJob,
+    settlement: Settlement,
+    tookMs: number | undefined,
+    beginsUndo = false,
+  ): void {
     emitSettled(this.parts.events, { job, tookMs, beganMs: undefined }, settlement, this.#holder, beginsUndo);
   }
 
-  #tellLost(job: ClaimedJob, reason: 'canceled' | 'claim'): void {
+  #emitLost(job: ClaimedJob, reason: 'canceled' | 'claim'): void {
     emitLost(this.parts.events, job, reason, this.#holder);
   }
 
@@ -348,16 +354,16 @@ function keyOf(id: string, claimSeq: string): string {
 }
 
 /** The number of event loop ticks to wait. This is enough for handlers that only await promises. */
-const TURNS = 3;
+const TICKS = 3;
 /** How long to wait for a handler to end. This is enough for handlers that wait for a database or a file. */
-const SOON_MS = 250;
+const END_TIMEOUT_MS = 250;
 
 /** Waits for a few event loop ticks, so that running handlers can make progress. */
-export async function eventLoopTurns(): Promise<void> {
-  for (let turn = 0; turn < TURNS; turn += 1) await new Promise(setImmediate);
+export async function waitForTicks(): Promise<void> {
+  for (let turn = 0; turn < TICKS; turn += 1) await new Promise(setImmediate);
 }
 
 /** Waits briefly for an execution to end. The wait has a timeout, because a handler may ignore its abort signal. */
-async function endedSoon(ending: Promise<void>): Promise<void> {
-  await within(realTime, SOON_MS, ending);
+async function waitBrieflyForEnd(ending: Promise<void>): Promise<void> {
+  await within(realTime, END_TIMEOUT_MS, ending);
 }

@@ -18,7 +18,7 @@ import type { RatchetTesterParts } from './test-executions.js';
 type Timed = ScheduleRow & { readonly nextAt: Date };
 
 /** The maximum number of runs in one firing. Further due occurrences go into the next firing. */
-const MOST_RUNS = 1_000;
+const MAX_RUNS = 1_000;
 /** The maximum number of schedules to list or promote in one query. */
 const LIMIT = 500;
 const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
@@ -38,7 +38,7 @@ export class TestSchedules {
   }
 
   /** Fires the due schedules. `nextInMs` is the time until the next occurrence, or undefined if there is none. */
-  async look(): Promise<{ readonly fired: boolean; readonly nextInMs?: number }> {
+  async fireDue(): Promise<{ readonly fired: boolean; readonly nextInMs?: number }> {
     const { schedules: store } = this.parts;
     if (!store) return { fired: false };
     for (let fired = false; ; fired = true) {
@@ -64,12 +64,12 @@ export class TestSchedules {
   }
 
   /** Enqueues a job for a schedule now, even if the schedule is not due. Returns the id of the job. */
-  async fire(id: string, said: Partial<Omit<Recurrence, 'scheduleId'>>): Promise<string> {
+  async fire(id: string, overrides: Partial<Omit<Recurrence, 'scheduleId'>>): Promise<string> {
     const { source, schedules: store, intake } = this.parts;
     const row = (await store?.byIds([id]))?.schedules[0];
     if (!store || !row || row.removedAt) throw await this.#notFound(id);
     this.parts.events.emit('schedule_used', { scheduleId: id });
-    const isPlain = Object.values<unknown>(said).every((value) => value === undefined);
+    const isPlain = Object.values<unknown>(overrides).every((value) => value === undefined);
     if (row.scope === 'cluster' && isPlain) {
       const fired = await store.trigger({ id, jobId: uuidv7(), ifBusy: 'run' });
       if (fired?.outcome === 'enqueued') {
@@ -77,7 +77,7 @@ export class TestSchedules {
         return fired.job.jobId;
       }
     }
-    const job = occurrenceJob(row, { previous: row.lastAt, ...said }, await source.store.jobs.now());
+    const job = occurrenceJob(row, { previous: row.lastAt, ...overrides }, await source.store.jobs.now());
     // A real node runs schedules of scope `node` in any case, so put the job in a lane that the tester serves.
     const lane = (row.scope === 'node' ? this.parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
     await intake.submit(Promise.resolve({ ...job, lane }));
@@ -110,7 +110,7 @@ export class TestSchedules {
     // Skip the occurrences that became due between an earlier test run and the start of this application.
     const from = this.parts.source.shared?.firesFrom(id) ?? nextAt;
     let at = nextAt < from ? rule.next(from, anchor) : this.#rules.dueAt(schedule, nextAt);
-    while (at && at <= now && runs.length < MOST_RUNS) {
+    while (at && at <= now && runs.length < MAX_RUNS) {
       const delayMs = jitterOf(id, at, jitterMs);
       runs.push({ at, jobId: uuidv7(), delayMs, missed: 0, ifBusy: IF_BUSY[overlap] });
       at = rule.next(at, anchor);
@@ -129,7 +129,7 @@ export class TestSchedules {
 
   async #notFound(id: string): Promise<RecurringScheduleNotFoundError> {
     const { schedules, handlers } = this.parts;
-    const rows = (await schedules?.list({ limit: MOST_RUNS })) ?? [];
+    const rows = (await schedules?.list({ limit: MAX_RUNS })) ?? [];
     const ids = [...rows.map((row) => row.id), ...handlers.schedules().map(({ spec }) => spec.id)];
     return new RecurringScheduleNotFoundError('fire', id, nearest(id, ids));
   }

@@ -17,8 +17,8 @@ export class ThrownErrors {
    * called when a handler throws the failure of a step or a batch.
    */
   readonly handlers: Pick<HandlerRegistry, 'find'>;
-  #judged: unknown;
-  #escaped: unknown;
+  #passedToPolicy: unknown;
+  #thrownByHandler: unknown;
 
   constructor(
     policy: RetryPolicy,
@@ -27,7 +27,7 @@ export class ThrownErrors {
   ) {
     this.retryPolicy = {
       nextDelayMs: (execution) => {
-        this.#judged = execution.error;
+        this.#passedToPolicy = execution.error;
         return policy.nextDelayMs(execution);
       },
     };
@@ -45,11 +45,11 @@ export class ThrownErrors {
    *
    * @param undoCause - The error from an earlier execution, if this execution ran the undo for that error.
    */
-  behind({ error: text, steps }: Settlement, undoCause: unknown): unknown {
+  originalErrorOf({ error: text, steps }: Settlement, undoCause: unknown): unknown {
     const isRecorded = (error: unknown): boolean =>
       error !== undefined && cleanText(errorText(error), this.errorBytes) === text;
-    const found = [undoCause, this.#judged, this.#escaped].find(isRecorded);
-    return found ?? (steps === 'final' ? new Error(text) : this.#judged);
+    const found = [undoCause, this.#passedToPolicy, this.#thrownByHandler].find(isRecorded);
+    return found ?? (steps === 'final' ? new Error(text) : this.#passedToPolicy);
   }
 
   #watched(handler: RegisteredHandler): RegisteredHandler {
@@ -57,7 +57,7 @@ export class ThrownErrors {
       ...handler,
       invoke: (payload, context) => {
         const ending = Promise.resolve(handler.invoke(payload, context));
-        ending.catch((error: unknown) => (this.#escaped = error));
+        ending.catch((error: unknown) => (this.#thrownByHandler = error));
         return ending;
       },
     };

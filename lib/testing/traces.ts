@@ -90,17 +90,17 @@ export class Traces {
 export class RecordingIntake extends Intake {
   readonly traces = new Traces();
 
-  override async submit(making: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
-    const inserted = await super.submit(making, transaction);
+  override async submit(pendingJobs: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
+    const inserted = await super.submit(pendingJobs, transaction);
     this.traces.noteSubmitted([inserted]);
     return inserted;
   }
 
   override async submitMany(
-    making: Promise<readonly NewJob[]>,
+    pendingJobs: Promise<readonly NewJob[]>,
     transaction?: unknown,
   ): Promise<readonly Submitted[]> {
-    const inserted = await super.submitMany(making, transaction);
+    const inserted = await super.submitMany(pendingJobs, transaction);
     this.traces.noteSubmitted(inserted);
     return inserted;
   }
@@ -109,10 +109,10 @@ export class RecordingIntake extends Intake {
    * Waits until the jobs are saved, so that a test can run them immediately. A failure is still reported through
    * `saved`.
    */
-  override async submitBuffered(making: Promise<readonly NewJob[]>): Promise<Buffered> {
-    const buffered = await super.submitBuffered(making);
+  override async submitBuffered(pendingJobs: Promise<readonly NewJob[]>): Promise<Buffered> {
+    const buffered = await super.submitBuffered(pendingJobs);
     await buffered.saved.then(
-      async () => (await making).forEach(({ id }) => this.traces.noteJob(id)),
+      async () => (await pendingJobs).forEach(({ id }) => this.traces.noteJob(id)),
       () => undefined,
     );
     return buffered;

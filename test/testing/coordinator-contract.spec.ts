@@ -1,7 +1,10 @@
 import { describe, expect, it } from '@jest/globals';
 import { type ClusterCoordinator, NoCoordinator } from 'nestjs-ratchet';
 import { contractRunner } from '../../lib/testing/contract/contract-runner.js';
-import { describeManners, describeMessages } from '../../lib/testing/contract/coordinator-contract.js';
+import {
+  describeCoordinatorLifeCycle,
+  describeMessages,
+} from '../../lib/testing/contract/coordinator-contract.js';
 import { CoordinatorBench } from '../../lib/testing/contract/coordinator/subject.js';
 import { MemoryCoordinator, MemoryHub } from '../cluster/coordinators/memory-coordinator.js';
 
@@ -39,7 +42,7 @@ describe('describeCoordinatorContract', () => {
   it('finds no fault in one that has none', async () => {
     expect(
       await failing(
-        describeManners,
+        describeCoordinatorLifeCycle,
         faulty(() => undefined),
       ),
     ).toEqual([]);
@@ -95,7 +98,7 @@ describe('describeCoordinatorContract', () => {
 
   it('refuses one that throws when it speaks after its close', async () => {
     const failed = await failing(
-      describeManners,
+      describeCoordinatorLifeCycle,
       faulty((coordinator) => {
         const publish = coordinator.publish.bind(coordinator);
         coordinator.publish = (signal) => {
@@ -109,7 +112,7 @@ describe('describeCoordinatorContract', () => {
 
   it('refuses one that does not end its close', async () => {
     const failed = await failing(
-      describeManners,
+      describeCoordinatorLifeCycle,
       faulty((coordinator) => {
         coordinator.close = () => new Promise(() => undefined);
       }),

@@ -39,9 +39,9 @@ export function describeBucketStoreContract(name: string, create: () => Promise<
 export function describeBucketCases(runner: ContractRunner, parts: () => BucketParts): void {
   const bench = new BucketBench(runner, parts);
   runner.describe('listing', () => describeListing(bench));
-  runner.describe('pausing and draining', () => describeActs(bench));
+  runner.describe('pausing and draining', () => describePauseAndDrain(bench));
   runner.describe('moving jobs', () => describeMoves(bench));
-  runner.describe('disabled priorities', () => describeAgreement(bench));
+  runner.describe('disabled priorities', () => describeDisabledPriorities(bench));
 }
 
 /** The {@link BucketStore} to test. Nothing else may use its database during the tests. */
@@ -147,7 +147,7 @@ function describeListing(bench: BucketBench): void {
 }
 
 /** Tests pausing and draining, and the results that these actions return. */
-function describeActs(bench: BucketBench): void {
+function describePauseAndDrain(bench: BucketBench): void {
   bench.it('pauseLane and resumeLane return true only if they change the state of the lane', async () => {
     const lane = bench.lane();
     const node = await bench.node([lane]);
@@ -350,7 +350,7 @@ function describeMoves(bench: BucketBench): void {
 }
 
 /** Tests how the settings of all nodes of a lane decide which priorities are disabled. */
-function describeAgreement(bench: BucketBench): void {
+function describeDisabledPriorities(bench: BucketBench): void {
   const off = async (lane: string): Promise<unknown> => (await bench.laneOf(lane))?.disabled ?? [];
 
   bench.it(

@@ -35,7 +35,7 @@ export function describeCoordinatorContract(
     const bench = new CoordinatorBench(runner, carries, async () => create());
     runner.beforeAll(() => bench.open());
     runner.afterAll(() => bench.end());
-    runner.describe('life cycle', () => describeManners(bench));
+    runner.describe('life cycle', () => describeCoordinatorLifeCycle(bench));
     if (carries) runner.describe('messages', () => describeMessages(bench));
     if (carries && canBeCut) runner.describe('outages', () => describeOutages(bench));
   });
@@ -49,7 +49,7 @@ const BURST_LANES = 7;
  * Fewer wakeups than this must arrive from a burst. A burst takes a few milliseconds, so this is generous for a
  * coordinator that sends one wakeup for each lane every 20 ms.
  */
-const MOST_OF_A_BURST = BURST / 10;
+const MAX_WAKEUPS_PER_BURST = BURST / 10;
 
 /** Tests which coordinators and listeners receive a message. */
 export function describeMessages(bench: CoordinatorBench): void {
@@ -65,17 +65,17 @@ export function describeMessages(bench: CoordinatorBench): void {
     for (const [priority, hint] of hints) {
       const lane = bench.lane();
       a.coordinator.notifyNewWork(priority, 'a', lane, hint);
-      await bench.heardSoFar(a, b, c);
+      await bench.waitForDelivery(a, b, c);
       for (const { wakeups } of [b, c]) {
-        const [heard, ...more] = wakeups.filter((wakeup) => wakeup.lane === lane);
-        const { dueInMs = 0, ...rest } = heard ?? {};
-        const { dueInMs: saidMs = 0, ...said } = hint;
-        expect(rest).toEqual({ lane, priority, source: 'a', ...said });
+        const [received, ...more] = wakeups.filter((wakeup) => wakeup.lane === lane);
+        const { dueInMs = 0, ...rest } = received ?? {};
+        const { dueInMs: sentMs = 0, ...sent } = hint;
+        expect(rest).toEqual({ lane, priority, source: 'a', ...sent });
         // Delivery takes some time, so the received `dueInMs` may be smaller than the value that was sent.
-        expect(saidMs === 0 ? dueInMs === 0 : dueInMs > saidMs / 2 && dueInMs <= saidMs).toBe(true);
+        expect(sentMs === 0 ? dueInMs === 0 : dueInMs > sentMs / 2 && dueInMs <= sentMs).toBe(true);
         expect(more).toEqual([]);
       }
-      expect(a.hasHeard(lane)).toBe(false);
+      expect(a.hasReceived(lane)).toBe(false);
     }
     await bench.closeAll();
   });
@@ -94,9 +94,9 @@ export function describeMessages(bench: CoordinatorBench): void {
       { kind: 'hungry', source: 'a', lane: 'mail' },
     ];
     for (const signal of signals) a.coordinator.publish(signal);
-    await bench.heardSoFar(a, b, c);
-    const inOrder = (heard: readonly ClusterSignal[]): ClusterSignal[] =>
-      [...heard].sort((one, other) => keyOf(one).localeCompare(keyOf(other)));
+    await bench.waitForDelivery(a, b, c);
+    const inOrder = (received: readonly ClusterSignal[]): ClusterSignal[] =>
+      [...received].sort((one, other) => keyOf(one).localeCompare(keyOf(other)));
     expect(inOrder(b.signals)).toEqual(signals);
     expect(inOrder(c.signals)).toEqual(signals);
     expect(a.signals).toEqual([]);
@@ -107,9 +107,9 @@ export function describeMessages(bench: CoordinatorBench): void {
     const [one, other] = (await bench.parties('pod', 'pod')) as [ContractParty, ContractParty];
     const lane = bench.lane();
     one.wake(lane);
-    await bench.heardSoFar(one, other);
-    expect(other.hasHeard(lane)).toBe(true);
-    expect(one.hasHeard(lane)).toBe(false);
+    await bench.waitForDelivery(one, other);
+    expect(other.hasReceived(lane)).toBe(true);
+    expect(one.hasReceived(lane)).toBe(false);
     await bench.closeAll();
   });
 
@@ -117,8 +117,8 @@ export function describeMessages(bench: CoordinatorBench): void {
     const [a, b] = (await bench.parties('a', 'b')) as [ContractParty, ContractParty];
     const lane = `${bench.lane()} "quoted" 'n' \\ %s\n\u{1F427} Größe`;
     a.wake(lane);
-    await bench.heardSoFar(a, b);
-    expect(b.hasHeard(lane)).toBe(true);
+    await bench.waitForDelivery(a, b);
+    expect(b.hasReceived(lane)).toBe(true);
     await bench.closeAll();
   });
 
@@ -129,18 +129,18 @@ export function describeMessages(bench: CoordinatorBench): void {
     };
     b.coordinator.registerWakeupListener(fail);
     b.coordinator.registerSignalListener(fail);
-    const heard: string[] = [];
+    const received: string[] = [];
     const lane = bench.lane();
-    b.coordinator.registerWakeupListener((wakeup) => void heard.push(wakeup.lane));
-    b.coordinator.registerSignalListener((signal) => void heard.push(keyOf(signal)));
-    const off = b.coordinator.registerWakeupListener(() => void heard.push('unregistered'));
+    b.coordinator.registerWakeupListener((wakeup) => void received.push(wakeup.lane));
+    b.coordinator.registerSignalListener((signal) => void received.push(keyOf(signal)));
+    const off = b.coordinator.registerWakeupListener(() => void received.push('unregistered'));
     off();
     a.coordinator.publish({ kind: 'cancel', source: 'a', jobId: 'j' });
     a.wake(lane);
-    await bench.heardSoFar(a, b);
-    expect(heard.filter((what) => what === 'j').length).toBe(1);
-    expect(heard.filter((what) => what === lane).length).toBe(1);
-    expect(heard.includes('unregistered')).toBe(false);
+    await bench.waitForDelivery(a, b);
+    expect(received.filter((what) => what === 'j').length).toBe(1);
+    expect(received.filter((what) => what === lane).length).toBe(1);
+    expect(received.includes('unregistered')).toBe(false);
     await bench.closeAll();
   });
 
@@ -157,24 +157,24 @@ export function describeMessages(bench: CoordinatorBench): void {
         n === 0 ? { behind: true } : {},
       );
     }
-    await bench.heardSoFar(a, b);
-    const heard = b.wakeups.slice(before);
-    expect(lanes.filter((lane) => !b.hasHeard(lane))).toEqual([]);
-    expect(heard.length < MOST_OF_A_BURST).toBe(true);
-    expect(lanes.every((lane) => heard.some((one) => one.lane === lane && one.priority === 4))).toBe(true);
-    expect(heard.some(({ lane, behind }) => lane === lanes[0] && behind === true)).toBe(true);
+    await bench.waitForDelivery(a, b);
+    const received = b.wakeups.slice(before);
+    expect(lanes.filter((lane) => !b.hasReceived(lane))).toEqual([]);
+    expect(received.length < MAX_WAKEUPS_PER_BURST).toBe(true);
+    expect(lanes.every((lane) => received.some((one) => one.lane === lane && one.priority === 4))).toBe(true);
+    expect(received.some(({ lane, behind }) => lane === lanes[0] && behind === true)).toBe(true);
     await bench.closeAll();
   });
 
   it('neither sends nor receives wakeups after close()', async () => {
     const [a, b, c] = (await bench.parties('a', 'b', 'c')) as [ContractParty, ContractParty, ContractParty];
-    await bench.soon('close', a.coordinator.close());
+    await bench.withTimeout('close', a.coordinator.close());
     const lanes = [bench.lane(), bench.lane()] as const;
     a.wake(lanes[0]);
     b.wake(lanes[1]);
-    await bench.heardSoFar(b, c);
-    expect(c.hasHeard(lanes[0])).toBe(false);
-    expect(a.hasHeard(lanes[1])).toBe(false);
+    await bench.waitForDelivery(b, c);
+    expect(c.hasReceived(lanes[0])).toBe(false);
+    expect(a.hasReceived(lanes[1])).toBe(false);
     await bench.closeAll();
   });
 }
@@ -184,10 +184,10 @@ const keyOf = (signal: ClusterSignal): string => (signal.kind === 'hungry' ? sig
 const STATES = ['none', 'connected', 'connecting', 'down'];
 
 /** Tests the rules that apply to every coordinator, including a coordinator that delivers no messages. */
-export function describeManners(bench: CoordinatorBench): void {
+export function describeCoordinatorLifeCycle(bench: CoordinatorBench): void {
   const { expect, it } = bench.runner;
 
-  const speak = (coordinator: ClusterCoordinator): unknown[] => [
+  const sendMessages = (coordinator: ClusterCoordinator): unknown[] => [
     coordinator.notifyNewWork(2, 'a', bench.lane()),
     coordinator.notifyNewWork(4, 'a', bench.lane(), { dueInMs: 5, behind: true }),
     coordinator.publish({ kind: 'cancel', source: 'a', jobId: 'j' }),
@@ -196,14 +196,14 @@ export function describeManners(bench: CoordinatorBench): void {
 
   it('notifyNewWork and publish return immediately and do not throw before any listener is registered', async () => {
     const coordinator = await bench.create();
-    expect(speak(coordinator)).toEqual([undefined, undefined, undefined, undefined]);
+    expect(sendMessages(coordinator)).toEqual([undefined, undefined, undefined, undefined]);
     await bench.closeAll();
   });
 
   it('notifyNewWork and publish do not throw after close()', async () => {
     const [party] = await bench.parties('a', 'b');
-    await bench.soon('close', bench.closeAll());
-    expect(party && speak(party.coordinator)).toEqual([undefined, undefined, undefined, undefined]);
+    await bench.withTimeout('close', bench.closeAll());
+    expect(party && sendMessages(party.coordinator)).toEqual([undefined, undefined, undefined, undefined]);
   });
 
   it('listeners can be unregistered twice, and can be registered after close()', async () => {
@@ -217,18 +217,18 @@ export function describeManners(bench: CoordinatorBench): void {
       off();
       off();
     }
-    await bench.soon('close', coordinator.close());
+    await bench.withTimeout('close', coordinator.close());
     for (const off of register()) off();
     await bench.closeAll();
   });
 
   it('close() resolves when it is called twice, or while the coordinator is connecting', async () => {
     const unused = await bench.create();
-    await bench.soon('close', Promise.all([unused.close(), unused.close()]));
+    await bench.withTimeout('close', Promise.all([unused.close(), unused.close()]));
     const connecting = await bench.create();
     connecting.registerWakeupListener(() => undefined);
-    await bench.soon('close', Promise.all([connecting.close(), connecting.close()]));
-    await bench.soon('close', connecting.close());
+    await bench.withTimeout('close', Promise.all([connecting.close(), connecting.close()]));
+    await bench.withTimeout('close', connecting.close());
     await bench.closeAll();
   });
 
@@ -237,7 +237,7 @@ export function describeManners(bench: CoordinatorBench): void {
     const states = [coordinator.health().state];
     coordinator.registerWakeupListener(() => undefined);
     states.push(coordinator.health().state);
-    await bench.soon('close', coordinator.close());
+    await bench.withTimeout('close', coordinator.close());
     states.push(coordinator.health().state);
     expect(states.filter((state) => !STATES.includes(state))).toEqual([]);
     await bench.closeAll();
@@ -258,7 +258,7 @@ function describeOutages(bench: CoordinatorBench): void {
     const before = b.catchUps;
     await bench.subject.restoreTransport?.();
     await bench.until('a call of the catch-up listener', () => b.catchUps > before);
-    await bench.hearEachOther([a, b]);
+    await bench.waitUntilConnected([a, b]);
     expect([a, b].some((party) => party.coordinator.health().state === 'down')).toBe(false);
     await bench.closeAll();
   });
@@ -271,7 +271,7 @@ function describeOutages(bench: CoordinatorBench): void {
     ];
     parties[0]?.wake(bench.lane());
     await bench.subject.restoreTransport?.();
-    await bench.hearEachOther(parties);
+    await bench.waitUntilConnected(parties);
     await bench.closeAll();
   });
 
@@ -279,7 +279,7 @@ function describeOutages(bench: CoordinatorBench): void {
     const [a] = (await bench.parties('a', 'b')) as [ContractParty];
     await bench.subject.cutTransport?.();
     a.wake(bench.lane());
-    await bench.soon('close', bench.closeAll());
+    await bench.withTimeout('close', bench.closeAll());
     await bench.subject.restoreTransport?.();
   });
 }

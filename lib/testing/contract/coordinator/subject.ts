@@ -17,8 +17,8 @@ export interface CoordinatorSubject {
 }
 
 /** How long the suite waits for a message. This includes the time to reconnect after an outage. */
-const PATIENCE_MS = 15_000;
-const AGAIN_MS = 25;
+const TIMEOUT_MS = 15_000;
+const POLL_INTERVAL_MS = 25;
 
 /** Wraps one coordinator and records the messages that it receives. */
 export class ContractParty {
@@ -43,7 +43,7 @@ export class ContractParty {
     this.coordinator.notifyNewWork(2, this.name, lane);
   }
 
-  hasHeard(lane: string): boolean {
+  hasReceived(lane: string): boolean {
     return this.wakeups.some((wakeup) => wakeup.lane === lane);
   }
 }
@@ -58,7 +58,7 @@ export class CoordinatorBench {
     readonly runner: ContractRunner,
     readonly carries: boolean,
     private readonly make: () => Promise<CoordinatorSubject>,
-    private readonly patienceMs = PATIENCE_MS,
+    private readonly timeoutMs = TIMEOUT_MS,
   ) {}
 
   get subject(): CoordinatorSubject {
@@ -87,7 +87,7 @@ export class CoordinatorBench {
   async parties(...names: string[]): Promise<ContractParty[]> {
     const parties: ContractParty[] = [];
     for (const name of names) parties.push(new ContractParty(name, await this.create()));
-    if (this.carries) await this.hearEachOther(parties);
+    if (this.carries) await this.waitUntilConnected(parties);
     return parties;
   }
 
@@ -95,13 +95,13 @@ export class CoordinatorBench {
    * Repeats wakeups until every coordinator has received a wakeup from each of the others. Wakeups may be lost while a
    * coordinator is still connecting.
    */
-  async hearEachOther(parties: readonly ContractParty[]): Promise<void> {
+  async waitUntilConnected(parties: readonly ContractParty[]): Promise<void> {
     for (const speaker of parties) {
       const lane = this.lane();
       const others = parties.filter((party) => party !== speaker);
       await this.until(`the other coordinators to receive a wakeup from "${speaker.name}"`, () => {
         speaker.wake(lane);
-        return others.every((party) => party.hasHeard(lane));
+        return others.every((party) => party.hasReceived(lane));
       });
     }
   }
@@ -110,11 +110,11 @@ export class CoordinatorBench {
    * Resolves when the listeners have received all earlier messages of `speaker`. A coordinator sends in order, so it is
    * enough to wait for one more wakeup.
    */
-  async heardSoFar(speaker: ContractParty, ...listeners: readonly ContractParty[]): Promise<void> {
+  async waitForDelivery(speaker: ContractParty, ...listeners: readonly ContractParty[]): Promise<void> {
     const lane = this.lane();
     await this.until(`the other coordinators to receive the last wakeup from "${speaker.name}"`, () => {
       speaker.wake(lane);
-      return listeners.every((party) => party.hasHeard(lane));
+      return listeners.every((party) => party.hasReceived(lane));
     });
   }
 
@@ -122,23 +122,26 @@ export class CoordinatorBench {
    * Polls `condition` until it is true, and throws on a timeout. `what` completes the sentence "Timed out waiting for
    * …".
    */
-  async until(what: string, isSo: () => boolean): Promise<void> {
-    const untilMs = performance.now() + this.patienceMs;
-    while (!isSo()) {
+  async until(what: string, condition: () => boolean): Promise<void> {
+    const untilMs = performance.now() + this.timeoutMs;
+    while (!condition()) {
       if (performance.now() > untilMs)
-        throw new Error(`Timed out after ${String(this.patienceMs)} ms while waiting for ${what}.`);
-      await sleep(realTime, AGAIN_MS);
+        throw new Error(`Timed out after ${String(this.timeoutMs)} ms while waiting for ${what}.`);
+      await sleep(realTime, POLL_INTERVAL_MS);
     }
   }
 
   /** Returns the result of `work`. On a timeout, throws an error that names the method `what`. */
-  async soon<T>(what: string, work: Promise<T>): Promise<T> {
-    const late = (): Error => new Error(`${what}() did not finish within ${String(this.patienceMs)} ms.`);
-    return await inTime(realTime, this.patienceMs, work, late);
+  async withTimeout<T>(what: string, work: Promise<T>): Promise<T> {
+    const late = (): Error => new Error(`${what}() did not finish within ${String(this.timeoutMs)} ms.`);
+    return await inTime(realTime, this.timeoutMs, work, late);
   }
 
   async closeAll(): Promise<void> {
-    await this.soon('close', Promise.all(this.#open.splice(0).map((coordinator) => coordinator.close())));
+    await this.withTimeout(
+      'close',
+      Promise.all(this.#open.splice(0).map((coordinator) => coordinator.close())),
+    );
   }
 
   async end(): Promise<void> {

@@ -8,7 +8,7 @@ export function describeFiring(bench: ScheduleBench): void {
   bench.it(
     'returns due schedules only to the node with the lease, and the remaining lease time to other nodes',
     async (each) => {
-      const row = await each.written();
+      const row = await each.createSchedule();
       const other = { id: `other-${uuidv7()}`, epoch: '1' };
       const ask = (node: typeof other): ReturnType<typeof each.store.due> =>
         each.store.due({ node, leaseMs: LEASE_MS, limit: 10 });
@@ -30,7 +30,7 @@ export function describeFiring(bench: ScheduleBench): void {
   );
 
   bench.it('gives the lease to no node while no schedule is due', async (each) => {
-    await each.written({}, each.at(3_600_000));
+    await each.createSchedule({}, each.at(3_600_000));
     await each.later(10 * LEASE_MS, async () => {
       for (const id of ['a', 'b']) {
         const answer = await each.store.due({ node: { id, epoch: '1' }, leaseMs: LEASE_MS, limit: 10 });
@@ -45,7 +45,7 @@ export function describeFiring(bench: ScheduleBench): void {
     const beat = async (): Promise<number | undefined> =>
       (await each.jobs.beat({ node: each.node, graceMs: 3_600_000, running: 0, lagMs: 0 })).scheduleInMs;
     each.expect(await beat()).toBe(undefined);
-    const { id } = await each.written({}, each.at(3_600_000));
+    const { id } = await each.createSchedule({}, each.at(3_600_000));
     const inMs = (await beat()) ?? 0;
     each.expect(inMs > 3_500_000 && inMs <= 3_600_000).toBe(true);
     await each.later(3_600_000, async () => each.expect(await beat()).toBe(0));
@@ -58,7 +58,7 @@ export function describeFiring(bench: ScheduleBench): void {
     'returns the most overdue schedules first, and reports when more are due than the limit',
     async (each) => {
       const rows = [];
-      for (const ms of [-30, -10, -20]) rows.push(await each.written({}, each.at(ms)));
+      for (const ms of [-30, -10, -20]) rows.push(await each.createSchedule({}, each.at(ms)));
       const answer = await each.store.due({ node: HOLDER, leaseMs: LEASE_MS, limit: 2 });
       each.expect(answer.due.map(({ id }) => id)).toEqual([rows[0]?.id, rows[2]?.id]);
       each.expect(answer.more).toBe(true);
@@ -66,7 +66,7 @@ export function describeFiring(bench: ScheduleBench): void {
   );
 
   bench.it('firing a schedule creates a job with the payload and settings of its template', async (each) => {
-    const { id } = await each.written(
+    const { id } = await each.createSchedule(
       {
         template: {
           payload: '{"b":[1]}',
@@ -124,7 +124,7 @@ export function describeFiring(bench: ScheduleBench): void {
   bench.it(
     'the job of an occurrence has the time of the previous occurrence, and is delayed by its jitter',
     async (each) => {
-      const { id } = await each.written({ overlap: 'allow' });
+      const { id } = await each.createSchedule({ overlap: 'allow' });
       const first = each.run(each.at(0), { ifBusy: 'run' });
       const second = each.run(each.at(1_000), { ifBusy: 'run', delayMs: 3_600_000 });
       const outcome = await each.fire(id, [first, second], { advanceTo: each.at(2_000) });
@@ -146,7 +146,7 @@ export function describeFiring(bench: ScheduleBench): void {
 
   bench.it('a null payload and a large payload reach the job of a schedule unchanged', async (each) => {
     for (const payload of [null, { text: 'x'.repeat(100_000) }]) {
-      const { id } = await each.written({ template: { payload: JSON.stringify(payload) } });
+      const { id } = await each.createSchedule({ template: { payload: JSON.stringify(payload) } });
       await each.fire(id, [each.run(each.now)]);
       const [job] = await each.claim();
       each.expect(job?.payload).toEqual(payload);
@@ -155,7 +155,7 @@ export function describeFiring(bench: ScheduleBench): void {
 
   bench.it('an occurrence creates only one job when several callers fire it concurrently', async (each) => {
     const rows: ScheduleRow[] = [];
-    for (let n = 0; n < 10; n += 1) rows.push(await each.written({ overlap: 'allow' }));
+    for (let n = 0; n < 10; n += 1) rows.push(await each.createSchedule({ overlap: 'allow' }));
     const answers = await Promise.all(
       Array.from({ length: 5 }, () =>
         each.store.fire(
@@ -171,7 +171,7 @@ export function describeFiring(bench: ScheduleBench): void {
   bench.it(
     'a firing is superseded if its schedule was fired or changed since it was read, or does not exist',
     async (each) => {
-      const row = await each.written({ overlap: 'allow' });
+      const row = await each.createSchedule({ overlap: 'allow' });
       const stale = each.firing(row);
       await each.fire(row.id, [each.run(each.now)]);
       each.expect(await each.store.fire([stale])).toEqual([{ id: row.id, outcome: 'superseded' }]);
@@ -190,7 +190,7 @@ export function describeFiring(bench: ScheduleBench): void {
   bench.it(
     'an occurrence creates no second job when its schedule is set back to the same time',
     async (each) => {
-      const row = await each.written({ overlap: 'allow' });
+      const row = await each.createSchedule({ overlap: 'allow' });
       await each.fire(row.id, [each.run(each.now, { ifBusy: 'run' })]);
       await each.store.write([{ spec: row, revision: row.revision, anchor: each.now, nextAt: each.now }]);
       const again = await each.fire(row.id, [each.run(each.now, { ifBusy: 'run' })]);
@@ -200,7 +200,7 @@ export function describeFiring(bench: ScheduleBench): void {
   );
 
   bench.it('lists missed occurrences as single times and as ranges, newest first', async (each) => {
-    const { id } = await each.written({}, each.at(-9_000));
+    const { id } = await each.createSchedule({}, each.at(-9_000));
     const missed = [
       { from: each.at(-9_000), to: each.at(-5_000), count: 5 },
       { from: each.at(-4_000), to: each.at(-4_000), count: 1 },
@@ -233,7 +233,7 @@ export function describeFiring(bench: ScheduleBench): void {
   });
 
   bench.it('adds up missed occurrences until a later occurrence becomes a job', async (each) => {
-    const { id } = await each.written();
+    const { id } = await each.createSchedule();
     const missed = (count: number, ms: number): { from: Date; to: Date; count: number }[] => [
       { from: each.at(ms), to: each.at(ms), count },
     ];

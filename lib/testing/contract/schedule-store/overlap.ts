@@ -10,8 +10,8 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'with overlap "skip", an occurrence is recorded as skipped while the previous job is live',
     async (each) => {
-      const { id } = await each.written();
-      await each.busy(id);
+      const { id } = await each.createSchedule();
+      await each.createLiveJob(id);
       const second = each.run(each.at(60_000));
       each
         .expect(await each.fire(id, [second]))
@@ -27,8 +27,8 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'occurrences are skipped while the previous job is pending, paused or running, but not after it ends',
     async (each) => {
-      const { id } = await each.written();
-      const job = await each.busy(id);
+      const { id } = await each.createSchedule();
+      const job = await each.createLiveJob(id);
       let ms = 60_000;
       const outcomeNow = async (): Promise<string> => {
         const outcome = await each.fire(id, [each.run(each.at((ms += 60_000)))]);
@@ -50,8 +50,8 @@ export function describeOverlap(bench: ScheduleBench): void {
     'a schedule gives its business key to its jobs, and skips occurrences while an unrelated job holds the key',
     async (each) => {
       const [businessKey, heldBy] = [uuidv7(), uuidv7()];
-      const { id } = await each.written({ businessKey, overlap: 'queue' });
-      const { jobId } = await each.busy(id);
+      const { id } = await each.createSchedule({ businessKey, overlap: 'queue' });
+      const { jobId } = await each.createLiveJob(id);
       each.expect(await each.jobs.get(jobId)).toMatchObject({ businessKey });
       const run = (ms: number) => each.fire(id, [each.run(each.at(ms), { ifBusy: 'wait' })]);
       each.expect(await run(60_000)).toMatchObject({ waiting: [each.at(60_000)] });
@@ -83,16 +83,16 @@ export function describeOverlap(bench: ScheduleBench): void {
   );
 
   bench.it('with overlap "allow", jobs do not get the business key of their schedule', async (each) => {
-    const { id } = await each.written({ businessKey: uuidv7(), overlap: 'allow' });
-    const { jobId } = await each.busy(id);
+    const { id } = await each.createSchedule({ businessKey: uuidv7(), overlap: 'allow' });
+    const { jobId } = await each.createLiveJob(id);
     each.expect((await each.jobs.get(jobId))?.businessKey).toBe(undefined);
   });
 
   bench.it(
     'with overlap "allow", an occurrence becomes a job while the previous job is live',
     async (each) => {
-      const { id } = await each.written({ overlap: 'allow' });
-      await each.busy(id);
+      const { id } = await each.createSchedule({ overlap: 'allow' });
+      await each.createLiveJob(id);
       each
         .expect(await each.fire(id, [each.run(each.at(1), { ifBusy: 'run' })]))
         .toMatchObject({ skipped: [] });
@@ -103,8 +103,8 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'with overlap "queue", waiting occurrences become jobs one at a time, oldest first',
     async (each) => {
-      const { id } = await each.written({ overlap: 'queue' }, each.at(-3_000));
-      const first = await each.busy(id);
+      const { id } = await each.createSchedule({ overlap: 'queue' }, each.at(-3_000));
+      const first = await each.createLiveJob(id);
       const runs = [-2_000, -1_000].map((ms) => each.run(each.at(ms), { ifBusy: 'wait', missed: -ms }));
       each
         .expect(await each.fire(id, runs))
@@ -136,19 +136,19 @@ export function describeOverlap(bench: ScheduleBench): void {
   );
 
   bench.it('due() and the heartbeat report when a waiting occurrence can become a job', async (each) => {
-    const { id } = await each.written({ overlap: 'queue' });
-    await each.busy(id);
+    const { id } = await each.createSchedule({ overlap: 'queue' });
+    await each.createLiveJob(id);
     await each.fire(id, [each.run(each.at(1), { ifBusy: 'wait' })], { advanceTo: undefined });
-    const look = async (): Promise<unknown> => {
+    const poll = async (): Promise<unknown> => {
       const { promotable } = await each.store.due({ node: each.node, leaseMs: 1_000, limit: 1 });
       const beat = await each.jobs.beat({ node: each.node, graceMs: 3_600_000, running: 0, lagMs: 0 });
       return [promotable, beat.scheduleInMs];
     };
-    each.expect(await look()).toEqual([false, undefined]);
+    each.expect(await poll()).toEqual([false, undefined]);
     await each.succeed(await each.claim());
-    each.expect(await look()).toEqual([true, 0]);
+    each.expect(await poll()).toEqual([true, 0]);
     each.expect((await each.store.promote(1)).length).toBe(1);
-    each.expect(await look()).toEqual([false, undefined]);
+    each.expect(await poll()).toEqual([false, undefined]);
   });
 
   bench.it(
@@ -156,9 +156,9 @@ export function describeOverlap(bench: ScheduleBench): void {
     async (each) => {
       const ids: string[] = [];
       for (let n = 0; n < 5; n += 1) {
-        const { id } = await each.written({ overlap: 'queue' });
+        const { id } = await each.createSchedule({ overlap: 'queue' });
         ids.push(id);
-        await each.busy(id);
+        await each.createLiveJob(id);
         await each.fire(
           id,
           [1, 2].map((ms) => each.run(each.at(ms), { ifBusy: 'wait' })),
@@ -174,8 +174,8 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'a new occurrence waits behind an earlier waiting occurrence, even if no job is live',
     async (each) => {
-      const { id } = await each.written({ overlap: 'queue' });
-      await each.busy(id);
+      const { id } = await each.createSchedule({ overlap: 'queue' });
+      await each.createLiveJob(id);
       const [waits, next] = [
         each.run(each.at(1), { ifBusy: 'wait' }),
         each.run(each.at(2), { ifBusy: 'wait' }),
@@ -190,7 +190,7 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'with ifBusy "follow", a run waits for a job of the same firing, but is skipped behind an earlier firing',
     async (each) => {
-      const { id } = await each.written({}, each.at(-3_000));
+      const { id } = await each.createSchedule({}, each.at(-3_000));
       const runs = [-3_000, -2_000].map((ms) => each.run(each.at(ms), { ifBusy: 'follow' }));
       each.expect(await each.fire(id, runs)).toMatchObject({
         jobs: [{ jobId: runs[0]?.jobId }],
@@ -207,7 +207,7 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'when a schedule catches up, the first occurrence becomes a job and the others follow in order',
     async (each) => {
-      const { id } = await each.written({ misfire: { catchUp: 3 } }, each.at(-3_000));
+      const { id } = await each.createSchedule({ misfire: { catchUp: 3 } }, each.at(-3_000));
       const runs = [-3_000, -2_000, -1_000].map((ms) => each.run(each.at(ms), { ifBusy: 'wait' }));
       each.expect(await each.fire(id, runs)).toMatchObject({
         jobs: [{ jobId: runs[0]?.jobId }],
@@ -227,8 +227,8 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'skips new occurrences when 1000 occurrences of the schedule are already waiting',
     async (each) => {
-      const { id } = await each.written({ overlap: 'queue' });
-      await each.busy(id);
+      const { id } = await each.createSchedule({ overlap: 'queue' });
+      await each.createLiveJob(id);
       const runs = Array.from({ length: 1_003 }, (_, n) => each.run(each.at(n + 1), { ifBusy: 'wait' }));
       const outcome = await each.fire(id, runs);
       each.expect(outcome.outcome === 'fired' && outcome.waiting.length).toBe(1_000);
@@ -241,7 +241,7 @@ export function describeOverlap(bench: ScheduleBench): void {
   );
 
   bench.it('trigger creates a job immediately, even if the schedule is paused', async (each) => {
-    const row = await each.written({}, each.at(3_600_000));
+    const row = await each.createSchedule({}, each.at(3_600_000));
     await each.store.mark(row.id, row.revision, { kind: 'paused' });
     const jobId = uuidv7();
     const outcome = await each.store.trigger({ id: row.id, jobId, ifBusy: undefined });
@@ -260,8 +260,8 @@ export function describeOverlap(bench: ScheduleBench): void {
   });
 
   bench.it('trigger follows the overlap setting of the schedule unless ifBusy is passed', async (each) => {
-    const { id } = await each.written();
-    await each.busy(id);
+    const { id } = await each.createSchedule();
+    await each.createLiveJob(id);
     const trigger = async (ifBusy?: 'run' | 'skip' | 'wait'): Promise<string | undefined> =>
       (await each.store.trigger({ id, jobId: uuidv7(), ifBusy }))?.outcome;
     each.expect(await trigger()).toBe('skipped');
@@ -278,7 +278,7 @@ export function describeOverlap(bench: ScheduleBench): void {
   bench.it(
     'the payload of a trigger reaches its job, whether the occurrence runs immediately or waits',
     async (each) => {
-      const { id } = await each.written({ template: { payload: '{"own":false}' } });
+      const { id } = await each.createSchedule({ template: { payload: '{"own":false}' } });
       const large = { own: true, text: 'x'.repeat(10_000) };
       await each.store.trigger({ id, jobId: uuidv7(), ifBusy: 'wait', payload: '{"own":1}' });
       const waits = await each.store.trigger({
@@ -300,7 +300,7 @@ export function describeOverlap(bench: ScheduleBench): void {
   );
 
   bench.it('when many triggers arrive concurrently, one becomes a job and all others wait', async (each) => {
-    const { id } = await each.written({}, undefined);
+    const { id } = await each.createSchedule({}, undefined);
     const outcomes = await Promise.all(
       Array.from({ length: 8 }, () => each.store.trigger({ id, jobId: uuidv7(), ifBusy: 'wait' })),
     );
@@ -310,7 +310,7 @@ export function describeOverlap(bench: ScheduleBench): void {
 
   bench.it('with overlap "skip", a concurrent trigger and firing create only one job', async (each) => {
     for (let round = 0; round < 10; round += 1) {
-      const row = await each.written();
+      const row = await each.createSchedule();
       await Promise.all([
         each.store.fire([each.firing(row)]),
         each.store.trigger({ id: row.id, jobId: uuidv7(), ifBusy: 'skip' }),

@@ -26,10 +26,10 @@ export function describeRemoval(bench: ScheduleBench): void {
   bench.it(
     'deleting a schedule deletes its occurrences, and cancels its jobs that are not running',
     async (each) => {
-      const { id } = await each.written({ overlap: 'allow' });
-      const other = await each.written();
-      await each.busy(other.id);
-      const [running] = [await each.busy(id)];
+      const { id } = await each.createSchedule({ overlap: 'allow' });
+      const other = await each.createSchedule();
+      await each.createLiveJob(other.id);
+      const [running] = [await each.createLiveJob(id)];
       const claimed = (await each.claim()).filter((job) => job.id === running.jobId);
       each.expect(claimed.length).toBe(1);
       const [pending, paused] = [
@@ -56,7 +56,7 @@ export function describeRemoval(bench: ScheduleBench): void {
 
   bench.it('no live job remains when a schedule is deleted while it is being fired', async (each) => {
     for (let round = 0; round < 10; round += 1) {
-      const row = await each.written();
+      const row = await each.createSchedule();
       const firing = each.firing(row);
       const fired = each.store.fire([firing]);
       const deleted = each.store.delete([row.id]);
@@ -68,8 +68,8 @@ export function describeRemoval(bench: ScheduleBench): void {
   });
 
   bench.it('a schedule that reuses the id of a deleted schedule fires as a new schedule', async (each) => {
-    const row = await each.written();
-    await each.busy(row.id);
+    const row = await each.createSchedule();
+    await each.createLiveJob(row.id);
     await each.store.delete([row.id]);
     await each.store.write([{ spec: row, revision: undefined, anchor: each.now, nextAt: each.now }]);
     each
@@ -81,9 +81,9 @@ export function describeRemoval(bench: ScheduleBench): void {
   bench.it(
     'sweep removes a @Recurring schedule that no node has declared for longer than the window',
     async (each) => {
-      const { id } = await each.written({ origin: 'annotation', overlap: 'queue' });
+      const { id } = await each.createSchedule({ origin: 'annotation', overlap: 'queue' });
       const node = await nodeWith(each, [id]);
-      await each.busy(id);
+      await each.createLiveJob(id);
       await each.fire(id, [each.run(each.at(1), { ifBusy: 'wait' })], { advanceTo: each.at(3_600_000) });
       await each.later(WINDOW_MS * 2, async () => each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]));
 
@@ -119,7 +119,7 @@ export function describeRemoval(bench: ScheduleBench): void {
   bench.it(
     'the removal window of a @Recurring schedule restarts when a node declares the schedule again',
     async (each) => {
-      const { id } = await each.written({ origin: 'annotation' });
+      const { id } = await each.createSchedule({ origin: 'annotation' });
       each.expect(await each.store.sweep(WINDOW_MS)).toEqual([]);
       const node = await nodeWith(each, [id]);
       await each.jobs.removeNode(node);
@@ -136,8 +136,8 @@ export function describeRemoval(bench: ScheduleBench): void {
   bench.it(
     'sweep never removes a schedule that was created through the API, or that a node still declares',
     async (each) => {
-      const api = await each.written({ origin: 'api' });
-      const had = await each.written({ origin: 'annotation' });
+      const api = await each.createSchedule({ origin: 'api' });
+      const had = await each.createSchedule({ origin: 'annotation' });
       const nodes = [await nodeWith(each, []), await nodeWith(each, ['x', had.id])];
       each.expect(await each.store.sweep(0)).toEqual([]);
       await each.later(10 * WINDOW_MS, async () => each.expect(await each.store.sweep(0)).toEqual([]));
@@ -149,12 +149,12 @@ export function describeRemoval(bench: ScheduleBench): void {
   bench.it(
     'forget deletes old occurrences and old removed schedules, but keeps waiting occurrences',
     async (each) => {
-      const { id } = await each.written({ overlap: 'queue' });
-      await each.busy(id);
+      const { id } = await each.createSchedule({ overlap: 'queue' });
+      await each.createLiveJob(id);
       await each.fire(id, [each.run(each.at(1), { ifBusy: 'wait' })], {
         missed: [{ from: each.at(-2), to: each.at(-2), count: 1 }],
       });
-      const removed = await each.written({ origin: 'annotation' });
+      const removed = await each.createSchedule({ origin: 'annotation' });
       await each.store.sweep(0);
       await each.later(1_000, async () => each.expect(await each.store.sweep(0)).toEqual([removed.id]));
 

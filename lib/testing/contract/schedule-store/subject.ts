@@ -40,7 +40,7 @@ export const LEASE_MS = 60_000;
  * block any other node.
  */
 export const HOLDER: NodeRef = { id: 'contract', epoch: '1' };
-const MOST_DUE = 1_000;
+const MAX_DUE = 1_000;
 
 /** The fields of a schedule that a case wants to set. The other fields get defaults. */
 type PartialSpec = Partial<Omit<ScheduleSpec, 'template'>> & { readonly template?: Partial<JobTemplate> };
@@ -124,7 +124,10 @@ export class ScheduleCase {
   }
 
   /** Writes a new schedule and returns its row. By default, the schedule is due at the start of the case. */
-  async written(overrides: PartialSpec = {}, nextAt: Date | undefined = this.now): Promise<ScheduleRow> {
+  async createSchedule(
+    overrides: PartialSpec = {},
+    nextAt: Date | undefined = this.now,
+  ): Promise<ScheduleRow> {
     const spec = this.spec(overrides);
     await this.store.write([{ spec, revision: undefined, anchor: this.now, nextAt }]);
     return this.row(spec.id);
@@ -142,7 +145,7 @@ export class ScheduleCase {
 
   /** Returns the schedule if it is due. The query is made as `HOLDER`, the node that holds the lease. */
   async due(id: string): Promise<DueSchedule | undefined> {
-    const answer = await this.store.due({ node: HOLDER, leaseMs: LEASE_MS, limit: MOST_DUE });
+    const answer = await this.store.due({ node: HOLDER, leaseMs: LEASE_MS, limit: MAX_DUE });
     return answer.due.find((schedule) => schedule.id === id);
   }
 
@@ -175,7 +178,7 @@ export class ScheduleCase {
   }
 
   /** Fires the schedule once, so that it has a live job. Returns that job. */
-  async busy(id: string): Promise<FiredJob> {
+  async createLiveJob(id: string): Promise<FiredJob> {
     const outcome = await this.fire(id, [this.run((await this.row(id)).nextAt ?? this.now)]);
     const [job] = outcome.outcome === 'fired' ? outcome.jobs : [];
     if (!job) throw new Error(`Schedule "${id}" was fired, but the store created no job.`);

@@ -46,7 +46,7 @@ export function describeWriting(bench: ScheduleBench): void {
     async (each) => {
       const large = JSON.stringify({ text: 'x'.repeat(50_000) });
       for (const payload of ['null', '"text"', large]) {
-        const row = await each.written({ template: { payload } });
+        const row = await each.createSchedule({ template: { payload } });
         each.expect(JSON.parse(row.template.payload)).toEqual(JSON.parse(payload));
         each.expect(row.template.backoff).toBe(undefined);
         each.expect(row.template.maxRetries).toBe(undefined);
@@ -70,7 +70,7 @@ export function describeWriting(bench: ScheduleBench): void {
   });
 
   bench.it('a write replaces a schedule only if it passes the current revision', async (each) => {
-    const row = await each.written();
+    const row = await each.createSchedule();
     const write = (revision: string | undefined, name: string): ScheduleWrite => ({
       spec: { ...row, name },
       revision,
@@ -93,7 +93,7 @@ export function describeWriting(bench: ScheduleBench): void {
   bench.it(
     'a write with nextAt "keep" keeps the due time, even if the schedule was fired since it was read',
     async (each) => {
-      const row = await each.written();
+      const row = await each.createSchedule();
       await each.fire(row.id, [], { advanceTo: each.at(5_000) });
       const write = { spec: row, revision: row.revision, anchor: row.anchor, nextAt: 'keep' } as const;
       each.expect(await each.store.write([write])).toEqual(['written']);
@@ -103,8 +103,8 @@ export function describeWriting(bench: ScheduleBench): void {
 
   bench.it('a schedule cannot take a business key while another schedule holds it', async (each) => {
     const businessKey = `key-${uuidv7()}`;
-    const first = await each.written({ businessKey });
-    const second = await each.written();
+    const first = await each.createSchedule({ businessKey });
+    const second = await each.createSchedule();
     const third = each.spec({ businessKey });
     const outcomes = await each.store.write([
       { spec: { ...second, businessKey }, revision: second.revision, anchor: each.now, nextAt: each.now },
@@ -140,7 +140,7 @@ export function describeWriting(bench: ScheduleBench): void {
   bench.it(
     'mark pauses, resumes or marks a schedule as broken only if it is given the current revision',
     async (each) => {
-      const row = await each.written();
+      const row = await each.createSchedule();
       const otherRevision = row.revision === '1' ? '2' : '1';
       each.expect(await each.store.mark(row.id, otherRevision, { kind: 'paused' })).toBe(false);
       each.expect(await each.store.mark(row.id, row.revision, { kind: 'paused' })).toBe(true);
@@ -165,7 +165,7 @@ export function describeWriting(bench: ScheduleBench): void {
   );
 
   bench.it('a paused schedule stays paused when it is written again', async (each) => {
-    const row = await each.written();
+    const row = await each.createSchedule();
     await each.store.mark(row.id, row.revision, { kind: 'paused' });
     const { revision } = await each.row(row.id);
     await each.store.write([{ spec: row, revision, anchor: each.now, nextAt: undefined }]);
@@ -176,7 +176,7 @@ export function describeWriting(bench: ScheduleBench): void {
     const tag = `tag-${uuidv7()}`;
     const rows = [];
     for (const origin of ['api', 'annotation', 'api'] as const) {
-      rows.push(await each.written({ origin, template: { tags: ['every', tag] } }));
+      rows.push(await each.createSchedule({ origin, template: { tags: ['every', tag] } }));
     }
     const ids = rows.map(({ id }) => id).sort();
     const idsOf = async (request: object): Promise<string[]> =>
@@ -191,9 +191,9 @@ export function describeWriting(bench: ScheduleBench): void {
   bench.it(
     'a schedule reports whether a node has its handler, and counts its live jobs and waiting occurrences',
     async (each) => {
-      const served = await each.written({ overlap: 'queue' });
-      const unserved = await each.written({ template: { name: 'nobody.has.it' } });
-      await each.busy(served.id);
+      const served = await each.createSchedule({ overlap: 'queue' });
+      const unserved = await each.createSchedule({ template: { name: 'nobody.has.it' } });
+      await each.createLiveJob(served.id);
       await each.store.trigger({ id: served.id, jobId: uuidv7(), ifBusy: 'wait' });
       each.expect(await each.row(served.id)).toMatchObject({ served: true, liveJobs: 1, waiting: 1 });
       each.expect(await each.row(unserved.id)).toMatchObject({ served: false, liveJobs: 0, waiting: 0 });
@@ -205,8 +205,8 @@ export function describeWriting(bench: ScheduleBench): void {
     'the store reports its time in whole milliseconds, including the offset set by travel()',
     async (each) => {
       await each.later(86_400_000, async () => {
-        const [own, told] = [await each.store.now(), (await each.store.byIds([])).now];
-        for (const time of [own, told]) {
+        const [own, reported] = [await each.store.now(), (await each.store.byIds([])).now];
+        for (const time of [own, reported]) {
           const ahead = time.getTime() - each.now.getTime();
           each.expect(ahead >= 86_400_000 && ahead < 86_400_000 + 60_000).toBe(true);
           each.expect(Number.isInteger(time.getTime())).toBe(true);

@@ -4,7 +4,7 @@
  */
 import { uuidv7 } from 'uuidv7';
 import { describeBucketCases } from '../bucket-store-contract.js';
-import { describeManners, describeMessages } from '../coordinator-contract.js';
+import { describeCoordinatorLifeCycle, describeMessages } from '../coordinator-contract.js';
 import { CoordinatorBench } from '../coordinator/subject.js';
 import { describeJobCases } from '../job-store-contract.js';
 import { jobPartsOf } from '../job-store/job-parts.js';
@@ -79,6 +79,6 @@ function describeCoordinator(suite: StoreSuite): void {
   };
   const bench = new CoordinatorBench(runner, true, () => Promise.resolve({ create, close: () => undefined }));
   runner.beforeAll(() => bench.open());
-  runner.describe('life cycle', () => describeManners(bench));
+  runner.describe('life cycle', () => describeCoordinatorLifeCycle(bench));
   runner.describe('messages', () => describeMessages(bench));
 }
