@@ -15,7 +15,7 @@ export function describeControl(bench: ContractBench): void {
 
   it('find pages through jobs of every status, newest first', async () => {
     const node = await bench.node();
-    const jobs = await inEveryStatus(node);
+    const jobs = await createJobInEveryStatus(node);
     const newestFirst = Object.values(jobs).sort().reverse();
     const query = { lanes: [node.bucket.lane] };
     const seen: string[] = [];
@@ -32,7 +32,7 @@ export function describeControl(bench: ContractBench): void {
 
   it('find returns the same view of a job as get, even for an id in upper case', async () => {
     const node = await bench.node();
-    for (const id of Object.values(await inEveryStatus(node))) {
+    for (const id of Object.values(await createJobInEveryStatus(node))) {
       const { jobs, more } = await bench.store.find({ ids: [id.toUpperCase()] }, { limit: 1 });
       bench.expect(more).toBe(false);
       bench.expect(jobs).toEqual([await bench.store.get(id)]);
@@ -43,7 +43,7 @@ export function describeControl(bench: ContractBench): void {
     const node = await bench.node();
     const lane = node.bucket.lane;
     const parent = await node.claimOne();
-    const jobs = await inEveryStatus(node);
+    const jobs = await createJobInEveryStatus(node);
     const businessKey = uuidv7();
     const special = await node.inserted({
       name: 'contract.special',
@@ -89,7 +89,7 @@ export function describeControl(bench: ContractBench): void {
   it('a query by end time matches the jobs that ended in that range, and no live jobs', async () => {
     const node = await bench.node();
     const query = { lanes: [node.bucket.lane] };
-    const jobs = await inEveryStatus(node);
+    const jobs = await createJobInEveryStatus(node);
     const now = (await bench.store.now()).getTime();
     const ended = [jobs.succeeded, jobs.failed, jobs.canceled].sort().reverse();
     const around = { from: new Date(now - HOUR_MS), until: new Date(now + HOUR_MS) };
@@ -111,11 +111,11 @@ export function describeControl(bench: ContractBench): void {
     } as const;
     for (const kind of ['cancel', 'pause', 'resume', 'redrive', 'reschedule'] as const) {
       const node = await bench.node();
-      const jobs = await inEveryStatus(node);
+      const jobs = await createJobInEveryStatus(node);
       const query = { lanes: [node.bucket.lane] };
       const expected = kinds[kind].map((status) => jobs[status]);
       bench.expect(await bench.store.countControllable(kind, query)).toBe(expected.length);
-      const { matched, changed } = await all(bench.store, actionOf(kind), query);
+      const { matched, changed } = await controlAll(bench.store, actionOf(kind), query);
       bench.expect(matched).toBe(expected.length);
       bench.expect(changed.map(({ id }) => id).sort()).toEqual([...expected].sort());
       for (const job of changed) {
@@ -128,7 +128,7 @@ export function describeControl(bench: ContractBench): void {
   it('a bulk cancel ends the claim of a running job, and leaves a notice for its node', async () => {
     const node = await bench.node();
     const { id, claimSeq } = await node.claimOne({ tags: ['stop'] });
-    const { changed } = await all(bench.store, { kind: 'cancel' }, { tags: ['stop'] });
+    const { changed } = await controlAll(bench.store, { kind: 'cancel' }, { tags: ['stop'] });
     bench.expect(changed).toMatchObject([{ id, claimSeq }]);
     bench
       .expect(await noticesOf(bench.store, node.ref))
@@ -141,12 +141,12 @@ export function describeControl(bench: ContractBench): void {
   it('a paused job is not claimed until it is resumed', async () => {
     const node = await bench.node();
     const { id } = await node.inserted();
-    await all(bench.store, { kind: 'pause' }, { ids: [id] });
+    await controlAll(bench.store, { kind: 'pause' }, { ids: [id] });
     bench.expect(await bench.store.get(id)).toMatchObject({ status: 'paused', pauseRequested: false });
     bench.expect(await node.exchange({ want: 10 })).toMatchObject({ claimed: [], nextDueInMs: undefined });
-    const again = await all(bench.store, { kind: 'pause' }, { ids: [id] });
+    const again = await controlAll(bench.store, { kind: 'pause' }, { ids: [id] });
     bench.expect(again).toEqual({ matched: 0, changed: [] });
-    await all(bench.store, { kind: 'resume' }, { ids: [id] });
+    await controlAll(bench.store, { kind: 'resume' }, { ids: [id] });
     bench.expect((await node.claim()).map((job) => job.id)).toEqual([id]);
   });
 
@@ -154,14 +154,14 @@ export function describeControl(bench: ContractBench): void {
     const node = await bench.node();
     for (const outcome of ['retried', 'snoozed', 'released'] as const) {
       const job = await node.claimOne();
-      await all(bench.store, { kind: 'pause' }, { ids: [job.id] });
+      await controlAll(bench.store, { kind: 'pause' }, { ids: [job.id] });
       bench.expect(await bench.store.get(job.id)).toMatchObject({ status: 'running', pauseRequested: true });
       await node.settle(job, { outcome, ...(outcome === 'released' ? {} : { delayMs: 0 }) });
       bench.expect(await bench.store.get(job.id)).toMatchObject({ status: 'paused', pauseRequested: false });
     }
     const taken = await node.claimOne();
-    await all(bench.store, { kind: 'pause' }, { ids: [taken.id] });
-    await all(bench.store, { kind: 'resume' }, { ids: [taken.id] });
+    await controlAll(bench.store, { kind: 'pause' }, { ids: [taken.id] });
+    await controlAll(bench.store, { kind: 'resume' }, { ids: [taken.id] });
     await node.settle(taken, { outcome: 'snoozed', delayMs: 0 });
     bench.expect(await bench.store.get(taken.id)).toMatchObject({ status: 'pending' });
   });
@@ -170,13 +170,13 @@ export function describeControl(bench: ContractBench): void {
     const node = await bench.node();
     const query = { lanes: [node.bucket.lane] };
     const { id } = await node.inserted({ delayMs: HOUR_MS });
-    await all(bench.store, { kind: 'reschedule', delayMs: 0 }, query);
+    await controlAll(bench.store, { kind: 'reschedule', delayMs: 0 }, query);
     const [claimed] = await node.claim();
     bench.expect(claimed?.id).toBe(id);
     const paused = await node.inserted();
-    await all(bench.store, { kind: 'pause' }, { ids: [paused.id] });
+    await controlAll(bench.store, { kind: 'pause' }, { ids: [paused.id] });
     const runAt = new Date('2040-01-01T00:00:00.000Z');
-    const { changed } = await all(bench.store, { kind: 'reschedule', delayMs: 0, runAt }, query);
+    const { changed } = await controlAll(bench.store, { kind: 'reschedule', delayMs: 0, runAt }, query);
     bench.expect(changed.map((job) => job.id)).toEqual([paused.id]);
     bench.expect(await bench.store.get(paused.id)).toMatchObject({ status: 'paused', scheduledAt: runAt });
   });
@@ -192,7 +192,7 @@ export function describeControl(bench: ContractBench): void {
       failed.push(job.id);
     }
     await node.inserted({ businessKey: held });
-    const { matched, changed } = await all(bench.store, { kind: 'redrive' }, query);
+    const { matched, changed } = await controlAll(bench.store, { kind: 'redrive' }, query);
     bench.expect(matched).toBe(4);
     bench.expect(changed.map(({ id }) => id).sort()).toEqual([failed[1], failed[3]]);
     bench.expect(await bench.store.countControllable('redrive', query)).toBe(2);
@@ -207,7 +207,7 @@ export function describeControl(bench: ContractBench): void {
     const first = await bench.store.control(action, query);
     bench.expect(first.changed.length > 0 && first.changed.length < 1_200).toBe(true);
     const late = await node.inserted();
-    const rest = await all(bench.store, action, query, first.next);
+    const rest = await controlAll(bench.store, action, query, first.next);
     bench.expect(first.changed.length + rest.changed.length).toBe(1_200);
     bench.expect(await bench.store.get(late.id)).toMatchObject({ status: 'pending' });
   });
@@ -217,7 +217,7 @@ const actionOf = (kind: ControlAction['kind']): ControlAction =>
   kind === 'reschedule' ? { kind, delayMs: HOUR_MS } : { kind };
 
 /** Repeats `control` until the action has covered every matching job, and adds up the results. */
-async function all(
+async function controlAll(
   store: JobParts,
   action: ControlAction,
   query: JobQuery,
@@ -225,18 +225,18 @@ async function all(
 ): Promise<{ matched: number; changed: ControlledJob[] }> {
   let matched = 0;
   const changed: ControlledJob[] = [];
-  let place = from;
+  let cursor = from;
   do {
-    const step = await store.control(action, query, place);
+    const step = await store.control(action, query, cursor);
     matched += step.matched;
     changed.push(...step.changed);
-    place = step.next;
-  } while (place);
+    cursor = step.next;
+  } while (cursor);
   return { matched, changed };
 }
 
 /** Creates one job in each of six statuses, and returns the job ids by status. */
-async function inEveryStatus(
+async function createJobInEveryStatus(
   node: ContractNode,
 ): Promise<Record<'pending' | 'running' | 'paused' | 'succeeded' | 'failed' | 'canceled', string>> {
   const large: Partial<NewJob> = { payload: JSON.stringify({ text: 'x'.repeat(5_000) }), tags: ['t'] };
@@ -248,7 +248,7 @@ async function inEveryStatus(
   await node.store.cancel(canceled.id);
   const running = await node.claimOne({ metadata: '{"m":1}' });
   const paused = await node.inserted({ businessKey: uuidv7() });
-  await all(node.store, { kind: 'pause' }, { ids: [paused.id] });
+  await controlAll(node.store, { kind: 'pause' }, { ids: [paused.id] });
   const pending = await node.inserted(large);
   return {
     pending: pending.id,

@@ -13,7 +13,7 @@ import { type ContractBench, type ContractNode, keyOf } from './subject.js';
 export function describeAhead(bench: ContractBench): void {
   const it = bench.itWith('claimAhead');
 
-  const buffered = async (node: ContractNode, count: number): Promise<readonly ClaimedJob[]> => {
+  const claimAhead = async (node: ContractNode, count: number): Promise<readonly ClaimedJob[]> => {
     await bench.store.insert(Array.from({ length: count }, () => node.job()));
     return (await node.exchange({ wantAhead: count })).claimed;
   };
@@ -62,7 +62,7 @@ export function describeAhead(bench: ContractBench): void {
 
   it('a check does not start a job that was claimed ahead, and reports an earlier claim of the job as gone', async () => {
     const node = await bench.node();
-    const [job] = await buffered(node, 1);
+    const [job] = await claimAhead(node, 1);
     if (!job) throw new Error('Expected a job to be claimed ahead.');
     bench.expect(await node.exchange({ check: [keyOf(job)] })).toMatchObject({ owned: true, gone: [] });
     bench.expect(await bench.store.executions(job.id)).toEqual([]);
@@ -73,7 +73,7 @@ export function describeAhead(bench: ContractBench): void {
 
   it('a job that was claimed ahead counts an execution when it is settled, unless it never started', async () => {
     const node = await bench.node();
-    const [done, retried, unbegun] = await buffered(node, 3);
+    const [done, retried, unbegun] = await claimAhead(node, 3);
     if (!done || !retried || !unbegun) throw new Error('Expected three jobs to be claimed ahead.');
     const answer = await node.exchange({
       settle: [
@@ -122,7 +122,7 @@ export function describeAhead(bench: ContractBench): void {
 
   it('a check reports a job that was claimed ahead as gone after a cancel or a pause', async () => {
     const node = await bench.node();
-    const [canceled, paused, fine] = await buffered(node, 3);
+    const [canceled, paused, fine] = await claimAhead(node, 3);
     if (!canceled || !paused || !fine) throw new Error('Expected three jobs to be claimed ahead.');
     await bench.store.cancel(canceled.id);
     await bench.store.control({ kind: 'pause' }, { ids: [paused.id] });
@@ -136,7 +136,7 @@ export function describeAhead(bench: ContractBench): void {
 
   it('each job that was claimed ahead gets its own start time when several successes are settled together', async () => {
     const node = await bench.node();
-    const settle = (await buffered(node, 3))
+    const settle = (await claimAhead(node, 3))
       .toReversed()
       .map((job, place) => ({ ...keyOf(job), outcome: 'succeeded' as const, ranMs: place * 1_000 }));
     bench.expect((await node.exchange({ settle })).recorded.length).toBe(3);
@@ -146,29 +146,29 @@ export function describeAhead(bench: ContractBench): void {
   if (bench.isReleased)
     it('settleWithin counts the execution of a job that was claimed ahead', async () => {
       const node = await bench.node();
-      const [job] = await buffered(node, 1);
+      const [job] = await claimAhead(node, 1);
       if (!job) throw new Error('Expected a job to be claimed ahead.');
       await bench.transaction(async (transaction) => {
-        const stood = await bench.sqlStore.settleWithin(transaction, {
+        const isRecorded = await bench.sqlStore.settleWithin(transaction, {
           ...keyOf(job),
           outcome: 'succeeded',
           ranMs: 2_000,
         });
-        bench.expect(stood).toBe(true);
+        bench.expect(isRecorded).toBe(true);
       });
       await expectSucceededAfter(job.id, 2_000);
     });
 
   it('reconcile reports an orphaned claim as not started if the job was claimed ahead', async () => {
     const node = await bench.node();
-    const [known, stray] = await buffered(node, 2);
-    if (!known || !stray) throw new Error('Expected two jobs to be claimed ahead.');
+    const [known, orphanedClaim] = await claimAhead(node, 2);
+    if (!known || !orphanedClaim) throw new Error('Expected two jobs to be claimed ahead.');
     const { strays } = await bench.store.reconcile({
       buckets: [node.bucket],
       known: [keyOf(known)],
       unsettled: [],
     });
-    bench.expect(strays.map(({ job }) => [job.id, job.begun])).toEqual([[stray.id, false]]);
+    bench.expect(strays.map(({ job }) => [job.id, job.begun])).toEqual([[orphanedClaim.id, false]]);
   });
 }
 

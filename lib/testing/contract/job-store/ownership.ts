@@ -148,8 +148,8 @@ export function describeOwnership(bench: ContractBench): void {
     const node = await bench.node();
     const claims = [];
     for (let count = 0; count < 5; count += 1) claims.push(await node.claimOne());
-    const [done, retried, dropped, gone, stray] = claims as [(typeof claims)[0], ...typeof claims];
-    if (!retried || !dropped || !gone || !stray) throw new Error('Expected five jobs to be claimed.');
+    const [done, retried, dropped, gone, orphanedClaim] = claims as [(typeof claims)[0], ...typeof claims];
+    if (!retried || !dropped || !gone || !orphanedClaim) throw new Error('Expected five jobs to be claimed.');
     await node.settle(done, { outcome: 'succeeded' });
     await node.settle(retried, { outcome: 'retried', error: 'e', delayMs: 60_000 });
     await node.settle(dropped, { outcome: 'succeeded', drop: true });
@@ -163,9 +163,13 @@ export function describeOwnership(bench: ContractBench): void {
     bench.expect(answer.lost).toEqual([gone.id]);
     bench
       .expect(answer.strays.map(({ bucketId, job }) => [bucketId, job.id]))
-      .toEqual([[node.bucket.id, stray.id]]);
+      .toEqual([[node.bucket.id, orphanedClaim.id]]);
     bench.expect(answer.deposed).toEqual([]);
-    const known = await bench.store.reconcile({ buckets: [node.bucket], known: [stray], unsettled: [stray] });
+    const known = await bench.store.reconcile({
+      buckets: [node.bucket],
+      known: [orphanedClaim],
+      unsettled: [orphanedClaim],
+    });
     bench.expect(known).toEqual({ strays: [], recorded: [], lost: [], deposed: [] });
   });
 

@@ -25,10 +25,10 @@ export function describeRescue(bench: ContractBench): void {
   // store, and these jobs would disturb the cases that search for lanes without a node.
   bench.runner.afterAll(async () => {
     if (!bench.isReleased) return;
-    let place: ControlPlace | undefined;
+    let cursor: ControlPlace | undefined;
     do {
-      ({ next: place } = await bench.store.control({ kind: 'cancel' }, { statuses: ['pending'] }, place));
-    } while (place);
+      ({ next: cursor } = await bench.store.control({ kind: 'cancel' }, { statuses: ['pending'] }, cursor));
+    } while (cursor);
   });
 
   /** Calls `rescueLost`. The report can include nodes of earlier cases, which are also past the grace period. */
@@ -44,14 +44,14 @@ export function describeRescue(bench: ContractBench): void {
     await bench.store.insert(Array.from({ length: count }, () => node.job()));
     return node.claim(count);
   };
-  const expectCharged = async (jobs: readonly { readonly id: string }[]): Promise<void> => {
+  const expectOneCrash = async (jobs: readonly { readonly id: string }[]): Promise<void> => {
     for (const { id } of jobs) {
       bench.expect(await bench.store.get(id)).toMatchObject({ status: 'pending', crashes: 1, failures: 0 });
       bench.expect(await bench.store.executions(id)).toMatchObject([{ outcome: 'crashed' }]);
     }
   };
   /** Locks the row of a job in a transaction while `work` runs, and then rolls back, so the job is unchanged. */
-  const holding = async (job: ClaimedJob, work: () => Promise<void>): Promise<void> => {
+  const whileLocked = async (job: ClaimedJob, work: () => Promise<void>): Promise<void> => {
     const held = bench.transaction(async (transaction) => {
       const settlement = { id: job.id, claimSeq: job.claimSeq, outcome: 'succeeded' as const };
       bench.expect(await bench.sqlStore.settleWithin(transaction, settlement)).toBe(true);
@@ -99,7 +99,7 @@ export function describeRescue(bench: ContractBench): void {
       bench.expect(report.faults).toEqual([]);
       bench.expect((await bench.store.nodes()).some((view) => view.id === node.ref.id)).toBe(false);
       bench.expect((await beat(heir.ref)).lost).toBe(false);
-      await expectCharged(jobs);
+      await expectOneCrash(jobs);
       const [first] = jobs;
       const error = `node ${node.ref.id} stopped; outcome unknown`;
       bench
@@ -140,7 +140,7 @@ export function describeRescue(bench: ContractBench): void {
       bench.expect(report.dead).toEqual([]);
       bench.expect(drainedOf(report, silent)).toEqual([]);
       bench.expect(drainedOf(report, left)).toMatchObject([{ recovered: 2, failed: 0, stuck: [] }]);
-      await expectCharged(jobs);
+      await expectOneCrash(jobs);
       bench.expect(await bench.store.get(kept?.id ?? '')).toMatchObject({ status: 'running', crashes: 0 });
     });
   });
@@ -159,7 +159,7 @@ export function describeRescue(bench: ContractBench): void {
         bench.expect(drained).toMatchObject([{ recovered: 60, failed: 0, stuck: [] }]);
       }, [peer]);
     });
-    await expectCharged(jobs);
+    await expectOneCrash(jobs);
   });
 
   it('rescueLost uses the grace period that a node has registered, if that period is longer', async () => {
@@ -228,12 +228,12 @@ export function describeRescue(bench: ContractBench): void {
       const jobs = await claimed(node, 4);
       const [held, ...others] = jobs;
       if (!held) throw new Error('Expected four jobs to be claimed.');
-      await holding(held, () =>
+      await whileLocked(held, () =>
         bench.later(PAST_GRACE_MS, async () => {
           const [first, second] = [(await bench.node()).ref, (await bench.node()).ref];
           const drained = drainedOf(await rescue(first), node);
           bench.expect(drained).toMatchObject([{ recovered: 3, failed: 0, stuck: [held.id] }]);
-          await expectCharged(others);
+          await expectOneCrash(others);
           // A rescue of this bucket was tried a moment ago, so no node is asked to try again yet.
           for (const watcher of [first, second]) {
             bench.expect((await beat(watcher)).lost).toBe(false);
@@ -248,7 +248,7 @@ export function describeRescue(bench: ContractBench): void {
         const drained = drainedOf(await rescue(ref), node);
         bench.expect(drained).toMatchObject([{ recovered: 1, failed: 0, stuck: [] }]);
       });
-      await expectCharged(jobs);
+      await expectOneCrash(jobs);
     },
   );
 
@@ -260,10 +260,10 @@ export function describeRescue(bench: ContractBench): void {
       const [held, other] = jobs;
       if (!held || !other) throw new Error('Expected four jobs to be claimed.');
       await bench.withPeer(async (peer) => {
-        await holding(held, () =>
+        await whileLocked(held, () =>
           bench.later(PAST_GRACE_MS, async () => {
             const draining = rescue((await bench.node()).ref, 3, peer).catch(() => undefined);
-            while ((await bench.store.get(other.id))?.status === 'running') await aMoment();
+            while ((await bench.store.get(other.id))?.status === 'running') await sleepBriefly();
             // Close the rescuer's connection before it can rescue the locked job. This simulates a crash during a
             // rescue.
             await peer.close();
@@ -276,7 +276,7 @@ export function describeRescue(bench: ContractBench): void {
         await rescue(ref);
         bench.expect((await beat(ref)).lost).toBe(false);
       });
-      await expectCharged(jobs);
+      await expectOneCrash(jobs);
       bench.expect((await node.exchange({ want: 0 })).owned).toBe(false);
     },
   );
@@ -288,14 +288,14 @@ export function describeRescue(bench: ContractBench): void {
       const { ref } = await bench.node();
       const request = { node: ref, graceMs: GRACE_MS, maxCrashRedeliveries: 3 };
       const reason = new Error('The contract suite aborts this rescue.');
-      const told = await bench.store
+      const rejection = await bench.store
         .rescueLost(request, AbortSignal.abort(reason))
         .catch((error: unknown) => error);
-      bench.expect(told).toBe(reason);
+      bench.expect(rejection).toBe(reason);
       bench.expect((await beat(ref)).lost).toBe(true);
       bench.expect(drainedOf(await rescue(ref), node)).toMatchObject([{ recovered: 2 }]);
     });
-    await expectCharged(jobs);
+    await expectOneCrash(jobs);
   });
 
   it('returnNode gives a node that was declared dead its id back with a higher epoch, and can be repeated', async () => {
@@ -342,6 +342,6 @@ function registrationOf(id: string, process?: string): NodeRegistration {
   return { id, host: 'contract', pid: 1, version: '1', lanes: [], handlers: [], ...rest };
 }
 
-function aMoment(): Promise<void> {
+function sleepBriefly(): Promise<void> {
   return sleep(realTime, 20);
 }

@@ -13,22 +13,22 @@ export function describeWatched(bench: ContractBench): void {
     const job = await node.claimOne();
     const { id } = job;
     let mark: string | undefined;
-    const look = async (): Promise<WatchedAnswer> => {
+    const poll = async (): Promise<WatchedAnswer> => {
       const answer = await bench.store.watched([id], false, new Map([[id, mark]]));
       mark = answer.live[0]?.mark;
       return answer;
     };
     bench
-      .expect(await look())
+      .expect(await poll())
       .toMatchObject({ live: [{ id, name: job.name, status: 'running' }], ended: [] });
     await node.exchange({ progress: [{ ...keyOf(job), value: '{"page":1}' }] });
-    bench.expect((await look()).live).toMatchObject([{ progress: { page: 1 } }]);
+    bench.expect((await poll()).live).toMatchObject([{ progress: { page: 1 } }]);
     await node.settle(job, { outcome: 'retried', error: 'no', delayMs: 0 });
-    bench.expect((await look()).live).toMatchObject([{ status: 'pending', failures: 1, error: 'no' }]);
+    bench.expect((await poll()).live).toMatchObject([{ status: 'pending', failures: 1, error: 'no' }]);
     const [again = job] = await node.claim(1);
     await node.settle(again, { outcome: 'succeeded', result: '7', progress: '2' });
     const ended = [{ id, status: 'succeeded', result: 7, progress: 2 }];
-    bench.expect(await look()).toMatchObject({ live: [], ended, absent: [] });
+    bench.expect(await poll()).toMatchObject({ live: [], ended, absent: [] });
   });
 
   it('watched reports only ended and absent jobs for ids that are not being watched', async () => {
@@ -44,7 +44,7 @@ export function describeWatched(bench: ContractBench): void {
   });
 }
 
-const ROOMY = { logLines: 100, logBytes: 10_000 };
+const LARGE_LOG_LIMITS = { logLines: 100, logBytes: 10_000 };
 
 function lineOf(jobId: string, number: number, rest: Partial<StoredLogLine> = {}): StoredLogLine {
   const at = new Date(1_700_000_000_123);
@@ -78,25 +78,25 @@ export function describeLogs(bench: ContractBench): void {
   it('appendLogs stores each line once, ordered by claim and line number, and the lines outlast the end of the job', async (id) => {
     const early = [lineOf(id, 2), lineOf(id, 10, { level: 'warn', traceId: 'abc', message: `'"\\\n` })];
     const late = lineOf(id, 1, { claimSeq: '10', execution: 2 });
-    await bench.store.appendLogs([late], ROOMY);
-    await bench.store.appendLogs([...early, late], ROOMY);
+    await bench.store.appendLogs([late], LARGE_LOG_LIMITS);
+    await bench.store.appendLogs([...early, late], LARGE_LOG_LIMITS);
     await bench.store.cancel(id);
     bench.expect(await bench.store.logs(id)).toEqual([...early, late]);
   });
 
   it('appendLogs drops the oldest lines above logLines or logBytes, and counts them in the gap of the next line', async (id) => {
     await bench.store.appendLogs([lineOf(id, 3, { gap: 2 }), lineOf(id, 4), lineOf(id, 5)], {
-      ...ROOMY,
+      ...LARGE_LOG_LIMITS,
       logLines: 2,
     });
     bench.expect(await bench.store.logs(id)).toEqual([lineOf(id, 4, { gap: 3 }), lineOf(id, 5)]);
-    await bench.store.appendLogs([lineOf(id, 6)], { ...ROOMY, logBytes: 199 });
+    await bench.store.appendLogs([lineOf(id, 6)], { ...LARGE_LOG_LIMITS, logBytes: 199 });
     bench.expect(await bench.store.logs(id)).toEqual([lineOf(id, 6, { gap: 5 })]);
   });
 
   it('deleteLogs deletes only the lines of the given jobs, and logs returns no lines for an unknown job', async (id) => {
     const [other, missing] = [await (await bench.node()).inserted(), uuidv7()];
-    await bench.store.appendLogs([lineOf(id, 1), lineOf(other.id, 1), lineOf(missing, 1)], ROOMY);
+    await bench.store.appendLogs([lineOf(id, 1), lineOf(other.id, 1), lineOf(missing, 1)], LARGE_LOG_LIMITS);
     await bench.store.deleteLogs([id]);
     bench.expect(await bench.store.logs(id)).toEqual([]);
     bench.expect(await bench.store.logs(missing)).toEqual([]);

@@ -2,7 +2,7 @@
 import { uuidv7 } from 'uuidv7';
 import { LIMIT, Limited } from './limits/helpers.js';
 import { type Cases, HOUR_MS, type Scene } from './scene.js';
-import { awaitChildren, leave, openWait } from './steps/helpers.js';
+import { awaitChildren, suspendAtWait, openWait } from './steps/helpers.js';
 import { required } from './subject.js';
 
 const ORDERED = { concurrency: 1, isKeyed: true, order: 'kept' } as const;
@@ -67,7 +67,7 @@ export function describeWaitGraph({ it, itWith, expect }: Cases): void {
     await scene.jobs.control({ kind: 'reschedule', delayMs: 0 }, { ids: [parentId] });
     const parent = await new Limited(scene, [ORDERED]).admitOne();
     await openWait(scene, parent, [{ branch: 'timer', delayMs: HOUR_MS }], 'sleep', 3);
-    await leave(scene, parent);
+    await suspendAtWait(scene, parent);
     expect(await scene.waitGraph.linksFrom([parentId])).toEqual([]);
   });
 }

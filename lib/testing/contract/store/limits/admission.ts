@@ -5,7 +5,7 @@
 import type { ClaimedJob } from '../../../../store/exchange.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
-import { leave, openWait, PAID, paid } from '../steps/helpers.js';
+import { suspendAtWait, openWait, PAID, paid } from '../steps/helpers.js';
 import { LIMIT, Limited } from './helpers.js';
 
 const SUCCEEDED = { outcome: 'succeeded' } as const;
@@ -271,7 +271,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
       await limited.insert(2, 'a');
       const job = await limited.admitOne();
       await openWait(scene, job, [PAID]);
-      await leave(scene, job);
+      await suspendAtWait(scene, job);
       expect(await limited.admitIds()).toEqual([]);
       await scene.steps.signal(paid());
       await scene.steps.wake();
@@ -286,7 +286,7 @@ export function describeOrder({ it, itWith, expect }: Cases): void {
       await limited.insert(5);
       const job = await limited.admitOne();
       await openWait(scene, job, [PAID]);
-      await leave(scene, job);
+      await suspendAtWait(scene, job);
       const next = await limited.admitOne();
       await scene.steps.signal(paid());
       await scene.steps.wake();

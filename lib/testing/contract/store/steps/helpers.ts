@@ -85,7 +85,7 @@ export function openWait(
 }
 
 /** Settles the job as a worker does when the handler is suspended at a wait. */
-export async function leave({ node }: Scene, job: ClaimRef): Promise<void> {
+export async function suspendAtWait({ node }: Scene, job: ClaimRef): Promise<void> {
   await node.settle(job, { outcome: 'snoozed', steps: 'waits' });
 }
 
@@ -93,7 +93,7 @@ export async function leave({ node }: Scene, job: ClaimRef): Promise<void> {
 export async function jobAtWait(scene: Scene, ...branches: Branch[]): Promise<ClaimedJob> {
   const job = await scene.node.claimOne();
   await openWait(scene, job, branches);
-  await leave(scene, job);
+  await suspendAtWait(scene, job);
   return job;
 }
 
@@ -170,6 +170,6 @@ export async function awaitChildren(
   await scene.jobs.insert(children);
   await scene.steps.closeBatch(batch.id, 'sent');
   await openWait(scene, parent, [{ branch: 'batch', signal: BATCH_END, key: batch.id }], '@end all', 2);
-  await leave(scene, parent);
+  await suspendAtWait(scene, parent);
   return { batchId: batch.id, children };
 }

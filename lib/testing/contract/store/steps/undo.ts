@@ -6,12 +6,12 @@ import type { ClaimedJob } from '../../../../store/exchange.js';
 import { NOTES } from '../../../../store/step-store.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, idsOf, registrationOf, type Scene } from '../scene.js';
-import { awaitChildren, leave, openWait, PAID, parsed, recordsOf, step, write } from './helpers.js';
+import { awaitChildren, suspendAtWait, openWait, PAID, parsed, recordsOf, step, write } from './helpers.js';
 
 const FAILED = { outcome: 'failed', error: 'no' } as const;
 
 /** Returns a running job with a step that has a compensation. */
-async function owingJob(scene: Scene): Promise<ClaimedJob> {
+async function claimJobWithCompensation(scene: Scene): Promise<ClaimedJob> {
   const job = await scene.node.claimOne();
   await write(scene, job, { records: [step('charge', 1, { compensates: true })], undo: 'owed' });
   return job;
@@ -31,7 +31,7 @@ async function causeOfUndo(scene: Scene, job: ClaimedJob): Promise<unknown> {
 
 export function describeUndo({ it, itWith, expect }: Cases): void {
   it('a failure makes a job with compensations due for its undo, and records the error as the cause', async (scene) => {
-    const job = await owingJob(scene);
+    const job = await claimJobWithCompensation(scene);
     expect(await scene.node.settle(job, FAILED)).toMatchObject({ recorded: [job.id], undoing: [job.id] });
     expect(await scene.view(job)).toMatchObject({ status: 'pending', undoing: true, failures: 0 });
     const undoing = await scene.claimNext();
@@ -41,7 +41,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   it('reconcile reports a failure that started an undo as recorded', async (scene) => {
-    const claim = keyOf(await owingJob(scene));
+    const claim = keyOf(await claimJobWithCompensation(scene));
     await scene.node.settle(claim, FAILED);
     const request = { buckets: [scene.node.bucket], known: [claim], unsettled: [claim] };
     expect(await scene.connection.queue.reconcile(request)).toMatchObject({
@@ -52,7 +52,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   it('a job still needs its undo after a write without "undo", but not after a write with undo "none"', async (scene) => {
-    const [kept, freed] = [await owingJob(scene), await owingJob(scene)];
+    const [kept, freed] = [await claimJobWithCompensation(scene), await claimJobWithCompensation(scene)];
     await write(scene, kept, { records: [step('b', 2)] });
     await write(scene, freed, { undo: 'none' });
     for (const job of [kept, freed]) await scene.node.settle(job, FAILED);
@@ -63,7 +63,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   it('canceling a running job with compensations ends its claim, and the job becomes canceled only after its undo', async (scene) => {
-    const job = await owingJob(scene);
+    const job = await claimJobWithCompensation(scene);
     expect(await scene.jobs.cancel(job.id)).toMatchObject({ outcome: 'canceled_running', undoing: true });
     expect((await scene.node.settle(job, { outcome: 'succeeded' })).lost).toEqual([job.id]);
     const undoing = await scene.claimNext();
@@ -77,15 +77,15 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   it('canceling a waiting job with compensations makes it due for its undo', async (scene) => {
-    const job = await owingJob(scene);
+    const job = await claimJobWithCompensation(scene);
     await openWait(scene, job, [PAID], 'wait', 2);
-    await leave(scene, job);
+    await suspendAtWait(scene, job);
     expect(await scene.jobs.cancel(job.id)).toMatchObject({ outcome: 'canceled', undoing: true });
     expect(idsOf(await scene.node.claim())).toEqual([job.id]);
   });
 
   it('neither a second cancel nor a write stops an undo that has started', async (scene) => {
-    const { id } = await owingJob(scene);
+    const { id } = await claimJobWithCompensation(scene);
     await scene.jobs.cancel(id);
     const undoing = await scene.claimNext();
     await scene.jobs.cancel(id);
@@ -94,13 +94,13 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   it('a cancel with "abandon" ends the job immediately, without an undo', async (scene) => {
-    const job = await owingJob(scene);
+    const job = await claimJobWithCompensation(scene);
     await scene.jobs.control({ kind: 'cancel', abandon: true }, { ids: [job.id] });
     expect(await scene.view(job)).toMatchObject({ status: 'canceled' });
   });
 
   it('a failure of the undo moves the job to the dead letter, and a redrive continues the undo', async (scene) => {
-    const job = await owingJob(scene);
+    const job = await claimJobWithCompensation(scene);
     await scene.node.settle(job, FAILED);
     await scene.node.settle(await scene.claimNext(), { outcome: 'failed', error: 'no refund' });
     expect(await scene.view(job)).toMatchObject({ status: 'failed', error: 'undo failed: no refund' });
@@ -110,7 +110,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   it('a job that exceeds maxCrashRedeliveries is undone before it moves to the dead letter', async (scene) => {
-    const job = await owingJob(scene);
+    const job = await claimJobWithCompensation(scene);
     const { nodes } = scene.connection;
     const report = await nodes.rescueOwn(
       await nodes.registerNode(registrationOf({ id: scene.node.ref.id })),
@@ -121,7 +121,7 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   });
 
   itWith('countWorkflows')('countWorkflows counts the jobs that a cancel would undo', async (scene) => {
-    await owingJob(scene);
+    await claimJobWithCompensation(scene);
     const plain = await scene.node.claimOne();
     expect(await scene.jobs.countWorkflows?.('cancel', {})).toEqual({ toUndo: 1 });
     expect(await scene.jobs.countWorkflows?.('cancel', { ids: [plain.id] })).toEqual({});
@@ -130,8 +130,8 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
   itWith('countWorkflows')(
     'countWorkflows counts the jobs that a redrive would restart or continue to undo',
     async (scene) => {
-      await failAndUndo(scene, await owingJob(scene));
-      await scene.node.settle(await owingJob(scene), FAILED);
+      await failAndUndo(scene, await claimJobWithCompensation(scene));
+      await scene.node.settle(await claimJobWithCompensation(scene), FAILED);
       await scene.node.settle(await scene.claimNext(), FAILED);
       await scene.failOne();
       expect(await scene.jobs.countWorkflows?.('redrive', {})).toEqual({ startOver: 1, toUndo: 1 });

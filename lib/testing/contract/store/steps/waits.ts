@@ -9,7 +9,7 @@ import { type Cases, DAY_MS, HOUR_MS, idsOf, isAbout, LANE, MINUTE_MS, type Scen
 import {
   ALL_SERVED,
   jobAtWait,
-  leave,
+  suspendAtWait,
   openWait,
   PAID,
   paid,
@@ -156,7 +156,7 @@ export function describeSignals({ it, expect }: Cases): void {
     expect(await signalsOf(scene, job)).toEqual([]);
     await scene.steps.signal(paid());
     await scene.steps.wake();
-    await leave(scene, job);
+    await suspendAtWait(scene, job);
     expect(idsOf(await scene.node.claim())).toEqual([job.id]);
   });
 
@@ -183,7 +183,7 @@ export function describeSignals({ it, expect }: Cases): void {
       const hasArrived = (await signalsOf(scene, job)).length > 0;
       sendAt(2);
       if (hasArrived) served.push(job.id);
-      else await leave(scene, job);
+      else await suspendAtWait(scene, job);
       await sending;
     }
     expect(served.length + (await scene.node.claim(20)).length).toBe(20);
