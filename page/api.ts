@@ -22,18 +22,18 @@ export class Fault extends Error {
 }
 
 /** The state of a polled request. After a failure, `data` still holds the last successful result. */
-export interface Asked<T> {
+export interface RequestState<T> {
   readonly data?: T | undefined;
   readonly fault?: Fault;
 }
 
 export const isLive = new Shared(true);
 export const isConnected = new Shared(true);
-const round = new Shared(0);
+const refreshCount = new Shared(0);
 
-const PATIENCE_MS = 30_000;
+const REQUEST_TIMEOUT_MS = 30_000;
 const RETRY_MS = 3_000;
-const SLOWEST_POLL_MS = 30_000;
+const MAX_POLL_INTERVAL_MS = 30_000;
 let skewMs = 0;
 
 /** Returns the current time in milliseconds, according to the server's clock. */
@@ -41,11 +41,11 @@ export const now = (): number => Date.now() + skewMs;
 
 /** Reloads the data of every component on the page. */
 export function refresh(): void {
-  round.set(round.value + 1);
+  refreshCount.set(refreshCount.value + 1);
 }
 
 export function get<Route extends keyof Answers>(route: Route, query: Query): Promise<Answer<Route>> {
-  return call(route + queryText(query), { signal: AbortSignal.timeout(PATIENCE_MS) });
+  return call(route + queryText(query), { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
 }
 
 export function post<T>(route: 'preview' | 'actions', body: unknown): Promise<T> {
@@ -83,23 +83,23 @@ export function useAnswer<Route extends keyof Answers>(
   route: Route,
   query: Query = {},
   everyMs: number | false = 5_000,
-): Asked<Answer<Route>> {
+): RequestState<Answer<Route>> {
   const path = route + queryText(query);
-  const [state, setState] = useState<Asked<Answer<Route>> & { path?: string }>({});
-  const asked = useShared(round);
+  const [state, setState] = useState<RequestState<Answer<Route>> & { path?: string }>({});
+  const asked = useShared(refreshCount);
 
   useEffect(() => {
     let timer: number | undefined;
     let isGone = false;
     let isDue = false;
     let tookBeforeMs = 0;
-    const askIfWatched = (): void => {
+    const pollIfVisible = (): void => {
       if (isDue && isLive.value && !document.hidden) void ask();
     };
     const ask = async (): Promise<void> => {
       isDue = false;
       const beganMs = performance.now();
-      const answer: Asked<Answer<Route>> = await get(route, query).then(
+      const answer: RequestState<Answer<Route>> = await get(route, query).then(
         (data) => ({ data }),
         (fault: unknown) => ({ fault: fault as Fault }),
       );
@@ -111,15 +111,15 @@ export function useAnswer<Route extends keyof Answers>(
       if (waitMs === false) return;
       timer = window.setTimeout(() => {
         isDue = true;
-        askIfWatched();
+        pollIfVisible();
       }, waitMs);
     };
     void ask();
-    document.addEventListener('visibilitychange', askIfWatched);
+    document.addEventListener('visibilitychange', pollIfVisible);
     return () => {
       isGone = true;
       clearTimeout(timer);
-      document.removeEventListener('visibilitychange', askIfWatched);
+      document.removeEventListener('visibilitychange', pollIfVisible);
     };
   }, [path, everyMs, asked]);
 
@@ -132,5 +132,5 @@ export function useAnswer<Route extends keyof Answers>(
  */
 function waitAfter(fault: Fault | undefined, everyMs: number | false, tookMs: number): number | false {
   if (fault) return (fault.status === 0 || fault.status >= 429) && RETRY_MS;
-  return everyMs && Math.max(everyMs, Math.min(tookMs * 100, SLOWEST_POLL_MS));
+  return everyMs && Math.max(everyMs, Math.min(tookMs * 100, MAX_POLL_INTERVAL_MS));
 }

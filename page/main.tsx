@@ -22,7 +22,7 @@ import { Nodes } from './views/nodes.js';
 import { Overview } from './views/overview.js';
 import { Schedule, Schedules } from './views/schedules.js';
 
-interface Place {
+interface ViewEntry {
   readonly path: string;
   readonly title: string;
   readonly View: FunctionComponent<ViewProps>;
@@ -32,7 +32,7 @@ interface Place {
   readonly below?: string;
 }
 
-const PLACES: readonly Place[] = [
+const VIEWS: readonly ViewEntry[] = [
   { path: '', title: 'Overview', View: Overview, icon: 'pulse' },
   { path: 'jobs', title: 'Jobs', View: Jobs, icon: 'list' },
   { path: 'job', title: 'Job', View: Job, below: 'jobs' },
@@ -49,7 +49,7 @@ const PLACES: readonly Place[] = [
 function App() {
   const { view, query } = useShared(route);
   const session = useAnswer('session', {}, false).data;
-  const place = PLACES.find(({ path }) => path === view);
+  const place = VIEWS.find(({ path }) => path === view);
   const main = useRef<HTMLElement>(null);
   const shown = useRef(view);
   useLayoutEffect(() => {
@@ -71,7 +71,7 @@ function App() {
       <aside>
         <span class="brand">Ratchet</span>
         <nav aria-label="Views">
-          {PLACES.map(
+          {VIEWS.map(
             ({ path, title, icon }) =>
               icon && (
                 <a href={linkTo(path)} aria-current={path === (place?.below ?? view) && 'page'}>
@@ -98,7 +98,7 @@ function App() {
   );
 }
 
-function Content({ place, query }: ViewProps & { place: Place | undefined }) {
+function Content({ place, query }: ViewProps & { place: ViewEntry | undefined }) {
   const error: unknown = useErrorBoundary(reportError)[0];
   if (error)
     return (

@@ -3,18 +3,18 @@ import { Shared } from './shared.js';
 
 const KEY = 'ratchet-theme';
 const prefersDark = matchMedia('(prefers-color-scheme: dark)');
-const ofSystem = (): string => (prefersDark.matches ? 'dark' : 'light');
+const systemTheme = (): string => (prefersDark.matches ? 'dark' : 'light');
 
 export const theme = new Shared('');
 
 export function switchTheme(): void {
   const other = theme.value === 'dark' ? 'light' : 'dark';
-  if (other === ofSystem()) storage()?.removeItem(KEY);
+  if (other === systemTheme()) storage()?.removeItem(KEY);
   else storage()?.setItem(KEY, other);
   apply(other);
 }
 
-function apply(name = storage()?.getItem(KEY) ?? ofSystem()): void {
+function apply(name = storage()?.getItem(KEY) ?? systemTheme()): void {
   document.documentElement.dataset['theme'] = name;
   theme.set(name);
 }

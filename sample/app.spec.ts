@@ -57,7 +57,7 @@ describe('the shop', () => {
 
     const orders = app.get(DataSource).getRepository(Order);
     const broken = await orders.findOneByOrFail({ number: 'A-1042' });
-    expect(await app.get(OrderDesk).mend(broken)).toBe(true);
+    expect(await app.get(OrderDesk).fix(broken)).toBe(true);
     await app.get(JobScheduler).redrive(broken.invoiceJobId);
     await tester.drain({ within: '1h' });
     expect(await app.get(Summary).print()).toBe(true);

@@ -29,13 +29,13 @@ type Reads = ReturnType<typeof readsOf>;
 
 const MAX_LIMIT = 200;
 
-export type Api = ReturnType<typeof apiOf>;
+export type Api = ReturnType<typeof createApi>;
 
 /**
  * Builds the API from the app's providers.
  * @throws DashboardWithoutEngineError if the app does not import `RatchetModule`.
  */
-export function apiOf(providers: Providers) {
+export function createApi(providers: Providers) {
   const services = servicesOf(providers);
   const { operator, shared } = services;
   return {
@@ -73,41 +73,41 @@ function readsOf({
   shared,
 }: ReturnType<typeof servicesOf>) {
   return {
-    series: taking(['window', 'lane'], ({ window, lane }) =>
+    series: routeWithParams(['window', 'lane'], ({ window, lane }) =>
       statistics.series({ window: window as Duration | undefined, lane }),
     ),
-    findings: taking([], () => shared.get('findings', () => operator.findings())),
-    lanes: taking([], async () => ({
+    findings: routeWithParams([], () => shared.get('findings', () => operator.findings())),
+    lanes: routeWithParams([], async () => ({
       lanes: await shared.get('lanes', () => buckets.lanes()),
       backlog: await statistics.backlog(),
     })),
-    nodes: taking([], () =>
+    nodes: routeWithParams([], () =>
       shared.get('nodes', async () => ({ nodes: await monitor.nodes(), buckets: await buckets.list() })),
     ),
-    limits: taking([], () => shared.get('limits', () => operator.limits())),
-    limit: taking(['name', 'key', 'limit'], ({ name = '', key, limit }) =>
+    limits: routeWithParams([], () => shared.get('limits', () => operator.limits())),
+    limit: routeWithParams(['name', 'key', 'limit'], ({ name = '', key, limit }) =>
       operator.limit(name, { key, limit: limitOf(limit) }),
     ),
-    'dead-letter': taking([], () => operator.deadLetter()),
+    'dead-letter': routeWithParams([], () => operator.deadLetter()),
     jobs: (query: URLSearchParams) => {
       const { limit, cursor, ...filter } = listsOf(query);
       return operator.jobs(readFilterText(filter), { limit: limitOf(limit?.join()), cursor: cursor?.join() });
     },
     count: (query: URLSearchParams) => statistics.count(readFilterText(listsOf(query))),
-    job: taking(['id'], ({ id = '' }) => operator.job(id.trim())),
-    batch: taking(['id'], ({ id = '' }) => operator.batch(id.trim())),
-    schedules: taking(['after', 'limit'], ({ after, limit }) =>
+    job: routeWithParams(['id'], ({ id = '' }) => operator.job(id.trim())),
+    batch: routeWithParams(['id'], ({ id = '' }) => operator.batch(id.trim())),
+    schedules: routeWithParams(['after', 'limit'], ({ after, limit }) =>
       operator.schedules({ after, limit: limitOf(limit) }),
     ),
-    occurrences: taking(['id', 'limit'], ({ id = '', limit }) =>
+    occurrences: routeWithParams(['id', 'limit'], ({ id = '', limit }) =>
       recurring.occurrences(id, { limit: limitOf(limit) }),
     ),
-    actions: taking(['limit'], ({ limit }) => operator.actions({ limit: limitOf(limit) })),
+    actions: routeWithParams(['limit'], ({ limit }) => operator.actions({ limit: limitOf(limit) })),
   };
 }
 
 /** Creates a route that accepts only the given query parameters. Any other parameter gives status 400. */
-function taking<Key extends string, T>(
+function routeWithParams<Key extends string, T>(
   keys: readonly Key[],
   read: (given: Partial<Record<Key, string>>) => T,
 ) {

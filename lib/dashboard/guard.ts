@@ -10,7 +10,7 @@ import { isPlainObject } from '../support/input/reader.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { inTime, realTime } from '../support/timing/clock.js';
-import { type Call, namesThisMachine, Refusal } from './http.js';
+import { type Call, hasLocalhostHeader, Refusal } from './http.js';
 
 /** The part of a request that Express and Fastify have in common. */
 export interface DashboardRequest {
@@ -55,14 +55,14 @@ export interface DashboardGuard<Request = DashboardRequest> {
 /** Returns the name of the user who sent a request. Throws a `Refusal` if that user does not have the given access. */
 export type Gate = (call: Call, access: DashboardGuardContext['access']) => string | Promise<string>;
 
-const GUARD_LIMIT_MS = 10_000;
+const GUARD_TIMEOUT_MS = 10_000;
 /** Matches the result of a template string whose user is missing, such as `"undefined undefined"`. */
 const MISSING_NAME = /^\s*(?:(?:undefined|null)\b\s*)+$/;
 
-export function gateOf(guard: DashboardGuardFunction): Gate {
+export function createGate(guard: DashboardGuardFunction): Gate {
   const logger = loggerOf('RatchetDashboard');
   const throttle = new Throttle({ clock: realTime, gapMs: 60_000 });
-  const broken = (what: string, frames?: string): Refusal => {
+  const guardFailure = (what: string, frames?: string): Refusal => {
     if (throttle.allows(what)) {
       logger.error(
         `The dashboard guard ${what}, so the request was rejected. The guard must return the user's name or false.`,
@@ -79,17 +79,17 @@ export function gateOf(guard: DashboardGuardFunction): Gate {
       if (isPlainObject(error) && (error['status'] === 401 || error['status'] === 403)) return false;
       // Leave out the error's message, because it may contain the credentials.
       const { name, stack } = describeError(error);
-      throw broken(`threw ${name}`, stack?.match(/^ +at .*/gm)?.join('\n'));
+      throw guardFailure(`threw ${name}`, stack?.match(/^ +at .*/gm)?.join('\n'));
     }
   };
 
   return async ({ request }, access) => {
     const asked = ask({ access, request, basic: basicOf(request.headers) });
-    const verdict = await inTime(realTime, GUARD_LIMIT_MS, asked, () =>
-      broken(`took more than ${GUARD_LIMIT_MS} ms`),
+    const verdict = await inTime(realTime, GUARD_TIMEOUT_MS, asked, () =>
+      guardFailure(`took more than ${GUARD_TIMEOUT_MS} ms`),
     );
     if (typeof verdict === 'string' && MISSING_NAME.test(verdict))
-      throw broken(`returned the string ${showValue(verdict)}`);
+      throw guardFailure(`returned the string ${showValue(verdict)}`);
     if (typeof verdict === 'string' && verdict.trim() !== '') return verdict.trim();
     if (isPlainObject(verdict) && verdict['challenge'] === 'basic') {
       throw new Refusal(401, 'Sign in to use this dashboard.', {
@@ -97,7 +97,7 @@ export function gateOf(guard: DashboardGuardFunction): Gate {
       });
     }
     if (verdict)
-      throw broken(
+      throw guardFailure(
         `returned ${verdict === true ? 'true' : `a value of type ${typeof verdict} that is not a name`}`,
       );
     throw new Refusal(
@@ -125,7 +125,7 @@ export const thisMachineOnly: Gate = ({ raw: { socket, headers } }) => {
   const isProxied = Object.keys(headers).some((name) =>
     /^(x-forwarded-|forwarded$|x-real-ip$|via$)/.test(name),
   );
-  if (isLoopback && !isProxied && namesThisMachine(headers)) return 'developer';
+  if (isLoopback && !isProxied && hasLocalhostHeader(headers)) return 'developer';
   throw new Refusal(
     403,
     'This dashboard has no guard, so it accepts requests only from localhost, and not through a proxy or a container port. ' +

@@ -9,14 +9,14 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedHeadline, redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { inTime, realTime } from '../support/timing/clock.js';
-import { type Answers, type Api, apiOf, type Providers } from './api.js';
+import { type Answers, type Api, createApi, type Providers } from './api.js';
 import type { Gate } from './guard.js';
 import { type Call, readJson, Refusal, refuseOtherOrigins, type Reply, reply } from './http.js';
 import { pageReply } from './page.js';
 
 const MAX_URL_LENGTH = 8_192;
-const MOST_READS = 64;
-const PATIENCE_MS = 20_000;
+const MAX_CONCURRENT_READS = 64;
+const READ_TIMEOUT_MS = 20_000;
 
 /** Maps the code of a `RatchetError` to an HTTP status. Any other code counts as a database problem and gives 503. */
 const STATUSES = [
@@ -32,7 +32,7 @@ export class DashboardHandler {
   #reads = 0;
 
   constructor(providers: Providers, gate: Gate) {
-    this.#api = apiOf(providers);
+    this.#api = createApi(providers);
     this.#gate = gate;
   }
 
@@ -111,10 +111,10 @@ export class DashboardHandler {
    * while the database hangs. A read that timed out counts towards the cap until its query ends.
    */
   #bounded(read: () => Promise<unknown>): Promise<unknown> {
-    if (this.#reads >= MOST_READS) {
+    if (this.#reads >= MAX_CONCURRENT_READS) {
       throw new Refusal(
         503,
-        `${MOST_READS} requests are already waiting for the database. Try again in a few seconds.`,
+        `${MAX_CONCURRENT_READS} requests are already waiting for the database. Try again in a few seconds.`,
         {
           'retry-after': '3',
         },
@@ -124,9 +124,9 @@ export class DashboardHandler {
     this.#reads += 1;
     return inTime(
       realTime,
-      PATIENCE_MS,
+      READ_TIMEOUT_MS,
       answer,
-      () => new Refusal(504, `The database did not respond within ${PATIENCE_MS / 1_000} s.`),
+      () => new Refusal(504, `The database did not respond within ${READ_TIMEOUT_MS / 1_000} s.`),
     );
   }
 

@@ -40,13 +40,13 @@ export class Refusal extends Error {
   }
 }
 
-export const NOTHING_ALLOWED =
+export const DENY_ALL_POLICY =
   "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /**
  * Headers that the app's middleware may set for the app's own routes. They are removed from the dashboard's replies.
  */
-export const FOREIGN_HEADERS = [
+export const REMOVED_APP_HEADERS = [
   'access-control-allow-origin',
   'access-control-allow-credentials',
   'content-security-policy-report-only',
@@ -64,7 +64,7 @@ export function reply(
     headers: {
       'content-type': `${type}; charset=utf-8`,
       'cache-control': 'no-store',
-      'content-security-policy': NOTHING_ALLOWED,
+      'content-security-policy': DENY_ALL_POLICY,
       'cross-origin-opener-policy': 'same-origin',
       'cross-origin-resource-policy': 'same-origin',
       'referrer-policy': 'same-origin',
@@ -76,7 +76,7 @@ export function reply(
 }
 
 /** Removes the given number of leading path segments from a URL. */
-export function below(url: string | undefined, segments: number): string {
+export function stripSegments(url: string | undefined, segments: number): string {
   return (url ?? '').replace(new RegExp(`^(/+[^/?]+){${segments}}`), '');
 }
 
@@ -104,7 +104,7 @@ export function isExactSpelling(asked: string | undefined, route: string): boole
 /** Sends a reply on node:http or Express. Does nothing if a timeout middleware or the guard has already responded. */
 export function send(response: ServerResponse, { status, headers, body }: Reply): void {
   if (response.headersSent) return;
-  for (const name of FOREIGN_HEADERS) response.removeHeader(name);
+  for (const name of REMOVED_APP_HEADERS) response.removeHeader(name);
   for (const [name, value] of Object.entries(headers)) response.setHeader(name, value);
   response.statusCode = status;
   response.end(body);
@@ -134,7 +134,7 @@ export function refuseOtherOrigins({ 'sec-fetch-site': site, origin, host }: Inc
  * Returns true if the `Host` header names localhost. This stops DNS rebinding, where an attacker's domain resolves to
  * this machine. Any port is accepted, so that tunnels work.
  */
-export function namesThisMachine({ host = '' }: IncomingHttpHeaders): boolean {
+export function hasLocalhostHeader({ host = '' }: IncomingHttpHeaders): boolean {
   return /^(localhost|127\.0\.0\.1|\[::1\])(:\d+)?$/i.test(host);
 }
 

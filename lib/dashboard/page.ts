@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto';
 import type { IncomingHttpHeaders } from 'node:http';
 import { gzipSync } from 'node:zlib';
-import { NOTHING_ALLOWED, type Reply, reply } from './http.js';
+import { DENY_ALL_POLICY, type Reply, reply } from './http.js';
 
 let loaded: ReturnType<typeof load> | undefined;
 
@@ -21,7 +21,7 @@ export async function pageReply(asked: IncomingHttpHeaders): Promise<Reply> {
 async function load() {
   const { html, scriptHash, styleHash } = await import('./built-page.js');
   const policy = [
-    NOTHING_ALLOWED,
+    DENY_ALL_POLICY,
     `script-src '${scriptHash}'`,
     `style-src '${styleHash}'`,
     "connect-src 'self'",

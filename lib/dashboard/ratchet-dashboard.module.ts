@@ -26,15 +26,15 @@ import {
   type DashboardGuardFunction,
   type DashboardRequest,
   type Gate,
-  gateOf,
+  createGate,
   takesNoArgument,
   thisMachineOnly,
 } from './guard.js';
 import { DashboardHandler } from './handler.js';
 import {
-  below,
+  stripSegments,
   type Call,
-  FOREIGN_HEADERS,
+  REMOVED_APP_HEADERS,
   isExactSpelling,
   MAX_BODY_BYTES,
   type Reply,
@@ -198,7 +198,7 @@ export class RatchetDashboardModule implements NestModule {
           'guard: ({ request }) => (request.user ?? request.raw?.user)?.email',
       );
     }
-    return gateOf(typeof made === 'function' ? made : (context) => made.authorize(context));
+    return createGate(typeof made === 'function' ? made : (context) => made.authorize(context));
   }
 
   /** Returns the app's instance of the guard class. Creates an instance if no module provides the class. */
@@ -227,10 +227,10 @@ function mountOnFastify(fastify: Fastify, path: string, answer: Answer): void {
   for (const route of [path, `${path}/*`]) {
     fastify.all(route, { bodyLimit: MAX_BODY_BYTES }, async (request, response) => {
       const { raw } = request;
-      const url = below(raw.url, segments);
+      const url = stripSegments(raw.url, segments);
       const mountedAt = raw.url?.slice(0, raw.url.length - url.length);
       const { status, headers, body } = await answer(mountedAt, { url, raw, request });
-      for (const name of FOREIGN_HEADERS) response.removeHeader(name).raw.removeHeader(name);
+      for (const name of REMOVED_APP_HEADERS) response.removeHeader(name).raw.removeHeader(name);
       return response.code(status).headers(headers).send(body);
     });
   }

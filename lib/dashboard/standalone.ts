@@ -14,7 +14,7 @@ import { accept } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import { isSameSecret } from './basic-auth.js';
 import { DashboardHandler } from './handler.js';
-import { below, namesThisMachine, Refusal, send } from './http.js';
+import { stripSegments, hasLocalhostHeader, Refusal, send } from './http.js';
 
 /** Options of {@link serveDashboard}. */
 export interface ServeDashboardOptions {
@@ -72,7 +72,7 @@ export async function serveDashboard(
   // The token goes in the path instead of a cookie, because browsers send a cookie to every port of the same host.
   const token = randomBytes(16).toString('hex');
   const handler = new DashboardHandler(app, ({ raw: { headers, url = '' } }) => {
-    if (namesThisMachine(headers) && isSameSecret(url.split(/[/?]/)[1] ?? '', token)) return actor;
+    if (hasLocalhostHeader(headers) && isSameSecret(url.split(/[/?]/)[1] ?? '', token)) return actor;
     throw new Refusal(
       403,
       'This URL is not valid. Open the full URL that was printed when this dashboard started.',
@@ -80,7 +80,7 @@ export async function serveDashboard(
   });
   const server = createServer((raw, response) => {
     handler
-      .answer({ url: below(raw.url, 1), raw, request: raw })
+      .answer({ url: stripSegments(raw.url, 1), raw, request: raw })
       .then((answer) => send(response, answer))
       .catch(() => response.destroy());
   });

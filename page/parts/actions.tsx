@@ -16,13 +16,13 @@ import { Shared, useShared } from '../shared.js';
 import { Icon } from './icon.js';
 
 /** An action in the form that is sent to the server, with its filter values and numbers as strings. */
-type Wish =
+type ActionRequest =
   | Exclude<Action, BulkAction | LimitAction>
   | LimitActionText
   | { readonly kind: JobActionKind; readonly filter: Query };
 
 interface Question {
-  readonly action: Wish;
+  readonly action: ActionRequest;
   /**
    * Text to quote in the dialog when the action has only an id for its target, such as the message of an error group.
    */
@@ -91,7 +91,7 @@ export function kindsFor(
 }
 
 /** A button that opens the confirmation dialog for an action. It is hidden from read-only users. */
-export function Act({ label, ...asked }: Question & { label?: string | undefined }) {
+export function ActionButton({ label, ...asked }: Question & { label?: string | undefined }) {
   if (!useContext(MayAct)) return null;
   return (
     <button aria-haspopup="dialog" onClick={() => question.set(asked)}>
@@ -106,19 +106,19 @@ export function verbOf(kind: Action['kind'], object = ''): string {
 
 export function Confirmations() {
   const asked = useShared(question);
-  const told = useShared(outcome);
+  const toast = useShared(outcome);
   useEffect(() => {
-    const timer = told?.failed ? undefined : setTimeout(() => outcome.set(undefined), TOAST_MS);
+    const timer = toast?.failed ? undefined : setTimeout(() => outcome.set(undefined), TOAST_MS);
     return () => clearTimeout(timer);
-  }, [told]);
+  }, [toast]);
   return (
     <>
       {asked && <Confirmation key={asked} {...asked} />}
       <div role="status">
-        {told && (
-          <div class={`toast ${told.failed ? 'red' : 'green'}`}>
-            <Icon name={told.failed ? 'critical' : 'check'} />
-            <p>{inLocalTime(told.sentence)}</p>
+        {toast && (
+          <div class={`toast ${toast.failed ? 'red' : 'green'}`}>
+            <Icon name={toast.failed ? 'critical' : 'check'} />
+            <p>{inLocalTime(toast.sentence)}</p>
             <button class="plain" aria-label="Dismiss" onClick={() => outcome.set(undefined)}>
               <Icon name="close" />
             </button>

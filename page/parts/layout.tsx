@@ -1,6 +1,6 @@
 /** The layout components that all views use: headings, cards, tables, and the loading, error and empty states. */
 import type { ComponentChildren } from 'preact';
-import { type Asked, refresh } from '../api.js';
+import { type RequestState, refresh } from '../api.js';
 import { Icon, type IconName } from './icon.js';
 
 interface Parent {
@@ -55,13 +55,13 @@ export function Loaded<T>({
   from: { data, fault },
   children,
 }: {
-  from: Asked<T>;
+  from: RequestState<T>;
   children: (data: T) => ComponentChildren;
 }) {
-  const isTold = fault !== undefined && fault.status !== 0;
+  const showsError = fault !== undefined && fault.status !== 0;
   return (
     <>
-      {isTold && (
+      {showsError && (
         <div class="notice red" role="alert">
           <Icon name="critical" />
           <p>{fault.message}</p>
@@ -69,7 +69,7 @@ export function Loaded<T>({
         </div>
       )}
       {data === undefined
-        ? !isTold && <div class="skeleton" role="progressbar" aria-label="Loading" />
+        ? !showsError && <div class="skeleton" role="progressbar" aria-label="Loading" />
         : children(data)}
     </>
   );

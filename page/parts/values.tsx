@@ -92,7 +92,7 @@ export function JobLink({ id }: { id: string }) {
  * Shows advice on how to fix a problem, with the parts in backticks formatted as code. Do not use this for text that
  * quotes an error, because the error could then look like a suggested command.
  */
-export function Mend({ text }: { text: string }) {
+export function FixAdvice({ text }: { text: string }) {
   return <>{text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>;
 }
 

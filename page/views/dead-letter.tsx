@@ -1,7 +1,7 @@
 /** The Dead letter view: failed jobs grouped by error, so that the user can fix one cause and then redrive its jobs. */
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, headline } from '../format.js';
-import { Act } from '../parts/actions.js';
+import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
 import { Name, Time } from '../parts/values.js';
 import { linkTo, literal } from '../route.js';
@@ -23,7 +23,9 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
     <Card
       title={counted(total, 'failed job', estimated)}
       aside={
-        total > 0 && <Act label="Redrive all" action={{ kind: 'redrive', filter: { status: 'failed' } }} />
+        total > 0 && (
+          <ActionButton label="Redrive all" action={{ kind: 'redrive', filter: { status: 'failed' } }} />
+        )
       }
     >
       <Table
@@ -58,7 +60,7 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
             title: 'Actions',
             kind: 'buttons',
             cell: ({ name, error, errorGroup }) => (
-              <Act
+              <ActionButton
                 about={headline(error)}
                 action={{ kind: 'redrive', filter: { name: literal(name), errorGroup } }}
               />

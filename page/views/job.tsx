@@ -3,23 +3,33 @@ import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between } from '../format.js';
 import { inLocalTime } from '../local-time.js';
-import { Act, kindsFor } from '../parts/actions.js';
+import { ActionButton, kindsFor } from '../parts/actions.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
-import { Badge, FoldedError, JobLink, JsonText, Mend, Name, Stack, Time, toneOf } from '../parts/values.js';
+import {
+  Badge,
+  FoldedError,
+  JobLink,
+  JsonText,
+  FixAdvice,
+  Name,
+  Stack,
+  Time,
+  toneOf,
+} from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
 import { Timeline } from './timeline.js';
 
-type Story = Answer<'job'>;
-type Found = Story & { job: NonNullable<Story['job']> };
+type JobReport = Answer<'job'>;
+type Found = JobReport & { job: NonNullable<JobReport['job']> };
 
 export function Job({ query: { id } }: ViewProps) {
   return (
     <Loaded from={useAnswer('job', { id }, 3_000)}>
       {({ job, ...story }) =>
         job ? (
-          <Whole job={job} {...story} />
+          <JobPage job={job} {...story} />
         ) : (
           <Card>
             <Empty icon="list" title="Job not found">
@@ -32,7 +42,7 @@ export function Job({ query: { id } }: ViewProps) {
   );
 }
 
-function Whole(story: Found) {
+function JobPage(story: Found) {
   const { job, explanation, executions, logs } = story;
   return (
     <>
@@ -47,7 +57,7 @@ function Whole(story: Found) {
         note={<span class="mono">{job.id}</span>}
       >
         {kindsFor([job]).map((kind) => (
-          <Act key={kind} action={{ kind, id: job.id }} />
+          <ActionButton key={kind} action={{ kind, id: job.id }} />
         ))}
       </Heading>
       <section class={`notice ${toneOf(job.status)}`} aria-label="Explanation">
@@ -56,15 +66,15 @@ function Whole(story: Found) {
           <p>{inLocalTime(explanation.sentence)}</p>
           {explanation.mend && (
             <p class="muted">
-              <Mend text={explanation.mend} />
+              <FixAdvice text={explanation.mend} />
             </p>
           )}
         </div>
         {explanation.reason === 'lane_paused' && (
-          <Act label="Resume lane" action={{ kind: 'resume_lane', lane: job.lane }} />
+          <ActionButton label="Resume lane" action={{ kind: 'resume_lane', lane: job.lane }} />
         )}
         {(job.waitingFor?.cause === 'paused' || job.waitingFor?.cause === 'hold') && (
-          <Act label="Resume limit" action={{ kind: 'resume_limit', limit: job.waitingFor.limit }} />
+          <ActionButton label="Resume limit" action={{ kind: 'resume_limit', limit: job.waitingFor.limit }} />
         )}
       </section>
       <div class="split">
@@ -161,7 +171,7 @@ function Details({ job }: Found) {
   );
 }
 
-function Executions({ executions }: Story) {
+function Executions({ executions }: JobReport) {
   return (
     <Card title="Executions">
       <Table
@@ -194,7 +204,7 @@ function Executions({ executions }: Story) {
   );
 }
 
-function Logs({ logs }: Story) {
+function Logs({ logs }: JobReport) {
   return (
     <Card title="Logs">
       <pre tabIndex={0}>

@@ -8,13 +8,13 @@ import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, counted, headline } from '../format.js';
 import { TIME_ZONE } from '../local-time.js';
-import { Act, kindsFor, MayAct, verbOf } from '../parts/actions.js';
+import { ActionButton, kindsFor, MayAct, verbOf } from '../parts/actions.js';
 import { Card, Choice, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
 import { Badge, JobLink, Name, Time } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
 import { JobFilters } from './job-filters.js';
-import { SearchOn } from './search-on.js';
+import { ContinueSearch } from './search-on.js';
 import { BatchBar } from './timeline.js';
 
 type Page = Answer<'jobs'>;
@@ -162,7 +162,7 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
   };
   if (page.jobs.length === 0) {
     return isFiltered ? (
-      <SearchOn filter={{ ...filter, cursor }} from={page.cursor} />
+      <ContinueSearch filter={{ ...filter, cursor }} from={page.cursor} />
     ) : (
       <Empty icon="list" title="No jobs yet">
         A job appears here as soon as it is enqueued.
@@ -188,7 +188,7 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
             </button>
           )}
           {kindsFor(held || !isFiltered ? picked : page.jobs).map((kind) => (
-            <Act
+            <ActionButton
               key={kind}
               action={{ kind, filter: target }}
               label={verbOf(kind, held ? 'selected' : 'all')}

@@ -1,7 +1,7 @@
 /** The Lanes view: each lane with its backlog, and buttons to pause, resume or drain the lane. */
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, span, sum } from '../format.js';
-import { Act } from '../parts/actions.js';
+import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
 import { Badge, Name } from '../parts/values.js';
 import { linkTo, literal } from '../route.js';
@@ -87,8 +87,8 @@ function LaneTable({ lanes, backlog }: Answer<'lanes'>) {
           kind: 'buttons',
           cell: ({ name: lane, pausedAt }) => (
             <>
-              <Act action={{ kind: pausedAt ? 'resume_lane' : 'pause_lane', lane }} />
-              <Act action={{ kind: 'drain_lane', lane }} />
+              <ActionButton action={{ kind: pausedAt ? 'resume_lane' : 'pause_lane', lane }} />
+              <ActionButton action={{ kind: 'drain_lane', lane }} />
             </>
           ),
         },

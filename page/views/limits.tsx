@@ -5,7 +5,7 @@
 import { numbersText, rateText, statesOf } from '../../lib/admin/operator/limit-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, NONE } from '../format.js';
-import { Act } from '../parts/actions.js';
+import { ActionButton } from '../parts/actions.js';
 import { Card, type Column, Empty, Heading, Loaded, Table } from '../parts/layout.js';
 import { Badge, JobLink, Name, Time } from '../parts/values.js';
 import { linkTo, type Query, type ViewProps } from '../route.js';
@@ -39,7 +39,7 @@ export function Limit({ query: { name, key } }: ViewProps) {
             note="The current usage of this limit, in total and per key."
           >
             {!limit.pausedAt && !limit.heldUntil && keys.some(({ heldUntil }) => heldUntil) && (
-              <Act label="End all holds" action={{ kind: 'resume_limit', limit: limit.name }} />
+              <ActionButton label="End all holds" action={{ kind: 'resume_limit', limit: limit.name }} />
             )}
           </Heading>
           <Card>
@@ -115,11 +115,13 @@ function LimitActions({ limit: { name: limit, ...now } }: { limit: Row }) {
   ] as const;
   return (
     <>
-      {(now.pausedAt ?? now.heldUntil) && <Act action={{ kind: 'resume_limit', limit }} />}
-      {!now.pausedAt && <Act action={{ kind: 'pause_limit', limit }} />}
-      {!now.pausedAt && !now.heldUntil && <Act action={{ kind: 'hold_limit', limit }} fields={HOLD_FIELDS} />}
-      <Act action={{ kind: 'set_limit', limit }} fields={numbers} />
-      {now.changed && <Act action={{ kind: 'clear_limit', limit }} />}
+      {(now.pausedAt ?? now.heldUntil) && <ActionButton action={{ kind: 'resume_limit', limit }} />}
+      {!now.pausedAt && <ActionButton action={{ kind: 'pause_limit', limit }} />}
+      {!now.pausedAt && !now.heldUntil && (
+        <ActionButton action={{ kind: 'hold_limit', limit }} fields={HOLD_FIELDS} />
+      )}
+      <ActionButton action={{ kind: 'set_limit', limit }} fields={numbers} />
+      {now.changed && <ActionButton action={{ kind: 'clear_limit', limit }} />}
     </>
   );
 }
@@ -194,9 +196,9 @@ function KeyTable({ limit, keys }: { limit: string; keys: readonly KeyRow[] }) {
           kind: 'buttons',
           cell: ({ key, heldBy, heldUntil }) => (
             <>
-              {heldBy && <Act action={{ kind: 'unblock_limit', limit, key: key || undefined }} />}
-              {key && heldUntil && <Act action={{ kind: 'resume_limit', limit, key }} />}
-              {key && <Act action={{ kind: 'hold_limit', limit, key }} fields={HOLD_FIELDS} />}
+              {heldBy && <ActionButton action={{ kind: 'unblock_limit', limit, key: key || undefined }} />}
+              {key && heldUntil && <ActionButton action={{ kind: 'resume_limit', limit, key }} />}
+              {key && <ActionButton action={{ kind: 'hold_limit', limit, key }} fields={HOLD_FIELDS} />}
             </>
           ),
         },

@@ -5,13 +5,13 @@
 import { useRef } from 'preact/hooks';
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, span } from '../format.js';
-import { Act } from '../parts/actions.js';
+import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
 import { Badge, Name, Time } from '../parts/values.js';
 
 type Cluster = Answer<'nodes'>;
 
-const MOST_GONE = 10;
+const MAX_GONE_NODES = 10;
 
 export function Nodes() {
   return (
@@ -38,7 +38,9 @@ export function Nodes() {
 
 function NodeTable({ nodes }: Cluster) {
   const seen = useRef(nodes);
-  const gone = seen.current.filter(({ id }) => !nodes.some((node) => node.id === id)).slice(0, MOST_GONE);
+  const gone = seen.current
+    .filter(({ id }) => !nodes.some((node) => node.id === id))
+    .slice(0, MAX_GONE_NODES);
   seen.current = [...nodes, ...gone];
   return (
     <Table
@@ -78,7 +80,9 @@ function NodeTable({ nodes }: Cluster) {
           title: 'Actions',
           kind: 'buttons',
           cell: ({ id, status, drainedAt }) =>
-            status === 'alive' && <Act action={{ kind: drainedAt ? 'undrain_node' : 'drain_node', id }} />,
+            status === 'alive' && (
+              <ActionButton action={{ kind: drainedAt ? 'undrain_node' : 'drain_node', id }} />
+            ),
         },
       ]}
     >
@@ -123,7 +127,8 @@ function BucketTable({ buckets }: Cluster) {
         {
           title: 'Actions',
           kind: 'buttons',
-          cell: ({ id, status }) => status === 'active' && <Act action={{ kind: 'drain_bucket', id }} />,
+          cell: ({ id, status }) =>
+            status === 'active' && <ActionButton action={{ kind: 'drain_bucket', id }} />,
         },
       ]}
     >

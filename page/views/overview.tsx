@@ -7,7 +7,7 @@ import { count, counted, NONE, short, span, sum } from '../format.js';
 import { Chart } from '../parts/chart.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Choice, Heading, Loaded } from '../parts/layout.js';
-import { Mend, toneOf } from '../parts/values.js';
+import { FixAdvice, toneOf } from '../parts/values.js';
 import { linkTo, literal, type ViewProps } from '../route.js';
 import { totalOf } from './lanes.js';
 
@@ -26,7 +26,7 @@ const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, inde
  * Maps the link to a view to the findings that the user can inspect or fix in that view. Findings that must be fixed in
  * the database or in the app have no link.
  */
-const PLACES: Record<string, readonly Finding['code'][]> = {
+const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {
   [linkTo('nodes')]: [
     'no_node',
     'node_silent',
@@ -152,7 +152,7 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       <div>
         <p>{sentence}</p>
         <p class="muted">
-          <Mend text={mend} />
+          <FixAdvice text={mend} />
         </p>
       </div>
       <small class="mono">{code}</small>
@@ -180,7 +180,7 @@ function Show({ code, data: { name, limit, key } }: Pick<Finding, 'code' | 'data
       ? linkTo('jobs', { status: 'pending,waiting', name: literal(name as string) })
       : ofLimit
         ? linkTo('limit', { name: limit as string, key: key as string | undefined })
-        : Object.entries(PLACES).find(([, codes]) => codes.includes(code))?.[0];
+        : Object.entries(FINDING_LINKS).find(([, codes]) => codes.includes(code))?.[0];
   return link ? (
     <a class="button" href={link}>
       Show

@@ -2,7 +2,7 @@
 import { MAX_LIVE_COUNTED } from '../../lib/jobs/job-status.js';
 import { type Answer, useAnswer } from '../api.js';
 import { counted, headline } from '../format.js';
-import { Act } from '../parts/actions.js';
+import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
 import { Badge, JobLink, Name, Time } from '../parts/values.js';
 import { linkTo, type ViewProps } from '../route.js';
@@ -81,8 +81,8 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
           kind: 'buttons',
           cell: ({ id, paused, fault, scope }) => (
             <>
-              {scope !== 'node' && <Act action={{ kind: 'run_schedule', id }} />}
-              <Act action={{ kind: paused || fault ? 'resume_schedule' : 'pause_schedule', id }} />
+              {scope !== 'node' && <ActionButton action={{ kind: 'run_schedule', id }} />}
+              <ActionButton action={{ kind: paused || fault ? 'resume_schedule' : 'pause_schedule', id }} />
             </>
           ),
         },

@@ -7,10 +7,10 @@ import { type Fault, get } from '../api.js';
 import { Empty } from '../parts/layout.js';
 import { linkTo, type Query } from '../route.js';
 
-const STRETCH_MS = 5_000;
+const SEARCH_DURATION_MS = 5_000;
 
 /** @param from - The cursor that came with the empty page, or `undefined` if all jobs have been scanned. */
-export function SearchOn({ filter, from }: { filter: Query; from: string | undefined }) {
+export function ContinueSearch({ filter, from }: { filter: Query; from: string | undefined }) {
   const cursor = useRef(from);
   const [halt, setHalt] = useState<string>();
   useEffect(() => {
@@ -26,7 +26,9 @@ export function SearchOn({ filter, from }: { filter: Query; from: string | undef
       setHalt('The search was paused to limit database load.');
     };
     if (!halt)
-      search(performance.now() + STRETCH_MS).catch((fault: unknown) => setHalt((fault as Fault).message));
+      search(performance.now() + SEARCH_DURATION_MS).catch((fault: unknown) =>
+        setHalt((fault as Fault).message),
+      );
     return () => {
       isGone = true;
     };

@@ -5,19 +5,19 @@
 import { countsText, remarkOn, shownState } from '../../lib/admin/operator/step-words.js';
 import { type Answer } from '../api.js';
 import { between, counted, jsonOf } from '../format.js';
-import { Act } from '../parts/actions.js';
+import { ActionButton } from '../parts/actions.js';
 import { Card } from '../parts/layout.js';
 import { Badge, FoldedError, JsonText, Name, Time, toneOf } from '../parts/values.js';
 import { Wait } from '../parts/waiting.js';
 import { linkTo } from '../route.js';
 
-type Story = Answer<'job'>;
-type Entry = Story['steps'][number];
+type JobReport = Answer<'job'>;
+type Entry = JobReport['steps'][number];
 
 const PAYLOAD = [{ name: 'payload', label: 'Payload (JSON)', hint: 'none', isOptional: true }] as const;
-const GLIMPSE_LENGTH = 200;
+const PREVIEW_LENGTH = 200;
 
-export function Timeline({ steps, earlierSteps }: Story) {
+export function Timeline({ steps, earlierSteps }: JobReport) {
   return (
     <Card
       title="Steps"
@@ -69,7 +69,7 @@ function Body(entry: Entry) {
             <span class="muted">{index === 0 ? 'waiting for' : 'or'}</span> <Wait for={wait} />
           </span>
           {wait.signal !== undefined && (
-            <Act
+            <ActionButton
               label="Send signal"
               action={{ kind: 'signal', signal: wait.signal, ...(wait.key && { key: wait.key }) }}
               fields={PAYLOAD}
@@ -88,7 +88,7 @@ function Body(entry: Entry) {
       {value !== undefined && kind !== 'changed' && (
         <details>
           <summary class="mono muted">
-            <bdi>{jsonOf(value).slice(0, GLIMPSE_LENGTH)}</bdi>
+            <bdi>{jsonOf(value).slice(0, PREVIEW_LENGTH)}</bdi>
           </summary>
           <JsonText value={value} />
         </details>

@@ -39,10 +39,10 @@ describe('the live view of the buckets', () => {
       columns: 80,
       rows: 24,
     });
-    await view.look();
+    await view.poll();
     expect(written.join('')).toMatch(/\nLANE .*\nmail +all +node-1 +active +1 +0 +2 s\n\nmail: 1 running/);
     written.length = 0;
-    await view.look();
+    await view.poll();
     view.say('a line');
     const [erased, painted, again, line, below] = written;
     expect(erased).toBe('\u001b[5A\u001b[0J');
@@ -53,7 +53,7 @@ describe('the live view of the buckets', () => {
   it('cuts the table to the width and height of the terminal', async () => {
     const many = Array.from({ length: 30 }, (_, n) => bucket({ id: `b${n}` }));
     const { view, written } = viewOf([many], { isTTY: true, columns: 20, rows: 10 });
-    await view.look();
+    await view.poll();
     const lines = written.join('').split('\n').slice(0, -1);
     expect(lines).toHaveLength(9);
     expect(Math.max(...lines.map((line) => line.length))).toBeLessThan(20);
@@ -66,9 +66,9 @@ describe('the live view of the buckets', () => {
       [{ ...mine, status: 'completing' }, bucket({ id: 'b2', lane: 'default' })],
       [],
     ]);
-    await view.look();
-    await view.look();
-    await view.look();
+    await view.poll();
+    await view.poll();
+    await view.poll();
     expect(written).toEqual([
       '  node-1: new -> active: mail/high\n',
       '  mail: 1 running, 0 buffered, 7 waiting · reports: 0 running, 0 buffered, 7 waiting\n',

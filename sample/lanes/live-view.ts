@@ -26,33 +26,33 @@ export interface LiveViewParts {
  */
 export class LiveView {
   readonly #parts: LiveViewParts;
-  #looking: Promise<void> = Promise.resolve();
+  #polling: Promise<void> = Promise.resolve();
   #tick: NodeJS.Timeout | undefined;
   #table: readonly string[] = [];
   #painted = 0;
   #seen = new Map<string, { bucket: BucketInfo; status: string }>();
-  #looks = 0;
+  #polls = 0;
 
   constructor(parts: LiveViewParts) {
     this.#parts = parts;
   }
 
   start(): void {
-    this.#tick = setInterval(() => void this.look(), EVERY_MS);
+    this.#tick = setInterval(() => void this.poll(), EVERY_MS);
   }
 
   /** Stops polling, and leaves the last table on the screen. */
   async stop(): Promise<void> {
     clearInterval(this.#tick);
-    await this.look();
+    await this.poll();
     this.#painted = 0;
     this.#table = [];
   }
 
   /** Polls once, after any earlier poll has finished. A poll that fails is skipped. */
-  look(): Promise<void> {
-    this.#looking = this.#looking.then(() => this.#look()).catch(() => undefined);
-    return this.#looking;
+  poll(): Promise<void> {
+    this.#polling = this.#polling.then(() => this.#poll()).catch(() => undefined);
+    return this.#polling;
   }
 
   /** Prints a line above the table. */
@@ -62,7 +62,7 @@ export class LiveView {
     this.#paint();
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const { buckets, scheduler, out } = this.#parts;
     const [list, ...waiting] = await Promise.all([
       buckets.list(),
@@ -74,12 +74,12 @@ export class LiveView {
       this.#table = ['', ...bucketTable(list), '', figures];
       this.#paint();
     } else {
-      this.#tellChanges(list);
-      if (this.#looks++ % FIGURES_EVERY === 0) this.say(`  ${figures}`);
+      this.#printChanges(list);
+      if (this.#polls++ % FIGURES_EVERY === 0) this.say(`  ${figures}`);
     }
   }
 
-  #tellChanges(list: readonly BucketInfo[]): void {
+  #printChanges(list: readonly BucketInfo[]): void {
     const now = new Map(shown(list).map((bucket) => [bucket.id, { bucket, status: statusOf(bucket) }]));
     const changes = new Map<string, string[]>();
     const note = ({ node, lane, priority }: BucketInfo, change: string): void => {

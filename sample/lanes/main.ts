@@ -10,7 +10,7 @@ import { LANES_SCHEMA, LanesModule } from './lanes.module.js';
 import { LiveView } from './live-view.js';
 import { Load } from './load.js';
 import { NodeProcess } from './node-process.js';
-import { PATIENCE_MS, Story } from './story.js';
+import { TIMEOUT_MS, Story } from './story.js';
 
 /**
  * This sample runs jobs of all priorities on three processes and two lanes. Meanwhile it pauses a lane, drains a node
@@ -67,7 +67,7 @@ async function underLoad(
     const crashed = await new Story({ buckets, scheduler, view, nodes, load }).tell();
     await load.stop();
     view.say('no more new jobs: waiting for the remaining jobs to finish');
-    for (const lastMs = performance.now() + PATIENCE_MS; ;) {
+    for (const lastMs = performance.now() + TIMEOUT_MS; ;) {
       if ((await scheduler.count({ status: ['pending', 'running'] })) === 0) break;
       if (performance.now() > lastMs) throw new Error('Timed out while waiting for all jobs to end.');
       await sleep(100);

@@ -13,7 +13,7 @@ export interface StoryParts {
 }
 
 /** The sample fails if one of its steps takes longer than this. */
-export const PATIENCE_MS = 20_000;
+export const TIMEOUT_MS = 20_000;
 const WATCH_MS = 1_200;
 /** This is more than a node has slots, so that some claimed jobs have not started yet when the kill signal arrives. */
 const BUFFERED_AT_KILL = 10;
@@ -103,7 +103,7 @@ export class Story {
   }
 
   async #until(what: string, holds: (list: readonly BucketInfo[]) => boolean): Promise<void> {
-    const lastMs = performance.now() + PATIENCE_MS;
+    const lastMs = performance.now() + TIMEOUT_MS;
     while (!holds(await this.#parts.buckets.list())) {
       if (performance.now() > lastMs) throw new Error(`Timed out while waiting until ${what}.`);
       await sleep(50);

@@ -43,9 +43,9 @@ export class OrderDay {
     const dead = (await this.reader.jobs()).filter((job) => job.status === 'failed');
     for (const job of dead) {
       const order = await this.orders.findOneByOrFail({ number: job.orderNumber });
-      const mended = await this.desk.mend(order);
+      const isFixed = await this.desk.fix(order);
       await this.scheduler.redrive(job.id);
-      this.terminal.line(`  order ${order.number}: ${mended ? 'fixed, ' : ''}redriven from the dead letter`);
+      this.terminal.line(`  order ${order.number}: ${isFixed ? 'fixed, ' : ''}redriven from the dead letter`);
     }
     return dead.length;
   }

@@ -12,7 +12,7 @@ export class OrderDesk {
   constructor(@InjectRepository(Order) private readonly orders: Repository<Order>) {}
 
   /** Replaces quantities that are written as words with digits. Returns true if the order was changed. */
-  async mend(order: Order): Promise<boolean> {
+  async fix(order: Order): Promise<boolean> {
     const items = order.items.replace(/(^|; *)([a-z]+) x /g, (line, start: string, word: string) => {
       const digits = WORDS[word];
       return digits === undefined ? line : `${start}${digits} x `;
