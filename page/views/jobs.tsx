@@ -14,7 +14,7 @@ import { Badge, JobLink, Name, Time } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
 import { JobFilters } from './job-filters.js';
-import { ContinueSearch } from './search-on.js';
+import { ContinueSearch } from './continue-search.js';
 import { BatchBar } from './timeline.js';
 
 type Page = Answer<'jobs'>;
