@@ -190,7 +190,7 @@ async function classes() {
   checks.equal(
     'class-validator: what is not installed is named',
     await node('without-peers.cjs'),
-    'CLASS_SCHEMA_PACKAGE_MISSING npm install class-validator class-transformer',
+    'CLASS_SCHEMA_PACKAGE_MISSING Run `npm install class-validator class-transformer`.',
   );
 }
 
@@ -198,7 +198,7 @@ async function withoutTerminus() {
   checks.equal(
     'health: what is not installed is named',
     await node('without-terminus.mjs'),
-    'HEALTH_PACKAGE_MISSING npm install @nestjs/terminus',
+    'HEALTH_PACKAGE_MISSING Run `npm install @nestjs/terminus`.',
   );
 }
 
@@ -212,7 +212,7 @@ async function brokers() {
   checks.equal(
     'brokers: what is not installed is named',
     await node('brokers.cjs', ...preferred, 'redis', 'nats', 'amqplib'),
-    /^(BROKER_PACKAGE_MISSING npm install .+\n?){3}$/,
+    /^(BROKER_PACKAGE_MISSING Run `npm install .+`\.\n?){3}$/,
   );
 }
 

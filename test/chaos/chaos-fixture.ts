@@ -26,8 +26,8 @@ export const FLEET = {
 /** Nodes that claim `bufferSize` jobs ahead and keep them, however slow their handlers are, or the machine. */
 export const FULL_BUFFER: Mutation = {
   file: 'worker/buffer.ts',
-  from: /#worth\(\w*\) \{/g,
-  to: '$& return this.ceiling;',
+  from: /#targetSize\(\w*\) \{/g,
+  to: '$& return this.maxSize;',
 };
 
 /** An outcome is recorded for whatever claim of its job stands. */

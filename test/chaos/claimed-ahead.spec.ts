@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, FULL_BUFFER, said, SOON } from './chaos-fixture.js';
 
-/** Processes that die or freeze with jobs in their buffer, of whose start the database is told nothing. */
+/** Kills or freezes processes that have jobs in their buffer. The database is not told when a buffered job starts. */
 const chaos = new ChaosFixture('claimed-ahead', [FULL_BUFFER]);
 
-describe('a handler that aborts the process in its first line, among thousands of quick ones', () => {
-  it('is in the dead letter after the free death and those of the budget; what only waited is not charged', async () => {
+describe('a handler that aborts the process in its first line, among thousands of quick jobs', () => {
+  it('is dead-lettered after one uncounted crash and the crash budget, and jobs that only waited count no crash', async () => {
     const [slots, budget] = [10, 2];
     const before = await chaos.enqueueQuick(300);
     const { id: poison } = await chaos.scheduler.enqueueNamed('chaos.sudden', {});
@@ -27,12 +27,12 @@ describe('a handler that aborts the process in its first line, among thousands o
   }, 120_000);
 });
 
-describe('SIGKILL with 2 jobs claimed into slots and 18 ahead: the 2 are charged', () => {
+describe('SIGKILL with 2 jobs claimed into slots and 18 claimed ahead', () => {
   it.each([
     { when: 'between claim and start', holdAt: 'claim.answered', ranBefore: 0 },
     { when: 'between end and record', holdAt: 'record.sending', ranBefore: 1 },
   ])(
-    '$when',
+    'counts a crash only for the 2 jobs in slots when the process dies $when',
     async ({ holdAt, ranBefore }) => {
       const all = await chaos.enqueueQuick(20);
       const dying = chaos.start({ concurrency: 2, holdAt });
@@ -53,7 +53,7 @@ describe('SIGKILL with 2 jobs claimed into slots and 18 ahead: the 2 are charged
 });
 
 describe('two jobs that were running in two crashes', () => {
-  it('the second waits until the first is recorded, so that one more crash is not charged to both', async () => {
+  it('run one at a time until the first outcome is recorded, so that one more crash does not count for both', async () => {
     await chaos.enqueueQuick(2);
     await chaos.database.query('update ratchet.job set crashes = 2, executions = 2');
     const node = chaos.start({ holdAt: 'record.sending' });
@@ -66,7 +66,7 @@ describe('two jobs that were running in two crashes', () => {
   }, 60_000);
 });
 
-describe('SIGSTOP with a full buffer, and SIGCONT', () => {
+describe('a node with a full buffer that is frozen by SIGSTOP', () => {
   /** Its one slot comes free when it wakes up, and no message tells it what has happened. */
   async function freeze(options: object) {
     const { id: running } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
@@ -83,7 +83,7 @@ describe('SIGSTOP with a full buffer, and SIGCONT', () => {
     return { frozen, running, waiting, all: [running, ...waiting] };
   }
 
-  it('within the grace: what was canceled or paused meanwhile does not start, the rest runs once', async () => {
+  it('when it resumes within the grace period, skips the jobs that were canceled or paused meanwhile and runs the rest once', async () => {
     const { frozen, running, waiting } = await freeze({});
     for (const id of waiting.splice(0, 5)) await chaos.scheduler.cancel(id);
     for (const id of waiting.splice(0, 5)) await chaos.scheduler.pause(id);
@@ -96,7 +96,7 @@ describe('SIGSTOP with a full buffer, and SIGCONT', () => {
     ]);
   }, 60_000);
 
-  it('past the grace: it starts nothing of what another node has run meanwhile, and works on', async () => {
+  it('when it resumes after the grace period, starts no job that another node has run, and takes new jobs', async () => {
     const { frozen, all } = await freeze(SOON);
     const heir = chaos.start(SOON, 'b');
     await chaos.ended(all);

@@ -6,8 +6,9 @@ import { begun, ChaosFixture, FULL_BUFFER, NO_FENCE, SOON, until } from './chaos
 import { type Finding } from './history-checker.js';
 
 /**
- * Negative controls: each scenario is judged good with the library as it is, and bad when the one thing is taken out of it that
- * makes it so. The interleaving is forced. If a control is not found out, the chaos suite proves nothing any more.
+ * Negative controls. Each scenario passes the history checker with its safeguard, and fails the checker when that
+ * safeguard is removed from the library. The tests force the order of events. If the checker misses a removed
+ * safeguard, the chaos suite proves nothing.
  */
 const SHARE_LOCK: Mutation = { file: 'exchange/exchange.ts', from: 'for share of b', to: '' };
 /** So that the claim still waits when the other node, however slow it is to start, has noticed. */
@@ -47,10 +48,10 @@ const DEAF: readonly Mutation[] = [
 
 const rules = (findings: readonly Finding[]): string[] => [...new Set(findings.map(({ rule }) => rule))];
 
-describe('a node that wakes up after its death, and ends a job that its heir is running', () => {
-  describe('as it is', () => {
+describe('a node that resumes after it was declared dead, and finishes a job that another node is running', () => {
+  describe('with the fence', () => {
     const chaos = new ChaosFixture('control-deaf', DEAF);
-    it('is refused', async () => {
+    it('has its outcome rejected', async () => {
       const { id, heir, frozen } = await lateFinish(chaos);
       await until(async () => {
         const rows = await chaos.database.query('select from ratchet.execution where late_at is not null');
@@ -66,7 +67,7 @@ describe('a node that wakes up after its death, and ends a job that its heir is 
 
   describe('without the fence', () => {
     const chaos = new ChaosFixture('control-fence', [...DEAF, NO_FENCE]);
-    it('is recorded, and the checker finds it out', async () => {
+    it('has its outcome recorded, and the checker detects that', async () => {
       const { id } = await lateFinish(chaos);
       await chaos.ended([id]);
       expect(rules(await chaos.judge([id]))).toEqual(
@@ -79,10 +80,10 @@ describe('a node that wakes up after its death, and ends a job that its heir is 
   });
 });
 
-describe('a claim that is under way while the bucket is taken from its node', () => {
-  describe('as it is', () => {
+describe('a claim that is in progress while the bucket is taken from its node', () => {
+  describe('with the share lock on the bucket', () => {
     const chaos = new ChaosFixture('control-none', [PATIENT]);
-    it('is waited for', async () => {
+    it('makes the takeover wait, so that the claimed job is rescued', async () => {
       const { id, open } = await claimUnderWay(chaos, 2);
       await open();
       await chaos.go(id);
@@ -92,9 +93,9 @@ describe('a claim that is under way while the bucket is taken from its node', ()
     }, 60_000);
   });
 
-  describe('without the share lock of the bucket', () => {
+  describe('without the share lock on the bucket', () => {
     const chaos = new ChaosFixture('control-share-lock', [PATIENT, SHARE_LOCK]);
-    it('claims into a bucket that is gone, and the checker finds it out', async () => {
+    it('puts a job into a deleted bucket, and the checker detects that', async () => {
       const { id, open } = await claimUnderWay(chaos, 1);
       await until(async () => {
         const rows = await chaos.database.query('select from ratchet.bucket where node_id = $1', ['a']);
@@ -107,10 +108,10 @@ describe('a claim that is under way while the bucket is taken from its node', ()
   });
 });
 
-describe('a takeover while the statements of a claim arrive one by one', () => {
-  describe('as it is', () => {
+describe('a takeover of a bucket while the statements of a claim arrive one by one', () => {
+  describe('when the claim reads the row of its bucket again', () => {
     const chaos = new ChaosFixture('control-torn', [PATIENT]);
-    it('between the lock and the claim: it waits, and takes back what was claimed', async () => {
+    it('a takeover between the lock and the claim waits, and then rescues the claimed job', async () => {
       const { id, deliver } = await tornClaim(chaos, 'ratchet-exchange-claim');
       await chaos.sees(
         `select from pg_stat_activity where datname = current_database() and state = 'idle in transaction' and query like '%for share%'`,
@@ -125,7 +126,7 @@ describe('a takeover while the statements of a claim arrive one by one', () => {
       expect(await chaos.judge([id])).toEqual([]);
     }, 60_000);
 
-    it('before the lock: nothing is claimed', async () => {
+    it('a takeover before the lock leaves the job unclaimed', async () => {
       const { id, deliver } = await tornClaim(chaos, 'ratchet-lock-bucket');
       await takeBack(chaos);
       await deliver();
@@ -135,7 +136,7 @@ describe('a takeover while the statements of a claim arrive one by one', () => {
 
   describe('when the claim does not read the row of its bucket again', () => {
     const chaos = new ChaosFixture('control-trusting', [TRUSTING]);
-    it('claims into a bucket that is gone, and the checker finds it out', async () => {
+    it('the job is claimed into a deleted bucket, and the checker detects that', async () => {
       const { id, deliver } = await tornClaim(chaos, 'ratchet-lock-bucket');
       await takeBack(chaos);
       await deliver();
@@ -148,9 +149,9 @@ describe('a takeover while the statements of a claim arrive one by one', () => {
 });
 
 describe('a process that is killed while it runs a job that it had claimed ahead', () => {
-  describe('as it is', () => {
+  describe('when jobs that ran before are not claimed ahead', () => {
     const chaos = new ChaosFixture('control-ahead', [FULL_BUFFER]);
-    it('the job is charged from the second time on, and those that waited never', async () => {
+    it('crashes count for the running job from the second kill on, and never for the buffered jobs', async () => {
       const { all, running, waiting } = await killedAhead(chaos);
       await killWhileRunning(chaos, running);
       await chaos.go(running);
@@ -163,7 +164,7 @@ describe('a process that is killed while it runs a job that it had claimed ahead
       }
     }, 60_000);
 
-    it('when those that waited are charged too, the checker finds it out', async () => {
+    it('the checker detects a rescue that also counts a crash for the buffered jobs', async () => {
       const { all } = await killedAhead(chaos);
       await takeBack(chaos, GREEDY);
       expect(rules(await chaos.judge(all, { slots: 1 }))).toContain(
@@ -174,7 +175,7 @@ describe('a process that is killed while it runs a job that it had claimed ahead
 
   describe('when jobs that ran before are claimed ahead', () => {
     const chaos = new ChaosFixture('control-all-ahead', [FULL_BUFFER, ALL_AHEAD]);
-    it('the job is never charged, and the checker finds it out', async () => {
+    it('no crash ever counts for the running job, and the checker detects that', async () => {
       const { all, running } = await killedAhead(chaos);
       await killWhileRunning(chaos, running);
       await takeBack(chaos);
@@ -187,9 +188,9 @@ describe('a process that is killed while it runs a job that it had claimed ahead
   });
 });
 
-describe('when the grace is ignored', () => {
+describe('when the library ignores the grace period', () => {
   const chaos = new ChaosFixture('control-grace', GRACE);
-  it('living nodes lose their jobs, and the checker finds it out', async () => {
+  it('live nodes lose their jobs, and the checker detects that', async () => {
     const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
     const alive = chaos.start(SOON, 'a');
     await alive.until(begun(id));

@@ -4,7 +4,10 @@ import { LimitedRole } from './limited-role.js';
 import { OwnServer } from './own-server.js';
 import { type WorkerProcess } from './worker-process.js';
 
-/** The database goes away, refuses, or falls silent: processes stay, nothing is lost, and work goes on as soon as it is back. */
+/**
+ * The database stops, rejects requests, or stops replying. The processes must stay alive, lose no job, and continue as
+ * soon as the database is back.
+ */
 const server = new OwnServer();
 const chaos = new ChaosFixture('database-faults', [], server);
 
@@ -30,7 +33,7 @@ async function wellInTheEnd(ids: string[], nodes: readonly WorkerProcess[]): Pro
 
 describe('a restart of the database under load', () => {
   it.each(['fast', 'immediate'] as const)(
-    '%s',
+    'loses no job, and the nodes continue (shutdown mode: %s)',
     async (how) => {
       const { ids, nodes } = await underLoad();
       await server.stop(how);
@@ -43,7 +46,7 @@ describe('a restart of the database under load', () => {
 });
 
 describe('a database that is read-only for a while, as after a failover to a standby', () => {
-  it('claims and outcomes wait for it', async () => {
+  it('delays claims and outcomes until it accepts writes again, and no job is lost', async () => {
     const { ids, nodes } = await underLoad();
     const { database } = chaos;
     await database.query(`alter database ${database.name} set default_transaction_read_only = on`);
@@ -57,8 +60,8 @@ describe('a database that is read-only for a while, as after a failover to a sta
   }, 120_000);
 });
 
-describe('sessions that an administrator ends', () => {
-  it('again and again under load', async () => {
+describe('an administrator who terminates all database sessions', () => {
+  it('causes no lost job and no crash of a node, even repeatedly and under load', async () => {
     const { ids, nodes } = await underLoad();
     for (let round = 0; round < 8; round++) {
       await chaos.database.terminateBackends();
@@ -68,8 +71,8 @@ describe('sessions that an administrator ends', () => {
   }, 120_000);
 });
 
-describe('no connection is left for the nodes', () => {
-  it('they wait for one', async () => {
+describe('a node whose database role has reached its connection limit', () => {
+  it('waits for a connection, and then finishes all jobs', async () => {
     const role = await LimitedRole.on(chaos.database);
     const ids = await chaos.enqueue('chaos.work', { ms: 20, failures: 1 }, 100);
     const node = chaos.start(OPTIONS, 'a', { url: role.url });
@@ -83,8 +86,8 @@ describe('no connection is left for the nodes', () => {
   }, 120_000);
 });
 
-describe('a black hole', () => {
-  it('of all that a node sends: it claims nothing, others take its jobs, and it comes back', async () => {
+describe('a network that silently drops packets', () => {
+  it('when all connections of a node are affected, another node takes its jobs, and the node registers again afterwards', async () => {
     const network = await chaos.network();
     const ids = await chaos.enqueue('chaos.hold', {}, 5);
     const lost = chaos.start(SOON, 'a', { url: network.url });
@@ -115,7 +118,7 @@ describe('a black hole', () => {
     ]);
   }, 90_000);
 
-  it('of the LISTEN connection alone: jobs are found by polling', async () => {
+  it('when only the LISTEN connection is affected, the node finds jobs by polling', async () => {
     const network = await chaos.network();
     const node = chaos.start(SOON, 'a', { url: network.url });
     await node.until(said('coordinator', { state: 'up' }));

@@ -16,7 +16,7 @@ async function atWork(options: object): Promise<{ worker: WorkerProcess; id: str
   return { worker, id };
 }
 
-describe('a deploy of an HTTP app', () => {
+describe('an HTTP app during a deploy', () => {
   it('drains although an open stream keeps Nest from closing, and can still enqueue afterwards', async () => {
     const { worker, id } = await atWork({ main: 'hooks' });
     worker.kill('SIGTERM');
@@ -33,21 +33,24 @@ describe('a deploy of an HTTP app', () => {
     ['SIGINT', 'nothing'],
     ['SIGTERM', 'beginDrain'],
     ['SIGTERM', 'signal-exit'],
-  ] as const)('without shutdown hooks drains on %s, and ends by it (main.ts: %s)', async (signal, main) => {
-    const { worker, id } = await atWork({ main });
-    worker.kill(signal);
-    expect(await worker.exited).toEqual({ code: null, signal });
-    expect(await chaos.scheduler.get(id)).toMatchObject(GIVEN_BACK);
-    expect(await chaos.database.query('select from ratchet.node')).toEqual([]);
-  });
+  ] as const)(
+    'without shutdown hooks, drains on %s and then exits with that signal (main.ts: %s)',
+    async (signal, main) => {
+      const { worker, id } = await atWork({ main });
+      worker.kill(signal);
+      expect(await worker.exited).toEqual({ code: null, signal });
+      expect(await chaos.scheduler.get(id)).toMatchObject(GIVEN_BACK);
+      expect(await chaos.database.query('select from ratchet.node')).toEqual([]);
+    },
+  );
 
-  it('leaves a signal to the app that listens to it', async () => {
+  it('does not drain on a signal that the app handles itself', async () => {
     const { worker } = await atWork({ main: 'own listener' });
     worker.kill('SIGTERM');
     expect(await worker.until(said('ended'))).toMatchObject({ state: 'running' });
   });
 
-  it('with shutdownSignals: false is a crash, and the next process names the usual cause', async () => {
+  it('with shutdownSignals: false, counts SIGTERM as a crash, and the next process logs the usual cause', async () => {
     const { worker, id } = await atWork({ shutdownSignals: false });
     worker.kill('SIGTERM');
     await worker.exited;

@@ -202,7 +202,9 @@ export const CASES: Record<string, FailoverCase> = {
   'a sleep that was lost ends': lostWait(forSleep, 'after the failover'),
   'a sleep that was lost along with its outcome ends': lostWait(forSleep, 'in the lag'),
 
-  async *'a wait whose signal was lost takes the signal that is sent again, and not the lost one'(fleet) {
+  async *'a wait whose signal was lost receives the signal that is sent again, and not the lost signal'(
+    fleet,
+  ) {
     const program: Action[] = [forSignal, { do: 'pass', gate: FAILOVER }, credit];
     const { id } = await fleet.scheduler.enqueue(Flow, { program });
     await fleet.sees(HAS_STATUS, [id, 'waiting']);
@@ -229,7 +231,7 @@ export const CASES: Record<string, FailoverCase> = {
     await expectSuccess(fleet, id, ['debit', 'debit', 'debit', 'credit'], { batch: 3 });
   },
 
-  async *'a parent waits again for children whose ends were lost'(fleet) {
+  async *'a parent waits again for children whose outcomes were lost'(fleet) {
     const batch: Action = { do: 'batch', name: 'batch', count: 3, child: [untilLag, debit] };
     const program: Action[] = [batch, { do: 'pass', gate: FAILOVER }, credit];
     const { id } = await fleet.scheduler.enqueue(Flow, { program });
@@ -302,7 +304,7 @@ export const CASES: Record<string, FailoverCase> = {
     { do: 'insert', name: 'credit' },
   ]),
 
-  async *'ordered jobs commit once and in order when the end of one and the claim of the next are lost'(
+  async *'ordered jobs commit once and in order when the outcome of one job and the claim of the next are lost'(
     fleet,
   ) {
     const programs: Action[][] = [

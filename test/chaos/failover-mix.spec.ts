@@ -46,7 +46,7 @@ describe(`a mixed load through a failover (seed ${SEED})`, () => {
     expect(fleet.backInTimeLines()).toEqual([0, 0]);
   }, 240_000);
 
-  it('ends the jobs whose commits wait for ever on an old primary that has lost its synchronous standby', async () => {
+  it('finishes the jobs whose commits hang on an old primary that has lost its synchronous standby', async () => {
     await startLoad({ synchronous: true });
 
     await fleet.rig.failOver({ oldPrimary: 'read-only' });

@@ -20,7 +20,7 @@ describe('the failover rig', () => {
     return client;
   }
 
-  it('loses the commits of the lag, and leaves open connections on a read-only old primary', async () => {
+  it('loses the commits made while the standby lags, and leaves open connections on a read-only old primary', async () => {
     rig = await FailoverRig.start();
     const before = await connect();
     await before.query(`create table note as select 'kept' as text`);

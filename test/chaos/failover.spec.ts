@@ -66,7 +66,7 @@ describe.each([1, 2])('a failover to a lagging standby, with %i node(s)', (nodes
         expect(fleet.backInTimeLines()).toEqual(Array(nodes).fill(1));
       });
 
-      it('each node lives on without an unhandled rejection', () => {
+      it('each node stays alive without an unhandled rejection', () => {
         expect(fleet.events('unhandledRejection')).toEqual([]);
         expect(fleet.workers.filter((worker) => !worker.alive).map(({ log }) => log)).toEqual([]);
       });

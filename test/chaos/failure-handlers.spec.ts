@@ -1,10 +1,12 @@
 import { expect, it } from '@jest/globals';
 import { ChaosFixture } from './chaos-fixture.js';
 
-/** The dead letter and the job of the failure handler come together, whatever happens to the process afterwards. */
+/**
+ * A job is dead-lettered and the job of its failure handler is enqueued in one commit, so a crash cannot separate them.
+ */
 const chaos = new ChaosFixture('failure-handlers');
 
-it('a process that dies right after its job is in the dead letter: the failure handler is called, once', async () => {
+it('the failure handler is called once when the process dies right after its job was dead-lettered', async () => {
   const first = chaos.start();
   await first.ready();
   const { id } = await chaos.scheduler.enqueueNamed('chaos.doomed', { kill: true });

@@ -3,13 +3,13 @@ import { begun, ChaosFixture, NO_FENCE } from './chaos-fixture.js';
 import { pollOption } from '../support/poll.js';
 
 /**
- * The negative control of the fence: the same scenario as in one-node.spec.ts, with a library whose settle does not compare
- * `claim_seq` (nor the bucket, its second fence). The frozen process then ends a job that its heir is still running. If this
- * spec fails, the scenario proves nothing any more.
+ * The negative control of the fence. It runs the SIGSTOP scenario of one-node.spec.ts with a library that checks
+ * neither `claim_seq` nor the bucket when it records an outcome. The frozen process then finishes a job that its
+ * successor is still running. If this spec fails, that scenario no longer proves anything.
  */
 const chaos = new ChaosFixture('fence-removed', [NO_FENCE]);
 
-it('without the fence a late finisher ends the job of its heir', async () => {
+it('without the fence, a superseded process records its outcome for a job that its successor is running', async () => {
   const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
   // It polls once in an hour and beats seldom: nothing tells it that it lost before it speaks for the job.
   const frozen = chaos.start({ poll: pollOption('1h'), heartbeat: { interval: '10m', grace: '1h' } });

@@ -5,7 +5,7 @@ import { createStore } from '../support/store.js';
 import { said } from './chaos-fixture.js';
 import { compileLibrary, WorkerProcess } from './worker-process.js';
 
-/** A deployment of several replicas meets a database that has nothing of ours yet. */
+/** Several replicas are deployed at once to a database that has no Ratchet schema yet. */
 const NODES = ['a', 'b', 'c', 'd', 'e', 'f'];
 
 let library: string;
@@ -41,7 +41,7 @@ async function schemaOf(database: TestDatabase): Promise<unknown[]> {
      order by 1, 2, 3, 4`);
 }
 
-it('six processes that boot the whole module on an empty database at the same instant all come up, and work', async () => {
+it('six processes that boot on an empty database at the same time all start, migrate it once, and run a job', async () => {
   const database = await emptyDatabase();
   const workers = NODES.map((nodeId, index) => {
     const worker = new WorkerProcess({

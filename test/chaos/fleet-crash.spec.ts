@@ -2,12 +2,12 @@ import { expect, it } from '@jest/globals';
 import { defineJob, type JobPriority } from 'nestjs-ratchet';
 import { ChaosFixture, FLEET, until } from './chaos-fixture.js';
 
-/** Most of a fleet, or all of it, ends without a word. */
+/** Kills most or all nodes of a fleet, without a drain. */
 const chaos = new ChaosFixture('fleet-crash');
 const Quick = defineJob<object>('chaos.quick');
 const PRIORITIES: readonly JobPriority[] = ['lowest', 'low', 'normal', 'high', 'critical'];
 
-it('all of it right after 5 000 jobs were enqueued, then 9 nodes of 10 while jobs are enqueued: those that are left run them all', async () => {
+it('the last node finishes all jobs when the whole fleet is killed after 5 000 enqueues, and then 9 of 10 nodes during more enqueues', async () => {
   const first = chaos.start({ ...FLEET, nodes: 2 }, 'a');
   await first.ready();
   const handles = await chaos.scheduler.enqueueMany(

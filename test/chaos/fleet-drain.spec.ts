@@ -1,10 +1,10 @@
 import { expect, it } from '@jest/globals';
 import { begun, ChaosFixture, FULL_BUFFER, SOON, until } from './chaos-fixture.js';
 
-/** A node that has claimed far ahead ends without a word, and so does the one that takes its jobs back. */
+/** Kills a node that has claimed many jobs ahead, and then kills the node that is rescuing those jobs. */
 const chaos = new ChaosFixture('fleet-drain', [FULL_BUFFER]);
 
-it('the node that gives back what another had claimed ahead, in the middle: the next one finishes it', async () => {
+it('a third node finishes the rescue when the rescuing node is killed while it releases the jobs that a dead node had claimed ahead', async () => {
   const held = await chaos.enqueue('chaos.hold', {}, 4);
   const all = [...held, ...(await chaos.enqueueQuick(4_000))];
   const dead = chaos.start({ ...SOON, concurrency: 8, lanes: { default: { bufferSize: 10_000 } } }, 'a');

@@ -4,7 +4,7 @@ import { ChaosFixture, said, SOON, until } from './chaos-fixture.js';
 /** Jobs of a lane that no node serves, although nodes have their handlers. */
 const chaos = new ChaosFixture('fleet-fallback');
 
-it('get one fallback bucket; when its node dies another node makes the next one; when a node serves the lane, it ends', async () => {
+it('a lane that no node serves gets one fallback bucket, which another node replaces after a crash, and which ends when a node serves the lane', async () => {
   const options = { ...SOON, fallbackAfter: '1s' };
   const nodes = ['a', 'b'].map((id) => chaos.start(options, id));
   await Promise.all(nodes.map((node) => node.ready()));

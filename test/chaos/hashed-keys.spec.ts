@@ -19,7 +19,7 @@ const SCHEMA_11_RELEASE = '7e8f8edb858e5cb9381ea04b1696e3fb27c08b3c';
     ['without limits', false],
     ['with a limit', true],
   ])(
-    'leaves a job with hashed keys alone after rescuing and after redriving it, and runs the jobs behind it, %s',
+    'does not run a job with hashed keys after rescuing or redriving it, but runs later jobs, %s',
     async (_, limited) => {
       const concurrency = { limit: 1, ordered: false, key: () => 'a' };
       const Hold = defineJob<object>('chaos.hold', limited ? { concurrency } : {});

@@ -14,8 +14,8 @@ const LIMITED = { ...SOON, limited: true };
 
 const isHere = hasRelease(LAST_RELEASE);
 const title = isHere
-  ? 'a node of the last release and a node of today'
-  : `a node of the last release and a node of today: NOT RUN, because git does not have the commit ${LAST_RELEASE}`;
+  ? 'a node of the last release and a node of the current code'
+  : `a node of the last release and a node of the current code: NOT RUN, because git does not have the commit ${LAST_RELEASE}`;
 
 (isHere ? describe : describe.skip)(title, () => {
   // The fixture's client is of today, so the schema is the newest before a node starts.
@@ -39,7 +39,7 @@ const title = isHere
     expect(await chaos.judge(held)).toEqual([]);
   }, 60_000);
 
-  it('do not overlap a canceled handler of the new node, whose permit the old node respects', async () => {
+  it('share a limit: the old node respects the permit that a canceled handler on the new node still holds', async () => {
     const { scheduler } = chaos;
     // The canceled handler fills the new node, so only the old node can start the other jobs.
     const today = chaos.start({ ...LIMITED, concurrency: 1 }, 'new');
@@ -63,7 +63,7 @@ const title = isHere
     await chaos.ended([next.id]);
   }, 60_000);
 
-  it('both go on running plain and limited jobs after a failover has changed the generation', async () => {
+  it('both keep running plain and limited jobs after a failover has changed the generation', async () => {
     const { database, scheduler } = chaos;
     const options = { ...LIMITED, concurrency: 2 };
     const nodes = [
@@ -93,7 +93,7 @@ const title = isHere
     }
   }, 60_000);
 
-  it('take turns on the same jobs with steps, repeat no step, keep the keys, and undo the steps of each other', async () => {
+  it("alternate on the same jobs with steps, repeat no step, keep the idempotency keys, and undo each other's steps", async () => {
     const { database, scheduler } = chaos;
     await database.query('create table side_call (job uuid, name text, key text, turn int, no serial)');
     // The old node has the even turns. Each job changes nodes twice, so that it ends on the release that began it.

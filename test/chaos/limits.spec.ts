@@ -9,7 +9,7 @@ const { long, seconds, seed, nodes, say } = runLength(8);
 const chaos = new ChaosFixture('limits');
 
 it(
-  'limits hold while nodes are killed and frozen, and jobs retried, snoozed, canceled and rolled back',
+  'limits hold while nodes are killed and frozen, and jobs are retried, snoozed, canceled and rolled back',
   async () => {
     say(`limits: seed ${String(seed)}, ${String(nodes)} nodes, ${String(seconds)} s`);
     const { findings, summary } = await new LimitsMix(chaos, { seed, nodes }).run(seconds * 1_000);
@@ -47,7 +47,7 @@ async function slowAdmissions(): Promise<void> {
     harm: () => patch('admit', /j\.status = 1 and j\.line is not null/, 'false'),
   },
   {
-    flaw: 'counts starts in half of the window',
+    flaw: 'counts the starts in only half of the rate window',
     rules: [RULES.rate],
     harm: () => patch('rate_room', /:= span_ms \*/, ':= span_ms / 2 *'),
   },
@@ -60,7 +60,7 @@ async function slowAdmissions(): Promise<void> {
     },
   },
 ])(
-  'negative control: the checker notices an admission that $flaw',
+  'negative control: the limits checker detects an admission that $flaw',
   async ({ rules, harm }) => {
     await harm();
     expect(await new LimitsMix(chaos, { seed, nodes }).runUntilBroken(rules, 60_000)).toEqual(rules);

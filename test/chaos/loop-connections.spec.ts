@@ -1,14 +1,17 @@
 import { describe, expect, it } from '@jest/globals';
 import { ChaosFixture, said } from './chaos-fixture.js';
 
-/** One loop loses its connection under load, while all others of the node work: no job is lost, charged or run twice. */
+/**
+ * One loop of a node loses its connection under load, while the other connections work. No job may be lost, count a
+ * crash or run twice.
+ */
 const chaos = new ChaosFixture('loop-connections', [
   { file: 'connections/driver.ts', from: /STATEMENT_GUARD_MS = \w+/g, to: 'STATEMENT_GUARD_MS = 2_000' },
 ]);
 
-describe.each(['claimer', 'recorder'] as const)('the connection of the %s alone', (loop) => {
+describe.each(['claimer', 'recorder'] as const)('when only the connection of the %s fails', (loop) => {
   it.each(['cut before the reply', 'silent from the reply on', 'silent from the request on'] as const)(
-    'is %s',
+    'every job runs once and counts no crash (the connection is %s)',
     async (blow) => {
       const network = await chaos.network();
       const all = await chaos.enqueueQuick(300);

@@ -2,11 +2,11 @@ import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, size, SOON } from './chaos-fixture.js';
 import { type WorkerProcess } from './worker-process.js';
 
-/** Processes that end without a word: each job ends in one recorded outcome, soon. */
+/** Kills processes without a drain. Each job must still end with one recorded outcome. */
 const chaos = new ChaosFixture('many-nodes');
 
-describe('SIGKILL', () => {
-  it('of one node after another under load: those that are left take over, under the same ids and under new ones', async () => {
+describe('when one node after another is killed with SIGKILL under load', () => {
+  it('the remaining nodes finish every job, whether killed nodes return with the same id or a new one', async () => {
     const ids: string[] = [];
     const options = { ...SOON, concurrency: 5, maxCrashRedeliveries: 1000 };
     const nodes = [chaos.start(options, 'a'), chaos.start(options, 'b')];
@@ -35,8 +35,8 @@ describe('SIGKILL', () => {
   }, 120_000);
 });
 
-describe('process.abort() in a handler, two nodes under a supervisor', () => {
-  it('it ends in the dead letter after its redeliveries; those beside it succeed, charged at most twice', async () => {
+describe('a handler that calls process.abort(), on two nodes that restart after each crash', () => {
+  it('is dead-lettered after its redeliveries, and the other jobs succeed with at most two crashes each', async () => {
     const poison = (await chaos.scheduler.enqueueNamed('chaos.abort', {})).id;
     const innocents = await chaos.enqueue('chaos.work', { ms: 300 }, 10);
     const all = [poison, ...innocents];

@@ -16,7 +16,7 @@ const server = long && process.env['RATCHET_CHAOS_OWN_SERVER'] === '1' ? new Own
 const chaos = new ChaosFixture('mix', [], server);
 
 it(
-  'a mix of everything, under load: the checker finds nothing',
+  'the history checker finds no violation after a random mix of faults under load',
   async () => {
     say(`seed ${String(seed)}, ${String(nodes)} nodes, ${String(seconds)} s`);
     const { findings, summary } = await new Mix(chaos, {

@@ -129,7 +129,7 @@ describe.each(Object.entries(POOLS))('with %s, and an old primary that stays ope
   );
 });
 
-it('a step inside a transaction that the app has opened on a replica succeeds', async () => {
+it('a step succeeds inside a transaction that the app has opened on a replica', async () => {
   const app = await boot({
     ...(await POOLS['connection']!()),
     transaction: () => ambient.getStore() as never,

@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, size, until } from './chaos-fixture.js';
 
-/** One node id, real processes, real kills: what was enqueued ends once, whatever happens to the process. */
+/** Kills, freezes and stops real processes that share one node id. Each enqueued job must end exactly once. */
 const chaos = new ChaosFixture('as-it-is');
 
-describe('SIGKILL', () => {
-  it('again and again: every job ends once, failures are retried, nothing is recorded twice', async () => {
+describe('when a node is killed with SIGKILL', () => {
+  it('every job ends once, failures are retried and nothing is recorded twice, even after repeated kills', async () => {
     const ids: string[] = [];
     for (let n = 0; n < 150; n++) {
       ids.push((await chaos.scheduler.enqueueNamed('chaos.work', { ms: n % 20, failures: n % 3 })).id);
@@ -28,7 +28,7 @@ describe('SIGKILL', () => {
     expect(last.events.filter((e) => e.event === 'unhandledRejection')).toEqual([]);
   }, 60_000);
 
-  it('charges exactly the executions that had begun, and no retry; they run again as soon as the id is back', async () => {
+  it('only the started jobs count a crash, none uses a retry, and they run again as soon as the node id is back', async () => {
     const ids: string[] = [];
     for (let n = 0; n < 60; n++) ids.push((await chaos.scheduler.enqueueNamed('chaos.hold', {})).id);
     const first = chaos.start({ concurrency: 50 });
@@ -55,7 +55,7 @@ describe('SIGKILL', () => {
     expect(await chaos.judge(ids)).toEqual([]);
   }, 60_000);
 
-  it('a poison pill reaches the dead letter after its third redelivery; the innocent do not', async () => {
+  it('a job that kills its process is dead-lettered after its third redelivery, and the other jobs succeed', async () => {
     const poison = await chaos.scheduler.enqueueNamed('chaos.poison', {});
     const innocents: string[] = [];
     for (let n = 0; n < 10; n++)
@@ -77,8 +77,8 @@ describe('SIGKILL', () => {
   }, 60_000);
 });
 
-describe('SIGSTOP', () => {
-  it('a frozen process whose id was taken over is fenced: its late outcome changes nothing, and is told in its own row', async () => {
+describe('when a node is frozen with SIGSTOP and another process takes over its id', () => {
+  it('the late outcome of the frozen process does not change the job, and is stored on its own execution', async () => {
     const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
     const frozen = chaos.start();
     await frozen.until(begun(id));
@@ -115,8 +115,8 @@ describe('SIGSTOP', () => {
   }, 60_000);
 });
 
-describe('SIGTERM', () => {
-  it('waits for the running job, records it, and the process ends by itself', async () => {
+describe('a node that receives SIGTERM', () => {
+  it('waits for the running job, records its outcome, and exits', async () => {
     const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
     const worker = chaos.start();
     await worker.until(begun(id));
@@ -128,7 +128,7 @@ describe('SIGTERM', () => {
     expect(await chaos.database.query('select id from ratchet.bucket')).toEqual([]);
   }, 30_000);
 
-  it('after the timeout hands a job back that ignores its signal, charging nobody', async () => {
+  it('releases a job that ignores its abort signal after drainTimeout, and counts no crash or failure', async () => {
     const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
     const worker = chaos.start({ drainTimeout: '300ms' });
     await worker.until(begun(id));
@@ -139,7 +139,7 @@ describe('SIGTERM', () => {
     );
     expect(await chaos.scheduler.get(id)).toMatchObject({ status: 'pending', crashes: 0, failures: 0 });
     expect(await chaos.database.query('select outcome, error from ratchet.execution')).toEqual([
-      { outcome: 'released', error: 'node node-a shut down; job released' },
+      { outcome: 'released', error: 'Node node-a shut down, so the job was released.' },
     ]);
   }, 30_000);
 });

@@ -27,7 +27,7 @@ async function leader(nodes: readonly WorkerProcess[]): Promise<WorkerProcess> {
 }
 
 describe('recurring schedules on five nodes', () => {
-  it('have every occurrence once, whoever is killed, frozen or told to stop', async () => {
+  it('enqueue every occurrence exactly once while the leading node is killed, frozen or stopped', async () => {
     await chaos.database.query(
       'create table side_run (schedule text, planned timestamptz, previous timestamptz, job uuid, pid int)',
     );

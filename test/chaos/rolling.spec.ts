@@ -1,11 +1,11 @@
 import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, size, SOON } from './chaos-fixture.js';
 
-/** Processes that are told to stop while others run: nobody is charged for it. */
+/** Stops processes with SIGTERM while other nodes keep running. No job may count a crash or a failure for that. */
 const chaos = new ChaosFixture('rolling');
 
-describe('SIGTERM', () => {
-  it('with jobs of three times the timeout: they are handed back uncharged, and run elsewhere at once', async () => {
+describe('SIGTERM in a cluster', () => {
+  it('releases jobs that outlast drainTimeout without counting an attempt, and another node runs them at once', async () => {
     const ids = await chaos.enqueue('chaos.hold', {}, 5);
     const leaving = chaos.start({ ...SOON, drainTimeout: '1s' }, 'a');
     await leaving.until(begun(), 5);
@@ -22,7 +22,7 @@ describe('SIGTERM', () => {
     expect(await chaos.judge(ids)).toEqual([]);
   }, 60_000);
 
-  it('of every node in turn, under load: a rolling restart charges nobody', async () => {
+  it('counts no crash or failure when every node is restarted, one after another, under load', async () => {
     const ids: string[] = [];
     const rolling = new AbortController();
     const load = (async () => {

@@ -7,8 +7,8 @@ import { compileLibrary, type WorkerProcess } from './worker-process.js';
 
 const isHere = hasRelease(SCHEMA_6_RELEASE);
 const title = isHere
-  ? 'a node of schema 6 beside one of today'
-  : `a node of schema 6 beside one of today: NOT RUN, for want of the git commit ${SCHEMA_6_RELEASE}`;
+  ? 'an old node of schema 6 beside a new node'
+  : `an old node of schema 6 beside a new node: NOT RUN, because git does not have the commit ${SCHEMA_6_RELEASE}`;
 
 (isHere ? describe : describe.skip)(title, () => {
   // Its client is of today: the schema is the newest before a node starts.
@@ -27,7 +27,7 @@ const title = isHere
     ['old', 'new'],
     ['new', 'old'],
   ] as const)(
-    'both run jobs; when the %s one is killed, the %s one goes on with its work',
+    'both nodes run jobs, and when the %s node is killed, the %s node takes over its jobs',
     async (killed, left) => {
       const [dying, staying] = [start(killed), start(left)];
       await Promise.all([dying.ready(), staying.ready()]);
@@ -49,7 +49,7 @@ const title = isHere
     60_000,
   );
 
-  describe('killed while one job of its buffer runs and three wait', () => {
+  describe('when a node is killed while one job from its buffer runs and three wait', () => {
     const AHEAD = { ...SOON, concurrency: 1, lanes: { default: { bufferSize: 10 } } };
 
     async function handOver(startDying: () => WorkerProcess, heir: 'old' | 'new') {
@@ -66,7 +66,7 @@ const title = isHere
       return { all, dying };
     }
 
-    it('the old one: the new one reads its start mark, and charges that job alone', async () => {
+    it("the new node reads the old node's start mark, and counts a crash only for the running job", async () => {
       const { all } = await handOver(() => start('old', AHEAD), 'new');
       expect(await chaos.tally()).toMatchObject([
         { crashes: 0, executions: 1, ran: 1, jobs: 1 },
@@ -76,7 +76,7 @@ const title = isHere
       expect(await chaos.judge(all, { slots: 1 })).toEqual([]);
     }, 60_000);
 
-    it('the new one: the old one finds no start mark, and runs all four uncharged', async () => {
+    it('the old node finds no start mark of the new node, and runs all four jobs without counting a crash', async () => {
       const library = compileLibrary('schema-6-release-ahead', [FULL_BUFFER]);
       const { all, dying } = await handOver(() => chaos.start(AHEAD, 'new', { library }), 'old');
       expect(await chaos.tally()).toMatchObject([
@@ -105,7 +105,7 @@ const title = isHere
     return id;
   }
 
-  describe('and jobs with limits', () => {
+  describe('with limited jobs', () => {
     const Hold = defineJob<{ key: string }>('chaos.hold', {
       concurrency: { limit: 1, key: ({ key }) => key },
     });
@@ -132,7 +132,7 @@ const title = isHere
       expect(starts(node)).toEqual(ids);
     }
 
-    it('the old one claims none that waits, although it has the handler', async () => {
+    it('an old node claims no job that waits for a limit, although it has the handler', async () => {
       const ids = await line(3);
       const old = start('old');
       const plain = await passesBy(old);
@@ -140,7 +140,7 @@ const title = isHere
       expect(starts(old)).toEqual([plain]);
     }, 60_000);
 
-    it('one that the old one rescues waits again, at the head of its line, and leaks no turn', async () => {
+    it('a job that an old node rescues waits again at the head of its key queue, and leaks no permit', async () => {
       const ids = await line(3);
       const [dying, old] = [startLimited(), start('old')];
       await Promise.all([dying.until(begun(ids[0])), old.ready()]);
@@ -153,7 +153,7 @@ const title = isHere
       expect(await chaos.judge(ids)).toEqual([]);
     }, 60_000);
 
-    it('its cancel of a running head frees the line', async () => {
+    it('a key queue continues when an old client cancels its running first job', async () => {
       const [head, ...behind] = await line(3);
       const node = startLimited();
       await node.until(begun(head));
@@ -166,7 +166,7 @@ const title = isHere
       expect(starts(node)).toEqual([head, ...behind]);
     }, 60_000);
 
-    it('its cancel of a head that waits for its retry frees the line', async () => {
+    it('a key queue continues when an old client cancels its first job, which waits for a retry', async () => {
       const [head, ...behind] = await line(3);
       await chaos.database.query(
         `update ratchet.job set executions = 1, failures = 1, scheduled_at = now() + interval '1 hour' where id = $1`,
@@ -179,7 +179,7 @@ const title = isHere
       await runInOrder(node, behind);
     }, 60_000);
 
-    it('those that it enqueued come under the limit once it has gone', async () => {
+    it('jobs that an old client enqueued come under the limit once that client has gone', async () => {
       for (let n = 0; n < 3; n += 1) await oldClient('enqueueNamed', 'chaos.hold', { key: 'a' });
       const ids = (await chaos.database.query('select id from ratchet.job order by created_at')).map(
         ({ id }) => id as string,
@@ -190,7 +190,7 @@ const title = isHere
     }, 60_000);
   });
 
-  describe('and jobs with steps', () => {
+  describe('with jobs that have steps', () => {
     beforeEach(() => createEffects(chaos.database));
     const startWithSteps = (nodeId = 'new'): WorkerProcess =>
       chaos.start(SOON, nodeId, { script: './steps-worker.mjs' });
@@ -207,7 +207,7 @@ const title = isHere
       expect(await chaos.database.query('select step from side_effect')).toEqual([{ step: 'first' }]);
     }
 
-    it('the old one does not run a job with records that it has rescued', async () => {
+    it('an old node does not run a job with steps after rescuing it', async () => {
       const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', {});
       const dying = startWithSteps();
       await dying.until(begun(id));
@@ -218,7 +218,7 @@ const title = isHere
       await isLeftToNew(old, id);
     }, 60_000);
 
-    it('nor one that it has redriven', async () => {
+    it('an old node does not run a job with steps after redriving it', async () => {
       const first = startWithSteps();
       const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', { failsAt: first.pid });
       await chaos.go(id);
@@ -229,7 +229,7 @@ const title = isHere
       await isLeftToNew(old, id);
     }, 60_000);
 
-    it('it runs the children of a batch, which ends although it tells nobody', async () => {
+    it('a batch ends when an old node runs its children, although that node sends no notification', async () => {
       const { id } = await chaos.scheduler.enqueueNamed('chaos.hold', { children: 5 });
       await startWithSteps().until(begun(id));
       const old = start('old');

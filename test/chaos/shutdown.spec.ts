@@ -29,9 +29,9 @@ const executions = (job: string): Promise<{ outcome: string; node: string }[]> =
     job,
   ]);
 
-describe('a signal', () => {
+describe('a node that receives a shutdown signal', () => {
   it.each(['SIGTERM', 'SIGINT'] as const)(
-    '%s: a job of three times the grace runs once, with heartbeats to its end, and nobody takes it',
+    'after %s, keeps sending heartbeats, so a job that lasts three grace periods runs once and is not rescued',
     async (signal) => {
       const first = chaos.start(options, 'node-a');
       await first.ready();
@@ -57,7 +57,7 @@ describe('a signal', () => {
     ['SIGINT', 'SIGINT'],
     ['SIGTERM', 'SIGINT'],
   ] as const)(
-    '%s and then %s: the job is given back at once, and the process ends',
+    'after %s and then %s, releases the running job at once and exits',
     async (firstSignal, secondSignal) => {
       const worker = chaos.start(options, 'node-a');
       await worker.ready();
@@ -76,7 +76,9 @@ describe('a signal', () => {
         await chaos.database.query('select status, crashes, failures from ratchet.jobs where id = $1', [id]),
       ).toEqual([{ status: 'pending', crashes: 0, failures: 0 }]);
       expect(await chaos.database.query('select id from ratchet.node')).toEqual([]);
-      expect(worker.log.join('\n')).toContain(`(${secondSignal} ended the wait): given back, uncharged`);
+      expect(worker.log.join('\n')).toContain(
+        `when ${secondSignal} ended the wait. It was released and will run again. This does not use a retry.`,
+      );
       expect(worker.log.join('\n')).not.toMatch(/STORE_CLOSED|drain failed/);
     },
     60_000,

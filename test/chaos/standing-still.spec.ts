@@ -5,11 +5,14 @@ import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, GRACE_MS, said, SOON, until } from './chaos-fixture.js';
 import { type WorkerEvent, type WorkerProcess } from './worker-process.js';
 
-/** Processes that are frozen, or whose event loop is blocked, and go on afterwards: what they still do changes nothing that is not theirs. */
+/**
+ * Freezes a process or blocks its event loop, and then lets it continue. The process must not change jobs that it has
+ * lost meanwhile.
+ */
 const chaos = new ChaosFixture('standing-still');
 
-describe('SIGSTOP past the grace, and SIGCONT while the heir runs the jobs', () => {
-  it('the late node completes, fails, snoozes, reports progress, enqueues children: all refused; then it works on', async () => {
+describe('a node that is frozen beyond the grace period, and resumes while another node runs its jobs', () => {
+  it('cannot complete, fail, snooze, report progress or enqueue children for its lost jobs, and then takes new jobs', async () => {
     const ways = ['complete', 'fail', 'snooze'];
     const ids: string[] = [];
     for (const way of ways) ids.push((await chaos.scheduler.enqueueNamed('chaos.zombie', { way })).id);
@@ -61,7 +64,7 @@ describe('SIGSTOP past the grace, and SIGCONT while the heir runs the jobs', () 
 });
 
 describe('a handler that blocks the event loop', () => {
-  it('for three times the grace: the heartbeat goes on, and the job runs once', async () => {
+  it('for three grace periods does not stop the heartbeat, and the job runs once', async () => {
     const [id] = await chaos.enqueue('chaos.spin', { ms: 3 * GRACE_MS }, 1);
     const blocked = chaos.start({ ...SOON, concurrency: 1 }, 'a');
     await blocked.until(begun(id));
@@ -74,7 +77,7 @@ describe('a handler that blocks the event loop', () => {
     expect(await chaos.judge([id!])).toEqual([]);
   }, 60_000);
 
-  it('beyond the stall limit: the node is declared dead, the job runs elsewhere, the late outcome is refused', async () => {
+  it('beyond the stall limit gets its node declared dead: a job of that node runs elsewhere, and its late outcome is rejected', async () => {
     const [id] = await chaos.enqueue('chaos.hold', {}, 1);
     const options = { heartbeat: { ...SOON.heartbeat, stallLimit: GRACE_MS / 2 } };
     const blocked = chaos.start({ ...options, concurrency: 2 }, 'a');

@@ -2,10 +2,13 @@ import { expect, it } from '@jest/globals';
 import { ChaosFixture, FULL_BUFFER, SOON } from './chaos-fixture.js';
 import { createEffects } from './steps-checker.js';
 
-/** The one execution that the history checker allows to have no record. */
+/**
+ * Covers the one kind of execution that may have no record: a job that was claimed ahead and canceled before its first
+ * step.
+ */
 const chaos = new ChaosFixture('steps-claimed-ahead', [FULL_BUFFER]);
 
-it('a cancel knows of an execution that was claimed ahead only by its steps', async () => {
+it('a cancel records the execution of a job that was claimed ahead only if the job has recorded a step', async () => {
   await createEffects(chaos.database);
   const enqueue = async (name: string, payload = {}) =>
     (await chaos.scheduler.enqueueNamed(name, payload)).id;

@@ -15,7 +15,7 @@ describe('jobs with steps', () => {
   const chaos = new ChaosFixture('steps', [], server);
 
   it(
-    'of random handlers come out right while nodes are killed, frozen and cut off, the server restarts, and signals come at the wrong times',
+    'end correctly with random handlers while nodes are killed, frozen and cut off, the server restarts, and signals arrive at random times',
     async () => {
       say(`steps: seed ${String(seed)}, ${String(nodes)} nodes, ${String(seconds)} s`);
       const { findings, summary } = await new StepsMix(chaos, { seed, nodes, server }).run(seconds * 1_000);
@@ -40,7 +40,7 @@ describe('jobs with steps', () => {
   );
 
   (long ? it.skip : it)(
-    'whose handler kills its process between two steps meet the crash budget, pay no retry, and are undone',
+    'use up the crash budget, use no retry, and are undone when the handler kills its process between two steps',
     async () => {
       await createEffects(chaos.database);
       const { id } = await chaos.scheduler.enqueueNamed('chaos.poison', {});
@@ -76,7 +76,7 @@ describe('jobs with steps', () => {
     { file: 'stores/postgres/steps/load-records.ts', from: 'answerNo ?? undefined', to: 'undefined' },
   ]);
 
-  it('the checker notices an engine that undoes forwards, forgets the order of answers and which signals a job has taken, and keeps its keys after an undo', async () => {
+  it('the steps checker detects an engine that undoes in forward order, forgets the order of results and the received signals, and keeps its idempotency keys after an undo', async () => {
     const { findings } = await new StepsMix(chaos, { seed: 1, nodes: 1, calm: true }).run(0);
     expect([...new Set(findings.map(({ rule }) => rule))]).toEqual(
       expect.arrayContaining([RULES.reverse, RULES.order, RULES.followed, RULES.signal, REDRIVE_RULES.keys]),

@@ -17,7 +17,7 @@ async function locked(id: string): Promise<boolean> {
   return free.length === 0;
 }
 
-describe('a process that is killed', () => {
+describe('a process that is killed during a transactional handler', () => {
   it('right before the commit leaves neither rows nor an outcome, and the job runs again', async () => {
     await chaos.database.query('create table note (text text)');
     const { id } = await chaos.scheduler.enqueueNamed('chaos.write', {});
@@ -31,7 +31,7 @@ describe('a process that is killed', () => {
     expect(await notes()).toEqual(['execution 2']);
   }, 60_000);
 
-  it('right after the commit leaves both', async () => {
+  it("right after the commit leaves both the handler's rows and the outcome", async () => {
     await chaos.database.query('create table note (text text)');
     const { id } = await chaos.scheduler.enqueueNamed('chaos.write', {});
     const killed = chaos.start({ kill: 'after' }, 'node-a', { script: SCRIPT });
@@ -41,8 +41,8 @@ describe('a process that is killed', () => {
   }, 60_000);
 });
 
-describe('a process that freezes right before the commit', () => {
-  it('does not keep the row of its job, and its handler runs again', async () => {
+describe('a process that freezes right before the commit of a transactional handler', () => {
+  it("loses its lock on the job's row, and the handler runs again", async () => {
     await chaos.database.query('create table note (text text)');
     const { id } = await chaos.scheduler.enqueueNamed('chaos.write', {});
     // Longer than the test: nobody may take it for dead.
@@ -58,7 +58,7 @@ describe('a process that freezes right before the commit', () => {
     expect(await notes()).toEqual(['execution 2']);
   }, 60_000);
 
-  it('leaves a job that somebody else ends meanwhile to them', async () => {
+  it('commits nothing for a job that was canceled meanwhile', async () => {
     await chaos.database.query('create table note (text text)');
     const { id } = await chaos.scheduler.enqueueNamed('chaos.write', {});
     const worker = chaos.start({ freeze: true, heartbeat: { grace: '5m' } }, 'node-a', { script: SCRIPT });

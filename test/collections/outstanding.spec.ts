@@ -1,7 +1,7 @@
 import { Outstanding } from '../../lib/support/collections/renewed-map.js';
 
 describe('Outstanding', () => {
-  it('keeps a promise until it has settled, however many others come and go', async () => {
+  it('keeps a promise until it has settled, while many other promises are added and settle', async () => {
     const outstanding = new Outstanding();
     let end = (): void => undefined;
     const slow = outstanding.add(new Promise<void>((resolve) => (end = resolve)));

@@ -2,8 +2,8 @@ import { describe, expect, it } from '@jest/globals';
 import fc from 'fast-check';
 import { RenewedMap } from '../../lib/support/collections/renewed-map.js';
 
-describe('a renewed map', () => {
-  it('is a map, whatever comes and goes', () => {
+describe('RenewedMap', () => {
+  it('behaves like a Map for any sequence of set and delete', () => {
     const step = fc.record({ key: fc.integer({ min: 0, max: 30 }), stays: fc.boolean(), value: fc.nat() });
     fc.assert(
       fc.property(fc.array(step, { maxLength: 600 }), (steps) => {
@@ -22,7 +22,7 @@ describe('a renewed map', () => {
     );
   });
 
-  it('goes on with a walk in which entries are deleted when they are reached', () => {
+  it('visits every key when entries are deleted during the iteration', () => {
     const renewed = new RenewedMap<number, number>();
     for (let n = 0; n < 1_000; n += 1) renewed.set(n, n);
     const seen: number[] = [];

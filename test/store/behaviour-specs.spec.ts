@@ -18,16 +18,19 @@ function findSqlImports(source: string): string[] {
 }
 
 describe('the behaviour specs', () => {
-  it.each(['test/worker', 'test/steps', 'test/limits'])('in %s import nothing of PostgreSQL', (folder) => {
-    const files = readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' })
-      .filter((file) => /\.m?[jt]s$/.test(file))
-      .map((file) => join(folder, file));
-    expect(files.length).toBeGreaterThan(5);
-    const found = files.flatMap((file) =>
-      findSqlImports(readFileSync(join(ROOT, file), 'utf8')).map((statement) => `${file}: ${statement}`),
-    );
-    expect(found).toEqual([]);
-  });
+  it.each(['test/worker', 'test/steps', 'test/limits'])(
+    'in %s import nothing that needs PostgreSQL',
+    (folder) => {
+      const files = readdirSync(join(ROOT, folder), { recursive: true, encoding: 'utf8' })
+        .filter((file) => /\.m?[jt]s$/.test(file))
+        .map((file) => join(folder, file));
+      expect(files.length).toBeGreaterThan(5);
+      const found = files.flatMap((file) =>
+        findSqlImports(readFileSync(join(ROOT, file), 'utf8')).map((statement) => `${file}: ${statement}`),
+      );
+      expect(found).toEqual([]);
+    },
+  );
 
   it.each([
     "import pg from 'pg';",
@@ -37,7 +40,7 @@ describe('the behaviour specs', () => {
     "import { createTestDatabase } from '../support/database.js';",
     "import { createMigratedDatabase } from '../support/migrated-database.js';",
     "import { createStore, newJob } from '../support/store.js';",
-  ])('are rejected with %j', (source) => {
+  ])('would fail that import check with %j', (source) => {
     expect(findSqlImports(source)).toHaveLength(1);
   });
 });

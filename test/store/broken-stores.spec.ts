@@ -85,7 +85,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
       }),
   ],
   [
-    'forgets the wake of a job that is still running',
+    'loses the wakeup of a job that is still running',
     'a job that is woken after checkWaits but before it is settled',
     ({ steps, jobs }) =>
       replace(
@@ -96,7 +96,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
       ),
   ],
   [
-    'forgets that a job is owed an undo',
+    'forgets that a job needs an undo',
     'a failure makes a job with compensations due for its undo',
     ({ steps }) =>
       replace(
@@ -148,7 +148,7 @@ const BREAKAGES: readonly (readonly [fault: string, caseTitle: string, Breakage]
       ),
   ],
   [
-    'lacks a part that its author has not listed',
+    'lacks a part that is not listed in `lacks`',
     'has every optional part',
     (parts) => Object.assign(parts, { limits: undefined }),
   ],
@@ -160,13 +160,13 @@ describe('describeStoreContract', () => {
     await expect(runCase(title, breakage)).rejects.toThrow(FAILED_CASE);
   });
 
-  it('fails when a part is listed as lacking that the store has', async () => {
+  it('fails when `lacks` lists a part that the store has', async () => {
     await expect(runCase('has every optional part', undefined, [...MEMORY_LACKS, 'steps'])).rejects.toThrow(
       FAILED_CASE,
     );
   });
 
-  it('registers no case for a part that is listed as lacking', () => {
+  it('registers no case for a part that is listed in `lacks`', () => {
     const groupsWith = (lacks: StoreCapability[]): string[] =>
       [
         ...collectCases(() => describeStoreContract('', () => ({ store: memoryStore() }), { lacks })).keys(),

@@ -11,7 +11,7 @@ import { compileFolder } from '../support/compile.mjs';
 const ROOT = join(import.meta.dirname, '../..');
 const library = join(ROOT, '.ratchet', `memory-app-${process.pid}`);
 
-describe('an app on the memory store that has closed and ended by itself', () => {
+describe('an app on the memory store that has closed and exited by itself', () => {
   let seen: Record<string, unknown>;
 
   beforeAll(async () => {
@@ -36,7 +36,7 @@ describe('an app on the memory store that has closed and ended by itself', () =>
     expect(seen['mostAtOnce']).toBe(2);
   });
 
-  it('has run a step once, and gone on after a signal', () => {
+  it('has run a step once, and continued after a signal', () => {
     expect(seen).toMatchObject({ reservations: 1, order: { seat: 'seat 1', paid: 12 } });
   });
 

@@ -29,7 +29,7 @@ describe('apps on one memory store', () => {
     expect(status).toBe('succeeded');
   });
 
-  it('a caller that changes an answer does not change the store', async () => {
+  it('a caller that mutates a returned limit or schedule does not change the store', async () => {
     const Limited = defineJob('limited', { rateLimit: { max: 2, duration: '1h' } });
     const { app } = await apps.boot({ limited: [Limited, () => 1] });
     const limits = app.get(RatchetLimits);
@@ -129,7 +129,7 @@ describe('connections to one memory store', () => {
     expect(await jobs.count({})).toBe(1);
   });
 
-  it('travel and close affect only their own connection', async () => {
+  it('travel() and close() affect only their own connection', async () => {
     const connect = connector();
     const [one, other] = [connect(), connect()];
     one.jobs.travel(DAY_MS);
@@ -140,7 +140,7 @@ describe('connections to one memory store', () => {
     expect(await other.jobs.now()).toEqual(START);
   });
 
-  it('a caller that mutates what it gave or got changes nothing in the store', async () => {
+  it('a caller that mutates an inserted or returned job does not change the store', async () => {
     const store = connector()();
     const [tags, runAt] = [['tag'], new Date(START)];
     const job = newJob({ payload: '{"list":[1]}', metadata: '{"list":[1]}', tags, runAt });

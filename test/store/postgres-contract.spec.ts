@@ -14,7 +14,7 @@ describeStoreContract('The PostgreSQL store', async () => {
 });
 
 // PostgreSQL has every part, so the cases of every part have run.
-describe('after all cases of this file', () => {
+describe('after all cases of the store contract have run on PostgreSQL', () => {
   it('every method of every part of a store has been called', () => {
     expect(calls.missing()).toEqual([]);
   });

@@ -96,7 +96,7 @@ describeLockStoreContract('A LockStore without fenced leases', async () => {
   };
 });
 
-it('the released suites have as many cases as they had at their release', () => {
+it('the released contract suites have as many cases as they had at their release', () => {
   const unused = () => Promise.reject(new Error('No case is run.'));
   const count = (register: () => void): number => collectCases(register).size;
   expect({

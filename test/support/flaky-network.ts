@@ -1,7 +1,9 @@
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net';
 import { isAnswered, reset } from './tcp-proxy.js';
 
-/** A road to the test server that an engine test can block: whole outages, and replies lost after a given statement. */
+/**
+ * A proxy to the test server that a test can block. It simulates whole outages, and a lost reply to a given statement.
+ */
 export interface FlakyNetwork {
   readonly url: string;
   /** Cuts all connections and refuses new ones, as a stopped server does. */

@@ -1,4 +1,7 @@
-/** For fixtures that take a new database for each test: to copy the schema costs a fraction of what its migrations do. */
+/**
+ * Creates databases for fixtures that need a new one for each test. Copying a migrated template is much faster than
+ * migrating.
+ */
 import { admin, copyTestDatabase, createTestDatabase, type TestDatabase } from './database.js';
 import { createStore } from './store.js';
 

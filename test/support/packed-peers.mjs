@@ -1,6 +1,7 @@
 /**
- * Nest, RxJS and TypeORM in one file, for the worker processes that tests start by the hundred: to find and read their
- * thousand files is most of such a process's work. The code is that of node_modules; the library and `pg` load as ever.
+ * Packs Nest, RxJS and TypeORM into one file. Tests start hundreds of worker processes, and each would otherwise spend
+ * most of its time finding and reading a thousand files. The code comes from node_modules. The library and `pg` load as
+ * usual.
  */
 import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';

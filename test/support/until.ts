@@ -1,6 +1,6 @@
 import { setTimeout } from 'node:timers/promises';
 
-/** Looks again and again, for what happens in the server and tells nobody. */
+/** Polls until a condition holds. Use it for changes in the database that emit no event. */
 export async function until(holds: () => boolean | Promise<boolean>, limitMs = 25_000): Promise<void> {
   const end = performance.now() + limitMs;
   while (!(await holds())) {

@@ -12,6 +12,6 @@ for (const entry of ['redis', 'nats', 'amqp']) {
   try {
     console.log(new Coordinator(`${entry}://broker:1`).health().broker);
   } catch ({ code, message }) {
-    console.log(code, message.split('; ').at(-1));
+    console.log(code, message.split('. ').at(-1));
   }
 }

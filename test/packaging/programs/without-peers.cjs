@@ -15,5 +15,5 @@ const { classSchema } = require('nestjs-ratchet/class-validator');
 try {
   defineJob('x', { schema: classSchema(class Order {}) });
 } catch ({ code, message }) {
-  console.log(code, message.slice(message.lastIndexOf('; ') + 2));
+  console.log(code, message.split('. ').at(-1));
 }

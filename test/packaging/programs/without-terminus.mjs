@@ -17,5 +17,5 @@ Module({ imports: [RatchetTestingModule.forRoot(), RatchetHealthModule] })(AppMo
 try {
   await NestFactory.createApplicationContext(AppModule, { logger: false, abortOnError: false });
 } catch ({ code, message }) {
-  console.log(code, message.slice(message.lastIndexOf('; ') + 2));
+  console.log(code, message.split('. ').at(-1));
 }

@@ -390,7 +390,7 @@ class Run {
 
 const seen = new Set<string>();
 
-it('the rules make the same of a job as PostgreSQL does, whatever happens to it', async () => {
+it('the job rules give the same job states as PostgreSQL for random claims, outcomes, crashes and actions', async () => {
   const start = fc.array(inserts, { minLength: 4, maxLength: 6 });
   await fc.assert(
     fc.asyncProperty(start, fc.array(rounds, { minLength: 8, maxLength: 10 }), async (jobs, sequence) => {

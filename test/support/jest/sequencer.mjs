@@ -1,6 +1,6 @@
 /**
- * The order of the spec files, the same on a fresh clone as with jest's cache. The long ones start early, so that none runs alone
- * at the end; and they start between others, so that the machine is not asked for all their processes at once.
+ * Orders the spec files, in the same way with and without Jest's cache. Long files start early, so that none runs alone
+ * at the end. Short files start between them, so that the long files do not all start their processes at once.
  */
 import { statSync } from 'node:fs';
 import { relative } from 'node:path';
