@@ -11,8 +11,8 @@ const BUCKETS = 50;
 const RUNNING = 100_000;
 const PENDING = 200_000;
 
-/** People look at lists while much is going on: what they cost goes by what they show. */
-describe('what people ask of buckets', () => {
+/** Operators list buckets and lanes on busy systems, so the cost must depend only on what the list shows. */
+describe('query plans for listing buckets and lanes, and for moving a lane', () => {
   let database: TestDatabase;
   let client: pg.Client;
 
@@ -63,31 +63,37 @@ describe('what people ask of buckets', () => {
   const byIndex = ({ nodes }: { nodes: Plan[] }): boolean =>
     nodes.length > 0 && nodes.every(({ 'Node Type': type }) => /^Index/.test(type));
 
-  it.each(['before', 'after'])('the list of buckets reads what runs, once, %s an ANALYZE', async (when) => {
-    if (when === 'after')
-      await database.query('vacuum analyze ratchet.job, ratchet.bucket, ratchet.start_mark');
-    const found = await plan('buckets(0)');
-    expect(byIndex(found)).toBe(true);
-    expect(found.rows).toBeGreaterThanOrEqual(RUNNING);
-    // And the rows that a start mark names.
-    expect(found.rows).toBeLessThan(RUNNING * 1.1);
-    const { rows } = await client.query<{ row: string }>('execute buckets(0)');
-    const shown = rows.map(({ row }) => JSON.parse(row) as { begun: number; buffered: number });
-    expect(shown.length).toBe(BUCKETS);
-    expect(shown.reduce((sum, { begun, buffered }) => sum + begun + buffered, 0)).toBe(RUNNING);
-    expect(shown.reduce((sum, { buffered }) => sum + buffered, 0)).toBe(RUNNING / 2 - BUCKETS * 10);
-  });
+  it.each(['before', 'after'])(
+    'the bucket list reads each running job once, by index, %s an ANALYZE',
+    async (when) => {
+      if (when === 'after')
+        await database.query('vacuum analyze ratchet.job, ratchet.bucket, ratchet.start_mark');
+      const found = await plan('buckets(0)');
+      expect(byIndex(found)).toBe(true);
+      expect(found.rows).toBeGreaterThanOrEqual(RUNNING);
+      // And the rows that a start mark names.
+      expect(found.rows).toBeLessThan(RUNNING * 1.1);
+      const { rows } = await client.query<{ row: string }>('execute buckets(0)');
+      const shown = rows.map(({ row }) => JSON.parse(row) as { begun: number; buffered: number });
+      expect(shown.length).toBe(BUCKETS);
+      expect(shown.reduce((sum, { begun, buffered }) => sum + begun + buffered, 0)).toBe(RUNNING);
+      expect(shown.reduce((sum, { buffered }) => sum + buffered, 0)).toBe(RUNNING / 2 - BUCKETS * 10);
+    },
+  );
 
-  it('the list of lanes hops from lane to lane', async () => {
+  it('the lane list skips through an index and reads few blocks', async () => {
     const found = await plan('lanes');
     expect(byIndex(found)).toBe(true);
     expect(found.blocks).toBeLessThan(1_000);
   });
 
-  it.each(['lane-1', 'limited'])('a step of a move from %s reads what it moves', async (lane) => {
-    const found = await plan(`move('${lane}', 'lane-x', '{0,1,2,3,4}')`);
-    expect(byIndex(found)).toBe(true);
-    expect(found.rows).toBeLessThan(3_000);
-    expect(found.blocks).toBeLessThan(60_000);
-  });
+  it.each(['lane-1', 'limited'])(
+    'one step of a move from the lane %s reads a bounded number of rows, by index',
+    async (lane) => {
+      const found = await plan(`move('${lane}', 'lane-x', '{0,1,2,3,4}')`);
+      expect(byIndex(found)).toBe(true);
+      expect(found.rows).toBeLessThan(3_000);
+      expect(found.blocks).toBeLessThan(60_000);
+    },
+  );
 });

@@ -44,7 +44,7 @@ const idempotencyKey = () => ({ key: uuidv7(), expiresInMs: 60_000 });
 const disabled = (): object => ({ outcome: 'disabled', nodes: [node.id] });
 const count = (): Promise<number> => store.count({ lanes: [lane] });
 
-describe('a job in a priority that every node of its lane has switched off', () => {
+describe('a job whose priority is disabled on every node of its lane', () => {
   it.each([
     ['without a key', () => low()],
     ['with an idempotency key', () => low({ idempotencyKey: idempotencyKey() })],
@@ -52,23 +52,26 @@ describe('a job in a priority that every node of its lane has switched off', () 
     ['that replaces', () => low({ businessKey: uuidv7(), onConflict: 'replace' })],
     ['with both keys', () => low({ businessKey: uuidv7(), idempotencyKey: idempotencyKey() })],
     ['with a large payload', () => low({ payload: JSON.stringify('x'.repeat(5_000)) })],
-  ] satisfies [string, () => NewJob][])('is refused %s, and leaves nothing', async (_what, make) => {
-    const refused = make();
-    expect(await store.insert([refused])).toEqual([disabled()]);
-    expect(await count()).toBe(0);
-    const [left] = await database.query<{ n: number }>(
-      `select ((select count(*) from ratchet.idempotency_key where job_id = $1)
+  ] satisfies [string, () => NewJob][])(
+    'is rejected and leaves no rows, if it is a job %s',
+    async (_what, make) => {
+      const refused = make();
+      expect(await store.insert([refused])).toEqual([disabled()]);
+      expect(await count()).toBe(0);
+      const [left] = await database.query<{ n: number }>(
+        `select ((select count(*) from ratchet.idempotency_key where job_id = $1)
              + (select count(*) from ratchet.job_payload where job_id = $1))::int as n`,
-      [refused.id],
-    );
-    expect(left).toEqual({ n: 0 });
-    // The same job is taken as soon as a node serves its priority.
-    const other = await register({});
-    expect(await store.insert([refused])).toEqual([{ outcome: 'created', id: refused.id }]);
-    await store.removeNode(other);
-  });
+        [refused.id],
+      );
+      expect(left).toEqual({ n: 0 });
+      // The same job is taken as soon as a node serves its priority.
+      const other = await register({});
+      expect(await store.insert([refused])).toEqual([{ outcome: 'created', id: refused.id }]);
+      await store.removeNode(other);
+    },
+  );
 
-  it('takes no job of its call along, and none of them gets in', async () => {
+  it('keeps all other jobs of the same call from being inserted', async () => {
     const keyed = (): Partial<NewJob> => ({ businessKey: uuidv7() });
     for (const jobs of [
       [job(), low(), job()],
@@ -84,7 +87,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
     }
   });
 
-  it('leaves the transaction usable that it was enqueued in', async () => {
+  it("leaves the caller's transaction usable when it is rejected", async () => {
     const client = await database.connect();
     await client.query('begin');
     const inside = transactionOf(client);
@@ -98,7 +101,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
     expect(await count()).toBe(1);
   });
 
-  it('replaces nobody', async () => {
+  it('does not replace the job that holds its business key', async () => {
     const businessKey = uuidv7();
     const holder = job({ businessKey });
     await store.insert([holder]);
@@ -110,7 +113,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
     expect(await store.get(holder.id)).toMatchObject({ status: 'pending' });
   });
 
-  it('is answered by the one that has its key', async () => {
+  it('is treated as a duplicate if another job already has its idempotency key or business key', async () => {
     const other = await register({});
     const key = idempotencyKey();
     const businessKey = uuidv7();
@@ -134,7 +137,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
     }
   });
 
-  it('is refused to a child as well, and a fence that has fallen counts before that', async () => {
+  it('is rejected as a child job too, but a lost claim of the parent is reported first', async () => {
     const parent = job();
     await store.insert([parent]);
     const bucket = await store.openBucket(node, lane);
@@ -146,7 +149,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
     ]);
   });
 
-  it('is none when it is a retry, or redriven, or resumed: it was taken long ago', async () => {
+  it('can still be retried or redriven if it was enqueued earlier', async () => {
     const other = await register({});
     const [retried, dead] = [low(), low()];
     await store.insert([retried, dead]);
@@ -164,7 +167,7 @@ describe('a job in a priority that every node of its lane has switched off', () 
     expect(await store.get(retried.id)).toMatchObject({ status: 'pending' });
   });
 
-  it('costs a page of a small table for each statement, however many lanes and jobs there are', async () => {
+  it('is detected with one small index lookup per insert, even with 20 000 lanes and 1 000 jobs', async () => {
     await database.query(
       `insert into ratchet.lane (name) select 'quiet-' || n from generate_series(1, 20000) n on conflict do nothing`,
     );

@@ -23,7 +23,7 @@ function movesOver(answer: (ids: readonly string[]) => Row[]): {
 }
 
 describe('BucketMoves', () => {
-  it('sends one statement for each step that is asked for in one tick', async () => {
+  it('sends one statement for each kind of status change that is requested in the same tick', async () => {
     const { moves, asked } = movesOver((ids) => ids.filter((id) => id !== 'b').map((id) => ({ id })));
     const together = [
       ...['a', 'b', 'c'].map((id) => moves.move(bucket(id), 'active', 'completing')),
@@ -33,7 +33,7 @@ describe('BucketMoves', () => {
     expect(asked).toEqual([['a', 'b', 'c'], ['d']]);
   });
 
-  it('tries each alone when they fail together: only the one that fails is told', async () => {
+  it('retries each bucket alone when a batch fails, and rejects only for the bucket that fails', async () => {
     const held = new Error('held');
     const { moves } = movesOver((ids) => {
       if (ids.includes('b')) throw held;

@@ -14,8 +14,11 @@ interface Plan {
 
 const STARVING = `(0, '{job,bad}', '{1,1}', 1000, 'a', 1, '{}')`;
 
-/** Every node looks twice a minute: the cost must go by the lanes and by what starves, whatever stands in the lanes that are served. */
-describe('the looks of the fallback watch', () => {
+/**
+ * Every node runs this check twice a minute. Its cost must depend on the number of lanes and of starving jobs, and not
+ * on the backlog of the served lanes.
+ */
+describe('the queries that look for starving lanes', () => {
   let database: TestDatabase;
   let client: pg.Client;
 
@@ -70,35 +73,38 @@ describe('the looks of the fallback watch', () => {
 
   const byIndex = ['Index Scan', 'Index Only Scan'];
 
-  it.each(['before', 'after'])('hop by the indexes %s an ANALYZE', async (when) => {
-    if (when === 'after') await database.query('vacuum analyze ratchet.job');
-    const looked = await explain(`starving ${STARVING}`);
-    expect([...looked.types].filter((type) => !byIndex.includes(type))).toEqual([]);
-    // Those of the lost lane that are counted, a few pages for each of the others.
-    expect(looked.blocks).toBeLessThan(2_500);
-    const { rows } = await client.query(`execute starving ${STARVING}`);
-    expect(rows).toMatchObject([
-      { lane: 'lane-9', priority: 0, due: 5, names: ['job'] },
-      { lane: 'lost', priority: 2, due: 1_000, names: ['job'] },
-      { lane: 'only suspects', priority: 2, due: 1, names: ['bad'] },
-      { lane: 'only waiting', priority: 2, due: 3, names: ['job'] },
-    ]);
-    for (const [lane, need] of [
-      ['lane-1', 'served'],
-      ['lane-9', 'starving'],
-      ['lost', 'starving'],
-      ['only waiting', 'starving'],
-      ['nowhere', 'idle'],
-    ]) {
-      const asked = await explain(`needed ('${lane!}', '{job,bad}', '{1,1}')`);
-      expect([...asked.types].filter((type) => !byIndex.includes(type))).toEqual([]);
-      expect(asked.blocks).toBeLessThan(200);
-      const answer = await client.query(`execute needed ('${lane!}', '{job,bad}', '{1,1}')`);
-      expect(answer.rows).toEqual([{ need }]);
-    }
-  });
+  it.each(['before', 'after'])(
+    'read jobs only by index and find the starving lanes, %s an ANALYZE',
+    async (when) => {
+      if (when === 'after') await database.query('vacuum analyze ratchet.job');
+      const looked = await explain(`starving ${STARVING}`);
+      expect([...looked.types].filter((type) => !byIndex.includes(type))).toEqual([]);
+      // Those of the lost lane that are counted, a few pages for each of the others.
+      expect(looked.blocks).toBeLessThan(2_500);
+      const { rows } = await client.query(`execute starving ${STARVING}`);
+      expect(rows).toMatchObject([
+        { lane: 'lane-9', priority: 0, due: 5, names: ['job'] },
+        { lane: 'lost', priority: 2, due: 1_000, names: ['job'] },
+        { lane: 'only suspects', priority: 2, due: 1, names: ['bad'] },
+        { lane: 'only waiting', priority: 2, due: 3, names: ['job'] },
+      ]);
+      for (const [lane, need] of [
+        ['lane-1', 'served'],
+        ['lane-9', 'starving'],
+        ['lost', 'starving'],
+        ['only waiting', 'starving'],
+        ['nowhere', 'idle'],
+      ]) {
+        const asked = await explain(`needed ('${lane!}', '{job,bad}', '{1,1}')`);
+        expect([...asked.types].filter((type) => !byIndex.includes(type))).toEqual([]);
+        expect(asked.blocks).toBeLessThan(200);
+        const answer = await client.query(`execute needed ('${lane!}', '{job,bad}', '{1,1}')`);
+        expect(answer.rows).toEqual([{ need }]);
+      }
+    },
+  );
 
-  it('cost nothing of the backlog where all is served', async () => {
+  it('read few blocks of a large backlog when every lane is served', async () => {
     await database.query("delete from ratchet.job where lane not like 'lane-_'");
     await database.query(`insert into ratchet.bucket (id, node_id, node_epoch, lane, status, created_at, status_at)
       values (gen_random_uuid(), 'a', 1, 'lane-9', 'active', now(), now())`);

@@ -63,11 +63,11 @@ async function longAgo({ id }: BucketRef): Promise<void> {
 const rescue = (node: NodeRef, by = store, budget = 3): ReturnType<PostgresJobStore['rescueLost']> =>
   by.rescueLost({ node, graceMs: GRACE_MS, maxCrashRedeliveries: budget });
 
-describe('a beat', () => {
+describe('a heartbeat', () => {
   const beat = (node: NodeRef): ReturnType<PostgresJobStore['beat']> =>
     store.beat({ node, graceMs: GRACE_MS, running: 3, lagMs: 12.6 });
 
-  it('keeps the node alive, and says so in the list of nodes', async () => {
+  it('keeps the node alive, and updates its stats in the node list', async () => {
     const node = await registerTestNode(store, 'a');
     await age('a', 60_000);
     expect(await beat(node)).toEqual({
@@ -85,7 +85,7 @@ describe('a beat', () => {
     expect(view!.heartbeatAt).toBeInstanceOf(Date);
   });
 
-  it('tells a node that was declared dead, or that has a later epoch, and revives nobody', async () => {
+  it('reports that a node was superseded or declared dead, and does not revive the node', async () => {
     const old = await registerTestNode(store, 'a');
     await registerTestNode(store, 'a');
     expect((await beat(old)).alive).toBe(false);
@@ -94,14 +94,14 @@ describe('a beat', () => {
     expect(await store.nodes()).toEqual([]);
   });
 
-  it('brings the notices, once', async () => {
+  it('returns each cancel notice once', async () => {
     const { node, ids } = await nodeAtWork('a', 1, 0);
     await store.cancel(ids[0]!);
     expect((await beat(node)).notices).toEqual([{ jobId: ids[0], claimSeq: '1', reason: 'canceled' }]);
     expect((await beat(node)).notices).toEqual([]);
   });
 
-  it('says that something is lost: a stale node, a bucket without an owner', async () => {
+  it('reports lost work when a node is past the grace period or a bucket has no owner', async () => {
     const node = await registerTestNode(store, 'watcher');
     const { bucket } = await nodeAtWork('b', 1, GRACE_MS - 5_000);
     expect((await beat(node)).lost).toBe(false);
@@ -115,13 +115,13 @@ describe('a beat', () => {
 });
 
 describe('rescueLost', () => {
-  it('leaves the living alone, whatever they hold', async () => {
+  it('does not touch the jobs of a node that is within the grace period', async () => {
     const { node } = await nodeAtWork('alive', 3, GRACE_MS - 5_000);
     expect(await rescue(node)).toEqual({ dead: [], drained: [], faults: [] });
     expect(await database.query('select 1 from ratchet.job where status = 1')).toHaveLength(3);
   });
 
-  it('takes everything from a node past the grace, charges each claim once, and forgets the node', async () => {
+  it('rescues all jobs of a node past the grace period, counts one crash for each, and deletes the node', async () => {
     const watcher = await registerTestNode(store, 'watcher');
     const { node, bucket, ids } = await nodeAtWork('dead', 2_500, GRACE_MS + 1_000);
     const report = await rescue(watcher);
@@ -144,7 +144,7 @@ describe('rescueLost', () => {
     });
   });
 
-  it('is done by one node only, however many try', async () => {
+  it('rescues each job once when several nodes try at the same time', async () => {
     const { ids } = await nodeAtWork('dead', 1_500, GRACE_MS + 1_000);
     const watchers = [await registerTestNode(store, 'w1'), await registerTestNode(store, 'w2')];
     const reports = await Promise.all([
@@ -164,7 +164,7 @@ describe('rescueLost', () => {
     expect(charges).toEqual({ most: 1, n: ids.length });
   });
 
-  it('fails the claims beyond the budget by the completion path; a budget of 0 fails them at the first crash', async () => {
+  it('fails the jobs at their first crash when the crash budget is 0', async () => {
     const watcher = await registerTestNode(store, 'watcher');
     const { ids } = await nodeAtWork('dead', 2, GRACE_MS + 1_000);
     expect((await rescue(watcher, store, 0)).drained).toMatchObject([{ recovered: 0, failed: 2 }]);
@@ -176,7 +176,7 @@ describe('rescueLost', () => {
     });
   });
 
-  it('waits for the exchange in flight, whose claims it then finds', async () => {
+  it('waits for a claim in progress, and then rescues the claimed job', async () => {
     const watcher = await registerTestNode(store, 'watcher');
     const { bucket } = await nodeAtWork('dead', 0, GRACE_MS + 1_000);
     const job = newJob({ lane: 'dead' });
@@ -194,7 +194,7 @@ describe('rescueLost', () => {
     expect((await rescued).drained).toMatchObject([{ recovered: 1 }]);
   });
 
-  it('takes over from a drainer that died', async () => {
+  it('takes over a bucket when the node that was draining it has died', async () => {
     const { bucket } = await nodeAtWork('dead', 4, GRACE_MS + 1_000);
     const first = await registerTestNode(store, 'first');
     await database.query(
@@ -211,7 +211,7 @@ describe('rescueLost', () => {
   it.each([
     ['was declared dead', () => database.query(`delete from ratchet.node where id = 'late'`)],
     ['was replaced', () => registerTestNode(store, 'late')],
-  ])('gives no bucket to a node that %s: it is left for the living', async (_, oust) => {
+  ])('leaves a lost bucket to a live node if the rescuing node %s', async (_, oust) => {
     const { bucket } = await nodeAtWork('dead', 2, GRACE_MS + 1_000);
     const late = await registerTestNode(store, 'late');
     await oust();
@@ -220,7 +220,7 @@ describe('rescueLost', () => {
     expect((await rescue(living)).drained).toMatchObject([{ id: bucket.id, recovered: 2 }]);
   });
 
-  it('gives no bucket to a node that is being declared dead at that moment', async () => {
+  it('gives no bucket to a node that is being declared dead at the same time', async () => {
     await nodeAtWork('dead', 2, GRACE_MS + 1_000);
     const late = await registerTestNode(store, 'late');
     const judge = await database.connect();
@@ -231,14 +231,14 @@ describe('rescueLost', () => {
     expect((await rescuing).drained).toEqual([]);
   });
 
-  it('takes back what belongs to no node at all', async () => {
+  it('rescues the jobs of a bucket whose node row is missing', async () => {
     const watcher = await registerTestNode(store, 'watcher');
     await nodeAtWork('gone', 2, 0);
     await database.query(`delete from ratchet.node where id = 'gone'`);
     expect((await rescue(watcher)).drained).toMatchObject([{ lane: 'gone', recovered: 2 }]);
   });
 
-  it('goes on past a row that cannot be given back, and comes back for it', async () => {
+  it('skips a job that cannot be released, and rescues it in a later round', async () => {
     const watcher = await registerTestNode(store, 'watcher');
     const { ids, bucket } = await nodeAtWork('dead', 10, GRACE_MS + 1_000);
     await database.query('update ratchet.job set claim_seq = 9223372036854775807 where id = $1', [ids[3]]);
@@ -252,7 +252,7 @@ describe('rescueLost', () => {
     expect(await database.query('select 1 from ratchet.bucket')).toEqual([]);
   });
 
-  it('leaves a bucket with such a row alone for a while, whichever node looks; other buckets do not wait', async () => {
+  it('makes all nodes wait before retrying a bucket with a stuck job, but rescues other buckets at once', async () => {
     const watchers = [await registerTestNode(store, 'w1'), await registerTestNode(store, 'w2')];
     const { ids, bucket } = await nodeAtWork('dead', 2, GRACE_MS + 1_000);
     await database.query('update ratchet.job set claim_seq = 9223372036854775807 where id = $1', [ids[0]]);
@@ -276,7 +276,7 @@ describe('rescueLost', () => {
     expect(await isLost(watchers[0]!)).toBe(true);
   });
 
-  it('takes a bucket that somebody else let go of meanwhile only when it did not try in vain', async () => {
+  it('tries a bucket with a stuck job only once when two nodes rescue at the same time', async () => {
     const { ids, bucket } = await nodeAtWork('dead', 1, GRACE_MS + 1_000);
     await database.query('update ratchet.job set claim_seq = 9223372036854775807 where id = $1', [ids[0]]);
     const watchers = [await registerTestNode(store, 'w1'), await registerTestNode(store, 'w2')];
@@ -284,7 +284,7 @@ describe('rescueLost', () => {
     expect(reports.flatMap(({ drained }) => drained)).toMatchObject([{ id: bucket.id, stuck: ids }]);
   });
 
-  describe('with a fault at any of its statements', () => {
+  describe('with a database error at any of its statements', () => {
     /** Fails the n-th statement of the service connection, before or after it was carried out. */
     function failAt(n: number, when: 'before' | 'after', kind: StoreFaultKind): () => boolean {
       const real = store.session.service.bind(store.session);
@@ -315,7 +315,7 @@ describe('rescueLost', () => {
       ['before', 'unknown'],
       ['after', 'unknown'],
     ] as const)(
-      '%s it is carried out (%s): a later round finishes, each claim is charged once',
+      'finishes in a later round and counts each crash once, if the error comes %s the statement runs (%s)',
       async (when, kind) => {
         for (let n = 1, failed = true; failed; n += 1) {
           const watcher = await registerTestNode(store, 'watcher');
@@ -335,7 +335,7 @@ describe('rescueLost', () => {
     );
 
     it.each(['before', 'after'] as const)(
-      '%s it, at a start: the next try takes back what is left',
+      'rescueOwn finishes on the next try, if the error comes %s the statement runs',
       async (when) => {
         for (let n = 1, failed = true; failed; n += 1) {
           await nodeAtWork('same', 3, 0);
@@ -350,7 +350,7 @@ describe('rescueLost', () => {
       },
     );
 
-    it('makes the partition of the day that a long absence has left missing', async () => {
+    it('creates the partition for the day if it is missing after a long downtime', async () => {
       for (const how of ['lost', 'own'] as const) {
         await nodeAtWork('dead', 2, GRACE_MS + 1_000);
         const [{ parts }] = (await database.query(
@@ -367,7 +367,7 @@ describe('rescueLost', () => {
     });
   });
 
-  it('leaves a node whose beat is on its way', async () => {
+  it('does not declare a node dead while its heartbeat is being written', async () => {
     const watcher = await registerTestNode(store, 'watcher');
     await nodeAtWork('late', 1, GRACE_MS + 1_000);
     const beating = await database.connect();
@@ -380,7 +380,7 @@ describe('rescueLost', () => {
 });
 
 describe('removeNode', () => {
-  it('waits for the turn in flight, and leaves a bucket that it filled to the rescue', async () => {
+  it('waits for a claim in progress, and marks the bucket as lost so that the job is rescued', async () => {
     const { node, bucket } = await nodeAtWork('leaves', 0, 0);
     const job = newJob({ lane: 'leaves' });
     await store.insert([job]);
@@ -405,7 +405,7 @@ describe('removeNode', () => {
 describe('returnNode', () => {
   const registration = { host: 'h', pid: 7, version: '1', lanes: [], handlers: [] };
 
-  it('gives a node that was declared dead its id back, under a later epoch', async () => {
+  it('registers a node that was declared dead under the same id and a later epoch', async () => {
     const node = await registerTestNode(store, 'a');
     await database.query('delete from ratchet.node');
     const again = await store.returnNode({ id: 'a', ...registration });
@@ -418,15 +418,15 @@ describe('returnNode', () => {
     expect((await store.nodes())[0]!.epoch).toBe(node.epoch);
   });
 
-  it('finds its own row after a lost reply, and nobody else’s on the same host with the same pid', async () => {
+  it('finds its own row after a lost reply, but not the row of another process with the same host and pid', async () => {
     const first = await store.returnNode({ id: 'a', process: 'p1', ...registration });
     expect(await store.returnNode({ id: 'a', process: 'p1', ...registration })).toEqual(first);
     expect(await store.returnNode({ id: 'a', process: 'p2', ...registration })).toBeUndefined();
   });
 });
 
-describe('the moves of buckets in the database', () => {
-  it('are those of the table, whoever rescues what from whom', async () => {
+describe('bucket status changes in the database', () => {
+  it('are all listed in BUCKET_TRANSITIONS, during a rescue from any status and a node removal', async () => {
     await database.query(`
       create table public.move (bucket uuid, was text, now text);
       create function public.note_move() returns trigger language plpgsql as $$

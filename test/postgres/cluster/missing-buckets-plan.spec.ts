@@ -14,8 +14,8 @@ interface Plan {
 
 const BUCKETS = 20;
 
-/** The look for claims of missing buckets runs every minute: its cost must go by the buckets, however much runs or waits. */
-describe('the look for missing buckets', () => {
+/** This check runs every minute. Its cost must depend on the number of buckets, and not on the number of jobs. */
+describe('the query for missing buckets', () => {
   let database: TestDatabase;
   let client: pg.Client;
 
@@ -40,7 +40,7 @@ describe('the look for missing buckets', () => {
     await database.drop();
   });
 
-  it.each(['before', 'after'])('hops by the index of running jobs %s an ANALYZE', async (when) => {
+  it.each(['before', 'after'])('reads a few index pages for each bucket, %s an ANALYZE', async (when) => {
     if (when === 'after') await database.query('vacuum analyze ratchet.job, ratchet.bucket');
     const run = `execute "${selectMissingBuckets(SCHEMA).name!}"`;
     const { rows } = await client.query<{ 'QUERY PLAN': { Plan: Plan }[] }>(

@@ -7,7 +7,7 @@ import { createStore, newJob, registerTestNode, turn } from '../../support/store
 
 const keyOf = ({ id, claimSeq }: ClaimedJob): { id: string; claimSeq: string } => ({ id, claimSeq });
 
-describe('the exchange in a paused lane', () => {
+describe('a paused lane', () => {
   let database: TestDatabase;
   let store: PostgresJobStore;
 
@@ -21,7 +21,7 @@ describe('the exchange in a paused lane', () => {
     await database.drop();
   });
 
-  it('claims nothing and begins nothing, records what ends, and goes on when the lane does', async () => {
+  it('claims and starts no jobs until it is resumed, but still records outcomes', async () => {
     const lane = 'mail';
     const lanes = new PostgresBucketStore(store);
     const bucket = await store.openBucket(await registerTestNode(store), lane);
@@ -51,7 +51,7 @@ describe('the exchange in a paused lane', () => {
     expect(freed.claimed).toHaveLength(2);
   });
 
-  it('is nothing to other lanes', async () => {
+  it('does not stop claims in other lanes', async () => {
     const bucket = await store.openBucket(await registerTestNode(store), 'other');
     await new PostgresBucketStore(store).pauseLane('elsewhere');
     await store.insert([newJob({ lane: 'other' })]);

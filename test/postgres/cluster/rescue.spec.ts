@@ -17,7 +17,7 @@ afterAll(async () => {
 });
 
 describe('rescueOwn', () => {
-  it('takes back thousands of claims in chunks and deletes the buckets', async () => {
+  it('rescues thousands of jobs in chunks and deletes the buckets', async () => {
     const node = await registerTestNode(store, 'many');
     const bucket = await store.openBucket(node, 'many');
     await store.openBucket(node, 'other');
@@ -32,7 +32,7 @@ describe('rescueOwn', () => {
     expect(row).toEqual({ n: 2_500 });
   });
 
-  it('waits for rows that somebody holds: skipping them is no proof of an empty bucket', async () => {
+  it('waits for a locked job row, and does not treat the bucket as empty', async () => {
     const node = await registerTestNode(store, 'locked');
     const bucket = await store.openBucket(node, 'locked');
     const job = newJob({ lane: 'locked' });
@@ -47,7 +47,7 @@ describe('rescueOwn', () => {
     expect(await rescue).toEqual({ buckets: 1, recovered: 1, failed: 0 });
   });
 
-  it('waits for the exchange in flight, whose claims it then finds', async () => {
+  it('waits for a claim in progress, and then rescues the claimed job', async () => {
     const node = await registerTestNode(store, 'flight');
     const bucket = await store.openBucket(node, 'flight');
     const job = newJob({ lane: 'flight' });
@@ -66,7 +66,7 @@ describe('rescueOwn', () => {
     expect(await rescue).toEqual({ buckets: 1, recovered: 1, failed: 0 });
   });
 
-  it('delays later redeliveries, one second doubling up to a minute', async () => {
+  it('redelivers at once after the first crash, and then doubles the delay from a second up to a minute', async () => {
     const waits: number[] = [];
     const job = newJob({ lane: 'delays' });
     await store.insert([job]);
@@ -86,7 +86,7 @@ describe('rescueOwn', () => {
     expect(waits).toEqual([0, 1, 2, 4, 8, 16, 32, 60, 60]);
   });
 
-  it('leaves the buckets of other nodes and of its own epoch', async () => {
+  it('does not touch buckets of other nodes or of the current epoch', async () => {
     const stranger = await store.openBucket(await registerTestNode(store, 'stranger'), 'l');
     const node = await registerTestNode(store, 'mine');
     const own = await store.openBucket(node, 'l');
@@ -97,7 +97,7 @@ describe('rescueOwn', () => {
 });
 
 describe('rescueOrphans', () => {
-  it('takes back thousands of claims in chunks, and waits for rows that somebody holds', async () => {
+  it('rescues thousands of jobs in chunks, and waits for locked rows', async () => {
     const bucket = await store.openBucket(await registerTestNode(store), 'orphans');
     await store.insert(Array.from({ length: 2_500 }, () => newJob({ lane: 'orphans' })));
     const { claimed } = await store.exchange(turn(bucket, { want: 2_500 }));
@@ -112,7 +112,7 @@ describe('rescueOrphans', () => {
     expect(await store.rescueOrphans(3)).toEqual({ buckets: 0, recovered: 0, failed: 0 });
   });
 
-  it('can be called off between two chunks', async () => {
+  it('stops when its signal is aborted, and leaves the jobs for the next call', async () => {
     const bucket = await store.openBucket(await registerTestNode(store), 'off');
     await store.insert([newJob({ lane: 'off' })]);
     await store.exchange(turn(bucket));

@@ -12,8 +12,8 @@ interface Plan {
   Plans?: Plan[];
 }
 
-/** The look for unserved lanes runs every minute: its cost must go by the lanes, whatever stands in them. */
-describe('the look for unserved lanes', () => {
+/** This check runs every minute. Its cost must depend on the number of lanes, and not on the number of jobs. */
+describe('the query for unserved lanes', () => {
   let database: TestDatabase;
   let client: pg.Client;
 
@@ -57,19 +57,22 @@ describe('the look for unserved lanes', () => {
     return { nodes, blocks: (top['Shared Hit Blocks'] ?? 0) + (top['Shared Read Blocks'] ?? 0) };
   }
 
-  it.each(['before', 'after'])('hops by the indexes %s an ANALYZE', async (when) => {
-    if (when === 'after') await database.query('vacuum analyze ratchet.job');
-    const { nodes, blocks } = await explain();
-    const onJobs = nodes.filter((node) => node['Relation Name'] === 'job').map((node) => node['Node Type']);
-    expect(onJobs.length).toBeGreaterThan(0);
-    expect(onJobs.every((type) => type === 'Index Scan' || type === 'Index Only Scan')).toBe(true);
-    // A thousand rows of the one lane, a few pages for each of the others.
-    expect(blocks).toBeLessThan(2_500);
-    const { rows } = await client.query(`execute "${unservedLanes(SCHEMA).name!}"(0)`);
-    expect(rows).toMatchObject([
-      { lane: 'lost', due: 1_000, names: ['job'] },
-      { lane: 'only suspects', due: 1, names: ['bad'] },
-      { lane: 'only waiting', due: 3, names: ['job'] },
-    ]);
-  });
+  it.each(['before', 'after'])(
+    'reads jobs only by index and reads few blocks, %s an ANALYZE',
+    async (when) => {
+      if (when === 'after') await database.query('vacuum analyze ratchet.job');
+      const { nodes, blocks } = await explain();
+      const onJobs = nodes.filter((node) => node['Relation Name'] === 'job').map((node) => node['Node Type']);
+      expect(onJobs.length).toBeGreaterThan(0);
+      expect(onJobs.every((type) => type === 'Index Scan' || type === 'Index Only Scan')).toBe(true);
+      // A thousand rows of the one lane, a few pages for each of the others.
+      expect(blocks).toBeLessThan(2_500);
+      const { rows } = await client.query(`execute "${unservedLanes(SCHEMA).name!}"(0)`);
+      expect(rows).toMatchObject([
+        { lane: 'lost', due: 1_000, names: ['job'] },
+        { lane: 'only suspects', due: 1, names: ['bad'] },
+        { lane: 'only waiting', due: 3, names: ['job'] },
+      ]);
+    },
+  );
 });

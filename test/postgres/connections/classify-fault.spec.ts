@@ -48,7 +48,7 @@ describe('classifyFault', () => {
     [`do $$ begin raise exception 'x' using errcode = '53300'; end $$`, 'unavailable'],
     [`do $$ begin raise exception 'x' using errcode = '57P01'; end $$`, 'unknown'],
     [`do $$ begin raise exception 'x' using errcode = '57P03'; end $$`, 'unavailable'],
-  ])('of %s is %s', async (text, kind) => {
+  ])('classifies the error of "%s" as %s', async (text, kind) => {
     const error = await errorOf(text);
     await database.query('rollback').catch(() => undefined);
     expect(classifyFault(error)).toBe(kind);
@@ -72,34 +72,37 @@ describe('classifyFault', () => {
     [new TypeError('x is not a function'), 'fatal'],
     [null, 'fatal'],
     ['text', 'fatal'],
-  ])('of %j is %s', (error, kind) => {
+  ])('classifies %j as %s', (error, kind) => {
     expect(classifyFault(error)).toBe(kind);
   });
 
   it.each([
     [
       { code: 'ECONNREFUSED', message: 'connect ECONNREFUSED' },
-      'the database cannot be reached: connect ECON',
+      'The database cannot be reached: connect ECON',
     ],
-    [new Error('timeout exceeded when trying to connect'), 'the database cannot be reached: timeout'],
-    [{ code: 'ECONNRESET', message: 'read ECONNRESET' }, 'the connection to the database broke: read'],
-    [new Error('Connection terminated unexpectedly'), 'the connection to the database broke: Connection'],
+    [new Error('timeout exceeded when trying to connect'), 'The database cannot be reached: timeout'],
+    [{ code: 'ECONNRESET', message: 'read ECONNRESET' }, 'The connection to the database was lost: read'],
+    [new Error('Connection terminated unexpectedly'), 'The connection to the database was lost: Connection'],
     [
       { code: '28000', message: 'role "x" is not permitted to log in' },
-      'the database refused the connection: role',
+      'The database refused the connection: role',
     ],
-    [{ code: '57P03', message: 'starting up' }, 'the database refused the connection: starting up (57P03)'],
-    [{ code: '42501', message: 'no' }, 'the database refused a statement: no (42501); grant the role'],
+    [{ code: '57P03', message: 'starting up' }, 'The database refused the connection: starting up (57P03)'],
+    [
+      { code: '42501', message: 'no' },
+      'The database rejected a statement: no (42501). Grant the database role',
+    ],
     [
       { code: '3D000', message: 'no' },
-      'the database refused the connection: no (3D000); create the database',
+      'The database refused the connection: no (3D000). Create the database',
     ],
     [
       { code: '28P01', message: 'no' },
-      "the database refused the connection: no (28P01); check the role's login",
+      'The database refused the connection: no (28P01). Check the user name and password',
     ],
-    [{ code: '55P03', message: 'lock timeout' }, 'the database refused a statement: lock timeout (55P03)'],
-  ])('%j is told as: %s', (error, told) => {
+    [{ code: '55P03', message: 'lock timeout' }, 'The database rejected a statement: lock timeout (55P03)'],
+  ])('gives %j the message: %s', (error, told) => {
     expect(toStoreError(error).message).toContain(`STORE_FAULT: ${told}`);
   });
 
@@ -114,29 +117,32 @@ describe('classifyFault', () => {
     ['XX000', 'FATAL', 'Tenant or user not found', 'fatal', 'fatal'],
     ['53200', 'FATAL', 'out of memory', 'unknown', 'unavailable'],
     ['53100', 'PANIC', 'could not write to file', 'unknown', 'unavailable'],
-  ])('%s %s "%s" is %s after a statement, %s before', (code, severity, message, after, before) => {
-    expect(toStoreError({ code, severity, message })).toMatchObject({ kind: after });
-    expect(toStoreError({ code, severity, message }).refused).toBeUndefined();
-    expect(toConnectError({ code, severity, message })).toMatchObject({ kind: before });
-    expect(toConnectError({ code, severity, message }).refused).toBeUndefined();
-  });
+  ])(
+    'classifies %s %s "%s" as %s after a statement was sent, and as %s while connecting',
+    (code, severity, message, after, before) => {
+      expect(toStoreError({ code, severity, message })).toMatchObject({ kind: after });
+      expect(toStoreError({ code, severity, message }).refused).toBeUndefined();
+      expect(toConnectError({ code, severity, message })).toMatchObject({ kind: before });
+      expect(toConnectError({ code, severity, message }).refused).toBeUndefined();
+    },
+  );
 
   it.each(['P0001', 'XX000', '08P01', '08006', '57P01', '53300'])(
-    'knows %s for a refusal when the session goes on',
+    'treats %s as a rejected row if the session stays open',
     async (state) => {
       const error = await errorOf(`do $$ begin raise exception 'x' using errcode = '${state}'; end $$`);
       expect(toStoreError(error)).toMatchObject({ refused: 'row', sourceCode: state });
     },
   );
 
-  it('knows the end of a session, and a broken pipe, for none', async () => {
+  it('does not treat a terminated session or a broken pipe as a rejected statement', async () => {
     expect(
       toStoreError(await errorOf('select pg_terminate_backend(pg_backend_pid())')).refused,
     ).toBeUndefined();
     expect(toStoreError({ code: 'EPIPE' }).refused).toBeUndefined();
   });
 
-  it('keeps a StoreError as it is', () => {
+  it('returns a StoreError unchanged', () => {
     const first = toStoreError({ code: '40001', message: 'm' });
     expect(toStoreError(first)).toBe(first);
     expect(first).toMatchObject({ kind: 'rolled_back', sourceCode: '40001', retryable: true });

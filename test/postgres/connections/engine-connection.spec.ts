@@ -31,7 +31,7 @@ const setting = async (connection: EngineConnection, name: string): Promise<unkn
   (await connection.query({ text: `select current_setting($1) as value` }, [name]))[0]?.['value'];
 
 describe('EngineConnection', () => {
-  it('pins its plans, limits and name at connect', async () => {
+  it('sets its planner settings, lock timeout, isolation level and application name when it connects', async () => {
     const connection = engine();
     expect(await setting(connection, 'plan_cache_mode')).toBe('force_generic_plan');
     expect(await setting(connection, 'enable_seqscan')).toBe('off');
@@ -41,7 +41,7 @@ describe('EngineConnection', () => {
     expect(await setting(connection, 'application_name')).toBe('ratchet/a-node');
   });
 
-  it('keeps start-up options of the application beside its own', async () => {
+  it("keeps the application's startup options in addition to its own", async () => {
     const url = new URL(database.url);
     url.searchParams.set('options', '-c work_mem=7MB');
     const connection = engine(url.href);
@@ -49,7 +49,7 @@ describe('EngineConnection', () => {
     expect(await setting(connection, 'jit')).toBe('off');
   });
 
-  it('reads types its own way', async () => {
+  it('parses column values with its own type parsers', async () => {
     const [row] = await engine().query({
       text: `select 9007199254740993::bigint as big, 1.5::float8 as float, '{"a":1}'::jsonb as json, array['x,"y', null] as texts,
                     true as yes, timestamptz '2026-01-02 03:04:05.123456+00' as moment`,
@@ -64,7 +64,7 @@ describe('EngineConnection', () => {
     });
   });
 
-  it('opens another connection after an idle loss, which disturbs nobody', async () => {
+  it('reconnects after its session is terminated, during a statement or while idle', async () => {
     const connection = engine();
     const pid = (await connection.query({ text: 'select pg_backend_pid() as pid' }))[0]?.['pid'];
     const gone = connection.query({ text: 'select pg_terminate_backend(pg_backend_pid())' });
@@ -77,7 +77,7 @@ describe('EngineConnection', () => {
     expect(await connection.query({ text: 'select 1 as one' })).toEqual([{ one: 1 }]);
   });
 
-  it('notices a socket that swallows everything, and goes on with another', async () => {
+  it('times out on a socket that never replies, and reconnects for the next statement', async () => {
     const proxy = await createTcpProxy(database.url);
     const connection = engine(proxy.url, 300);
     await connection.query({ text: 'select 1' });
@@ -92,7 +92,7 @@ describe('EngineConnection', () => {
     await proxy.close();
   });
 
-  it('calls a lost reply unknown, a refused connect unavailable', async () => {
+  it('classifies a lost reply as unknown, and a refused connection as unavailable', async () => {
     const proxy = await createTcpProxy(database.url);
     const connection = engine(proxy.url);
     await connection.query({ text: 'select 1' });
@@ -102,7 +102,7 @@ describe('EngineConnection', () => {
     await expect(connection.query({ text: 'select 3' })).rejects.toMatchObject({ kind: 'unavailable' });
   });
 
-  it('sends statements one after the other, and a failed one stops nobody', async () => {
+  it('runs the remaining queued statements when one fails', async () => {
     const connection = engine();
     const answers = await Promise.allSettled([
       connection.query({ text: 'select 1 as n' }),
@@ -112,7 +112,7 @@ describe('EngineConnection', () => {
     expect(answers.map(({ status }) => status)).toEqual(['fulfilled', 'rejected', 'fulfilled']);
   });
 
-  it('closes in bounded time, twice, and refuses statements then', async () => {
+  it('can be closed twice, and rejects statements afterwards', async () => {
     const connection = engine();
     await connection.query({ text: 'select 1' });
     await Promise.all([connection.close(), connection.close()]);
@@ -131,14 +131,14 @@ describe.each([
   });
   afterAll(() => pooler.close());
 
-  it('has its settings all the same, also after a statement that failed', async () => {
+  it('still has its settings, even after a failed statement', async () => {
     const connection = engine(pooler.url);
     expect(await setting(connection, 'plan_cache_mode')).toBe('force_generic_plan');
     await expect(connection.query({ text: 'select 1/0' })).rejects.toMatchObject({ kind: 'bad_row' });
     expect(await setting(connection, 'default_transaction_isolation')).toBe('read committed');
   });
 
-  it('names statements only in a session of its own', async () => {
+  it('uses named prepared statements only if the session is not shared', async () => {
     const text = 'select count(*)::int as named from pg_prepared_statements';
     expect(await engine(pooler.url).query({ name: 'n', text })).toEqual([{ named: habits.ownPid ? 0 : 1 }]);
   });
@@ -150,7 +150,7 @@ describe("EngineConnection behind a proxy that invents process ids, as Neon's do
     ['ep-cool-darkness-a1b2.c-2.us-east-2.aws.neon.tech', false],
     ['ep-cool-darkness-a1b2-pooler.us-east-2.aws.neon.tech', true],
     ['ep-cool-darkness-a1b2.example.com', true],
-  ])('takes %s for a pooler: %p', async (host, isPooler) => {
+  ])('decides whether the host %s is a pooler: %p', async (host, isPooler) => {
     const proxy = await createFakePooler(database.url, { ownPid: true });
     const url = new URL(proxy.url);
     // The host is only a name here: the socket always goes to the local stand-in.

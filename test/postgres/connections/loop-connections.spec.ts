@@ -43,8 +43,8 @@ async function burst(scheduler: JobScheduler): Promise<number> {
   return most;
 }
 
-describe('the connections of a node', () => {
-  it('are four while it is quiet, five under load, and four again afterwards', async () => {
+describe('a node', () => {
+  it('holds four connections while idle, five under load, and four again afterwards', async () => {
     const scheduler = await quietNode();
     await until(async () => (await held()) === QUIET);
     for (let n = 0; n < 5; n++) await (await scheduler.enqueueNamed('work', {})).result();
@@ -55,30 +55,32 @@ describe('the connections of a node', () => {
     expect(await (await scheduler.enqueueNamed('work', {})).result()).toBe(1);
   }, 60_000);
 
-  it('follow pool.exchange', async () => {
+  it('opens as many extra connections under load as pool.exchange allows', async () => {
     const scheduler = await quietNode({ pool: { exchange: 2 } });
     await until(async () => (await burst(scheduler)) > QUIET + 1);
     expect(await burst(scheduler)).toBe(QUIET + 2);
   }, 60_000);
 
-  it('cost one line and nothing else when a further one is refused', async () => {
+  it('logs one warning and still runs each job once when an extra connection is refused', async () => {
     const proxy = await createTcpProxy(apps.database.url);
     ends.push(() => proxy.close());
     const scheduler = await quietNode({ connection: proxy.url, pool: { client: 1 } });
     await until(async () => (await held()) === QUIET);
     const before = apps.lines(/./).length;
     proxy.refuse(true);
-    await until(async () => (await burst(scheduler)) === QUIET && apps.lines(/did not come/).length > 0);
+    await until(
+      async () => (await burst(scheduler)) === QUIET && apps.lines(/extra database connection/).length > 0,
+    );
     expect(await burst(scheduler)).toBe(QUIET);
     expect(apps.lines(/./).slice(before)).toEqual([
-      expect.stringMatching(/a further connection for outcomes did not come/),
+      expect.stringMatching(/Could not open an extra database connection for job outcomes/),
     ]);
     expect(await apps.database.query('select distinct status, executions::int from ratchet.jobs')).toEqual([
       { status: 'succeeded', executions: 1 },
     ]);
   }, 60_000);
 
-  it('make no multixact under load', async () => {
+  it('creates no multixacts under load', async () => {
     const scheduler = await quietNode();
     await until(async () => (await burst(scheduler)) > QUIET);
     const next = async (): Promise<number> =>
@@ -100,10 +102,10 @@ describe('the connections of a node', () => {
   }, 60_000);
 });
 
-describe('outcomes', () => {
+describe('recording outcomes', () => {
   const pid = () => [{ statement: { text: 'select pg_backend_pid()' }, parameters: [] }];
 
-  it('that hang on the claimer’s connection keep it, and claims go on through another', async () => {
+  it('does not block claims when it hangs on the connection that it shares with them', async () => {
     const engine = new EngineConnections(clientConfigOf(apps.database.url), 1, 'slow');
     ends.push(() => engine.close());
     const { loops } = engine;
@@ -121,7 +123,7 @@ describe('outcomes', () => {
     expect(await loops.claim(pid)).toEqual(other);
   });
 
-  it('do not wait for a connection that neither comes nor is refused', async () => {
+  it('uses the connection for claims while an extra connection hangs at connect', async () => {
     const config = clientConfigOf(apps.database.url);
     const silent = await createTcpProxy(apps.database.url);
     silent.freeze();

@@ -18,7 +18,7 @@ describe('PatientClient', () => {
 
   const silence = { kind: 'unknown', sourceCode: 'ETIMEDOUT' };
 
-  it("is not hurried by the application's start-up options", async () => {
+  it("ignores a lock_timeout in the application's startup options", async () => {
     const url = `${database.url}?options=${encodeURIComponent('-c lock_timeout=1s')}`;
     await new PatientClient(clientConfigOf(url)).use((send) =>
       send(`create table seen as select current_setting('lock_timeout') as value`),
@@ -26,13 +26,13 @@ describe('PatientClient', () => {
     expect(await database.query('select value from seen')).toEqual([{ value: '0' }]);
   });
 
-  it('gives up on a server that takes the connection and says nothing', async () => {
+  it('times out if the server accepts the connection but never replies', async () => {
     proxy.freeze();
     const client = new PatientClient(clientConfigOf(proxy.url), { connectMs: 100 });
     await expect(client.use(() => Promise.resolve())).rejects.toMatchObject(silence);
   });
 
-  it('gives up on a server that goes silent, and can be used again', async () => {
+  it('times out if the server stops replying, and can be used again', async () => {
     const client = new PatientClient(clientConfigOf(proxy.url), { replyMs: 100 });
     const work = client.use(async (send) => {
       await send('select 1');
@@ -44,7 +44,7 @@ describe('PatientClient', () => {
     await client.use((send) => send('select 3'));
   });
 
-  it('is cut off for good', async () => {
+  it('fails the running statement and rejects later use after abandon()', async () => {
     const client = new PatientClient(clientConfigOf(proxy.url));
     const work = client.use((send) => {
       client.abandon();

@@ -22,7 +22,7 @@ beforeAll(async () => {
 afterAll(() => database.drop());
 
 describe('PoolSqlClient', () => {
-  it('lives through the loss of a connection between two statements of a transaction', async () => {
+  it('stays usable after losing a connection between two statements of a transaction', async () => {
     const client = new PoolSqlClient(clientConfigOf(database.url), 1);
     const lost = client.transaction(async (tx) => {
       const [row] = await tx.query('select pg_backend_pid() as pid', []);
@@ -39,7 +39,7 @@ describe('PoolSqlClient', () => {
     await client.close();
   });
 
-  it('lives through a session that is ended in the very packet that opens it', async () => {
+  it('rejects the query without crashing if the packet that opens a session also ends it', async () => {
     const opened = Buffer.concat([message('R', Buffer.alloc(4)), message('Z', Buffer.from('I'))]);
     const ended = message('E', Buffer.from('SFATAL\0C57P01\0Mterminating connection\0\0'));
     const server = createServer((socket) => {
@@ -54,7 +54,7 @@ describe('PoolSqlClient', () => {
     await new Promise((resolve) => server.close(resolve));
   });
 
-  it('asks for the password at each connect', async () => {
+  it('calls the password function for each new connection', async () => {
     const url = new URL(database.url);
     const real = decodeURIComponent(url.password);
     url.password = '';
@@ -94,8 +94,8 @@ describe('PoolSqlClient', () => {
   });
 });
 
-describe('PoolSqlClient and a server that falls silent', () => {
-  it('gives up on the statement, the transaction and the socket, and goes on with another', async () => {
+describe('the reply timeout of PoolSqlClient', () => {
+  it('fails a statement or transaction that gets no reply, and the next query uses a new connection', async () => {
     const proxy = await createTcpProxy(database.url);
     const client = new PoolSqlClient(clientConfigOf(proxy.url), 1, 200);
     await client.query({ text: 'select 1' });
@@ -115,7 +115,7 @@ describe('PoolSqlClient and a server that falls silent', () => {
     await proxy.close();
   });
 
-  it('waits for what may take long', async () => {
+  it('does not apply to a transaction with patient: true', async () => {
     const client = new PoolSqlClient(clientConfigOf(database.url), 1, 50);
     const long = client.transaction((transaction) => transaction.query('select pg_sleep(0.2)::text', []), {
       patient: true,
@@ -126,7 +126,7 @@ describe('PoolSqlClient and a server that falls silent', () => {
 });
 
 describe('EngineConnection', () => {
-  it('can be closed while it connects to a server that says nothing', async () => {
+  it('can be closed while it connects to a server that never replies', async () => {
     const proxy = await createTcpProxy(database.url);
     proxy.freeze();
     const connection = new EngineConnection({

@@ -49,10 +49,10 @@ async function connect(url: string, ssl?: RatchetConnectionOptions['ssl']): Prom
 
 const saying = (pattern: RegExp): unknown => expect.stringMatching(pattern);
 
-describe("an app's option ssl beside an sslmode", () => {
+describe('the option ssl of an app whose URL has an sslmode', () => {
   const apps = new PostgresApps();
 
-  it('reaches the pool, the loops, LISTEN and the heartbeat thread', async () => {
+  it('applies to the pool, the worker connections, LISTEN and the heartbeat thread', async () => {
     const { url, ca, key } = await tlsServer({ requestCert: true }, apps.database.url);
     const connection = { url: `${url}?sslmode=require`, ssl: { ca, cert: ca, key } };
     const { scheduler } = await apps.boot(
@@ -66,7 +66,7 @@ describe("an app's option ssl beside an sslmode", () => {
     expect(apps.lines(/TLS|main thread/)).toEqual([]);
   });
 
-  it('warns once at boot when it turns verification off', async () => {
+  it('logs one warning at boot if it turns verification off', async () => {
     const { url } = await tlsServer({}, apps.database.url);
     const connection = { url: `${url}?sslmode=verify-full`, ssl: { rejectUnauthorized: false } };
     await apps.boot({}, { connection });
@@ -74,7 +74,7 @@ describe("an app's option ssl beside an sslmode", () => {
   });
 });
 
-describe('the option ssl beside TLS parameters in the URL', () => {
+describe('the option ssl combined with TLS parameters in the URL', () => {
   it.each(['sslmode=verify-full', 'sslmode=prefer', 'ssl=true', 'uselibpqcompat=true&sslmode=verify-ca'])(
     'verifies the server against ssl.ca with %s',
     async (query) => {
@@ -90,7 +90,7 @@ describe('the option ssl beside TLS parameters in the URL', () => {
     expect(await connect(`${url}?sslmode=require&uselibpqcompat=true`, { ca })).toEqual(['connected']);
   });
 
-  it('keeps the files of the URL, and a key that pg has hidden', async () => {
+  it('keeps the TLS files of the URL, and a key that pg has made non-enumerable', async () => {
     const { url, ca, key } = await tlsServer({ requestCert: true });
     const hidden = Object.defineProperty({ cert: ca }, 'key', { value: key });
     expect(await connect(`${url}?sslrootcert=${fileWith(ca)}`, hidden)).toEqual(['connected']);
@@ -98,7 +98,7 @@ describe('the option ssl beside TLS parameters in the URL', () => {
     expect(await connect(`${url}?${files}`, { ca })).toEqual(['connected']);
   });
 
-  it('leaves it to the URL whether TLS is used, and warns of a contradiction', async () => {
+  it('lets the URL decide whether TLS is used, and warns if the two contradict each other', async () => {
     const { url, ca } = await tlsServer();
     expect(await connect(`${serverUrl()}?sslmode=disable`, { ca })).toEqual([
       'connected',
@@ -162,10 +162,10 @@ describe('the check of the TLS options at boot', () => {
   });
 
   it.each([
-    [{ url, ssl: 2 }, 'connection.ssl: 2'],
-    [{ url, extra: { ssl: 'maybe' } }, 'connection.extra.ssl: .*maybe'],
-    [`${url}?ssl=maybe`, 'connection: has ssl="maybe"'],
-    [{ extra: { connectionString: `${url}?ssl=maybe` } }, 'connection: has ssl="maybe"'],
+    [{ url, ssl: 2 }, 'connection.ssl must be .*, but it is the number 2'],
+    [{ url, extra: { ssl: 'maybe' } }, 'connection.extra.ssl must be .*, but it is .*maybe'],
+    [`${url}?ssl=maybe`, 'connection has ssl="maybe"'],
+    [{ extra: { connectionString: `${url}?ssl=maybe` } }, 'connection has ssl="maybe"'],
   ])('rejects %j, and shows no password', (connection, problem) => {
     expect(() => read(connection)).toThrow(new RegExp(`^(?!.*hunter2)INVALID_OPTION: .*${problem}`));
   });
@@ -185,7 +185,7 @@ describe('the check of the TLS options at boot', () => {
   );
 });
 
-describe('an error names TLS and the fix', () => {
+describe('a connection error mentions TLS and the fix', () => {
   it('for an expired certificate', async () => {
     const { url, ca } = await tlsServer({ validUntil: '20210101000000Z' });
     expect(await connect(url, { ca })).toEqual([saying(/TLS certificate .* has expired/)]);
@@ -217,7 +217,7 @@ describe('an error names TLS and the fix', () => {
     ['28000', 'certificate authentication failed for user "app"'],
     ['08P01', 'SSL required'],
     ['XX000', 'connection is insecure (try using `sslmode=require`)'],
-  ])('and not the password, when the server says %s: %s', (code, said) => {
+  ])('and does not mention the password, when the server replies %s: %s', (code, said) => {
     const { message, kind } = toConnectError({ code, message: said, severity: 'FATAL' });
     expect(message).toContain('TLS');
     expect(message).not.toContain('password');

@@ -12,7 +12,10 @@ import { type ControlAction, type JobQuery } from '../../../lib/store/job-contro
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, SCHEMA } from '../exchange-fixture.js';
 
-/** On the application's connections, which pin no plans: with and without statistics a page and a step read what they need. */
+/**
+ * These queries run on the application's connections, which have default planner settings. A page of results and one
+ * step of a bulk action must read only what they need, with or without statistics.
+ */
 const ROWS = 200_000;
 const DAYS = 10;
 
@@ -116,84 +119,91 @@ function expectBounded({ nodes, blocks }: Explained, rows: number): void {
 
 const FIRST = '00000000-0000-0000-0000-000000000000';
 
-describe.each(['without statistics', 'with statistics'])('%s', (when) => {
-  beforeAll(async () => {
-    if (when === 'with statistics') await database.query('vacuum analyze');
-  }, 60_000);
+describe.each(['without statistics', 'with statistics'])(
+  'query plans of find and of bulk actions, %s',
+  (when) => {
+    beforeAll(async () => {
+      if (when === 'with statistics') await database.query('vacuum analyze');
+    }, 60_000);
 
-  it('a page without a filter reads the heads of the indexes', async () => {
-    expectBounded(await explainFind({}), 200);
-    expectBounded(await explainFind({ statuses: ['pending'] }), 200);
-    const [middle] = await database.query<{ id: string }>(
-      `select id from ratchet.job_history order by id offset ${ROWS / 2} limit 1`,
-    );
-    expectBounded(await explain(findJobs(SCHEMA, {}, { limit: 50, before: middle!.id })!), 200);
-  });
-
-  it('statuses choose the tables, times the partitions', async () => {
-    const tables = ({ nodes }: Explained): Set<string> =>
-      new Set(
-        nodes.flatMap(({ 'Relation Name': name }) =>
-          name === undefined ? [] : [name.startsWith('job_history') ? 'job_history' : name],
-        ),
+    it('a page without a filter reads only the first index entries', async () => {
+      expectBounded(await explainFind({}), 200);
+      expectBounded(await explainFind({ statuses: ['pending'] }), 200);
+      const [middle] = await database.query<{ id: string }>(
+        `select id from ratchet.job_history order by id offset ${ROWS / 2} limit 1`,
       );
-    expect([...tables(await explainFind({ statuses: ['failed'] }))]).not.toContain('job');
-    expect([...tables(await explainFind({ statuses: ['running', 'paused'] }))]).not.toContain('job_history');
-    const day = (n: number): Date => new Date(Date.now() + n * 86_400_000);
-    expect(daysIn(await explainFind({ ended: { from: day(3), until: day(4) } })).size).toBeLessThanOrEqual(2);
-    const all = daysIn(await explainFind({})).size;
-    // A day of margin, for clocks that were set back.
-    expect(daysIn(await explainFind({ created: { from: day(5) } })).size).toBeLessThanOrEqual(all - 5);
-  });
+      expectBounded(await explain(findJobs(SCHEMA, {}, { limit: 50, before: middle!.id })!), 200);
+    });
 
-  it('live business keys and ids are looked up by their indexes', async () => {
-    const byKey = await explainFind({ statuses: ['pending'], businessKeys: ['key 5', 'key 70000'] });
-    expectBounded(byKey, 10);
-    expect(byKey.nodes.map((node) => node['Index Name'])).toContain('job_business_key');
-    const rows = await database.query<{ id: string }>(`select id from ratchet.job limit 20`);
-    expectBounded(await explainFind({ ids: rows.map(({ id }) => id) }), 100);
-  });
+    it('a status filter skips tables, and a time filter skips partitions', async () => {
+      const tables = ({ nodes }: Explained): Set<string> =>
+        new Set(
+          nodes.flatMap(({ 'Relation Name': name }) =>
+            name === undefined ? [] : [name.startsWith('job_history') ? 'job_history' : name],
+          ),
+        );
+      expect([...tables(await explainFind({ statuses: ['failed'] }))]).not.toContain('job');
+      expect([...tables(await explainFind({ statuses: ['running', 'paused'] }))]).not.toContain(
+        'job_history',
+      );
+      const day = (n: number): Date => new Date(Date.now() + n * 86_400_000);
+      expect(daysIn(await explainFind({ ended: { from: day(3), until: day(4) } })).size).toBeLessThanOrEqual(
+        2,
+      );
+      const all = daysIn(await explainFind({})).size;
+      // A day of margin, for clocks that were set back.
+      expect(daysIn(await explainFind({ created: { from: day(5) } })).size).toBeLessThanOrEqual(all - 5);
+    });
 
-  it('business keys of ended jobs are looked up too, rare ones and one that many have', async () => {
-    for (const businessKeys of [['key 70001'], ['none'], ['often']]) {
-      const byKey = await explainFind({ businessKeys });
-      expectBounded(byKey, 51 * (DAYS + 2));
-    }
-    if (when === 'without statistics') return;
-    const some = await explainFind({ businessKeys: ['key 70001', 'key 5', 'none'] });
-    expectBounded(some, 20);
-    expect(some.nodes.map((node) => node['Index Name'])).toContain('dead_letter_key');
-  });
+    it('live jobs are looked up by index, by business key or by id', async () => {
+      const byKey = await explainFind({ statuses: ['pending'], businessKeys: ['key 5', 'key 70000'] });
+      expectBounded(byKey, 10);
+      expect(byKey.nodes.map((node) => node['Index Name'])).toContain('job_business_key');
+      const rows = await database.query<{ id: string }>(`select id from ratchet.job limit 20`);
+      expectBounded(await explainFind({ ids: rows.map(({ id }) => id) }), 100);
+    });
 
-  it('a redrive by a business key reads the jobs that have it', async () => {
-    const step = await explainStep({ kind: 'redrive' }, { businessKeys: ['key 70001'] }, { after: FIRST });
-    expectBounded(step, 10);
-    expect(step.nodes.map((node) => node['Index Name'])).toContain('dead_letter_key');
-  });
+    it('ended jobs are looked up by business key with bounded reads, for rare and common keys', async () => {
+      for (const businessKeys of [['key 70001'], ['none'], ['often']]) {
+        const byKey = await explainFind({ businessKeys });
+        expectBounded(byKey, 51 * (DAYS + 2));
+      }
+      if (when === 'without statistics') return;
+      const some = await explainFind({ businessKeys: ['key 70001', 'key 5', 'none'] });
+      expectBounded(some, 20);
+      expect(some.nodes.map((node) => node['Index Name'])).toContain('dead_letter_key');
+    });
 
-  it.each<ControlAction>([
-    { kind: 'cancel' },
-    { kind: 'pause' },
-    { kind: 'redrive' },
-    { kind: 'reschedule', delayMs: 0 },
-  ])('a step that matches everything reads a chunk: $kind', async (action) => {
-    expectBounded(await explainStep(action, {}, { after: FIRST }), CONTROL_CHUNK);
-  });
+    it('a redrive by business key reads only the jobs with that key', async () => {
+      const step = await explainStep({ kind: 'redrive' }, { businessKeys: ['key 70001'] }, { after: FIRST });
+      expectBounded(step, 10);
+      expect(step.nodes.map((node) => node['Index Name'])).toContain('dead_letter_key');
+    });
 
-  it('a step that matches little reads a window', async () => {
-    const step = await explainStep({ kind: 'pause' }, { names: ['rare'] }, { after: FIRST });
-    for (const node of step.nodes.filter((each) => each['Relation Name'] === 'job')) {
-      if (node['Node Type'] !== 'ModifyTable') expect(node['Node Type']).toMatch(/^Index (Only )?Scan$/);
-      expect(readBy(node)).toBeLessThanOrEqual(CONTROL_WINDOW);
-    }
-    expect(step.blocks).toBeLessThan(CONTROL_WINDOW * 3);
-  });
+    it.each<ControlAction>([
+      { kind: 'cancel' },
+      { kind: 'pause' },
+      { kind: 'redrive' },
+      { kind: 'reschedule', delayMs: 0 },
+    ])('one step of a bulk $kind that matches all jobs reads one chunk', async (action) => {
+      expectBounded(await explainStep(action, {}, { after: FIRST }), CONTROL_CHUNK);
+    });
 
-  it('a step over named jobs reads those', async () => {
-    const rows = await database.query<{ id: string }>(`select id from ratchet.job limit 20`);
-    const ids = rows.map(({ id }) => id);
-    expectBounded(await explainStep({ kind: 'cancel' }, { ids }, { ids }), 20);
-    const query = { businessKeys: ['key 5', 'key 70000'] };
-    expectBounded(await explainStep({ kind: 'cancel' }, query, { after: FIRST }), 10);
-  });
-});
+    it('one step of a bulk action that matches few jobs reads at most one window of rows', async () => {
+      const step = await explainStep({ kind: 'pause' }, { names: ['rare'] }, { after: FIRST });
+      for (const node of step.nodes.filter((each) => each['Relation Name'] === 'job')) {
+        if (node['Node Type'] !== 'ModifyTable') expect(node['Node Type']).toMatch(/^Index (Only )?Scan$/);
+        expect(readBy(node)).toBeLessThanOrEqual(CONTROL_WINDOW);
+      }
+      expect(step.blocks).toBeLessThan(CONTROL_WINDOW * 3);
+    });
+
+    it('one step of a bulk action by ids or business keys reads only those jobs', async () => {
+      const rows = await database.query<{ id: string }>(`select id from ratchet.job limit 20`);
+      const ids = rows.map(({ id }) => id);
+      expectBounded(await explainStep({ kind: 'cancel' }, { ids }, { ids }), 20);
+      const query = { businessKeys: ['key 5', 'key 70000'] };
+      expectBounded(await explainStep({ kind: 'cancel' }, query, { after: FIRST }), 10);
+    });
+  },
+);

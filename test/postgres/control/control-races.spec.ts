@@ -12,7 +12,10 @@ import { createStore, newJob, registerTestNode, transactionOf, turn } from '../.
 import { until } from '../../support/until.js';
 import { exchangeCall } from '../exchange-fixture.js';
 
-/** Each race held open by a transaction of the other side, let go, and decided one way: nothing lost, nothing done twice. */
+/**
+ * Each test holds one side of a race open in a transaction, and then ends that transaction. No job may be lost, and no
+ * action may happen twice.
+ */
 let database: TestDatabase;
 let store: PostgresJobStore;
 let lanes = 0;
@@ -112,8 +115,8 @@ const ends = (client: pg.Client): { commit(): Promise<void>; rollback(): Promise
 const cancelLane = (bucket: BucketRef): Promise<ControlStep> =>
   store.control({ kind: 'cancel' }, { lanes: [bucket.lane] });
 
-describe('cancel against completion', () => {
-  it('loses to a settle in flight that commits, and wins when that is rolled back', async () => {
+describe('a cancel that races with an outcome', () => {
+  it("the cancel loses if the outcome's transaction commits, and wins if it rolls back", async () => {
     for (const end of ['commit', 'rollback'] as const) {
       for (const bulk of [false, true]) {
         const bucket = await bucketIn();
@@ -131,7 +134,7 @@ describe('cancel against completion', () => {
     }
   });
 
-  it('wins over a settle that comes while it is in flight', async () => {
+  it('the cancel wins if the outcome arrives while the cancel is in progress', async () => {
     const bucket = await bucketIn();
     const job = await claimed(bucket);
     const client = await held();
@@ -147,8 +150,8 @@ describe('cancel against completion', () => {
   });
 });
 
-describe('bulk actions against a claim', () => {
-  it('cancel cuts off what was claimed meanwhile', async () => {
+describe('a bulk action that races with a claim', () => {
+  it('cancel also cancels a job that was claimed meanwhile, and notifies its node', async () => {
     const bucket = await bucketIn();
     const job = await inserted(bucket);
     const other = await heldTurn(bucket, { want: 1 });
@@ -162,7 +165,7 @@ describe('bulk actions against a claim', () => {
     expect(await store.get(job.id)).toMatchObject({ status: 'canceled', claimSeq: '2' });
   });
 
-  it('cancel of pending jobs alone leaves what was claimed meanwhile', async () => {
+  it('cancel with the status filter pending skips a job that was claimed meanwhile', async () => {
     const bucket = await bucketIn();
     const job = await inserted(bucket);
     const other = await heldTurn(bucket, { want: 1 });
@@ -173,7 +176,7 @@ describe('bulk actions against a claim', () => {
     expect((await store.get(job.id))?.status).toBe('running');
   });
 
-  it('a claim skips what a cancel in flight holds', async () => {
+  it('the claim skips a job that a cancel in progress has locked', async () => {
     const bucket = await bucketIn();
     const job = await inserted(bucket);
     const client = await held();
@@ -183,7 +186,7 @@ describe('bulk actions against a claim', () => {
     expect((await store.exchange(turn(bucket))).claimed).toMatchObject([{ id: job.id }]);
   });
 
-  it('pause marks what was claimed meanwhile, and pauses it when the claim was rolled back', async () => {
+  it('pause flags the job if the claim commits, and pauses it if the claim rolls back', async () => {
     for (const end of ['commit', 'rollback'] as const) {
       const bucket = await bucketIn();
       const job = await inserted(bucket);
@@ -200,7 +203,7 @@ describe('bulk actions against a claim', () => {
     }
   });
 
-  it('reschedule leaves what was claimed meanwhile, and moves it when the claim was rolled back', async () => {
+  it('reschedule skips the job if the claim commits, and moves it if the claim rolls back', async () => {
     for (const end of ['commit', 'rollback'] as const) {
       const bucket = await bucketIn();
       const job = await inserted(bucket);
@@ -222,8 +225,8 @@ describe('bulk actions against a claim', () => {
   });
 });
 
-describe('pause against a settle', () => {
-  it('pauses a job that was given back meanwhile, and lets one end that ended', async () => {
+describe('a pause that races with an outcome', () => {
+  it('pauses a job that is retried meanwhile, but not a job that succeeds', async () => {
     for (const [outcome, status, changed] of [
       ['retried', 'paused', 1],
       ['succeeded', 'succeeded', 0],
@@ -239,7 +242,7 @@ describe('pause against a settle', () => {
     }
   });
 
-  it('a settle that met the pause in flight skips the row, and finds the mark next time', async () => {
+  it('makes the outcome skip the locked row, and takes effect when the outcome is sent again', async () => {
     const bucket = await bucketIn();
     const job = await claimed(bucket);
     const client = await held();
@@ -252,7 +255,7 @@ describe('pause against a settle', () => {
 });
 
 describe('redrive', () => {
-  it('loses to a retention in flight that commits, and wins when that is rolled back', async () => {
+  it('loses to a concurrent retention delete that commits, and wins if the delete rolls back', async () => {
     for (const end of ['commit', 'rollback'] as const) {
       for (const bulk of [false, true]) {
         const bucket = await bucketIn();
@@ -282,7 +285,7 @@ describe('redrive', () => {
     }
   });
 
-  it('is skipped by a retention that meets it in flight', async () => {
+  it('keeps its job when retention runs while the redrive is in progress', async () => {
     const bucket = await bucketIn();
     const job = await failed(bucket, { payload: JSON.stringify('x'.repeat(3_000)) });
     const other = await failed(await bucketIn());
@@ -298,7 +301,7 @@ describe('redrive', () => {
     expect(await store.get(job.id)).toMatchObject({ status: 'pending', payload: 'x'.repeat(3_000) });
   });
 
-  it('happens once when two ask for it', async () => {
+  it('happens once when two callers request it at the same time', async () => {
     const bucket = await bucketIn();
     for (const bulk of [false, true]) {
       const job = await failed(bucket);
@@ -317,7 +320,7 @@ describe('redrive', () => {
     }
   });
 
-  it('loses to an enqueue of the same business key in flight, and wins when that is rolled back', async () => {
+  it('loses to a concurrent enqueue of the same business key that commits, and wins if the enqueue rolls back', async () => {
     for (const end of ['commit', 'rollback'] as const) {
       for (const bulk of [false, true]) {
         const bucket = await bucketIn();
@@ -348,7 +351,7 @@ describe('redrive', () => {
     }
   });
 
-  it('in flight holds the key against an enqueue', async () => {
+  it('holds the business key against an enqueue while the redrive is in progress', async () => {
     const bucket = await bucketIn();
     const businessKey = `${bucket.lane} key`;
     const job = await failed(bucket, { businessKey });
@@ -366,8 +369,8 @@ describe('redrive', () => {
   });
 });
 
-describe('a chunk that meets a row which somebody keeps', () => {
-  it('does the others at once, waits a moment, and leaves that one', async () => {
+describe('a bulk action that finds locked rows', () => {
+  it('changes the other jobs at once, waits briefly, and then skips the locked jobs', async () => {
     const bucket = await bucketIn();
     const jobs = [];
     for (let n = 0; n < 5; n += 1) jobs.push(await inserted(bucket));
@@ -384,7 +387,7 @@ describe('a chunk that meets a row which somebody keeps', () => {
     expect((await cancelLane(bucket)).changed.map(({ id }) => id)).toEqual([jobs[1]!.id, jobs[3]!.id]);
   });
 
-  it('tells what it has done when the connection breaks while it waits', async () => {
+  it('reports the jobs that it has changed if the connection breaks while it waits', async () => {
     const bucket = await bucketIn();
     const [kept, free] = [await inserted(bucket), await inserted(bucket)];
     const client = await held();
@@ -405,8 +408,8 @@ describe('a chunk that meets a row which somebody keeps', () => {
   });
 });
 
-describe('a chunk that is done job by job', () => {
-  it('tells what it has done when the connection breaks on the way', async () => {
+describe('a bulk action that falls back to one job at a time', () => {
+  it('reports the jobs that it has changed if the connection breaks partway', async () => {
     const bucket = await bucketIn();
     const businessKey = `${bucket.lane} key`;
     const free = await failed(bucket);

@@ -5,7 +5,10 @@ import { type Settlement } from '../../../lib/store/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 
-/** Bulk actions over the same rows, by opposite filters, beside turns and enqueues of the same keys: nobody waits for ever. */
+/**
+ * Runs bulk actions with conflicting filters on the same jobs, while workers claim those jobs and callers enqueue the
+ * same business keys. Nothing may deadlock.
+ */
 const JOBS = 400;
 const ROUNDS = 6;
 
@@ -36,7 +39,7 @@ const deadlocks = async (): Promise<number> => {
   return row!.n;
 };
 
-it('bulk actions, turns and enqueues go on beside each other without a deadlock', async () => {
+it('bulk actions, claims, outcomes and enqueues run concurrently without a deadlock', async () => {
   const jobs = Array.from({ length: JOBS }, (_, n) =>
     newJob({ tags: [n % 2 ? 'odd' : 'even'], businessKey: `key ${String(n)}` }),
   );

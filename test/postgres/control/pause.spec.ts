@@ -5,7 +5,7 @@ import { type ClaimedJob, type Settlement } from '../../../lib/store/exchange.js
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 
-/** A job that is to be paused while it runs, and what a paused one is to everybody who looks for work. */
+/** Tests pause requests for running jobs, and that every query for work ignores paused jobs. */
 let database: TestDatabase;
 let store: PostgresJobStore;
 let lanes = 0;
@@ -41,12 +41,12 @@ async function marked(crashes = 0): Promise<Marked> {
   return { job: job!, bucket, node };
 }
 
-describe('a pause that was asked for while the job ran', () => {
+describe('a pause request for a running job', () => {
   it.each([
     { outcome: 'retried', error: 'e', delayMs: 0 },
     { outcome: 'snoozed', delayMs: 0 },
     { outcome: 'released' },
-  ] as const)('counts when the job is $outcome', async (settlement) => {
+  ] as const)('takes effect when the job is $outcome', async (settlement) => {
     const { job, bucket } = await marked();
     const settle: Settlement[] = [{ id: job.id, claimSeq: job.claimSeq, ...settlement }];
     const answer = await store.exchange(turn(bucket, { settle }));
@@ -58,20 +58,20 @@ describe('a pause that was asked for while the job ran', () => {
     expect(await store.get(job.id)).toMatchObject({ pauseRequested: false });
   });
 
-  it('counts when its node is gone', async () => {
+  it('takes effect when the job is rescued from a crashed node', async () => {
     const { job, node } = await marked();
     expect(await store.rescueOwn(await registerTestNode(store, node.id), 3)).toMatchObject({ recovered: 1 });
     expect(await store.get(job.id)).toMatchObject({ status: 'paused', pauseRequested: false, crashes: 1 });
   });
 
-  it('counts when its bucket is gone', async () => {
+  it('takes effect when the job is rescued from a deleted bucket', async () => {
     const { job, bucket } = await marked();
     await database.query('delete from ratchet.bucket where id = $1', [bucket.id]);
     expect(await store.rescueOrphans(3)).toMatchObject({ recovered: 1 });
     expect(await store.get(job.id)).toMatchObject({ status: 'paused', pauseRequested: false, crashes: 1 });
   });
 
-  it.each(['succeeded', 'failed'] as const)('is gone with a job that has %s', async (outcome) => {
+  it.each(['succeeded', 'failed'] as const)('is cleared when the job has %s', async (outcome) => {
     const { job, bucket } = await marked();
     const settle: Settlement[] = [
       { id: job.id, claimSeq: job.claimSeq, outcome, ...(outcome === 'failed' ? { error: 'e' } : {}) },
@@ -83,7 +83,7 @@ describe('a pause that was asked for while the job ran', () => {
     expect(await store.get(job.id)).toMatchObject({ status: 'pending', pauseRequested: false });
   });
 
-  it('is gone with a job that is canceled, or over its crash budget', async () => {
+  it('is cleared when the job is canceled or exceeds its crash budget', async () => {
     const canceled = await marked();
     await store.cancel(canceled.job.id);
     expect(await store.get(canceled.job.id)).toMatchObject({ status: 'canceled', pauseRequested: false });
@@ -92,7 +92,7 @@ describe('a pause that was asked for while the job ran', () => {
     expect(await store.get(job.id)).toMatchObject({ status: 'failed', pauseRequested: false });
   });
 
-  it('is taken back by a resume, once', async () => {
+  it('is cleared by a resume, and a second resume matches nothing', async () => {
     const { job, bucket } = await marked();
     const again = await store.control({ kind: 'pause' }, { ids: [job.id] });
     expect(again).toMatchObject({ matched: 0, changed: [] });
@@ -107,7 +107,7 @@ describe('a pause that was asked for while the job ran', () => {
 });
 
 describe('paused jobs', () => {
-  it.each([0, 2])('are no work to anybody, after %i crashes', async (crashes) => {
+  it.each([0, 2])('are neither claimed nor counted as due work, after %i crashes', async (crashes) => {
     await store.control({ kind: 'cancel' }, {});
     const lane = `paused-${String(crashes)}`;
     const bucket = await store.openBucket(await registerTestNode(store), lane);

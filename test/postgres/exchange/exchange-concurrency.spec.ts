@@ -2,7 +2,7 @@ import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createSchema, engineClient, openBucket, turnsOn, uuid } from '../exchange-fixture.js';
 
-/** Eight owners on one lane: no job is claimed twice, no claim exceeds what was asked for, nothing is left over. */
+/** Eight buckets claim from one lane at the same time, until the lane is empty. */
 const OWNERS = 8;
 const JOBS = 12_000;
 
@@ -15,7 +15,7 @@ afterAll(() => database.drop());
 
 const isDeadlock = (error: unknown): boolean => (error as { code?: string }).code === '40P01';
 
-it('eight owners drain a lane: each job exactly once, under claim_seq 1, never more than wanted', async () => {
+it('eight concurrent buckets claim each job of a lane exactly once, and never more jobs than they ask for', async () => {
   await database.query(
     `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
      select gen_random_uuid(), 'job', 1, 'default', g % 5, now() - random() * interval '2 hours', now()

@@ -23,8 +23,9 @@ import {
 } from '../exchange-fixture.js';
 
 /**
- * Rule 6: one shape from the first row to the millionth, whatever the statistics say. Each statement is prepared once, on
- * the empty table, as a node does that starts on a young schema; then it is explained (and run) in each state.
+ * The worker's statements must keep their plans from the first row to the millionth, whatever the statistics say. Each
+ * statement is prepared once on the empty table, as on a node that starts with a new schema. The tests then run
+ * EXPLAIN ANALYZE in each state of the table.
  */
 const MILLION = 1_000_000;
 const BUCKET = '10000000-0000-7000-8000-000000000001';
@@ -217,8 +218,8 @@ async function deadEntriesDiscarded(): Promise<void> {
   await until(areCheap, 20_000).catch(() => undefined);
 }
 
-describe('the statements of the worker keep their plans', () => {
-  it('on an empty table, where it is prepared', async () => {
+describe("the worker's statements keep cheap query plans", () => {
+  it('on the empty table on which they are prepared', async () => {
     await prepare(client, everything());
     await expectCheap(everything());
   });
@@ -240,7 +241,7 @@ describe('the statements of the worker keep their plans', () => {
     await expectCheapWhenPreparedNow(everything());
   }, 120_000);
 
-  it('after an ANALYZE while nothing runs, with a bucket full of running rows later', async () => {
+  it('when many jobs are running, but none ran during the last ANALYZE', async () => {
     const { claimed } = await turn(bucket, { want: 2000 });
     expect(claimed).toHaveLength(2000);
     await olderTransactionsEnded();
@@ -248,7 +249,7 @@ describe('the statements of the worker keep their plans', () => {
     await expectCheap([...claims(), ...aboutClaims(claimed.slice(0, 1000))]);
   }, 120_000);
 
-  it('a stream full of jobs for other nodes costs a bounded read', async () => {
+  it('when one priority is full of jobs that this node has no handler for', async () => {
     await database.query(`update ratchet.job set name = 'foreign' where status = 0 and priority = 4`);
     const { nodes } = await explain(client, claim({ want: 24 }).call);
     await expectCheap([{ ...claim({ want: 24 }), mostBlocks: 10_000 }]);

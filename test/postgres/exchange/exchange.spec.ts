@@ -50,13 +50,13 @@ const live = () =>
   );
 
 describe('claiming', () => {
-  it('marks the row running, for the bucket, under a higher claim_seq, and counts the execution', async () => {
+  it('marks the job as running in the bucket, raises claim_seq, and counts the execution', async () => {
     const job = await claimOne(1);
     expect(job).toMatchObject({ id: uuid(1), name: 'job', claimSeq: '1', executions: 1, payload: { n: 1 } });
     expect(await live()).toEqual([{ id: uuid(1), status: 1, claim_seq: '1', bucket: BUCKET }]);
   });
 
-  it('reads a payload that lies in its own table', async () => {
+  it('returns a payload that is stored in the payload table', async () => {
     await insertJobs(database, [{ id: uuid(1) }]);
     await database.query('update ratchet.job set payload = null');
     await database.query(`insert into ratchet.job_payload values ($1, '{"big": true}')`, [uuid(1)]);
@@ -64,7 +64,7 @@ describe('claiming', () => {
     expect(claimed[0]!.payload).toEqual({ big: true });
   });
 
-  it('ends with the payload that makes the answer large, and says that more is due now', async () => {
+  it('stops when the payloads make the reply large, and reports that more jobs are due', async () => {
     await insertJobs(
       database,
       Array.from({ length: 30 }, (_, n) => ({ id: uuid(n), overdue: 100 - n })),
@@ -89,7 +89,7 @@ describe('claiming', () => {
     expect(Math.max(...sizes)).toBeLessThan(20_000_000);
   });
 
-  it('takes a job alone when its payload is larger than what an answer should hold', async () => {
+  it('returns a job alone if its payload exceeds the size limit of a reply', async () => {
     await insertJobs(database, [{ id: uuid(1), overdue: 2 }, { id: uuid(2) }]);
     await database.query('update ratchet.job set payload = null');
     await database.query(
@@ -101,7 +101,7 @@ describe('claiming', () => {
     }
   });
 
-  it('takes priority + floor(overdue / boost), then time, exactly, for any backlog', async () => {
+  it('orders jobs exactly by priority + floor(overdue / boost) and then by due time, for any backlog', async () => {
     const boost = 900;
     const row = fc.record({
       priority: fc.integer({ min: 0, max: 4 }),
@@ -136,7 +136,7 @@ describe('claiming', () => {
     );
   });
 
-  it('with boost 0 goes by priority, then time', async () => {
+  it('orders jobs by priority and then by due time when the boost is 0', async () => {
     await insertJobs(database, [
       { id: uuid(1), priority: 1, overdue: 90_000 },
       { id: uuid(2), priority: 3, overdue: 1 },
@@ -146,7 +146,7 @@ describe('claiming', () => {
     expect(claimed.map((j) => j.id)).toEqual([uuid(3), uuid(2), uuid(1)]);
   });
 
-  it('beyond 20 intervals is oldest first, and loses nothing', async () => {
+  it('returns all jobs, oldest first, when some are overdue by more than 20 boost intervals', async () => {
     await insertJobs(database, [
       { id: uuid(1), priority: 4, overdue: 30 * 900 },
       { id: uuid(2), priority: 4, overdue: 90 * 900 },
@@ -156,7 +156,7 @@ describe('claiming', () => {
     expect(claimed.map((j) => j.id)).toEqual([uuid(2), uuid(1), uuid(3)]);
   });
 
-  it('leaves future jobs, other lanes, unknown handlers and newer versions', async () => {
+  it('skips future jobs, other lanes, jobs without a handler and newer versions', async () => {
     await insertJobs(database, [
       { id: uuid(1), overdue: -60 },
       { id: uuid(2), lane: 'mail' },
@@ -169,7 +169,7 @@ describe('claiming', () => {
     expect(answer.nextDueInMs).toBeLessThanOrEqual(60_000);
   });
 
-  it('is never short while another stream has work, although the first stream is locked by somebody', async () => {
+  it('fills the request from a lower priority when all jobs of the highest priority are locked', async () => {
     const rows: Row[] = [];
     for (let n = 1; n <= 30; n++) rows.push({ id: uuid(n), priority: n <= 20 ? 4 : 1 });
     await insertJobs(database, rows);
@@ -180,7 +180,7 @@ describe('claiming', () => {
     await other.query('rollback');
   });
 
-  it('reads a bounded number of rows of a stream that is full of jobs for other nodes', async () => {
+  it('reads a bounded number of rows when a priority is full of jobs that this node has no handler for', async () => {
     await database.query(
       `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)
        select gen_random_uuid(), 'foreign', 1, 'default', 2, now() - interval '1 minute', now() from generate_series(1, 2000)`,
@@ -199,7 +199,7 @@ describe('claiming', () => {
     expect((await turn(bucket, { want: 1, floors: { 2: rows[0]!.place } })).claimed).toHaveLength(1);
   });
 
-  it('takes at most one job that was running in two crashes, and none when it may not', async () => {
+  it('takes at most one job with two crashes, and none with suspect: false', async () => {
     await insertJobs(database, [
       { id: uuid(1) },
       { id: uuid(2) },
@@ -216,7 +216,7 @@ describe('claiming', () => {
     expect((await turn(bucket, { want: 10 })).claimed).toEqual([]);
   });
 
-  it('reads further when it is told to', async () => {
+  it('reads past more jobs without a handler when readPast is set', async () => {
     await insertJobs(
       database,
       Array.from({ length: 400 }, (_, i) => ({ id: uuid(i), overdue: 5, name: i < 399 ? 'foreign' : 'job' })),
@@ -226,7 +226,7 @@ describe('claiming', () => {
     expect((await turn(bucket, { want: 1, readPast: 100 })).claimed.map((j) => j.id)).toEqual([uuid(399)]);
   });
 
-  it('with readAll passes thousands of rows that others have locked', async () => {
+  it('skips thousands of locked rows with readAll', async () => {
     await insertJobs(
       database,
       Array.from({ length: 3_002 }, (_, n) => ({ id: uuid(n) })),
@@ -241,7 +241,7 @@ describe('claiming', () => {
   });
 
   it.each([false, true])(
-    'passes smaller ids only among the jobs that are due at the floor (readAll: %s)',
+    'skips smaller ids only among the jobs that are due exactly at the scan cursor (readAll: %s)',
     async (readAll) => {
       await insertJobs(
         database,
@@ -255,7 +255,7 @@ describe('claiming', () => {
     },
   );
 
-  it('starts at a floor, the floor row included', async () => {
+  it('starts at the scan cursor, and includes the job at the cursor', async () => {
     await insertJobs(database, [
       { id: uuid(1), overdue: 100 },
       { id: uuid(2), overdue: 50 },
@@ -271,7 +271,7 @@ describe('claiming', () => {
 });
 
 describe('settling', () => {
-  it('success moves the row to history with its result', async () => {
+  it('a success moves the job to the history with its result', async () => {
     const job = await claimOne(1);
     const answer = await turn(bucket, {
       settle: [{ id: job.id, claimSeq: '1', outcome: 'succeeded', result: '{"ok": true}', progress: '50' }],
@@ -285,7 +285,7 @@ describe('settling', () => {
     ]);
   });
 
-  it("history: 'drop' keeps nothing of a success, its payload neither", async () => {
+  it("a success with history: 'drop' keeps neither the job nor its payload", async () => {
     await insertJobs(database, [{ id: uuid(1) }]);
     await database.query('update ratchet.job set payload = null');
     await database.query(`insert into ratchet.job_payload values ($1, '1')`, [uuid(1)]);
@@ -295,7 +295,7 @@ describe('settling', () => {
     expect(await database.query('select * from ratchet.job_payload')).toEqual([]);
   });
 
-  it('successes in any order keep each its own claim, result, progress, drop and time', async () => {
+  it('each success in a batch keeps its own claim, result, progress, drop flag and duration, in any order', async () => {
     const json = fc.oneof(
       fc.constantFrom('null', '[]', '[[1], 2]', '"a,b"', '{"a": null}'),
       fc.nat().map(String),
@@ -334,7 +334,7 @@ describe('settling', () => {
     );
   });
 
-  it('failure moves it to the dead letter', async () => {
+  it('a failure moves the job to the dead letter', async () => {
     const job = await claimOne(1);
     await turn(bucket, { settle: [{ id: job.id, claimSeq: '1', outcome: 'failed', error: 'boom' }] });
     expect(await database.query('select id, error, failures from ratchet.dead_letter')).toEqual([
@@ -345,7 +345,7 @@ describe('settling', () => {
     ]);
   });
 
-  it('retry, snooze and release give the row back and close the execution; only the retry is charged', async () => {
+  it('a retry, snooze or release makes the job pending and ends the execution, and only the retry counts as a failure', async () => {
     await insertJobs(database, [{ id: uuid(1) }, { id: uuid(2) }, { id: uuid(3) }]);
     await turn(bucket, { want: 3 });
     const answer = await turn(bucket, {
@@ -384,7 +384,7 @@ describe('settling', () => {
     ]);
   });
 
-  it('does not see its own retries: the next due time is the node’s to merge', async () => {
+  it('a retried job is neither claimed nor reported as due by the same request', async () => {
     const job = await claimOne(1);
     const answer = await turn(bucket, {
       settle: [{ id: job.id, claimSeq: '1', outcome: 'retried', error: 'x', delayMs: 0 }],
@@ -396,7 +396,7 @@ describe('settling', () => {
   });
 
   it.each(['succeeded', 'failed', 'retried', 'snoozed', 'released'] as const)(
-    'a late %s of an older claim changes nothing and is told that it lost',
+    'a late outcome "%s" of an older claim changes nothing and is reported as lost',
     async (outcome) => {
       const job = await claimOne(1);
       await turn(bucket, { settle: [{ id: job.id, claimSeq: '1', outcome: 'released' }] });
@@ -411,7 +411,7 @@ describe('settling', () => {
     },
   );
 
-  it('reports progress under the fence, and tells a lost claim so', async () => {
+  it('progress is stored for the current claim, and reported as lost for an older claim', async () => {
     const job = await claimOne(1);
     await turn(bucket, { progress: [{ id: job.id, claimSeq: '1', value: '{"done": 3}' }] });
     expect(await database.query('select progress from ratchet.job')).toEqual([{ progress: { done: 3 } }]);
@@ -419,7 +419,7 @@ describe('settling', () => {
     expect(late.lost).toEqual([job.id]);
   });
 
-  it('never waits for a locked row: it is skipped, others are recorded, and the next turn records it', async () => {
+  it('a locked job is skipped without blocking other outcomes, and is recorded by the next request', async () => {
     await insertJobs(database, [{ id: uuid(1) }, { id: uuid(2) }]);
     await turn(bucket, { want: 2 });
     const other = await database.connect();
@@ -435,7 +435,7 @@ describe('settling', () => {
     expect(await turn(bucket, { settle: [settle[0]!] })).toMatchObject({ recorded: [uuid(1)], skipped: [] });
   });
 
-  it('waits when it is told to', async () => {
+  it('an outcome waits for a locked job with wait: true', async () => {
     await insertJobs(database, [{ id: uuid(1) }]);
     await turn(bucket, { want: 1 });
     const other = await database.connect();
@@ -451,8 +451,8 @@ describe('settling', () => {
   });
 });
 
-describe('the bucket row', () => {
-  it('a bucket whose epoch rose claims nothing, still settles, and learns that it is deposed', async () => {
+describe('bucket ownership', () => {
+  it('a superseded bucket claims nothing, still records outcomes, and is reported as not owned', async () => {
     const job = await claimOne(1);
     await insertJobs(database, [{ id: uuid(2) }]);
     await database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
@@ -463,7 +463,7 @@ describe('the bucket row', () => {
     expect(answer).toMatchObject({ owned: false, recorded: [job.id], claimed: [] });
   });
 
-  it('learns it with want 0 too', async () => {
+  it('a deleted bucket is reported as not owned, even if the request asks for no jobs', async () => {
     await database.query('delete from ratchet.bucket');
     expect((await turn(bucket)).owned).toBe(false);
   });
@@ -474,7 +474,7 @@ describe('the bucket row', () => {
     expect(await turn(bucket, { want: 5 })).toMatchObject({ owned: true, claimed: [] });
   });
 
-  it('whoever takes the bucket away waits for the turn in flight, so that no claimed row is orphaned', async () => {
+  it('a takeover of a bucket waits for the claim in progress, so that no claimed job is orphaned', async () => {
     await insertJobs(database, [{ id: uuid(1) }]);
     const taker = await database.connect();
     await client.query('begin'); // Holds the turn open between its statement and its commit.

@@ -8,7 +8,7 @@ import { createTestDatabase, type TestDatabase } from '../../support/database.js
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 import { engineClient, exchangeCall } from '../exchange-fixture.js';
 
-/** The durable job of `@OnJobFailure` comes into being with the row of the dead letter, whoever writes that. */
+/** Every statement that writes a dead letter must also insert the job for its `@OnJobFailure` handler. */
 let database: TestDatabase;
 let store: PostgresJobStore;
 let bucket: BucketRef;
@@ -55,8 +55,8 @@ const failing = (jobs: readonly ClaimedJob[]): Settlement[] =>
 const spawnedBy = async (id: string): Promise<readonly JobView[]> =>
   (await store.find({ parentId: id }, { limit: 10 })).jobs;
 
-describe('a job that fails', () => {
-  it('leaves a job for its handler, in the lane of the handler', async () => {
+describe('a job that fails permanently', () => {
+  it("enqueues a job for its failure handler, in that handler's lane", async () => {
     await handledIn('failures');
     const [job] = await claimed([
       {
@@ -109,7 +109,7 @@ describe('a job that fails', () => {
     expect((await store.exchange(turn(theirs, { handlers }))).claimed).toMatchObject([{ id: made!.id }]);
   });
 
-  it('keeps large payloads in their table, and finds those of the failed job there', async () => {
+  it('passes a large payload to its failure handler through the payload table', async () => {
     await handledIn('failures');
     const text = 'x'.repeat(5_000);
     const [job] = await claimed([{ payload: JSON.stringify({ text }) }]);
@@ -121,7 +121,7 @@ describe('a job that fails', () => {
     expect((await store.get(job!.id))?.payload).toEqual({ text });
   });
 
-  it('leaves none without a handler, for another outcome, or under a claim that no longer stands', async () => {
+  it('enqueues no failure handler job without a handler or after a lost claim, and neither do other outcomes', async () => {
     await handledIn('failures');
     const [other] = await claimed([{ name: 'unhandled' }]);
     const [lost, fine, again] = await claimed([{}, {}, {}]);
@@ -140,7 +140,7 @@ describe('a job that fails', () => {
     expect(await store.count({ names: ['test.job#failed', 'unhandled#failed'] })).toBe(0);
   });
 
-  it('leaves nothing when its statement is rolled back, and one for each failure', async () => {
+  it('enqueues one failure handler job for each failure, and none if the statement is rolled back', async () => {
     await handledIn('failures');
     const [job] = await claimed([{}]);
     const client = await engineClient(database);
@@ -160,7 +160,7 @@ describe('a job that fails', () => {
     expect(await spawnedBy(job!.id)).toHaveLength(2);
   });
 
-  it('follows the handler to another lane', async () => {
+  it('uses the lane in which its failure handler was registered last', async () => {
     await handledIn('failures');
     await handledIn('elsewhere');
     const [job] = await claimed([{}]);
@@ -168,7 +168,7 @@ describe('a job that fails', () => {
     expect(spawned).toEqual([{ lane: 'elsewhere', priority: 2 }]);
   });
 
-  it('gives its handlers ids in the order of time', async () => {
+  it('gives the failure handler job a time-ordered id', async () => {
     await handledIn('failures');
     const before = newJob().id;
     const jobs = await claimed(Array.from({ length: 50 }, () => ({})));
@@ -185,7 +185,7 @@ describe('a job that fails', () => {
 });
 
 describe('a job over its crash budget', () => {
-  it.each(['own', 'orphan'])('leaves a job for its handler: %s', async (kind) => {
+  it.each(['own', 'orphan'])('enqueues a job for its failure handler (rescue: %s)', async (kind) => {
     await handledIn('failures');
     const node = await registerTestNode(store, kind);
     const crashing = await store.openBucket(node, kind);
@@ -209,10 +209,10 @@ describe('a job over its crash budget', () => {
   });
 });
 
-describe('ten thousand that fail in one statement', () => {
+describe('ten thousand jobs that fail in one statement', () => {
   const MANY = 10_000;
 
-  it('cost what ten times a thousand cost', async () => {
+  it('cost a bounded number of rows and blocks for each job', async () => {
     await handledIn('failures');
     await store.insert(Array.from({ length: MANY }, () => newJob()));
     const { claimed: jobs } = await store.exchange(turn(bucket, { want: MANY }));

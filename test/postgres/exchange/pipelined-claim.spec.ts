@@ -18,12 +18,12 @@ async function expectUsable(pid: unknown): Promise<void> {
 }
 
 describe('a claim on a pipelined connection', () => {
-  it('leaves in one write, the first time and when it is prepared', async () => {
+  it('is sent in one socket write, before and after it is prepared', async () => {
     expect(await f.wire.during(() => f.claim())).toEqual([CLAIM]);
     expect(await f.wire.during(() => f.claim())).toEqual([CLAIM]);
   });
 
-  it('shares that write with the claims of other buckets, as their outcomes share one', async () => {
+  it('shares one socket write with the claims of other buckets, and so do their outcomes', async () => {
     const buckets = [f.bucket, await f.openBucket('mail')];
     const claimAll = () => Promise.all(buckets.map((bucket) => f.claim(bucket)));
     expect(await f.wire.during(claimAll)).toEqual([[...CLAIM, ...CLAIM]]);
@@ -34,36 +34,42 @@ describe('a claim on a pipelined connection', () => {
     ]);
   });
 
-  it('waits for a takeover, and then claims nothing', () => f.expectTakeoverToWin());
+  it('waits for a takeover of its bucket, and then claims nothing', () => f.expectTakeoverToWin());
 
-  it.each(['before', 'after'])('reports an error of the lock, %s the claim was prepared', async (when) => {
-    if (when === 'after') await f.claim(await f.openBucket('mail'));
-    const { pid, takeover, claiming } = await f.claimBehindTakeover();
-    await f.database.query('select pg_cancel_backend($1)', [pid]);
-    expect(await claiming).toMatchObject({ sourceCode: '57014' });
-    await takeover.query('rollback');
-    await expectUsable(pid);
-  });
+  it.each(['before', 'after'])(
+    'reports an error of the bucket lock, %s the claim was prepared',
+    async (when) => {
+      if (when === 'after') await f.claim(await f.openBucket('mail'));
+      const { pid, takeover, claiming } = await f.claimBehindTakeover();
+      await f.database.query('select pg_cancel_backend($1)', [pid]);
+      expect(await claiming).toMatchObject({ sourceCode: '57014' });
+      await takeover.query('rollback');
+      await expectUsable(pid);
+    },
+  );
 
   it.each([
     ['claim', 'immediate'],
     ['commit', 'deferred'],
-  ])('reports an error of the %s, which spares the next claim of the same write', async (_, when) => {
-    const pid = await f.claimerPid();
-    const other = await f.openBucket('mail');
-    await f.database.query(`
+  ])(
+    'reports an error of the %s statement without failing the next claim in the same write',
+    async (_, when) => {
+      const pid = await f.claimerPid();
+      const other = await f.openBucket('mail');
+      await f.database.query(`
       create function refuse() returns trigger language plpgsql as $$ begin raise 'not this lane'; end $$;
       create constraint trigger refuse after update on ratchet.job deferrable initially ${when}
         for each row when (new.lane = 'default') execute function refuse()`);
-    expect(await Promise.allSettled([f.claim(), f.claim(other)])).toMatchObject([
-      { reason: { sourceCode: 'P0001' } },
-      { value: { claimed: [{ begun: true }, { begun: false }] } },
-    ]);
-    await f.database.query('drop trigger refuse on ratchet.job');
-    await expectUsable(pid);
-  });
+      expect(await Promise.allSettled([f.claim(), f.claim(other)])).toMatchObject([
+        { reason: { sourceCode: 'P0001' } },
+        { value: { claimed: [{ begun: true }, { begun: false }] } },
+      ]);
+      await f.database.query('drop trigger refuse on ratchet.job');
+      await expectUsable(pid);
+    },
+  );
 
-  it('goes on after a statement could not be prepared for two claims of one write', async () => {
+  it('keeps working after a statement could not be prepared for two claims in one write', async () => {
     const other = await f.openBucket('mail');
     await f.database.query('alter table ratchet.lane rename to away');
     expect(await Promise.allSettled([f.claim(), f.claim(other)])).toMatchObject([
@@ -74,7 +80,7 @@ describe('a claim on a pipelined connection', () => {
     await expectUsable(await f.claimerPid());
   });
 
-  it('reports an error of the begin as an unknown commit, and goes on in a new session', async () => {
+  it('reports a failed BEGIN as an unknown commit, and continues in a new session', async () => {
     const pid = await f.claimerPid();
     // A begin fails in a transaction that has failed.
     const statement = { text: 'begin; select 1 / 0' };

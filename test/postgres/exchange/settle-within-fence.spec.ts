@@ -6,8 +6,9 @@ import { createTestDatabase, type TestDatabase } from '../../support/database.js
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../../support/store.js';
 
 /**
- * A transaction that comes with a claim of yesterday, while the job runs under a newer one. The negative control is the same with a
- * library whose statement does not compare `claim_seq`: if it is refused too, the scenario proves nothing.
+ * A transaction tries to record an outcome for an old claim, while the job runs under a newer claim. The negative
+ * control removes the `claim_seq` comparison. If that version rejected the old claim too, the test would prove
+ * nothing.
  */
 let database: TestDatabase;
 let store: PostgresJobStore;
@@ -38,11 +39,11 @@ async function takenByOldClaim(settle: PostgresJobStore['settleWithin']): Promis
   return taken;
 }
 
-it('an old claim settles nothing', async () => {
+it('settleWithin records nothing for an old claim', async () => {
   expect(await takenByOldClaim((...given) => store.settleWithin(...given))).toBe(false);
 });
 
-it('without the fence it ends the job of its heir', async () => {
+it('negative control: without the fence, an old claim ends a job that runs under a newer claim', async () => {
   const index = compileLibrary('settle-within-fence', [
     {
       file: 'settle-within.ts',

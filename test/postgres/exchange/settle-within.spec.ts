@@ -48,7 +48,7 @@ const success = ({ id, claimSeq }: ClaimedJob, rest: object = {}) =>
   ({ id, claimSeq, outcome: 'succeeded', ...rest }) as const;
 
 describe('an outcome recorded within the application’s transaction', () => {
-  it('is seen with its rows after the commit, and not before', async () => {
+  it('becomes visible at the commit, and not before', async () => {
     const job = await claimed();
     const transaction = await begun();
     await client.query(`insert into note values ('row')`);
@@ -77,7 +77,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     expect(await store.fateOf(job)).toBe('standing');
   });
 
-  it('keeps nothing of a success that is to be dropped', async () => {
+  it('keeps neither the job nor its payload for a success with drop: true', async () => {
     const job = await claimed({ payload: JSON.stringify({ text: 'x'.repeat(3_000) }) });
     const transaction = await begun();
     expect(await store.settleWithin(transaction, success(job, { drop: true }))).toBe(true);
@@ -87,7 +87,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     expect(await store.fateOf({ ...job, drop: true })).toBe('recorded');
   });
 
-  it('may be a snooze: due again after the delay, with a closed execution', async () => {
+  it('can be a snooze, which ends the execution and makes the job due after the delay', async () => {
     const job = await claimed();
     const transaction = await begun();
     const snooze = { id: job.id, claimSeq: job.claimSeq, outcome: 'snoozed', delayMs: 60_000 } as const;
@@ -101,7 +101,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     expect(await store.fateOf(job)).toBe('recorded');
   });
 
-  it('began when the node says so, of a job that was claimed ahead, and no mark is asked', async () => {
+  it('takes the start time of a job that was claimed ahead from the duration that the node reports', async () => {
     await store.insert([newJob()]);
     const [job] = (await store.exchange(turn(bucket, { want: 0, wantAhead: 1 }))).claimed;
     const transaction = await begun();
@@ -112,7 +112,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     expect(view!.endedAt!.getTime() - view!.begunAt!.getTime()).toBe(5_000);
   });
 
-  it('pauses a job for which a pause was asked when it snoozes', async () => {
+  it('pauses a snoozed job that has a pause request', async () => {
     const job = await claimed();
     await database.query('update ratchet.job set pause_requested = true');
     const transaction = await begun();
@@ -126,7 +126,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     expect(await store.get(job.id)).toMatchObject({ status: 'paused', pauseRequested: false });
   });
 
-  it('is refused when the claim no longer stands', async () => {
+  it('is rejected when the claim is no longer held', async () => {
     const job = await claimed();
     const { id, claimSeq } = job;
     await store.exchange(turn(bucket, { want: 0, settle: [{ id, claimSeq, outcome: 'released' }] }));
@@ -138,7 +138,7 @@ describe('an outcome recorded within the application’s transaction', () => {
   });
 
   it.each(['commit', 'rollback', 'commit and chain'])(
-    'writes nothing after a %s of the handler',
+    'is not written after the handler has sent its own %s',
     async (end) => {
       const job = await claimed();
       const transaction = await begun();
@@ -151,7 +151,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     },
   );
 
-  it('fails in a transaction that is broken', async () => {
+  it('fails if an earlier statement has aborted the transaction', async () => {
     const job = await claimed();
     const transaction = await begun();
     await client.query('select 1/0').catch(() => undefined);
@@ -160,7 +160,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     });
   });
 
-  it('does not hold the row for ever when the process freezes before its commit', async () => {
+  it('does not lock the job forever if the process freezes before the commit', async () => {
     const job = await claimed();
     const transaction = await begun();
     expect(await store.settleWithin(transaction, success(job))).toBe(true);
@@ -169,7 +169,7 @@ describe('an outcome recorded within the application’s transaction', () => {
     await expect(client.query('commit')).rejects.toThrow();
   }, 20_000);
 
-  it('makes whoever asks for its fate wait for its end', async () => {
+  it('makes fateOf wait until the transaction ends', async () => {
     const job = await claimed();
     const transaction = await begun();
     await store.settleWithin(transaction, success(job));
@@ -180,9 +180,9 @@ describe('an outcome recorded within the application’s transaction', () => {
   });
 });
 
-describe('when a job began that was claimed ahead', () => {
+describe('the start time of a job that was claimed ahead', () => {
   it.each(['ratchet.jobs', 'ratchet.executions'])(
-    'is looked up in the newest marks first (%s)',
+    'is looked up in the newest start marks first (%s)',
     async (view) => {
       await store.insert([newJob()]);
       const [job] = (await store.exchange(turn(bucket, { want: 0, wantAhead: 1 }))).claimed;
@@ -208,8 +208,8 @@ describe('when a job began that was claimed ahead', () => {
   );
 });
 
-describe('whether a claim stands', () => {
-  it('is told without a lock', async () => {
+describe('the check whether a claim is still held', () => {
+  it('does not wait for a lock on the job', async () => {
     const job = await claimed();
     await client.query('begin');
     await client.query('select from ratchet.job where id = $1 for update', [job.id]);

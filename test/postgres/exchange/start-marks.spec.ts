@@ -8,7 +8,10 @@ import { ContractNode, keyOf } from '../../../lib/testing/contract/job-store/sub
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, registerTestNode } from '../../support/store.js';
 
-/** No store has to know start marks. Ours reads those of the last release's nodes, and writes them for callers who send `ahead`. */
+/**
+ * A start mark is a row that lists the buffered jobs that a node has started. Custom stores need no start marks. The
+ * PostgreSQL store reads the marks of nodes of the previous release, and writes marks for callers that send `ahead`.
+ */
 type Ahead = NonNullable<ExchangeRequest['ahead']>;
 
 let database: TestDatabase;
@@ -44,7 +47,7 @@ describe('PostgresJobStore with start marks', () => {
     return (await turn(node, {}, { want: count })).claimed;
   };
 
-  it('begins as many as it is told, in claim order, and keeps the others waiting', async () => {
+  it('starts the first beginNow jobs in claim order, and leaves the others buffered', async () => {
     const node = await newNode();
     const jobs = [node.job({ priority: 1 }), node.job({ priority: 4 }), node.job({ priority: 3 })];
     await store.insert(jobs);
@@ -59,7 +62,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(await store.executions(jobs[1]?.id ?? '')).toMatchObject([{ outcome: 'running' }]);
   });
 
-  it('has begun what a start mark names', async () => {
+  it('treats a job that a start mark lists as started', async () => {
     const node = await newNode();
     const [job] = await buffered(node, 1);
     if (!job) throw new Error('nothing was claimed');
@@ -70,7 +73,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(begunAt).toEqual(execution?.beganAt);
   });
 
-  it('counts an execution when its outcome is recorded, from when it began', async () => {
+  it('counts the execution of a started job when its outcome is recorded, and keeps its duration', async () => {
     const node = await newNode();
     const [done, retried, unbegun] = await buffered(node, 3);
     if (!done || !retried || !unbegun) throw new Error('nothing was claimed');
@@ -96,7 +99,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(await store.executions(unbegun.id)).toEqual([]);
   });
 
-  it('charges a crash to what had begun, by claim or by mark, and gives the rest back uncharged', async () => {
+  it('counts a crash for jobs that a claim or mark has started, and releases the others without a crash', async () => {
     const node = await newNode();
     await store.insert(Array.from({ length: 4 }, () => node.job()));
     const { claimed } = await turn(node, { beginNow: 1 }, { want: 4 });
@@ -117,7 +120,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(late).toMatchObject({ owned: false, gone: [waiting.id] });
   });
 
-  it('charges the claim that was marked, not a later one of the same job', async () => {
+  it('does not apply a start mark to a later claim of the same job', async () => {
     const node = await newNode();
     const [job] = await buffered(node, 1);
     if (!job) throw new Error('nothing was claimed');
@@ -130,7 +133,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(await store.get(job.id)).toMatchObject({ crashes: 0 });
   });
 
-  it('does not begin what was canceled, or is to pause', async () => {
+  it('does not start a job that was canceled or has a pause request', async () => {
     const node = await newNode();
     const [canceled, paused, fine] = await buffered(node, 3);
     if (!canceled || !paused || !fine) throw new Error('nothing was claimed');
@@ -144,7 +147,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(await store.get(paused.id)).toMatchObject({ status: 'paused', executions: 0 });
   });
 
-  it('keeps a canceled job that had begun under a mark as an execution', async () => {
+  it('keeps the execution of a job that is canceled after a mark has started it', async () => {
     const node = await newNode();
     const [job] = await buffered(node, 1);
     if (!job) throw new Error('nothing was claimed');
@@ -154,7 +157,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(await store.get(job.id)).toMatchObject({ status: 'canceled', executions: 1 });
   });
 
-  it('counts the execution of one that records its outcome in a transaction of the application', async () => {
+  it("counts the execution of a marked job whose outcome is recorded in the application's transaction", async () => {
     const node = await newNode();
     const [job] = await buffered(node, 1);
     if (!job) throw new Error('nothing was claimed');
@@ -168,7 +171,7 @@ describe('PostgresJobStore with start marks', () => {
     expect(ended?.begunAt instanceof Date).toBe(true);
   });
 
-  it('lists what a mark names as begun, as long as it runs', async () => {
+  it('lists a marked job as started in its bucket only while the job runs', async () => {
     const node = await newNode();
     const shown = async () =>
       (await new PostgresBucketStore(store).buckets()).find(({ id }) => id === node.bucket.id);

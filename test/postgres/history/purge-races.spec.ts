@@ -9,7 +9,7 @@ import { type SqlClient, type Statement } from '../../../lib/stores/postgres/sql
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore } from '../../support/store.js';
 
-/** The real purge (DETACH CONCURRENTLY, DROP) against questions under way: they see the job or they do not, and none fails. */
+/** Drops partitions (DETACH CONCURRENTLY, DROP) while queries run. A query may miss the job, but must not fail. */
 const DAY_MS = 86_400_000;
 const AGES = { historyMs: 2 * DAY_MS, executionMs: 2 * DAY_MS, deadLetterMs: 2 * DAY_MS };
 const SCHEMA = '"ratchet"';
@@ -61,29 +61,34 @@ const questions: Readonly<Record<string, Question>> = {
   },
 };
 
-describe('a purge', () => {
-  it.each(Object.keys(questions))('waits for a question that has begun (%s), others go on', async (name) => {
-    const ask = questions[name]!;
-    const id = await ended();
-    const client = await database.connect();
-    await client.query('begin isolation level repeatable read');
-    expect((await ask(client, id)).rows).toHaveLength(1);
-    store.travel(5 * DAY_MS);
-    const purge = store.retain(AGES);
-    await detachWaits();
-    // Being detached, the day is seen no more by who asks now.
-    expect(await store.ended([id], true)).toMatchObject({ ended: [], absent: [id] });
-    expect(await store.find({ ids: [id] }, { limit: 10 })).toEqual({ jobs: [], more: false });
-    expect(await store.get(id)).toBeUndefined();
-    expect(await store.executions(id)).toEqual([]);
-    // And as before by who began before it.
-    expect((await ask(client, id)).rows).toHaveLength(1);
-    await client.query('commit');
-    expect((await purge).partitionsDropped.length).toBeGreaterThan(0);
-    expect((await ask(client, id)).rows.filter((row) => (row as { row: unknown }).row !== null)).toEqual([]);
-  });
+describe('dropping a history partition', () => {
+  it.each(Object.keys(questions))(
+    'waits for an open transaction that has read it (%s), and does not block new queries',
+    async (name) => {
+      const ask = questions[name]!;
+      const id = await ended();
+      const client = await database.connect();
+      await client.query('begin isolation level repeatable read');
+      expect((await ask(client, id)).rows).toHaveLength(1);
+      store.travel(5 * DAY_MS);
+      const purge = store.retain(AGES);
+      await detachWaits();
+      // Being detached, the day is seen no more by who asks now.
+      expect(await store.ended([id], true)).toMatchObject({ ended: [], absent: [id] });
+      expect(await store.find({ ids: [id] }, { limit: 10 })).toEqual({ jobs: [], more: false });
+      expect(await store.get(id)).toBeUndefined();
+      expect(await store.executions(id)).toEqual([]);
+      // And as before by who began before it.
+      expect((await ask(client, id)).rows).toHaveLength(1);
+      await client.query('commit');
+      expect((await purge).partitionsDropped.length).toBeGreaterThan(0);
+      expect((await ask(client, id)).rows.filter((row) => (row as { row: unknown }).row !== null)).toEqual(
+        [],
+      );
+    },
+  );
 
-  it('under many questions fails none of them, and each job is there or gone', async () => {
+  it('does not fail any of many concurrent queries', async () => {
     for (let round = 0; round < 5; round += 1) {
       store.travel(0);
       await store.ensurePartitions(14);
@@ -107,7 +112,7 @@ describe('a purge', () => {
   });
 });
 
-describe('a question whose plan has a day that is dropped', () => {
+describe('a query whose plan includes a dropped partition', () => {
   /** The application's side, whose next statement fails with this. */
   const failing = (error: Error, times: number): { store: PostgresJobStore; asked: () => number } => {
     const real = new PoolSqlClient(clientConfigOf(database.url), 1);
@@ -136,7 +141,7 @@ describe('a question whose plan has a day that is dropped', () => {
     code: '42P01',
   });
 
-  it('is asked once more, and no further', async () => {
+  it('is retried exactly once', async () => {
     for (const error of [gone, missing]) {
       const id = await ended();
       for (const times of [1, 2]) {
@@ -158,7 +163,7 @@ describe('a question whose plan has a day that is dropped', () => {
     }
   });
 
-  it('is not asked again after another error', async () => {
+  it('is not retried after an unrelated error', async () => {
     const other = Object.assign(new Error('permission denied'), { code: '42501' });
     const { store: shaky, asked } = failing(other, 1);
     await shaky.open();

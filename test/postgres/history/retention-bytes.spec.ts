@@ -81,8 +81,8 @@ const jobsOfDays = async (): Promise<number[]> =>
 const partitionOf = (day: number): string =>
   `job_history_${new Date(Date.now() + day * DAY_MS).toISOString().slice(0, 10).replaceAll('-', '')}`;
 
-describe('retention in bytes', () => {
-  it('drops the oldest days until the others fit, with their payloads, and is then content', async () => {
+describe('retention by size', () => {
+  it('drops the oldest days and their payloads until the rest fits, and drops nothing in the next round', async () => {
     await fill(JSON.stringify('p'.repeat(2_000)));
     const payloads = 'select 1 from ratchet.job_payload';
     expect(await database.query(payloads)).toHaveLength(DAYS * A_DAY);
@@ -94,7 +94,7 @@ describe('retention in bytes', () => {
     expect(await retain(2.5 * DAY_BYTES)).toMatchObject({ partitionsDropped: [], payloadsDeleted: 0 });
   }, 120_000);
 
-  it("never drops today's, however large it is, nor yesterday's empty one again and again", async () => {
+  it("never drops today's partition, and does not drop yesterday's empty partition repeatedly", async () => {
     store.travel(DAY_MS);
     await finish(20);
     store.travel(2 * DAY_MS);
@@ -107,7 +107,7 @@ describe('retention in bytes', () => {
     expect(await jobsOfDays()).toEqual([20]);
   });
 
-  it('goes by age alone without a bound', async () => {
+  it('drops partitions only by age if no size limit is set or reached', async () => {
     await finish(20);
     store.travel(3 * DAY_MS);
     await finish(1);
@@ -118,7 +118,7 @@ describe('retention in bytes', () => {
     expect(report.droppedForSize).toEqual([]);
   });
 
-  it('stops no exchange while it waits for a long reader', async () => {
+  it('does not block claims or outcomes while it waits for a long-running reader', async () => {
     await finish(20);
     store.travel(2 * DAY_MS);
     await finish(20);
@@ -142,7 +142,7 @@ describe('retention in bytes', () => {
     expect(await jobsOfDays()).toEqual([40]);
   });
 
-  it('prints the SQL to a role that does not own the tables', async () => {
+  it('reports the SQL to run if the role does not own the tables', async () => {
     const role = database.name;
     await database.query(`create role ${role} login password 'x'; grant usage on schema ratchet to ${role};
       grant select, insert, update, delete on all tables in schema ratchet to ${role};
@@ -167,7 +167,7 @@ describe('retention in bytes', () => {
     expect(await jobsOfDays()).toEqual([20]);
   });
 
-  it('asks little when there is nothing to do', async () => {
+  it('scans no history rows when there is nothing to drop', async () => {
     await finish(1);
     const reads = () =>
       database.query<{ reads: string }>(

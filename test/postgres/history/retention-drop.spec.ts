@@ -28,7 +28,7 @@ describe("history: 'drop'", () => {
   };
   const NOTHING = { job: 0, job_payload: 0, job_history: 0, dead_letter: 0, execution: 0 };
 
-  it('keeps nothing of a success but the executions that had failed before it', async () => {
+  it('keeps nothing of a succeeded job except its earlier failed executions', async () => {
     const one = await fixture.node({
       settings,
       handlers: {
@@ -52,7 +52,7 @@ describe("history: 'drop'", () => {
     expect(await one.real.executions(rough)).toMatchObject([{ outcome: 'retried' }]);
   });
 
-  it('keeps failures and what was canceled', async () => {
+  it('keeps failed and canceled jobs', async () => {
     const one = await fixture.node({
       settings,
       handlers: {
@@ -73,7 +73,7 @@ describe("history: 'drop'", () => {
     expect(await left(canceled)).toEqual({ ...NOTHING, job_payload: 1, job_history: 1 });
   });
 
-  it('is recorded once when the reply of its settle is lost: the absent row is the record', async () => {
+  it('records a success once if the reply is lost, because the missing row proves the commit', async () => {
     let runs = 0;
     const one = await fixture.node({
       settings,
@@ -93,7 +93,7 @@ describe("history: 'drop'", () => {
     expect(await left(id)).toEqual(NOTHING);
   });
 
-  it('is lost, not recorded, when it was canceled before its settle', async () => {
+  it('reports the claim as lost if the job was canceled before its outcome was recorded', async () => {
     const one = await fixture.node({
       settings,
       handlers: { work: drop((_payload, { jobId }) => one.real.cancel(jobId)) },

@@ -75,7 +75,7 @@ async function deletedPages<T>(work: () => Promise<T>): Promise<{ reads: number;
 }
 
 describe('retention of partitions', () => {
-  it('drops whole days that are past, and only those', async () => {
+  it('drops only the days that have fully expired', async () => {
     const before = await partitions();
     store.travel(5 * DAY_MS);
     const { partitionsDropped, refused } = await store.retain(AGES);
@@ -87,7 +87,7 @@ describe('retention of partitions', () => {
     await store.ensurePartitions(14);
   });
 
-  it('detaches beside a long reader without stopping a settle, and finishes in a later round', async () => {
+  it('does not block outcomes while a detach waits for a reader, and finishes an interrupted detach in a later round', async () => {
     const reader = await database.connect();
     await reader.query('begin isolation level repeatable read');
     await reader.query('select count(*) from ratchet.job_history');
@@ -119,7 +119,7 @@ describe('retention of partitions', () => {
     await store.ensurePartitions(14);
   });
 
-  it('prints the SQL to a role that may not, which still makes partitions and settles', async () => {
+  it('reports the SQL to run if the role cannot drop partitions, and that role still creates partitions and records outcomes', async () => {
     await database.query(`create role ${role} login password 'x'; grant usage on schema ratchet to ${role};
       grant select, insert, update, delete on all tables in schema ratchet to ${role};
       grant usage on all sequences in schema ratchet to ${role}`);
@@ -156,7 +156,7 @@ describe('retention of partitions', () => {
     for (const step of (report.refused[0] ?? '').split('; ')) await database.query(step);
   });
 
-  it('forgets notices that nobody has read for a day', async () => {
+  it('deletes notices that have not been read for a day', async () => {
     await database.query(`insert into ratchet.notice values
       ('dead', 1, gen_random_uuid(), 1, 'canceled', now() - interval '25 hours'),
       ('slow', 2, gen_random_uuid(), 1, 'canceled', now() - interval '1 hour')`);
@@ -164,7 +164,7 @@ describe('retention of partitions', () => {
     expect(await database.query('select node_id from ratchet.notice')).toEqual([{ node_id: 'slow' }]);
   });
 
-  it('ends when it is called off', async () => {
+  it('stops when its signal is aborted', async () => {
     store.travel(5 * DAY_MS);
     const before = await partitions();
     await expect(store.retain(AGES, AbortSignal.abort(new Error('called off')))).rejects.toThrow(
@@ -189,8 +189,8 @@ describe('retention of partitions', () => {
   });
 });
 
-describe('payloads that no job has', () => {
-  it('are found by the rounds, oldest first, and those of any job stay', async () => {
+describe('orphaned payloads', () => {
+  it('are deleted over several retention rounds, while the payloads of existing jobs stay', async () => {
     const old = `ratchet.uuid_at(now() - interval '5 days')`;
     const columns = 'id, name, version, lane, priority, scheduled_at, created_at';
     const values = `'n', 1, 'l', 1, now(), now()`;
@@ -233,8 +233,8 @@ describe('lookups by id', () => {
   });
 });
 
-describe('travel', () => {
-  it('is refused in production', () => {
+describe('travel()', () => {
+  it('throws in production', () => {
     const before = process.env['NODE_ENV'];
     process.env['NODE_ENV'] = 'production';
     try {

@@ -14,7 +14,7 @@ const Charge = defineJob<Work>('charge', {
 const Mail = defineJob<Work>('mail', { concurrency: 5, rateLimit: { max: 1, duration: '1h', key: byKey } });
 
 describe('RatchetLimits', () => {
-  it('estimates a long line, and counts a short one beside it exactly', async () => {
+  it('estimates the length of a long key queue, and counts a short key queue exactly', async () => {
     const { app, scheduler } = await apps.boot(
       { charge: [Charge, () => 1], mail: [Mail, () => 1] },
       { worker: false },

@@ -6,8 +6,8 @@ import { PostgresApps } from '../../support/postgres-apps.js';
 const apps = new PostgresApps();
 const ONE_A_KEY = { limit: 1, key: byKey };
 
-describe('concurrency for the whole cluster', () => {
-  it('passes a waiting job whose row somebody holds, unless it is the head of an ordered line', async () => {
+describe('a cluster-wide concurrency limit', () => {
+  it('skips a waiting job whose row is locked, unless the job is first in an ordered key queue', async () => {
     const Call = defineJob<Work>('call', { concurrency: { ...ONE_A_KEY, ordered: false } });
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
     const seen = new Witness();

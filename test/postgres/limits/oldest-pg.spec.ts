@@ -11,7 +11,7 @@ const { allEnded, byKey, Witness, work } = await import('../../limits/support.js
 
 const apps = new PostgresApps();
 
-it('limits and their order hold across nodes whose pg cannot pipeline', async () => {
+it('limits and job order hold across nodes with an old pg version that cannot pipeline', async () => {
   const Limited = defineJob<Work>('limited', {
     concurrency: { limit: 1, key: byKey },
     limits: [defineLimit('api', { concurrency: 2, rateLimit: { max: 10, duration: 200 } })],

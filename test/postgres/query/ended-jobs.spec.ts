@@ -7,7 +7,7 @@ import { type Settlement } from '../../../lib/store/exchange.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, turn } from '../../support/store.js';
 
-describe('how jobs ended', () => {
+describe('PostgresJobStore.ended()', () => {
   let database: TestDatabase;
   let store: PostgresJobStore;
   beforeAll(async () => {
@@ -39,7 +39,7 @@ describe('how jobs ended', () => {
     postponed: [...postponed].sort(),
   });
 
-  it('is told for each that has, and of those that are nowhere', async () => {
+  it('returns the outcome of each ended job, and lists unknown ids as absent', async () => {
     const [object, nil, nothing, failed, dropped] = (await ended(
       { outcome: 'succeeded', result: '{"a":[1,null]}' },
       { outcome: 'succeeded', result: 'null' },
@@ -72,7 +72,7 @@ describe('how jobs ended', () => {
     expect(await store.ended([])).toEqual({ ended: [], absent: [], postponed: [] });
   });
 
-  it('is found everywhere where an id lies about its time', async () => {
+  it('finds a job even if the timestamp in its id is wrong', async () => {
     const old = '01000000-0000-7000-8000-000000000001';
     const young = 'f1000000-0000-7000-8000-000000000001';
     const other = '01000000-0000-4000-8000-000000000001';
@@ -105,14 +105,14 @@ describe('how jobs ended', () => {
     expect(kinds(await store.ended([ahead], true)).ended).toEqual([ahead]);
   });
 
-  it('is told of live again, after a redrive', async () => {
+  it('treats a redriven job as live again', async () => {
     const [id] = (await ended({ outcome: 'failed', error: 'no' })) as [string];
     expect(kinds(await store.ended([id])).ended).toEqual([id]);
     await store.redrive(id);
     expect(kinds(await store.ended([id]))).toEqual({ ended: [], absent: [], postponed: [] });
   });
 
-  it('is told in answers of bounded size, each with one more at least', async () => {
+  it('limits the size of each reply, and returns at least one job in each', async () => {
     const big = (n: number): string =>
       JSON.stringify(
         Array.from({ length: 24_000 }, () => Math.random().toString(36).slice(2, 11)).join('') + String(n),
@@ -137,7 +137,7 @@ describe('how jobs ended', () => {
     expect(rounds).toBeLessThan(10);
   }, 30_000);
 
-  describe('of five thousand among many', () => {
+  describe('with 5 000 ids in a large table', () => {
     interface Plan {
       'Node Type': string;
       'Relation Name'?: string;
@@ -146,7 +146,7 @@ describe('how jobs ended', () => {
     }
 
     it.each(['before', 'after'])(
-      'asks the live table by its key, and the history for those only that are gone, %s an ANALYZE',
+      'reads live jobs by index, and searches the history only for the remaining ids, %s an ANALYZE',
       async (when) => {
         await database.query('alter table ratchet.job set (autovacuum_enabled = off)');
         if (when === 'before') {

@@ -6,7 +6,7 @@ import { type FoundJobs } from '../../../lib/store/job-control.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob } from '../../support/store.js';
 
-/** An answer is bounded by what it carries, not only by its rows. */
+/** A page is limited by its size in bytes, and not only by its number of rows. */
 const MOST_BYTES = 8_000_000;
 
 let database: TestDatabase;
@@ -59,8 +59,8 @@ async function pages(limit: number): Promise<FoundJobs[]> {
 
 const idsOf = (all: readonly FoundJobs[]): string[] => all.flatMap(({ jobs }) => jobs.map(({ id }) => id));
 
-describe('a page of large jobs', () => {
-  it('ends before it is too large, and the next one goes on behind it', async () => {
+describe('a page of find results', () => {
+  it('ends before it gets too large, and the next page continues from there', async () => {
     const ids: string[] = [];
     for (let n = 0; n < 12; n += 1) {
       ids.push(await succeeded(noise(1_000_000)));
@@ -74,7 +74,7 @@ describe('a page of large jobs', () => {
     for (const page of all) expect(bytesOf(page)).toBeLessThanOrEqual(MOST_BYTES * 1.1);
   });
 
-  it('counts what is compressed for more than it takes on the disk', async () => {
+  it('stays within the size limit when results are stored compressed', async () => {
     const ids: string[] = [];
     const line = (): string =>
       `{"customer":"${randomBytes(4).toString('hex')}","status":"delivered","carrier":"by hand","country":"DE"}`;
@@ -86,14 +86,14 @@ describe('a page of large jobs', () => {
     for (const page of all) expect(bytesOf(page)).toBeLessThanOrEqual(MOST_BYTES * 1.1);
   });
 
-  it('has one job at least, however large that is', async () => {
+  it('contains at least one job, however large the job is', async () => {
     const ids = [await succeeded('1'), await succeeded(noise(9_000_000)), await succeeded('null')];
     const all = await pages(10);
     expect(idsOf(all)).toEqual([...ids].reverse());
     expect(all.map(({ jobs }) => jobs.length)).toEqual([1, 1, 1]);
   });
 
-  it('is whole when its jobs are small, and the last one says that it is the last', async () => {
+  it('is full when its jobs are small, and the last page reports that there are no more', async () => {
     const jobs = Array.from({ length: 1_000 }, () => newJob());
     await store.insert(jobs);
     expect((await pages(1_000)).map((page) => page.jobs.length)).toEqual([1_000]);

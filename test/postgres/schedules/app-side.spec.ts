@@ -8,8 +8,8 @@ import { createTestDatabase, type TestDatabase } from '../../support/database.js
 import { createStore } from '../../support/store.js';
 import { specOf } from './schedule-fixture.js';
 
-/** A process that runs no jobs has the application's connections alone, with whatever the application has made of them. */
-describe('schedules in a process without an engine', () => {
+/** A process that runs no jobs uses only the application's connections, whatever their settings are. */
+describe("schedules in a process that has only the application's connections", () => {
   let database: TestDatabase;
   let source: DataSource;
 
@@ -30,7 +30,7 @@ describe('schedules in a process without an engine', () => {
     await database.drop();
   });
 
-  it('are written, found, triggered, paused and deleted, whatever the type parsers are', async () => {
+  it('can be written, found, triggered, paused and deleted with custom type parsers', async () => {
     const { INT8, INT4, BOOL, JSONB, JSON: json, TIMESTAMPTZ, FLOAT8, NUMERIC } = pg.types.builtins;
     const changed = [INT8, INT4, BOOL, JSONB, json, TIMESTAMPTZ, FLOAT8, NUMERIC];
     const before = changed.map(
@@ -92,7 +92,7 @@ describe('schedules in a process without an engine', () => {
     }
   });
 
-  it('are given to one of many who trigger, also where transactions are serializable', async () => {
+  it('enqueue one job for concurrent triggers, even if transactions are serializable by default', async () => {
     const store = createStore(database.url, { client: new DataSourceSqlClient(source) });
     const schedules = new PostgresScheduleStore(store);
     await schedules.write([

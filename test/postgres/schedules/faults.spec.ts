@@ -3,8 +3,8 @@ import { Logger } from '@nestjs/common';
 import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
 import { ScheduleFixture } from './schedule-fixture.js';
 
-/** What is wrong with one schedule, or with the database for a moment, must not cost the others. */
-describe('faults of schedules', () => {
+/** One broken schedule, or a short database outage, must not affect the other schedules. */
+describe('error handling in the schedule store', () => {
   let fixture: ScheduleFixture;
 
   beforeAll(async () => {
@@ -13,7 +13,7 @@ describe('faults of schedules', () => {
   afterEach(() => fixture.clear());
   afterAll(() => fixture.close());
 
-  it('shows a row that cannot be read, and gives the others', async () => {
+  it('reports an unreadable schedule as broken, and still returns the others', async () => {
     await fixture.written('whole', 'broken');
     await fixture.query(
       `update ratchet.schedule set misfire = 'catchUp', catch_up = null, backoff = '{"type": "odd"}' where id = 'broken'`,
@@ -22,7 +22,13 @@ describe('faults of schedules', () => {
     expect(answer.due.map(({ id }) => id)).toEqual(['whole']);
     const { revision } = await fixture.row('broken');
     expect(answer.broken).toEqual([
-      { id: 'broken', revision, fault: expect.stringMatching(/^column (catch_up|backoff) cannot be /) },
+      {
+        id: 'broken',
+        revision,
+        fault: expect.stringMatching(
+          /^The column (catch_up|backoff) of the stored schedule has the invalid value /,
+        ),
+      },
     ]);
     expect(
       (await fixture.schedules.list({ limit: 9 })).map(({ id, fault }) => [id, fault === undefined]),
@@ -41,13 +47,13 @@ describe('faults of schedules', () => {
     [`next_at = '280000-01-01'`, /next_at/],
     [`last_at = '-infinity'`, /last_at/],
     [`tags = '{null}'`, /tags/],
-  ])('says what cannot be read: %s', async (set, fault) => {
+  ])('names the column that cannot be read: %s', async (set, fault) => {
     await fixture.written('a');
     await fixture.query(`update ratchet.schedule set ${set}`);
     expect((await fixture.row('a')).fault).toMatch(fault);
   });
 
-  it('fires the others when the job of one violates something, and says which', async () => {
+  it('fires the other schedules when some jobs violate a constraint, and reports which ones failed', async () => {
     const ids = Array.from({ length: 40 }, (_, n) => `s${String(n).padStart(2, '0')}`);
     await fixture.written(...ids);
     await fixture.query(`
@@ -65,7 +71,7 @@ describe('faults of schedules', () => {
     await fixture.query('alter table ratchet.job drop constraint mine');
   });
 
-  it('promotes the others when the job of one violates something, and marks that one', async () => {
+  it('promotes the other occurrences when one job violates a constraint, and marks that schedule as broken', async () => {
     await fixture.written('a', 'b', 'c');
     await fixture.query(`
       insert into ratchet.occurrence (schedule_id, due_at, through_at, outcome, decided_at, job_id)
@@ -78,25 +84,32 @@ describe('faults of schedules', () => {
     const promoted = await fixture.schedules.promote(10).finally(() => {
       Logger.overrideLogger(['error']);
     });
-    expect(lines).toEqual([expect.stringMatching(/^the recurring schedule "b" is broken.*mine/)]);
+    expect(lines).toEqual([expect.stringMatching(/^The recurring schedule "b" is broken.*mine/)]);
     expect(promoted.map(({ scheduleId }) => scheduleId).sort()).toEqual(['a', 'c']);
-    expect((await fixture.row('b')).fault).toMatch(/a waiting occurrence cannot become a job: .*mine/);
+    expect((await fixture.row('b')).fault).toMatch(
+      /A waiting occurrence could not be turned into a job: .*mine/,
+    );
     expect(await fixture.schedules.promote(10)).toEqual([]);
     expect((await fixture.look()).promotable).toBe(false);
     await fixture.query('alter table ratchet.job drop constraint mine');
   });
 
-  it.each<StoreFaultKind>(['unavailable', 'unknown'])('rejects, when nothing was fired: %s', async (kind) => {
-    await fixture.written('a');
-    const { due } = await fixture.look();
-    fixture.failNext(kind);
-    await expect(fixture.schedules.fire(due.map((each) => fixture.firing(each)))).rejects.toMatchObject({
-      kind,
-    });
-    expect((await fixture.schedules.fire(due.map((each) => fixture.firing(each))))[0]!.outcome).toBe('fired');
-  });
+  it.each<StoreFaultKind>(['unavailable', 'unknown'])(
+    'rejects if a database error comes before any schedule was fired: %s',
+    async (kind) => {
+      await fixture.written('a');
+      const { due } = await fixture.look();
+      fixture.failNext(kind);
+      await expect(fixture.schedules.fire(due.map((each) => fixture.firing(each)))).rejects.toMatchObject({
+        kind,
+      });
+      expect((await fixture.schedules.fire(due.map((each) => fixture.firing(each))))[0]!.outcome).toBe(
+        'fired',
+      );
+    },
+  );
 
-  it('tells what was fired before the database went away', async () => {
+  it('reports the schedules that were fired before the database became unavailable', async () => {
     await fixture.written('a', 'b');
     const { due } = await fixture.look();
     const many = due.map((each) =>
@@ -112,7 +125,7 @@ describe('faults of schedules', () => {
     ]);
   });
 
-  it('sends again what was rolled back', async () => {
+  it('retries a statement that was rolled back', async () => {
     await fixture.written('a');
     const { due } = await fixture.look();
     fixture.failNext('rolled_back', 'rolled_back');
@@ -121,7 +134,7 @@ describe('faults of schedules', () => {
     expect(await fixture.schedules.sweep(0)).toEqual([]);
   });
 
-  it('marks what is broken without the application’s connections', async () => {
+  it("marks a schedule as broken without using the application's connections", async () => {
     const [row] = await fixture.written('a');
     const { session } = fixture.store;
     const app = session.app.bind(session);
@@ -134,14 +147,14 @@ describe('faults of schedules', () => {
     expect(await fixture.row('a')).toMatchObject({ fault: 'odd', nextAt: undefined });
   });
 
-  it('fires a schedule once that is in one call twice', async () => {
+  it('fires a schedule once if one call lists it twice', async () => {
     await fixture.written('a');
     const [due] = (await fixture.look()).due;
     const outcomes = await fixture.schedules.fire([fixture.firing(due!), fixture.firing(due!)]);
     expect(outcomes.map(({ outcome }) => outcome)).toEqual(['fired', 'superseded']);
   });
 
-  it('leaves a schedule alone whose row somebody holds, and fires the others', async () => {
+  it('skips a schedule whose row is locked, and fires the others', async () => {
     await fixture.written('a', 'b');
     const { due } = await fixture.look();
     const holder = await fixture.database.connect();
@@ -151,7 +164,7 @@ describe('faults of schedules', () => {
     expect(outcomes.map(({ outcome }) => outcome)).toEqual(['superseded', 'fired']);
   });
 
-  it('waits for a firing that holds what could be promoted', async () => {
+  it('waits for a locked schedule before promoting its waiting occurrence', async () => {
     await fixture.written('a');
     await fixture.query(`
       insert into ratchet.occurrence (schedule_id, due_at, through_at, outcome, decided_at, job_id)
@@ -164,7 +177,7 @@ describe('faults of schedules', () => {
     expect(await promoted).toHaveLength(1);
   });
 
-  it('makes the day that is missing when jobs are canceled', async () => {
+  it('creates a missing history partition when it cancels the jobs of a schedule', async () => {
     const [a, b] = await fixture.written('a', 'b');
     await fixture.schedules.fire([fixture.firing(a!), fixture.firing(b!)]);
     const daysMs = 400 * 86_400_000;
@@ -179,7 +192,7 @@ describe('faults of schedules', () => {
     expect(await fixture.query(`select from ratchet.job_history where outcome = 'canceled'`)).toHaveLength(2);
   });
 
-  it('completes with the next sweep what one could not', async () => {
+  it('finishes an interrupted removal in the next sweep', async () => {
     const [a] = await fixture.written('a');
     await fixture.schedules.fire([fixture.firing(a!)]);
     await fixture.query(`update ratchet.schedule set origin = 'annotation'`);
@@ -192,7 +205,7 @@ describe('faults of schedules', () => {
     expect((await fixture.row('a')).liveJobs).toBe(0);
   });
 
-  it('does not remove a schedule whose node registers just then', async () => {
+  it('does not remove a schedule whose node registers at the same time', async () => {
     await fixture.written('a');
     await fixture.query(`update ratchet.schedule set origin = 'annotation'`);
     await fixture.schedules.sweep(0);

@@ -15,7 +15,7 @@ describe('jobs of schedules', () => {
   afterEach(() => fixture.clear());
   afterAll(() => fixture.close());
 
-  it('are found with their payload, wherever it rests', async () => {
+  it('have their payload, whether it is stored inline or in the payload table', async () => {
     const rows = await fixture.written('small', 'large');
     await fixture.query(
       `update ratchet.schedule set payload = jsonb_build_object('text', repeat('x', case id when 'large' then 5000 else 900 end))`,
@@ -33,7 +33,7 @@ describe('jobs of schedules', () => {
     expect((await fixture.store.get(large!.id))?.payload).toEqual({ text: 'x'.repeat(5_000) });
   });
 
-  it('leave a failure handler’s job that is no occurrence, so that the next one runs', async () => {
+  it('do not block the next occurrence with the job of their failure handler', async () => {
     const [row] = await fixture.written('a');
     await fixture.schedules.fire([fixture.firing(row!)]);
     const node = await fixture.store.registerNode({
@@ -59,7 +59,7 @@ describe('jobs of schedules', () => {
     expect(outcome).toMatchObject({ outcome: 'fired', skipped: [] });
   });
 
-  it('are seen by a trigger that waited for the one before it', async () => {
+  it('are seen by a concurrent trigger, which is then skipped', async () => {
     await fixture.written('a');
     const other = await fixture.database.connect();
     await other.query('begin');
@@ -71,7 +71,7 @@ describe('jobs of schedules', () => {
     expect((await fixture.row('a')).liveJobs).toBe(1);
   });
 
-  it('of a trigger leave the times of the plan alone, which would not run otherwise', async () => {
+  it('never take the time of a planned occurrence when they are triggered manually', async () => {
     const [row] = await fixture.written('a');
     // From the planned time on, of each second that one and the millisecond after it are free.
     await fixture.query(
@@ -88,7 +88,7 @@ describe('jobs of schedules', () => {
     expect(fired).toMatchObject({ outcome: 'fired', skipped: [row!.nextAt] });
   });
 
-  it('of another database clock are due by that clock', async () => {
+  it('are due by the database clock when it differs from the local clock', async () => {
     fixture.store.travel(10 * 86_400_000);
     const [row] = await fixture.written('a');
     const { due, now } = await fixture.look();
@@ -120,7 +120,7 @@ describe('jobs of schedules', () => {
     );
   });
 
-  it('a batch of schedules with large payloads comes in parts', async () => {
+  it('are fired in several batches when the payloads are large', async () => {
     await fixture.written('a', 'b', 'c');
     await fixture.query(`
       update ratchet.schedule set payload = (select to_jsonb(string_agg(md5(g::text), '')) from generate_series(1, 160000) g)

@@ -17,8 +17,8 @@ import { createSchema, engineClient, SCHEMA, uuid } from '../exchange-fixture.js
 import { explain, type Explained, prepare, reads, rowsOf } from './explain.js';
 
 /**
- * What the engine asks of schedules costs by what is due, never by what is stored, whatever the statistics say. The statements are
- * prepared once, on the empty tables, as by a node that starts on a young schema.
+ * The cost of the schedule queries must depend on the due schedules and not on all stored schedules, whatever the
+ * statistics say. The statements are prepared once on the empty tables, as on a node that starts with a new schema.
  */
 const STORED = 100_000;
 const DUE = 500;
@@ -81,80 +81,86 @@ const insertSchedules = (prefix: string, count: number, seconds: number, origin 
     [prefix, count, seconds, origin],
   );
 
-describe.each(['on empty tables', `beside ${STORED} schedules`, 'after ANALYZE'])('%s', (when) => {
-  beforeAll(async () => {
-    if (when.startsWith('beside')) {
-      await database.query('truncate ratchet.schedule, ratchet.occurrence');
-      await insertSchedules('distant ', STORED, 86_400);
-      await database.query(`
+describe.each(['on empty tables', `beside ${STORED} schedules`, 'after ANALYZE'])(
+  'query plans for schedules, %s',
+  (when) => {
+    beforeAll(async () => {
+      if (when.startsWith('beside')) {
+        await database.query('truncate ratchet.schedule, ratchet.occurrence');
+        await insertSchedules('distant ', STORED, 86_400);
+        await database.query(`
         insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, metadata)
           select gen_random_uuid(), 'job', 1, 'default', 2, now(), now(), case when g % 10 = 0
                    then jsonb_build_object('ratchet:schedule', 'distant ' || lpad(g::text, 7, '0')) end
             from generate_series(1, ${STORED}) g;
         insert into ratchet.occurrence (schedule_id, due_at, through_at, outcome, decided_at)
           select 'distant ' || lpad(g::text, 7, '0'), now(), now(), 'enqueued', now() from generate_series(1, ${STORED}) g`);
-    }
-    if (when === 'after ANALYZE') {
-      await database.query('vacuum analyze ratchet.schedule, ratchet.job, ratchet.occurrence');
-    }
-  }, 60_000);
+      }
+      if (when === 'after ANALYZE') {
+        await database.query('vacuum analyze ratchet.schedule, ratchet.job, ratchet.occurrence');
+      }
+    }, 60_000);
 
-  it('a look, a heartbeat and a promotion read the head of an index while nothing is due', expectIdleCosts);
-
-  it('a sweep reads what annotations keep', async () => {
-    expectBounded(await sweep(), 1);
-  });
-
-  it('a look and a firing read what is due', async () => {
-    await insertSchedules('due ', 2 * DUE, -7_200);
-    const looked = await look();
-    expectBounded(looked, DUE + 1);
-    expect(looked.blocks).toBeLessThan(DUE * 20);
-    const { rows } = await client.query<Record<string, unknown>>(
-      `execute "ratchet-schedules-due"(0, 'n', 1, 3000, ${DUE})`,
+    it(
+      'a poll, a heartbeat and a promotion read only the first index entry while nothing is due',
+      expectIdleCosts,
     );
-    const found = decodeDue(rows).due;
-    expect(found).toHaveLength(DUE);
-    const fired = await explain(client, 'ratchet-schedules-fire', fireParameters(found.map(firingOf), 0));
-    expectBounded(fired, DUE);
-    expect(fired.blocks).toBeLessThan(DUE * 100);
-    await database.query(`delete from ratchet.schedule where id like 'due %'`);
-  }, 30_000);
 
-  it('a deletion reads the jobs and the occurrences of its schedule, where no plans are pinned', async () => {
-    const unpinned = await database.connect();
-    await unpinned.query('begin');
-    await unpinned.query(setForStep(SCHEMA).text, ['2s']);
-    const asked: Explained[] = [];
-    for (const [name, { text }, types, parameters] of [
-      ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
-      ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[]', [0, ['distant 0000010']]],
-      ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
-    ] as const) {
-      await prepare(unpinned, { name, text }, types);
-      asked.push(await explain(unpinned, name, [...parameters], 'savepoint mine', 'rollback to mine'));
-    }
-    await unpinned.query('rollback');
-    await unpinned.end();
-    for (const explained of asked) expectBounded(explained, 3);
-  });
+    it('a sweep does not read schedules that were created through the API', async () => {
+      expectBounded(await sweep(), 1);
+    });
 
-  it('a promotion and a heartbeat read what waits, a schedule at a time', async () => {
-    await insertSchedules('queue ', DUE, 86_400);
-    await database.query(`
+    it('a poll and a firing read only the due schedules', async () => {
+      await insertSchedules('due ', 2 * DUE, -7_200);
+      const looked = await look();
+      expectBounded(looked, DUE + 1);
+      expect(looked.blocks).toBeLessThan(DUE * 20);
+      const { rows } = await client.query<Record<string, unknown>>(
+        `execute "ratchet-schedules-due"(0, 'n', 1, 3000, ${DUE})`,
+      );
+      const found = decodeDue(rows).due;
+      expect(found).toHaveLength(DUE);
+      const fired = await explain(client, 'ratchet-schedules-fire', fireParameters(found.map(firingOf), 0));
+      expectBounded(fired, DUE);
+      expect(fired.blocks).toBeLessThan(DUE * 100);
+      await database.query(`delete from ratchet.schedule where id like 'due %'`);
+    }, 30_000);
+
+    it('a deletion reads only the jobs and occurrences of its schedule, on a connection with default planner settings', async () => {
+      const unpinned = await database.connect();
+      await unpinned.query('begin');
+      await unpinned.query(setForStep(SCHEMA).text, ['2s']);
+      const asked: Explained[] = [];
+      for (const [name, { text }, types, parameters] of [
+        ['lock', lockSchedules(SCHEMA), 'text[]', [['distant 0000010']]],
+        ['cancel', cancelJobsOf(SCHEMA), 'bigint, text[]', [0, ['distant 0000010']]],
+        ['occurrences', deleteOccurrencesOf(SCHEMA), 'text[]', [['distant 0000010']]],
+      ] as const) {
+        await prepare(unpinned, { name, text }, types);
+        asked.push(await explain(unpinned, name, [...parameters], 'savepoint mine', 'rollback to mine'));
+      }
+      await unpinned.query('rollback');
+      await unpinned.end();
+      for (const explained of asked) expectBounded(explained, 3);
+    });
+
+    it('a promotion and a heartbeat read about one waiting occurrence for each schedule', async () => {
+      await insertSchedules('queue ', DUE, 86_400);
+      await database.query(`
       insert into ratchet.occurrence (schedule_id, due_at, through_at, outcome, decided_at, job_id)
         select 'queue ' || lpad(g::text, 7, '0'), now() - k * interval '1 minute', now(), 'waiting', now(), gen_random_uuid()
           from generate_series(1, ${DUE}) g, generate_series(1, 20) k`);
-    const promoted = await promotion();
-    expectBounded(promoted, DUE + 1);
-    expect(promoted.blocks).toBeLessThan(DUE * 100);
-    // The first that it comes to can be promoted.
-    expectBounded(await heartbeat(), 1);
-    await database.query(
-      `delete from ratchet.schedule where id like 'queue %'; delete from ratchet.occurrence where outcome = 'waiting'`,
-    );
-  }, 30_000);
-});
+      const promoted = await promotion();
+      expectBounded(promoted, DUE + 1);
+      expect(promoted.blocks).toBeLessThan(DUE * 100);
+      // The first that it comes to can be promoted.
+      expectBounded(await heartbeat(), 1);
+      await database.query(
+        `delete from ratchet.schedule where id like 'queue %'; delete from ratchet.occurrence where outcome = 'waiting'`,
+      );
+    }, 30_000);
+  },
+);
 
 function firingOf(
   { id, revision, nextAt }: DueSchedule,

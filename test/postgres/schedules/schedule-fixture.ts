@@ -12,7 +12,7 @@ import { type TestDatabase } from '../../support/database.js';
 import { createMigratedDatabase } from '../../support/migrated-database.js';
 import { createStore } from '../../support/store.js';
 
-/** Both stores on a database, and the levers that tests of schedules need. */
+/** A job store and a schedule store on one database, with helpers for tests of schedules. */
 export class ScheduleFixture {
   #faults: (StoreFaultKind | undefined)[] = [];
   #sent: (() => void) | undefined;

@@ -10,10 +10,10 @@ import { ScheduleFixture } from './schedule-fixture.js';
 const GATE = 77;
 
 /**
- * A statement looks for live jobs in its snapshot, and takes the row of the schedule later. Here it is held in between, by a clock that
- * waits, while another node makes a job.
+ * The firing statement reads live jobs from its snapshot, and locks the schedule later. These tests pause it in
+ * between with a blocking `clock_timestamp()`, while another node triggers or changes the schedule.
  */
-describe('a statement whose snapshot is older than its lock', () => {
+describe('a firing whose snapshot is older than its lock on the schedule', () => {
   let fixture: ScheduleFixture;
   let gate: pg.Client;
   let late: PostgresJobStore;
@@ -52,7 +52,7 @@ describe('a statement whose snapshot is older than its lock', () => {
     return answer;
   }
 
-  it('does not fire beside a job that was triggered', async () => {
+  it('is superseded if the schedule was triggered meanwhile', async () => {
     const [row] = await fixture.written('a');
     const trigger = { id: 'a', jobId: uuidv7(), ifBusy: undefined };
     const outcomes = await holding(
@@ -66,7 +66,7 @@ describe('a statement whose snapshot is older than its lock', () => {
     await fixture.clear();
   });
 
-  it('does not fire what was changed', async () => {
+  it('is superseded if the schedule was changed meanwhile', async () => {
     const [row] = await fixture.written('a');
     const write = {
       spec: { ...row!, name: 'changed' },

@@ -46,9 +46,9 @@ async function written(id: string, overlap: Overlap = 'skip') {
 
 const jobs = () => fixture.query<{ id: string }>('select id from ratchet.job');
 
-describe('a recurring schedule whose priority is switched off in its lane', () => {
+describe('a recurring schedule whose priority is disabled in its lane', () => {
   it.each(['skip', 'queue', 'allow'] as const)(
-    'skips its occurrences (overlap %s), goes on, and shows why; another one is not held up',
+    'skips its occurrences, shows the reason, and does not delay other schedules (overlap %s)',
     async (overlap) => {
       const row = await written('off', overlap);
       const [other] = await fixture.written('on');
@@ -67,8 +67,8 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
       expect(after.nextAt).toEqual(new Date(row.nextAt!.getTime() + 60_000));
       expect(after.fault).toBeUndefined();
       expect(scheduleInfo(after, new RuleCache()).fault).toBe(
-        'PRIORITY_DISABLED: priority "lowest" of lane "default" is switched off by every node that serves the lane: ' +
-          'occurrences are skipped until one has a bucket for it',
+        'PRIORITY_DISABLED: Priority "lowest" of lane "default" is disabled on every node that serves the lane. ' +
+          'Occurrences are skipped until a node has a bucket for this priority.',
       );
       const [occurrence] = await fixture.schedules.occurrences({ scheduleId: 'off', limit: 10 });
       expect(occurrence).toMatchObject({ outcome: 'skipped', jobId: undefined });
@@ -83,7 +83,7 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
     },
   );
 
-  it('is not triggered by hand either', async () => {
+  it('cannot be triggered manually', async () => {
     await written('off');
     const request = { id: 'off', jobId: uuidv7(), ifBusy: undefined };
     expect(await fixture.schedules.trigger(request)).toEqual({
@@ -99,7 +99,7 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
     await fixture.store.removeNode(real);
   });
 
-  it('has what waited before become a job: that was taken long ago', async () => {
+  it('still promotes an occurrence that was already waiting', async () => {
     const real = await register([]);
     const row = await written('off', 'queue');
     const run = (ifBusy: 'run' | 'wait', seconds: number) => ({
@@ -115,7 +115,7 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
     expect(await fixture.schedules.promote(10)).toMatchObject([{ scheduleId: 'off' }]);
   });
 
-  it('is told: an event for each occurrence, and a line a minute', () => {
+  it('emits an event for each skipped occurrence, and logs once a minute', () => {
     const at = new Date(0);
     const events = new EngineEvents();
     const told: unknown[] = [];
@@ -143,8 +143,9 @@ describe('a recurring schedule whose priority is switched off in its lane', () =
     }
     expect(lines).toHaveLength(2);
     expect(lines[0]).toContain(
-      '1 occurrence of recurring schedules did not become jobs (PRIORITY_DISABLED), of "off"',
+      'No job was created for 1 occurrence of recurring schedules (PRIORITY_DISABLED)',
     );
+    expect(lines[0]).toContain('Affected schedules: "off"');
     expect(lines[1]).toContain('60 occurrences');
   });
 });

@@ -3,7 +3,7 @@ import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
 import { ScheduleFixture } from './schedule-fixture.js';
 
-describe('the business key of a schedule, taken by a transaction that is still open', () => {
+describe('a schedule whose business key is taken by an open transaction', () => {
   const heldBy = uuidv7();
   let fixture: ScheduleFixture;
   let app: pg.Client;
@@ -35,7 +35,7 @@ describe('the business key of a schedule, taken by a transaction that is still o
   it.each([
     ['commit', { jobs: [], held: [{ heldBy }] }],
     ['rollback', { jobs: [{ scheduleId: 'b' }] }],
-  ])('holds up no other schedule, and its own until the %s', async (end, outcome) => {
+  ])('does not fire until the %s, and does not delay other schedules', async (end, outcome) => {
     const began = performance.now();
     expect((await fire()).map((each) => each.outcome)).toEqual(['fired', 'superseded', 'fired']);
     // What the connection waits for other locks.
@@ -44,7 +44,7 @@ describe('the business key of a schedule, taken by a transaction that is still o
     expect(await fire()).toMatchObject([outcome]);
   });
 
-  it('lets what waits wait on, and breaks nothing', async () => {
+  it('keeps its occurrence waiting, while other schedules are promoted', async () => {
     await fixture.query(
       `insert into ratchet.occurrence (schedule_id, due_at, through_at, outcome, job_id, decided_at)
        select id, next_at, next_at, 'waiting', gen_random_uuid(), now() from ratchet.schedule`,

@@ -5,10 +5,10 @@ import { takeTicks, Tick, upTo } from '../../steps/ticks.js';
 import { PostgresApps } from '../../support/postgres-apps.js';
 import { until } from '../../support/until.js';
 
-describe('on a node', () => {
+describe('a job with many waits', () => {
   const apps = new PostgresApps();
 
-  describe('the rows that the server reads', () => {
+  describe('the rows that PostgreSQL reads', () => {
     const WAITS = 400;
     /** A cost that grows with the square of the waits reads at least 200 rows for each. */
     const MAX_ROWS_PER_WAIT = 100;

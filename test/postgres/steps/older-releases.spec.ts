@@ -10,14 +10,14 @@ import { DatabaseKit } from '../../testing/app.js';
 
 const keyOf = ({ idempotencyKey }: StepContext): string => idempotencyKey;
 
-describe('idempotency keys beside nodes of an older release', () => {
+describe('step idempotency keys in a cluster with nodes of an older release', () => {
   const kit = new DatabaseKit();
   useKit(kit);
 
   const storedVersion = async (): Promise<number | undefined> =>
     (await kit.database.query<{ version: number }>('select version from ratchet.job'))[0]?.version;
 
-  it('mark the job before the first step with a key in the new format runs, and keep the mark', async () => {
+  it("mark the job's version before the first step with a hashed key runs, and the mark stays", async () => {
     const { finish } = await startInKit(
       kit,
       async (ctx) => {
@@ -34,12 +34,12 @@ describe('idempotency keys beside nodes of an older release', () => {
     });
   });
 
-  it('mark the job before its very first step runs', async () => {
+  it("mark the job's version even if its first step has a hashed key", async () => {
     const { finish } = await startInKit(kit, (ctx) => ctx.step('Łódź', storedVersion));
     expect(await finish()).toMatchObject({ result: 1 + HASHED_KEYS_MARK });
   });
 
-  it('mark the job before a step runs again after an undo and a redrive', async () => {
+  it("mark the job's version before a step runs again after an undo and a redrive", async () => {
     const versions: unknown[] = [];
     const { finish, scheduler, id } = await startInKit(kit, async (ctx) => {
       await ctx.step('charge', async () => versions.push(await storedVersion()), { compensate: () => 1 });
@@ -64,18 +64,18 @@ describe('idempotency keys beside nodes of an older release', () => {
     return flow;
   }
 
-  it('stay as they were for a step that the older release had begun', async () => {
+  it('keep the old format for a step that the older release has started', async () => {
     const { finish, id } = await begunByOldRelease('charge Łódź', 0);
     expect(await finish()).toMatchObject({ result: `${id}:charge Łódź` });
   });
 
-  it('stay as they were for a step that the older release had begun after a redrive', async () => {
+  it('keep the old format for a step that the older release has started after a redrive', async () => {
     const { finish, id } = await begunByOldRelease('charge', 1);
     expect(await finish()).toMatchObject({ result: `${id}:charge:1` });
   });
 });
 
-describe('records of a release that stored no order', () => {
+describe('step records from a release that did not store their order', () => {
   const kit = new DatabaseKit();
   useKit(kit);
 
@@ -96,7 +96,7 @@ describe('records of a release that stored no order', () => {
     expect(await finish()).toMatchObject({ status: 'succeeded', result: ['a', 'b'] });
   });
 
-  it('are not put before an earlier record of the new release', async () => {
+  it('are not replayed before an earlier record of the new release', async () => {
     const { finish, tester } = await startInKit(kit, async (ctx) => {
       const list: string[] = [];
       await Promise.all(['a', 'b'].map(async (id) => list.push(await ctx.step(id, () => id))));

@@ -9,22 +9,25 @@ const apps = new PostgresApps();
 it.each([
   ['without limits', {}],
   ['with limits', { limits: [defineLimit('api', { concurrency: 2 })] }],
-])('a job %s is waiting in the view, and its cancel leaves no row of its waits', async (_, policy) => {
-  const { start, scheduler } = await bootFlow(
-    apps,
-    (ctx) => ctx.waitForAny('answer', { yes: Answered.for('k'), late: ctx.timer('1h') }),
-    { policy },
-  );
-  const job = await start();
-  await hasLeft(scheduler, job);
-  expect(
-    await apps.database.query('select status, version from ratchet.jobs where id = $1', [job.id]),
-  ).toEqual([{ status: 'waiting', version: 1 }]);
-  await scheduler.cancel(job.id);
-  expect(await apps.database.query('select from ratchet.step_wait')).toEqual([]);
-});
+])(
+  'a waiting job %s has the status waiting in the jobs view, and canceling it deletes its wait rows',
+  async (_, policy) => {
+    const { start, scheduler } = await bootFlow(
+      apps,
+      (ctx) => ctx.waitForAny('answer', { yes: Answered.for('k'), late: ctx.timer('1h') }),
+      { policy },
+    );
+    const job = await start();
+    await hasLeft(scheduler, job);
+    expect(
+      await apps.database.query('select status, version from ratchet.jobs where id = $1', [job.id]),
+    ).toEqual([{ status: 'waiting', version: 1 }]);
+    await scheduler.cancel(job.id);
+    expect(await apps.database.query('select from ratchet.step_wait')).toEqual([]);
+  },
+);
 
-it('a job that was undone has its own version in the view', async () => {
+it('the jobs view shows the declared version of a job whose steps were undone', async () => {
   const { start, scheduler } = await bootFlow(apps, async (ctx) => {
     await ctx.step('a', () => 1, { compensate: () => undefined });
     await ctx.sleep('long', '1d');

@@ -5,8 +5,8 @@ import { PostgresApps } from '../../support/postgres-apps.js';
 
 const apps = new PostgresApps();
 
-describe('a signal counts from the call of enqueue, and not before', () => {
-  it('when the insert waits for a connection', async () => {
+describe('a job receives the signals sent after the enqueue call, and no earlier ones', () => {
+  it('even if the insert has to wait for a connection', async () => {
     const { scheduler: busy } = await apps.boot({}, { worker: false });
     const { scheduler: other } = await apps.boot({}, { worker: false });
     await send(other, 1, 'before');

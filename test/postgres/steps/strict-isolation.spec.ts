@@ -79,7 +79,7 @@ describe('transactional steps under strict isolation', () => {
     expect(done).toEqual(['half']);
   });
 
-  it("are not charged when the record of a parallel step changes the job's row", async () => {
+  it("do not use a retry when the record of a parallel step changes the job's row", async () => {
     const { mark, after } = milestones();
     const { start, scheduler } = await boot(
       (ctx) =>
@@ -107,7 +107,7 @@ describe('transactional steps under strict isolation', () => {
       create trigger conflict before insert on ratchet.step
         for each row when (new.name = 'reserve' and new.state = 'succeeded') execute function conflict()`);
 
-  it('are not charged for three conflicts in a row of the statement that records them', async () => {
+  it('do not use a retry for three consecutive conflicts in the statement that records them', async () => {
     await refuseRecords(3);
     const { start, scheduler } = await boot((ctx) => insertStep(ctx, 'reserve', 'SERIALIZABLE'), {
       maxRetries: 0,
@@ -116,7 +116,7 @@ describe('transactional steps under strict isolation', () => {
     expect(await rows()).toEqual(['reserve']);
   });
 
-  it('fail in the end when that statement always conflicts', async () => {
+  it('eventually fail if the statement that records them always conflicts', async () => {
     await refuseRecords(1_000_000);
     const { start, scheduler } = await boot((ctx) => insertStep(ctx, 'reserve', 'SERIALIZABLE'), {
       maxRetries: 0,
@@ -125,7 +125,7 @@ describe('transactional steps under strict isolation', () => {
     expect(await rows()).toEqual([]);
   });
 
-  it('are charged for a conflict of their own statements', async () => {
+  it('use a retry for a conflict in their own statements', async () => {
     const { start, scheduler, done } = await boot(
       (ctx, did) =>
         insertStep(ctx, 'reserve', 'SERIALIZABLE', (transaction) => {

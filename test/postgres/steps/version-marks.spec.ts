@@ -4,7 +4,7 @@ import { HASHED_KEYS_MARK } from '../../../lib/jobs/steps.js';
 import { saying, Scene } from '../../reasons/scene.js';
 import { deferred } from '../../support/engine-node.js';
 
-describe('the mark of hashed keys in the version of a job', () => {
+describe('the version mark for hashed idempotency keys', () => {
   const scene = new Scene();
   beforeEach(() => scene.observe());
 
@@ -29,7 +29,7 @@ describe('the mark of hashed keys in the version of a job', () => {
   it.each([
     ['without limits', {}],
     ['with a limit', { concurrency: 2 }],
-  ])('is hidden, and only a handler of the same version gets the job, %s', async (_, policy) => {
+  ])('is hidden from users, and does not let an older handler claim the job, %s', async (_, policy) => {
     const id = await markedJob(policy);
     expect(await versionsOf(id)).toEqual([3, 3, 3]);
     const Older = defineJob('flow', { version: 2, ...policy });
@@ -52,7 +52,7 @@ describe('the mark of hashed keys in the version of a job', () => {
     await scene.explained(id, 'version_too_new', {
       version: 3,
       lacksSteps: true,
-      ...saying(/on node "w2" would give its steps other idempotency keys/),
+      ...saying(/on node "w2" would give the steps different idempotency keys/),
     });
     await scene.found('version_too_new', { data: { version: 3, lacksSteps: true } });
   });

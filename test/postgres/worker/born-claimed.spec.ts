@@ -7,8 +7,8 @@ import { PostgresApps } from '../../support/postgres-apps.js';
 const Work = defineJob<unknown>('work');
 const apps = new PostgresApps();
 
-describe('a job is not born claimed', () => {
-  it('in a bucket that is being taken away, for which the caller does not wait', async () => {
+describe('a job that is enqueued during a takeover of the local bucket', () => {
+  it('is not claimed at insert, and enqueue does not wait for the takeover', async () => {
     const { app, scheduler } = await apps.boot(
       { work: (payload: unknown) => payload },
       { concurrency: 2, poll: pollOption('1m'), coordinator: NoCoordinator },

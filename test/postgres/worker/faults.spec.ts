@@ -2,7 +2,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from '@jest/glo
 import { createFlakyNetwork, type FlakyNetwork } from '../../support/flaky-network.js';
 import { engineFixture } from '../engine-fixture.js';
 
-describe('a database that fails', () => {
+describe('a worker with a failing database', () => {
   const fixture = engineFixture();
   let network: FlakyNetwork;
   beforeAll(async () => {
@@ -11,7 +11,7 @@ describe('a database that fails', () => {
   beforeEach(() => network.restore());
   afterAll(() => network.close());
 
-  it('a reply lost on the wire after the commit: every job runs once and is recorded once', async () => {
+  it('runs and records every job once when a reply is lost after the commit', async () => {
     const runs = new Map<string, number>();
     const one = await fixture.node(
       { handlers: { work: (_p, { jobId }) => void runs.set(jobId, (runs.get(jobId) ?? 0) + 1) } },
@@ -30,7 +30,7 @@ describe('a database that fails', () => {
     expect(await fixture.database.query('select 1 from ratchet.job_history')).toHaveLength(30);
   });
 
-  it('killed backends cost nothing but a moment', async () => {
+  it('claims each job once when its database sessions are terminated repeatedly', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -45,7 +45,7 @@ describe('a database that fails', () => {
     ]);
   });
 
-  it('read-only for a while: claims and outcomes wait, then go on', async () => {
+  it('continues after the database was read-only for a while', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const { name } = fixture.database;
     await one.runtime.start();
@@ -67,7 +67,7 @@ describe('a database that fails', () => {
     expect(await settled).toMatchObject({ outcome: 'succeeded' });
   });
 
-  it('a fault that no waiting mends is said with its mend, and the work goes on when it is mended', async () => {
+  it('logs a fatal error with its fix, and continues once the cause is fixed', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -76,14 +76,14 @@ describe('a database that fails', () => {
     await one.enqueue({});
     await fault;
     expect(fixture.logs.find(({ level }) => level === 'error')?.line).toMatch(
-      /job_history.*migrations.*trying again/,
+      /job_history.*migrations.*will try again/,
     );
     const settled = one.events.next('settled');
     await fixture.database.query('alter table ratchet.elsewhere rename to job_history');
     await settled;
   });
 
-  it('a lost reply to the creation of partitions stops no job', async () => {
+  it('still runs jobs when the reply to creating partitions is lost', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const struck = one.faults.fail('ensurePartitions', { kind: 'unknown', when: 'after' });
     await Promise.all([struck, one.runtime.start()]);

@@ -25,7 +25,7 @@ const TIMERS: [timer: string, pattern: RegExp][] = [
 const KINDS = ['beat', 'fallback', 'lease', 'poll', 'reconcile', 'sweep'];
 const MINUTES = 10;
 
-describe('what an idle node asks of the database', () => {
+describe('an idle node', () => {
   const fixture = engineFixture();
   afterEach(() => void jest.restoreAllMocks());
 
@@ -81,7 +81,7 @@ describe('what an idle node asks of the database', () => {
     return counts;
   }
 
-  it('is little: less than 20 statements a minute, and what listens', async () => {
+  it('sends fewer than 20 statements a minute, not counting LISTEN', async () => {
     const counts = await idleStatements();
     expect([...counts.keys()].sort()).toEqual(KINDS);
     // Every 10 s: a third of the grace.
@@ -96,7 +96,7 @@ describe('what an idle node asks of the database', () => {
     expect([...counts.values()].reduce((sum, count) => sum + count, 0)).toBeLessThan(20 * MINUTES);
   });
 
-  it('is no more with a thousand recurring schedules that are not due', async () => {
+  it('sends no extra statements for a thousand recurring schedules that are not due', async () => {
     const distant = Array.from({ length: 1_000 }, (_, n) =>
       annotated({ id: `distant-${n}`, expression: '@every 3650d' }),
     );

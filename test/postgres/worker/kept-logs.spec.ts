@@ -20,7 +20,7 @@ describe('kept logs on a running node', () => {
     if (text === 'failed') throw new Error(text);
   };
 
-  it('wait for a locked table in memory, and not on the connection that wakeups and rescues need', async () => {
+  it('wait in memory while their table is locked, and do not block the connection for wakeups and rescues', async () => {
     const retain = jest.spyOn(PostgresJobStore.prototype, 'retain');
     const { app, scheduler } = await apps.boot({ say }, { keepLogs: true });
     // Retention does wait for a locked table, once a round.
@@ -40,7 +40,7 @@ describe('kept logs on a running node', () => {
     await until(async () => (await stored()).length === 1);
   });
 
-  it('go when their job goes, and not before', async () => {
+  it('are deleted by retention with their job, and not earlier', async () => {
     const { app, scheduler } = await apps.boot({ say }, { keepLogs: true, maxRetries: 0 });
     const ids: string[] = [];
     for (const text of ['succeeded', 'failed', 'deleted by hand']) {
@@ -74,7 +74,7 @@ describe('kept logs on a running node', () => {
   });
 
   it.each(['succeeded', 'failed'])(
-    'go in short statements, however many the jobs have that %s',
+    'are deleted in statements of bounded size, for %s jobs with many log lines',
     async (text) => {
       const { app, scheduler } = await apps.boot({ say }, { keepLogs: true, maxRetries: 0 });
       await Promise.allSettled(
@@ -106,7 +106,7 @@ describe('kept logs on a running node', () => {
     },
   );
 
-  it('escape what the encoding of the database lacks', async () => {
+  it('escape characters that the database encoding lacks', async () => {
     const latin = await createTestDatabase('LATIN1');
     const { app, scheduler } = await apps.boot(
       { say: (_, ctx) => say('Łó', ctx) },

@@ -3,10 +3,10 @@ import { deferred } from '../../support/engine-node.js';
 import { engineFixture } from '../engine-fixture.js';
 
 /** The rules that need row locks, partitions or a value that PostgreSQL rejects. The other rules are in test/worker. */
-describe('rules of the exchange', () => {
+describe('recording outcomes on PostgreSQL', () => {
   const fixture = engineFixture();
 
-  it('2: a row that somebody holds is skipped, sent again, waited for after five turns, and recorded', async () => {
+  it('skips a locked job five times, then waits for the lock and records the outcome', async () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     await one.runtime.start();
@@ -32,7 +32,7 @@ describe('rules of the exchange', () => {
     expect(await recorded).toMatchObject({ jobId: id, outcome: 'succeeded' });
   });
 
-  it('7: a row that cannot be recorded is singled out and recorded as failed with the reason', async () => {
+  it('fails only the job whose outcome cannot be recorded, and stores the reason', async () => {
     const one = await fixture.node({ settings: { concurrency: 16 }, handlers: { work: () => {} } });
     const real = one.real.exchange.bind(one.real);
     one.real.exchange = (request) =>
@@ -56,7 +56,7 @@ describe('rules of the exchange', () => {
     }
   });
 
-  it('a missing partition is made and the same exchange is sent again, not split', async () => {
+  it('creates a missing partition and sends the outcome again', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');

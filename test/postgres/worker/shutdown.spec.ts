@@ -2,10 +2,10 @@ import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../../support/engine-node.js';
 import { engineFixture } from '../engine-fixture.js';
 
-describe('start and shutdown', () => {
+describe('a node that shuts down', () => {
   const fixture = engineFixture();
 
-  it('the last flush waits for a row that somebody holds', async () => {
+  it('waits for a locked job row in order to release the job', async () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { drainTimeoutMs: 100 },
@@ -37,7 +37,7 @@ describe('start and shutdown', () => {
     hold.resolve();
   });
 
-  it('drains and closes within 2 s of the timeout while the database has the job locked and the handler hangs', async () => {
+  it('closes within 2 s of the drain timeout while the job row is locked and the handler hangs', async () => {
     const locker = await fixture.database.connect();
     const hold = deferred();
     const one = await fixture.node({

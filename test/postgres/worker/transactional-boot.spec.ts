@@ -51,7 +51,7 @@ async function boot(options: object): Promise<void> {
 }
 
 describe('the boot of an app with transactional handlers', () => {
-  it('fails without a DataSource, and names handler and mend', async () => {
+  it('fails without a DataSource, and names the handler and the fix', async () => {
     await expect(boot({ connection: database.url })).rejects.toMatchObject({
       code: 'TRANSACTIONAL_NEEDS_DATA_SOURCE',
       message: expect.stringMatching(/Writes\.write: .* option dataSource/),
@@ -61,7 +61,7 @@ describe('the boot of an app with transactional handlers', () => {
   it.each([{ poolSize: 2 }, { extra: { max: 2 } }])('fails with a pool of two (%j)', async (options) => {
     await expect(boot({ dataSource: await sourceOf(options) })).rejects.toMatchObject({
       code: 'TRANSACTIONAL_POOL_TOO_SMALL',
-      message: expect.stringMatching(/poolSize: 2 connections .* Writes\.write.*at least 3/),
+      message: expect.stringMatching(/poolSize is 2, which is too small for Writes\.write.*at least 3/),
     });
   });
 
@@ -69,11 +69,11 @@ describe('the boot of an app with transactional handlers', () => {
     [{}, 8, 10],
     [{ poolSize: 3 }, 1, 3],
     [{ poolSize: 3, extra: { max: 20 } }, 18, 20],
-  ])('says how many run at once (%j)', async (options, atOnce, size) => {
+  ])('logs how many of them can run at once (%j)', async (options, atOnce, size) => {
     lines.length = 0;
     await boot({ dataSource: await sourceOf(options) });
     expect(lines.join('\n')).toContain(
-      `at most ${atOnce} transactional ${atOnce === 1 ? 'handler' : 'handlers'} at once (the DataSource has ${size} connections)`,
+      `At most ${atOnce} transactional ${atOnce === 1 ? 'handler' : 'handlers'} can run at once, because the DataSource has ${size} connections.`,
     );
   });
 });

@@ -90,7 +90,7 @@ const stuck: Record<string, (begun: () => void) => (ctx: TransactionalJobContext
 
 describe.each(sources)('with TypeORM $version, a transactional handler', ({ make }) => {
   it.each(Object.keys(stuck))(
-    'that %s when the app closes leaves no lock, and lets the pool end',
+    'that %s when the app closes leaves no lock, and lets the pool close',
     async (how) => {
       const begun = deferred();
       body = stuck[how]!(begun.resolve);
@@ -106,7 +106,7 @@ describe.each(sources)('with TypeORM $version, a transactional handler', ({ make
     20_000,
   );
 
-  it('is told on its manager why nothing is sent any more', async () => {
+  it('gets JOB_ABORTED from its manager after the job is canceled', async () => {
     const begun = deferred();
     const refused = deferred<unknown[]>();
     body = async (ctx) => {
@@ -128,7 +128,7 @@ describe.each(sources)('with TypeORM $version, a transactional handler', ({ make
     expect(await refused.promise).toEqual([aborted, aborted]);
   });
 
-  it('is told so on its manager after its end, whatever it calls', async () => {
+  it('gets TRANSACTION_OVER from every manager call after the job has ended', async () => {
     let kept!: TransactionalJobContext;
     body = (ctx) => Promise.resolve((kept = ctx)).then(() => undefined);
     const { scheduler, ended, source } = await fixture.boot(Works, { make });
@@ -150,9 +150,9 @@ describe.each(sources)('with TypeORM $version, a transactional handler', ({ make
   });
 });
 
-describe('a body that goes on', () => {
+describe('a hung transactional handler', () => {
   it.each(Object.keys(stuck))(
-    'and %s after its timeout holds no lock',
+    'that %s holds no lock after its timeout',
     async (how) => {
       body = stuck[how]!(() => undefined);
       const { scheduler, ended } = await fixture.boot(Works, { options: { drainTimeout: 0 } });
@@ -163,7 +163,7 @@ describe('a body that goes on', () => {
     20_000,
   );
 
-  it('after a cancel holds no lock', async () => {
+  it('holds no lock after the job is canceled', async () => {
     const begun = deferred();
     body = stuck['waits for a statement']!(begun.resolve);
     const { scheduler, events } = await fixture.boot(Works, { options: { drainTimeout: 0 } });
@@ -185,59 +185,62 @@ const leftBehind: Record<string, (ctx: TransactionalJobContext) => void> = {
   },
 };
 
-describe.each(Object.keys(leftBehind))('%s that was not awaited and is never answered', (what) => {
-  const leave = leftBehind[what]!;
+describe.each(Object.keys(leftBehind))(
+  '%s that a transactional handler did not await and that never finishes',
+  (what) => {
+    const leave = leftBehind[what]!;
 
-  it('does not keep the timeout, nor the slot', async () => {
-    body = (ctx) => Promise.resolve(leave(ctx));
-    const { scheduler, ended, events } = await fixture.boot(Works);
-    const { id } = await scheduler.enqueue(Limited);
-    const late = events.next('late', ({ jobId }) => jobId === id);
-    expect(await ended(id)).toMatchObject({
-      status: 'failed',
-      error: expect.stringContaining('JOB_TIMEOUT'),
-    });
-    expect(await late).toMatchObject({ outcome: 'failed' });
-    expect(await free()).toBe(0);
-  }, 20_000);
+    it('does not prevent the timeout, and frees the slot', async () => {
+      body = (ctx) => Promise.resolve(leave(ctx));
+      const { scheduler, ended, events } = await fixture.boot(Works);
+      const { id } = await scheduler.enqueue(Limited);
+      const late = events.next('late', ({ jobId }) => jobId === id);
+      expect(await ended(id)).toMatchObject({
+        status: 'failed',
+        error: expect.stringContaining('JOB_TIMEOUT'),
+      });
+      expect(await late).toMatchObject({ outcome: 'failed' });
+      expect(await free()).toBe(0);
+    }, 20_000);
 
-  it('does not keep a cancel', async () => {
-    const begun = deferred();
-    body = (ctx) => {
-      leave(ctx);
-      begun.resolve();
-      return Promise.resolve();
-    };
-    const { scheduler, events } = await fixture.boot(Works);
-    const { id } = await scheduler.enqueue(Work);
-    await begun.promise;
-    const late = events.next('late', ({ jobId }) => jobId === id);
-    await scheduler.cancel(id);
-    expect(await late).toMatchObject({ outcome: 'failed' });
-    expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
-    expect(await free()).toBe(0);
-  }, 20_000);
+    it('does not block a cancel', async () => {
+      const begun = deferred();
+      body = (ctx) => {
+        leave(ctx);
+        begun.resolve();
+        return Promise.resolve();
+      };
+      const { scheduler, events } = await fixture.boot(Works);
+      const { id } = await scheduler.enqueue(Work);
+      await begun.promise;
+      const late = events.next('late', ({ jobId }) => jobId === id);
+      await scheduler.cancel(id);
+      expect(await late).toMatchObject({ outcome: 'failed' });
+      expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
+      expect(await free()).toBe(0);
+    }, 20_000);
 
-  it('does not keep a drain: the job is given back', async () => {
-    const begun = deferred();
-    body = (ctx) => {
-      leave(ctx);
-      begun.resolve();
-      return Promise.resolve();
-    };
-    const { scheduler, app, source } = await fixture.boot(Works, { options: { drainTimeout: 100 } });
-    const { id } = await scheduler.enqueue(Work);
-    await begun.promise;
-    await app.close();
-    await source.destroy();
-    expect(
-      await fixture.database.query('select status, failures from ratchet.jobs where id = $1', [id]),
-    ).toEqual([{ status: 'pending', failures: 0 }]);
-    expect(await free()).toBe(0);
-  }, 20_000);
-});
+    it('does not block a drain, and the job is released', async () => {
+      const begun = deferred();
+      body = (ctx) => {
+        leave(ctx);
+        begun.resolve();
+        return Promise.resolve();
+      };
+      const { scheduler, app, source } = await fixture.boot(Works, { options: { drainTimeout: 100 } });
+      const { id } = await scheduler.enqueue(Work);
+      await begun.promise;
+      await app.close();
+      await source.destroy();
+      expect(
+        await fixture.database.query('select status, failures from ratchet.jobs where id = $1', [id]),
+      ).toEqual([{ status: 'pending', failures: 0 }]);
+      expect(await free()).toBe(0);
+    }, 20_000);
+  },
+);
 
-it('statements that are under way when a transaction is cut off are over before its ROLLBACK is sent', async () => {
+it('running statements of an aborted handler transaction end before the ROLLBACK is sent', async () => {
   body = async (ctx) => {
     for (const seconds of [60, 50]) {
       ctx.manager.query(`select pg_sleep(${String(seconds)})`).catch(() => undefined);
@@ -272,7 +275,7 @@ function underWayAtRollbacks(source: DataSource): readonly number[] {
   return seen;
 }
 
-describe('a COMMIT that the server refuses', () => {
+describe("a handler's COMMIT that the server rejects", () => {
   beforeAll(() =>
     fixture.database.query(`
       create table refusal (state text);
@@ -283,7 +286,7 @@ describe('a COMMIT that the server refuses', () => {
   );
 
   it.each(['P0001', '42501', '55000', '57014', '53400', '23514', '40001'])(
-    'with %s is a failure with that error, and costs no connection',
+    'with %s fails the job with that error, and keeps the connection open',
     async (state) => {
       const pids: unknown[] = [];
       body = async (ctx) => {

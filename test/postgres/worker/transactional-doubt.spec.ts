@@ -40,8 +40,8 @@ async function cutTransactions(): Promise<void> {
   );
 }
 
-describe('a commit whose reply is lost', () => {
-  it('is recorded as succeeded, once, when the database has it', async () => {
+describe("a handler's COMMIT whose reply is lost", () => {
+  it('counts as one success if the database has committed', async () => {
     const { scheduler, ended, store, events } = await fixture.boot(Writes, { url: network.url });
     let settled = 0;
     events.on('settled', () => (settled += 1));
@@ -56,7 +56,7 @@ describe('a commit whose reply is lost', () => {
     expect(settled).toBe(1);
   });
 
-  it('is a failure that is tried again when the database has it not', async () => {
+  it('counts as a failure and is retried if the database has not committed', async () => {
     const { scheduler, ended, debug, store } = await fixture.boot(Writes);
     const off = debug.at('transaction.committing', async () => {
       off();
@@ -72,7 +72,7 @@ describe('a commit whose reply is lost', () => {
     });
   });
 
-  it('is asked for until the database is back', async () => {
+  it('is checked repeatedly until the database is reachable again', async () => {
     const { scheduler, ended, events } = await fixture.boot(Writes, { url: network.url });
     const lost = network.loseReplyTo(/COMMIT/);
     const asked = events.next('fault', ({ where }) => where === 'commit of a handler');
@@ -86,7 +86,7 @@ describe('a commit whose reply is lost', () => {
   });
 
   it.each(['transaction.settling', 'transaction.committing'] as const)(
-    'costs no more than its guard when the network goes silent at %s',
+    'times out and is retried when the network goes silent at %s',
     async (point) => {
       const { scheduler, ended, debug } = await fixture.boot(Writes, { url: network.url, guardMs: 300 });
       const silent = deferred<number>();
@@ -104,7 +104,7 @@ describe('a commit whose reply is lost', () => {
     },
   );
 
-  it('does not keep a drain', async () => {
+  it('does not block a drain', async () => {
     const { scheduler, runtime, app, events } = await fixture.boot(Writes, {
       url: network.url,
       options: { drainTimeout: '100ms' },
@@ -122,8 +122,8 @@ describe('a commit whose reply is lost', () => {
   });
 });
 
-describe('a connection that is lost', () => {
-  it('while the handler works: a failure that is tried again', async () => {
+describe('a transactional job fails and is retried if its connection is lost', () => {
+  it('while the handler runs', async () => {
     body = async (ctx) => {
       if (ctx.execution === 1) await cutTransactions();
       await ctx.manager.query('select 1').catch(() => undefined);
@@ -134,7 +134,7 @@ describe('a connection that is lost', () => {
     expect(await fixture.notes()).toEqual(['execution 2']);
   });
 
-  it('before the last statement: a failure that is tried again', async () => {
+  it('before the statement that records the outcome', async () => {
     const { scheduler, ended, debug } = await fixture.boot(Writes);
     const off = debug.at('transaction.settling', async () => {
       off();
@@ -146,8 +146,8 @@ describe('a connection that is lost', () => {
   });
 });
 
-describe('a reconcile', () => {
-  it('neither adopts nor gives back what is being committed', async () => {
+describe('reconciling claims after a lost reply', () => {
+  it('neither restarts nor releases a job whose transaction is being committed', async () => {
     const held = deferred();
     const committing = deferred();
     const { scheduler, ended, debug, store, events } = await fixture.boot(Writes, { url: network.url });

@@ -7,7 +7,7 @@ import { type JobStore } from '../../../lib/store/job-store.js';
 import { until } from '../../support/until.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
-/** What keeps a transactional handler from its commit and is not its doing is not charged. */
+/** A transactional job does not use a retry if its commit fails for a reason that the handler did not cause. */
 const fixture = new TransactionalFixture();
 beforeAll(() => fixture.open());
 afterEach(() => fixture.clear());
@@ -49,7 +49,7 @@ class Works {
   }
 }
 
-const BY_DEFAULT = 'extra: options';
+const BY_DEFAULT = "the pool's default of SERIALIZABLE";
 const strictByDefault = { source: { extra: { options: '-c default_transaction_isolation=serializable' } } };
 
 async function dropHistory(): Promise<void> {
@@ -65,11 +65,11 @@ function refuse(store: JobStore, kind: 'rolled_back' | 'unavailable', code: stri
     Promise.reject(new StoreError(kind, `STORE_FAULT: made by a test (${code})`, code));
 }
 
-describe('a pause of a running job', () => {
+describe('pausing a running transactional job', () => {
   it.each([
     ['REPEATABLE READ', Strict, {}],
     [BY_DEFAULT, Plain, strictByDefault],
-  ])('takes effect without a charge under %s', async (_level, definition, options) => {
+  ])('takes effect without using a retry under %s', async (_level, definition, options) => {
     const { scheduler, events, store } = await fixture.boot(Works, options);
     body = async ({ jobId }) => {
       await scheduler.pause(jobId);
@@ -82,7 +82,7 @@ describe('a pause of a running job', () => {
     expect(await fixture.notes()).toEqual([]);
   });
 
-  it('is done with when it is resumed', async () => {
+  it('lets the job succeed after it is resumed', async () => {
     const { scheduler, events, ended } = await fixture.boot(Works);
     body = async ({ jobId, execution }) => {
       if (execution === 1) await scheduler.pause(jobId);
@@ -100,7 +100,7 @@ describe('ctx.progress()', () => {
   it.each([
     ['REPEATABLE READ', Strict, {}],
     [BY_DEFAULT, Plain, strictByDefault],
-  ])('does not disturb the commit under %s', async (_level, definition, options) => {
+  ])('does not make the commit fail under %s', async (_level, definition, options) => {
     const { scheduler, ended } = await fixture.boot(Works, options);
     body = async (ctx) => {
       ctx.progress('half');
@@ -112,30 +112,33 @@ describe('ctx.progress()', () => {
   });
 });
 
-describe('conflicts without end', () => {
+describe('conflicts in a transactional job', () => {
   it.each([
     ['rolled_back', '40001'],
     ['rolled_back', '40P01'],
     ['unavailable', '55P03'],
-  ] as const)('count after three tries: %s %s', async (kind, code) => {
-    const { scheduler, store, ended } = await fixture.boot(Works);
-    refuse(store, kind, code);
-    const { id } = await scheduler.enqueue(Plain);
-    expect(await ended(id)).toMatchObject({
-      status: 'failed',
-      executions: 4,
-      failures: 1,
-      error: expect.stringContaining(code),
-    });
-    expect((await store.executions(id)).map(({ outcome }) => outcome)).toEqual([
-      'released',
-      'released',
-      'released',
-      'failed',
-    ]);
-  });
+  ] as const)(
+    'count as a failure after three free retries, if recording the outcome always conflicts: %s %s',
+    async (kind, code) => {
+      const { scheduler, store, ended } = await fixture.boot(Works);
+      refuse(store, kind, code);
+      const { id } = await scheduler.enqueue(Plain);
+      expect(await ended(id)).toMatchObject({
+        status: 'failed',
+        executions: 4,
+        failures: 1,
+        error: expect.stringContaining(code),
+      });
+      expect((await store.executions(id)).map(({ outcome }) => outcome)).toEqual([
+        'released',
+        'released',
+        'released',
+        'failed',
+      ]);
+    },
+  );
 
-  it('are no excuse for what the handler met itself', async () => {
+  it('count as a failure at once if the handler itself throws them', async () => {
     const { scheduler, ended } = await fixture.boot(Works);
     body = () => Promise.reject(Object.assign(new Error('could not serialize access'), { code: '40001' }));
     const { id } = await scheduler.enqueue(Plain);
@@ -144,7 +147,7 @@ describe('conflicts without end', () => {
 });
 
 describe('a full disk', () => {
-  it('postpones a job whose outcome does not fit, however often that happens', async () => {
+  it('postpones a transactional job whose outcome cannot be written, without using a retry', async () => {
     const { scheduler, store, events } = await fixture.boot(Works);
     refuse(store, 'unavailable', '53100');
     const settled = events.next('settled');
@@ -163,13 +166,13 @@ describe('a full disk', () => {
   });
 });
 
-it('a step that writes after making its own transaction read-only fails in the end', async () => {
+it('a step that writes after making its own transaction read-only eventually fails', async () => {
   const { scheduler, ended } = await fixture.boot(Works);
   stepBody = (manager) => manager.query(`set transaction read only; insert into note values ('no')`);
   expect(await ended((await scheduler.enqueue(Stepped)).id)).toMatchObject({ status: 'failed' });
 });
 
-describe('a day that has no partition', () => {
+describe('a partition that is missing during a transactional job', () => {
   /** The hourly sweep must not bring it back before somebody needs it. */
   async function bootUnswept() {
     const ensure = Object.getOwnPropertyDescriptor(PostgresJobStore.prototype, 'ensurePartitions')!
@@ -184,7 +187,7 @@ describe('a day that has no partition', () => {
   }
   afterEach(() => void jest.restoreAllMocks());
 
-  it('is made, and the job runs again uncharged', async () => {
+  it('is created, and the job runs again without using a retry', async () => {
     const { scheduler, ended } = await bootUnswept();
     await dropHistory();
     const { id } = await scheduler.enqueue(Plain);
@@ -192,16 +195,19 @@ describe('a day that has no partition', () => {
     expect(await fixture.notes()).toEqual(['execution 2']);
   });
 
-  it.each(['awaited', 'not awaited'])('is made for what a child replaces, %s', async (how) => {
-    const { scheduler, ended } = await bootUnswept();
-    await scheduler.enqueue(Child, undefined, { businessKey: how });
-    await dropHistory();
-    body = async (ctx) => {
-      const child = ctx.enqueue(Child, undefined, { businessKey: how, onConflict: 'replace' });
-      if (how === 'awaited') await child;
-    };
-    const { id } = await scheduler.enqueue(Plain);
-    expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0, executions: 2 });
-    expect(await fixture.notes()).toEqual(['execution 2']);
-  });
+  it.each(['awaited', 'not awaited'])(
+    'is created when a child job replaces another job, if the enqueue is %s',
+    async (how) => {
+      const { scheduler, ended } = await bootUnswept();
+      await scheduler.enqueue(Child, undefined, { businessKey: how });
+      await dropHistory();
+      body = async (ctx) => {
+        const child = ctx.enqueue(Child, undefined, { businessKey: how, onConflict: 'replace' });
+        if (how === 'awaited') await child;
+      };
+      const { id } = await scheduler.enqueue(Plain);
+      expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 0, executions: 2 });
+      expect(await fixture.notes()).toEqual(['execution 2']);
+    },
+  );
 });

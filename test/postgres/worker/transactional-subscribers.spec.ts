@@ -6,7 +6,7 @@ import { DataSource as DataSource03 } from 'typeorm-03';
 import { deferred } from '../../support/engine-node.js';
 import { TransactionalFixture } from './transactional-fixture.js';
 
-/** What of the app takes part in a transactional handler without being the handler. */
+/** Tests the application's TypeORM subscribers, which take part in the transaction of a handler. */
 const fixture = new TransactionalFixture();
 beforeAll(() => fixture.open());
 afterEach(() => fixture.clear());
@@ -63,7 +63,7 @@ describe.each([
     expect(await fixture.notes()).toEqual(['after', 'before', 'handler']);
   });
 
-  it('is part of the transaction: what it writes goes with a claim that was lost, what it throws fails the job', async () => {
+  it('is part of the transaction, so a lost claim rolls back its writes and its error fails the job', async () => {
     let lose = true;
     const { scheduler, ended, events, store } = await boot({
       beforeTransactionCommit: async () => {
@@ -86,7 +86,7 @@ describe.each([
     expect(await fixture.notes()).toEqual([]);
   });
 
-  it('may query when it is rolled back, and the connection goes on', async () => {
+  it('may query before and after a rollback, and the connection stays open', async () => {
     const seen: unknown[] = [];
     const warned = jest.spyOn(Logger.prototype, 'warn');
     const { scheduler, ended } = await boot({
@@ -98,11 +98,11 @@ describe.each([
     expect(await ended(id)).toMatchObject({ status: 'failed', error: expect.stringContaining('no') });
     expect(seen).toEqual(['before', 'after']);
     expect(await fixture.notes()).toEqual(['rolled back']);
-    expect(warned).not.toHaveBeenCalledWith(expect.stringContaining('its connection is closed'));
+    expect(warned).not.toHaveBeenCalledWith(expect.stringContaining('closes its connection'));
     warned.mockRestore();
   });
 
-  it('does not open the way for what the handler left behind', async () => {
+  it('does not let late queries of the finished handler through while it runs', async () => {
     const held = deferred();
     let refused: Promise<unknown> = Promise.resolve();
     body = () => {
@@ -120,7 +120,7 @@ describe.each([
     expect(await fixture.notes()).toEqual(['before', 'handler']);
   });
 
-  it('that leaves a nested transaction open keeps it from being committed', async () => {
+  it('fails the job if it leaves a nested transaction open', async () => {
     const { scheduler, ended } = await boot({
       beforeTransactionCommit: async () => {
         if (runner!.isTransactionActive) await runner!.startTransaction();

@@ -36,7 +36,7 @@ describe.each([
     make: (options: object) => new DataSource03(options as never) as unknown as DataSource,
   },
 ])('a transactional handler, with TypeORM $version', ({ make }) => {
-  it('is never recorded as succeeded when a statement failed and it went on', async () => {
+  it('fails if it catches the error of a failed statement and continues', async () => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {
         await write(ctx);
@@ -52,7 +52,7 @@ describe.each([
     expect(await fixture.notes()).toEqual([]);
   });
 
-  it('may let what may fail fail in a nested transaction', async () => {
+  it('succeeds if it catches the error of a nested transaction', async () => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {
         await write(ctx);
@@ -78,7 +78,7 @@ describe.each([
       (ctx: TransactionalJobContext) => ctx.manager.queryRunner!.rollbackTransaction(),
     ],
     ['release()', (ctx: TransactionalJobContext) => ctx.manager.queryRunner!.release()],
-  ])('is refused %s, and nothing of it is kept', async (call, end) => {
+  ])('fails and commits nothing if it calls %s', async (call, end) => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {
         await write(ctx);
@@ -90,7 +90,9 @@ describe.each([
     expect(await ended(id)).toMatchObject({
       status: 'failed',
       error: expect.stringMatching(
-        new RegExp(`TRANSACTION_ENDED_BY_HANDLER: Works.work: ${call.replace(/[()]/g, '\\$&')}`),
+        new RegExp(
+          `TRANSACTION_ENDED_BY_HANDLER: Works.work: .*, but ${call.replace(/[()]/g, '\\$&')} ends it`,
+        ),
       ),
     });
     expect(await fixture.notes()).toEqual([]);
@@ -145,7 +147,7 @@ describe('a transactional handler', () => {
     });
   });
 
-  it('fails by a deferred constraint, and is tried again', async () => {
+  it('is retried after it violates a deferred constraint', async () => {
     await fixture.database.query(
       'create table if not exists one (n int, constraint once unique (n) deferrable initially deferred)',
     );
@@ -161,7 +163,7 @@ describe('a transactional handler', () => {
     expect(await fixture.notes()).toEqual(['one']);
   });
 
-  it('is tried again after a serialization failure', async () => {
+  it('is retried after a serialization failure', async () => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {
         const [{ count }] = await ctx.manager.query<[{ count: number }]>(
@@ -183,8 +185,8 @@ describe('a transactional handler', () => {
   });
 });
 
-describe('how many run at once', () => {
-  it('leaves two connections of the pool to others, so that they cannot deadlock', async () => {
+describe('the concurrency of transactional handlers', () => {
+  it('leaves two pool connections free, so that handlers cannot deadlock on the pool', async () => {
     let running = 0;
     let most = 0;
     const { scheduler, ended, source } = await fixture.boot(
@@ -207,8 +209,8 @@ describe('how many run at once', () => {
   });
 });
 
-describe('the result of a child', () => {
-  it('is refused at once inside the transaction of a nested transaction', async () => {
+describe('waiting for the result of a child job', () => {
+  it('is rejected at once if the child was enqueued in a nested transaction of the handler', async () => {
     const Child = defineJob('child', { lane: 'children' });
     let error: unknown;
     const { scheduler, ended } = await fixture.boot(
