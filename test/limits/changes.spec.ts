@@ -7,7 +7,7 @@ import { allEnded, byKey, Witness, type Work, work } from './support.js';
 const apps = new HandlerApps();
 const Other = defineJob<Work>('other', { concurrency: 5 });
 
-describe('a change at run time', () => {
+describe('changing a limit at run time', () => {
   async function cluster(policy: Parameters<typeof defineLimit<Work>>[1]) {
     const Call = defineJob<Work>('call', { limits: [defineLimit<Work>('api', policy)] });
     const seen = new Witness();
@@ -20,7 +20,7 @@ describe('a change at run time', () => {
     return { Call, seen, scheduler, limits: app.get(RatchetLimits), boot, settled };
   }
 
-  it('pauses a limit for all nodes, also for one that starts later', async () => {
+  it('pause stops the jobs of the limit on all nodes, including a node that starts later', async () => {
     const { Call, seen, scheduler, limits, boot, settled } = await cluster({ concurrency: 5 });
     expect([await limits.pause('api'), await limits.pause('api')]).toEqual([true, false]);
     const handles = await scheduler.enqueueMany(Call, work('a', 3));
@@ -31,7 +31,7 @@ describe('a change at run time', () => {
     await allEnded(handles);
   });
 
-  it('beats the code until it is cleared', async () => {
+  it('set overrides the concurrency in the code until clear is called', async () => {
     const { Call, seen, scheduler, limits, boot, settled } = await cluster({ concurrency: 3 });
     await limits.set('api', { concurrency: 1 });
     await boot();
@@ -47,7 +47,7 @@ describe('a change at run time', () => {
     expect(seen.most['*']).toBe(3);
   });
 
-  it('opens an ordered line for several jobs', async () => {
+  it('raising the concurrency lets several jobs of an ordered queue run at once', async () => {
     const { Call, seen, scheduler, limits } = await cluster({ concurrency: 1 });
     seen.hold('a0', 'a1', 'a2');
     const handles = await scheduler.enqueueMany(Call, work('a', 5));
@@ -59,7 +59,7 @@ describe('a change at run time', () => {
     expect(seen.most['*']).toBe(3);
   });
 
-  it('raises a rate by key for jobs that rest until its window ends', async () => {
+  it('raising a rate by key starts the jobs that were waiting for the end of its window', async () => {
     const { Call, seen, scheduler, limits, settled } = await cluster({
       rateLimit: { max: 1, duration: '1h', key: byKey },
     });
@@ -71,30 +71,32 @@ describe('a change at run time', () => {
     await allEnded(handles);
   });
 
-  it('adds a rate to a limit that has none', async () => {
+  it('set adds a rate to a limit that has only a concurrency', async () => {
     const { Call, seen, scheduler, limits } = await cluster({ concurrency: 10 });
     await limits.set('api', { rateLimit: { max: 2, duration: 100 } });
     await allEnded(await scheduler.enqueueMany(Call, work('a', 6)));
     expect(seen.mostWithin(100)).toBe(2);
   });
 
-  it('is refused for a limit that nobody has, and for numbers that no limit can have', async () => {
+  it('an unknown limit name and invalid numbers are rejected', async () => {
     const { limits } = await cluster({ concurrency: 10 });
     await expect(limits.pause('API')).rejects.toThrow(
-      'LIMIT_NOT_FOUND: no worker has declared a limit "API"; did you mean "api"?',
+      'LIMIT_NOT_FOUND: No worker has declared a limit named "API". Did you mean "api"?',
     );
     await expect(limits.set('api', { concurrency: 0 })).rejects.toThrow(
-      'INVALID_LIMIT: RatchetLimits.set: concurrency: 0',
+      /INVALID_LIMIT: RatchetLimits\.set: concurrency must be .*, but it is the number 0\./,
     );
     await expect(limits.set('api', {})).rejects.toThrow('concurrency, rateLimit or both');
-    await expect(limits.hold('api', -1)).rejects.toThrow('RatchetLimits.hold: duration: -1');
+    await expect(limits.hold('api', -1)).rejects.toThrow(
+      /RatchetLimits\.hold: duration must be .*, but it is the number -1\./,
+    );
   });
 });
 
-describe('a job that was made without its limits', () => {
+describe('a job that was enqueued without its limits', () => {
   const Charge = defineJob<Work>('charge', { concurrency: { limit: 1, key: byKey } });
 
-  it('gets them from the node that claims it, which counts no execution and tells nobody', async () => {
+  it('gets its limits from the node that claims it, without an extra execution or a job.released event', async () => {
     const seen = new Witness();
     const { scheduler } = await apps.boot({}, { worker: false });
     const handles = await scheduler.enqueueMany(defineJob<Work>('charge'), [
@@ -114,7 +116,7 @@ describe('a job that was made without its limits', () => {
     expect(released).toEqual([]);
   });
 
-  it('keeps the limitKey of an enqueue by name', async () => {
+  it('keeps the limitKey that was passed to enqueueNamed', async () => {
     const seen = new Witness();
     seen.hold('a0');
     await apps.boot({ charge: [Charge, seen.handler()] });
@@ -128,7 +130,7 @@ describe('a job that was made without its limits', () => {
     expect(seen.most['*']).toBe(1);
   });
 
-  it('waits for its turn when a schedule has made it', async () => {
+  it('waits for a permit when a schedule has created the job', async () => {
     const seen = new Witness();
     seen.hold('a0');
     const { app, scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
@@ -148,17 +150,17 @@ describe('a job that was made without its limits', () => {
     expect(seen.most['a']).toBe(1);
   });
 
-  it('fails for good, and says why, when its payload has no key', async () => {
+  it('fails permanently with INVALID_LIMIT_KEY when its payload has no key', async () => {
     await apps.boot({ charge: [Charge, new Witness().handler()] });
     const { scheduler } = await apps.boot({}, { worker: false });
     const handle = await scheduler.enqueueNamed('charge', { no: 1 });
     await expect(handle.result()).rejects.toThrow('JOB_FAILED');
-    expect((await scheduler.get(handle.id))?.error).toContain(
-      'INVALID_LIMIT_KEY: "charge": the key function of the limit "charge" returned undefined',
+    expect((await scheduler.get(handle.id))?.error).toMatch(
+      /INVALID_LIMIT_KEY: Job "charge": The key function of the limit "charge" must return .*, but it returned undefined\./,
     );
   });
 
-  it('comes under a limit that a deploy has added while it waited', async () => {
+  it('obeys a limit that a deploy added while the job was waiting', async () => {
     const seen = new Witness();
     const { scheduler } = await apps.boot({}, { worker: false });
     const handles = await scheduler.enqueueMany(
@@ -175,8 +177,8 @@ describe('a job that was made without its limits', () => {
   });
 });
 
-describe('a job whose limits a deploy has removed while it waited', () => {
-  it('does not wait for their rate', async () => {
+describe('a waiting job whose limits were removed by a deploy', () => {
+  it('does not wait for the removed rate limit', async () => {
     const Charge = defineJob<Work>('charge', { rateLimit: { max: 1, duration: '1h', key: byKey } });
     const old = await apps.boot({ charge: [Charge, () => undefined] });
     const [first, second] = await old.scheduler.enqueueMany(Charge, work('a', 2));
@@ -187,7 +189,7 @@ describe('a job whose limits a deploy has removed while it waited', () => {
     expect(await scheduler.handle(second!.id).result()).toBe('ran');
   });
 
-  it('runs without them, which is said once', async () => {
+  it('runs without limits, and the node logs this once', async () => {
     const seen = new Witness();
     const { scheduler } = await apps.boot({}, { worker: false });
     const handles = await scheduler.enqueueMany(defineJob<Work>('charge', { concurrency: 1 }), work('a', 3));

@@ -15,8 +15,8 @@ const failOnce =
     if (`${job.key}${job.no}` === label && failures === 0) throw new Error('not this time');
   };
 
-describe('concurrency for the whole cluster', () => {
-  it('never runs more than the limit, on three nodes with slots for many more', async () => {
+describe('a cluster-wide concurrency limit', () => {
+  it('never runs more jobs than the limit, on three nodes with many free slots', async () => {
     const Call = defineJob<Work>('call', { concurrency: 4 });
     const seen = new Witness();
     seen.hold('a0', 'a1', 'a2', 'a3');
@@ -32,7 +32,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.started).toHaveLength(60);
   });
 
-  it('runs one job of a key at a time and in order, through retries and snoozes, whatever their priorities', async () => {
+  it('runs the jobs of a key one at a time and in order, despite retries, snoozes and different priorities', async () => {
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY, backoff: SOON });
     const seen = new Witness();
     const handler = seen.handler(({ no }, ctx) => {
@@ -57,7 +57,7 @@ describe('concurrency for the whole cluster', () => {
     }
   });
 
-  it('keeps the order of one call whose jobs have business keys, or none', async () => {
+  it('keeps the order of one enqueueMany call in which only some jobs have a business key', async () => {
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
     const seen = new Witness();
     const { scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
@@ -69,7 +69,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.started).toEqual(['a0', 'a1', 'a2', 'a3']);
   });
 
-  it('lets others pass a job that waits for its retry, with ordered: false', async () => {
+  it('lets later jobs pass a job that waits for its retry, with ordered: false', async () => {
     const Charge = defineJob<Work>('charge', {
       concurrency: { ...ONE_A_KEY, ordered: false },
       backoff: LATE,
@@ -81,7 +81,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.most['a']).toBe(1);
   });
 
-  it('lets a delayed job join its line when it is due, not before', async () => {
+  it('adds a delayed job to its key queue only when the job is due', async () => {
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
     const seen = new Witness();
     const { scheduler } = await apps.boot({ charge: [Charge, seen.handler()] });
@@ -93,7 +93,7 @@ describe('concurrency for the whole cluster', () => {
   });
 
   it.each(['cancel', 'pause'] as const)(
-    'goes on after a %s of the head that waits for its retry',
+    'starts the next job of a key after a %s of the first job, which waits for its retry',
     async (action) => {
       const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY, backoff: LATE });
       const seen = new Witness();
@@ -107,7 +107,7 @@ describe('concurrency for the whole cluster', () => {
     },
   );
 
-  describe('behind a job that has failed for good', () => {
+  describe('when the first job of a key has failed permanently', () => {
     async function failedHead(onFailure: 'hold' | 'continue') {
       const Charge = defineJob<Work>('charge', { concurrency: { ...ONE_A_KEY, onFailure } });
       const seen = new Witness();
@@ -121,13 +121,13 @@ describe('concurrency for the whole cluster', () => {
       return { app, scheduler, seen, head: head!, rest };
     }
 
-    it('the line goes on', async () => {
+    it("the next jobs run with onFailure: 'continue'", async () => {
       const { seen, rest } = await failedHead('continue');
       await allEnded(rest);
       expect(seen.of('a')).toEqual(['a0', 'a1', 'a2']);
     });
 
-    it("it stands with onFailure: 'hold', and after a redrive that job is first again", async () => {
+    it("the next jobs wait with onFailure: 'hold', and a redrive runs the failed job first", async () => {
       const { scheduler, seen, head, rest } = await failedHead('hold');
       expect(seen.of('a')).toEqual(['a0']);
       await scheduler.redrive(head.id);
@@ -135,7 +135,7 @@ describe('concurrency for the whole cluster', () => {
       expect(seen.of('a')).toEqual(['a0', 'a0', 'a1', 'a2']);
     });
 
-    it('or it goes on without that job, once it is unblocked', async () => {
+    it('unblock lets the next jobs run without the failed job', async () => {
       const { app, seen, rest } = await failedHead('hold');
       expect(await app.get(RatchetLimits).unblock('charge', 'a')).toBe(true);
       await allEnded(rest);
@@ -143,7 +143,7 @@ describe('concurrency for the whole cluster', () => {
     });
   });
 
-  it("stands behind a paused job with onFailure: 'hold'", async () => {
+  it("keeps later jobs of a key waiting behind a paused job with onFailure: 'hold'", async () => {
     const Charge = defineJob<Work>('charge', { concurrency: { ...ONE_A_KEY, onFailure: 'hold' } });
     const seen = new Witness();
     seen.hold('a0');
@@ -159,7 +159,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.of('a')).toEqual(['a0', 'a1', 'a2']);
   });
 
-  it('holds several limits together, and one key cannot sit on the shared turns', async () => {
+  it('applies together with a shared limit, whose permits the backlog of one key cannot use up', async () => {
     const Api = defineLimit('api', { concurrency: 3 });
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY, limits: [Api] });
     const Refund = defineJob<Work>('refund', { lane: 'refunds', limits: [Api] });
@@ -179,7 +179,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.most).toMatchObject({ '*': 3, a: 1, b: 1, c: 1, d: 1, e: 1 });
   });
 
-  it('keeps one line for a key across jobs, lanes and nodes', async () => {
+  it('keeps the order of a key across job names, lanes and nodes', async () => {
     const Customer = defineLimit<Work>('customer', { concurrency: ONE_A_KEY });
     const Charge = defineJob<Work>('charge', { limits: [Customer] });
     const Mail = defineJob<Work>('mail', { lane: 'mail', limits: [Customer] });
@@ -193,7 +193,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.started).toEqual(work('a', 8).map((_, no) => `a${no}`));
   });
 
-  it('gives no turn to a job whose lane is paused, or that nobody can run', async () => {
+  it('gives no permit to a job whose lane is paused or that has no handler', async () => {
     const Api = defineLimit('api', { concurrency: 2 });
     const Call = defineJob<Work>('call', { limits: [Api] });
     const Unknown = defineJob<Work>('unknown', { limits: [Api] });
@@ -208,7 +208,7 @@ describe('concurrency for the whole cluster', () => {
     await allEnded(paused);
   });
 
-  it('goes by priority among the heads of the keys, and between jobs with limits and without', async () => {
+  it('compares the first job of each key by priority, also against jobs without limits', async () => {
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
     const Plain = defineJob<Work>('plain');
     const seen = new Witness();
@@ -229,7 +229,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.started.slice(0, 4)).toEqual(['b0', 'p1', 'c0', 'a0']);
   });
 
-  it('lifts a head that has waited long above one of a higher priority', async () => {
+  it('starts a job that has waited for an hour before a new job of another key with a higher priority', async () => {
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
     const seen = new Witness();
     const { scheduler } = await apps.boot({}, { worker: false });
@@ -244,7 +244,7 @@ describe('concurrency for the whole cluster', () => {
     expect(seen.started).toEqual(['o0', 'y0']);
   });
 
-  it('takes a limitKey instead of the key function, and without one divides the limit of the job by it', async () => {
+  it('uses limitKey instead of the key function, and also when the job has no key function', async () => {
     const Keyed = defineJob<Work>('keyed', { concurrency: ONE_A_KEY });
     const Bare = defineJob<Work>('bare', { concurrency: 1 });
     const seen = new Witness();
@@ -265,7 +265,7 @@ describe('concurrency for the whole cluster', () => {
   });
 
   itWithTransactions(
-    'is held up by no transaction that has enqueued under the same key, and never starts what is rolled back',
+    'is not blocked by an open transaction that enqueued under the same key, and never starts a rolled-back job',
     async () => {
       const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });
       const seen = new Witness();
@@ -281,7 +281,7 @@ describe('concurrency for the whole cluster', () => {
     },
   );
 
-  it('hands large payloads and odd keys through', async () => {
+  it('runs jobs with large payloads and with special characters in their keys', async () => {
     const Big = defineJob<{ key: string; text: string }, number>('big', {
       concurrency: { limit: 1, key: ({ key }) => key },
     });

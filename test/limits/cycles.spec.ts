@@ -86,30 +86,32 @@ describe.each([new ListKit(), new StoreKit()])('cycles through ordered queues in
     );
   });
 
-  it('ctx.all accepts the queue of an ancestor that does not wait', async () => {
+  it('ctx.all accepts a child in the queue of an ancestor that does not wait for the child', async () => {
     const { scheduler, start, drain } = await boot(kit);
     await start({ key: 'a', children: [{ how: 'does not wait', children: [{ children: [{ key: 'a' }] }] }] });
     await drain();
     expect((await scheduler.find({})).jobs).toMatchObject(Array(4).fill({ status: 'succeeded' }));
   });
 
-  it('ctx.all accepts a limit of 1 at which its job keeps no order', async () => {
+  it('ctx.all accepts a child under a limit of 1 that does not order the parent job', async () => {
     const { start, drain, statuses } = await boot(kit);
     const id = await start({ key: 'a', children: [{ key: 'a' }] }, Twice);
     await drain();
     expect(await statuses([id])).toEqual(['succeeded']);
   });
 
-  it('explain names the cycle for its jobs and for those behind it, and its advice ends the cycle', async () => {
+  it('explain reports a cycle for the jobs in it and behind it, and the suggested fix ends the cycle', async () => {
     const { scheduler, start, drain, childOf, statuses, ring } = await boot(kit);
     const [one, other] = (await ring('a', 'b')) as [string, string];
     const [ofOne, ofOther] = [await childOf(one), await childOf(other)];
     expect(await scheduler.explain(one)).toMatchObject({
       reason: 'batch',
       sentence: expect.stringContaining(
-        `job ${one} waits for its child ${ofOne}, and that job is behind job ${other} at key "b" of limit "account"`,
+        `Job ${one} waits for its child ${ofOne}, and that job is queued behind job ${other} at key "b" of limit "account"`,
       ),
-      mend: expect.stringMatching(new RegExp(`^Run .*pause ${other}.*resume ${other}.*cancel ${other}`)),
+      fix: expect.stringMatching(
+        new RegExp(`^To break the cycle, run .*pause ${other}.*resume ${other}.*cancel ${other}`),
+      ),
       cycle: [
         { jobId: one, waitsFor: ofOne },
         { jobId: ofOne, waitsFor: other, limit: 'account', key: 'b' },
@@ -128,7 +130,7 @@ describe.each([new ListKit(), new StoreKit()])('cycles through ordered queues in
     expect(await statuses([one, other, behind])).toEqual(['succeeded', 'succeeded', 'succeeded']);
   });
 
-  it('explain names a cycle through three queues, which a cancel ends', async () => {
+  it('explain reports a cycle through three queues, and canceling one job ends the cycle', async () => {
     const { scheduler, drain, statuses, ring } = await boot(kit);
     const ids = await ring('a', 'b', 'c');
     expect(await scheduler.explain(ids[0]!)).toMatchObject({ cycle: { length: 6 } });
@@ -137,7 +139,7 @@ describe.each([new ListKit(), new StoreKit()])('cycles through ordered queues in
     expect(await statuses(ids)).toEqual(['succeeded', 'canceled', 'succeeded']);
   });
 
-  it('explain names no cycle in a chain that a signal will end', async () => {
+  it('explain reports no cycle for a chain of jobs that ends at a wait for a signal', async () => {
     const { scheduler, start, drain, childOf } = await boot(kit);
     await start({ key: 'c', how: 'pauses last' });
     await start({ key: 'b', children: [{ key: 'c' }] });
@@ -147,7 +149,7 @@ describe.each([new ListKit(), new StoreKit()])('cycles through ordered queues in
       expect(await scheduler.explain(one)).not.toHaveProperty('cycle');
   });
 
-  it('explain names no cycle while the limit is raised', async () => {
+  it('explain reports no cycle while the concurrency is raised above 1', async () => {
     const { scheduler, limits, ring } = await boot(kit);
     const [id] = await ring('a', 'b');
     await limits.set('account', { concurrency: 2 });

@@ -5,15 +5,18 @@ import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();
 
-describe('a backlog holds up no other key', () => {
+describe('the backlog of a limit key does not delay other keys', () => {
   it.each([
     ['when slots are scarce', { concurrency: { limit: 3, key: byKey } }],
-    ['in order', { concurrency: { limit: 1, key: byKey } }],
+    ['when each key runs in order', { concurrency: { limit: 1, key: byKey } }],
     [
-      'at a shared limit',
+      'under a shared concurrency limit',
       { concurrency: { limit: 3, key: byKey }, limits: [defineLimit('api', { concurrency: 2 })] },
     ],
-    ['at a shared rate', { concurrency: { limit: 1, key: byKey }, rateLimit: { max: 1, duration: 10 } }],
+    [
+      'under a shared rate limit',
+      { concurrency: { limit: 1, key: byKey }, rateLimit: { max: 1, duration: 10 } },
+    ],
   ])('%s', async (_, policy) => {
     const Call = defineJob<Work>('call', policy);
     const seen = new Witness();
@@ -31,7 +34,7 @@ describe('a backlog holds up no other key', () => {
     await app.get(RatchetLimits).pause('call');
   });
 
-  it('nor do the many users of a tenant whose rate is used up', async () => {
+  it('when a tenant with many concurrency keys has used up its rate', async () => {
     const Call = defineJob<Work>('call', {
       concurrency: { limit: 1, key: ({ key, no }) => `${key}${no}` },
       rateLimit: { max: 1, duration: 100, key: byKey },

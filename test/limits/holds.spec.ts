@@ -66,7 +66,7 @@ describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', 
     ['keyed', 'all', []],
     ['unkeyed', 'key', []],
     ['two-keys', 'key', ['a1', 'b1']],
-  ])('on the limit %s with the scope %s lets %j start', async (name, scope, free) => {
+  ])('holding the limit %s with the scope %s lets only %j start', async (name, scope, free) => {
     const { stage, tester, scheduler, run } = await boot();
     await run(JOBS[name], (ctx) => ctx.limit(name).hold('10m', { scope }));
     for (const key of ['a', 'b']) await scheduler.enqueue(JOBS[name], { key, no: 1 });
@@ -79,9 +79,9 @@ describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', 
   it.each<[keyof typeof JOBS, string, string[], RegExp]>([
     ['one-other-key', 'api', ['b1'], /^$/],
     ['two-other-keys', 'api', [], /holds all jobs.*"(tenant|two-other-keys)" or "(tenant|two-other-keys)"/],
-    ['unkeyed', 'unkeyed', [], /holds all jobs.*give the job a concurrency with a key/],
+    ['unkeyed', 'unkeyed', [], /holds all jobs.*give the job a concurrency limit with a key/],
   ])(
-    "of the job %s with the scope 'key' on the limit %s, which has no key, lets %j start",
+    "when the job %s holds the unkeyed limit %s with the scope 'key', only %j start",
     async (name, limit, free, warning) => {
       const { stage, tester, scheduler, run, warnings } = await boot();
       await run(JOBS[name], (ctx) => ctx.limit(limit).hold('10m', { scope: 'key' }));
@@ -95,9 +95,9 @@ describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', 
   it.each<[string | number, HoldOptions | undefined, number, RegExp]>([
     ['7d', undefined, 7, /^$/],
     [7 * DAY_MS, { scope: 'key' }, 7, /^$/],
-    ['7d', { scope: 'key' }, 1, /holds for a day.*milliseconds.*resume-limit.*--key.*run-now/],
-    ['7d', { scope: 'all' }, 1, /holds for a day.*resume-limit(?!.*--key).*run-now/],
-  ])('for %j with the options %j holds for %d days', async (duration, options, days, warning) => {
+    ['7d', { scope: 'key' }, 1, /held for one day.*milliseconds.*resume-limit.*--key.*run-now/],
+    ['7d', { scope: 'all' }, 1, /held for one day.*resume-limit(?!.*--key).*run-now/],
+  ])('a hold of %j with the options %j lasts %d days', async (duration, options, days, warning) => {
     const { tester, limits, run, warnings } = await boot();
     await run(Keyed, (ctx) => ctx.limit('keyed').hold(duration, options));
     const [key] = await limits.keys(Keyed, { key: 'a' });
@@ -105,7 +105,7 @@ describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', 
     expect(warnings()).toMatch(warning);
   });
 
-  it('is ended for one key by a resume with that key, which leaves other keys and a pause alone', async () => {
+  it('resume with a key ends the hold of that key only, and does not end a pause', async () => {
     const { stage, tester, scheduler, limits } = await boot();
     for (const key of ['a', 'ab']) {
       await limits.hold(Keyed, '1h', { key });
@@ -121,7 +121,7 @@ describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', 
     expect((await limits.get(Keyed)).pausedAt).toBeDefined();
   });
 
-  it('shows the hold of a concurrency key at its jobs and keys, until a resume', async () => {
+  it('a hold of a concurrency key shows in waitingFor and in keys() until the limit is resumed', async () => {
     const { stage, tester, scheduler, limits } = await boot();
     await limits.hold(SharedRate, '1h', { key: 'a' });
     const { id } = await scheduler.enqueue(SharedRate, { key: 'a', no: 0 });
@@ -136,7 +136,7 @@ describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', 
     expect(stage.started).toEqual(['a0']);
   });
 
-  it('uses no retry and holds for a day at most, whatever Retry-After says', async () => {
+  it('a hold lasts at most a day and the job uses no retry, for any Retry-After value', async () => {
     const { tester, scheduler, limits, run } = await boot();
     const cases: [string | number | null | undefined, heldMs: number, againInMs: number][] = [
       ['120', 120_000, 120_000],
@@ -172,7 +172,7 @@ describe.each([new ListKit(), new StoreKit()])('ctx.limit().hold() with $name', 
     }
   });
 
-  it('lets an unrelated error fail the job after a hold without a time', async () => {
+  it('an unrelated error still fails the job after a hold without a duration', async () => {
     const { run } = await boot();
     const { ran } = await run(Keyed, async (ctx) => {
       await ctx.limit('keyed').hold(undefined);

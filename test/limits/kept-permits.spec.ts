@@ -27,7 +27,7 @@ async function timedOut(options: Parameters<HandlerApps['boot']>[1] = {}) {
   return { ...node, seen, first, next };
 }
 
-describe('a handler that ignores its signal', () => {
+describe('a handler that ignores its abort signal', () => {
   it('keeps its permit on all nodes after a timeout, although the failure is recorded at once', async () => {
     const { app, scheduler, seen, first, next } = await timedOut();
     await apps.boot({ call: [Call, seen.handler()] });
@@ -100,9 +100,10 @@ describe('a handler that ignores its signal', () => {
     expect(seen.most['a']).toBe(1);
   }
 
-  it('keeps its permit while a step goes on (transactional: false)', () => expectPermitKeptInStep(false));
+  it('keeps its permit while a step is still running (transactional: false)', () =>
+    expectPermitKeptInStep(false));
 
-  itWithTransactions('keeps its permit while a step goes on (transactional: true)', () =>
+  itWithTransactions('keeps its permit while a step is still running (transactional: true)', () =>
     expectPermitKeptInStep(true),
   );
 
@@ -134,7 +135,9 @@ describe('a handler that ignores its signal', () => {
       await until(() => apps.lines(/permitGrace/).length > 0);
       await sleep(CHANCE_MS);
 
-      expect(apps.lines(/permitGrace/)).toEqual([expect.stringMatching(`${id}.*released.*may overlap`)]);
+      expect(apps.lines(/permitGrace/)).toEqual([
+        expect.stringMatching(`${id}.*released.*may run at the same time`),
+      ]);
       seen.letGo();
     },
   );
@@ -156,8 +159,8 @@ describe('a handler that ignores its signal', () => {
   });
 });
 
-describe('a permit is free long before the end of permitGrace', () => {
-  it.each(['timeout', 'cancel'])('when the handler stops at its signal after a %s', async (how) => {
+describe('a permit is released without waiting for permitGrace', () => {
+  it.each(['timeout', 'cancel'])('when the handler stops at its abort signal after a %s', async (how) => {
     const seen = new Witness();
     const handler = seen.handler(({ no }, { signal }) => no === 0 && sleep(60_000, undefined, { signal }));
     const { scheduler } = await apps.boot({ call: [Call, handler] });
@@ -172,7 +175,7 @@ describe('a permit is free long before the end of permitGrace', () => {
     await next.result();
   });
 
-  it('when jobs are canceled that were only claimed ahead', async () => {
+  it('when prefetched jobs are canceled before they start', async () => {
     const seen = new Witness();
     seen.hold('slow0');
     const { app, scheduler } = await apps.boot({ call: [Call, seen.handler()] }, { concurrency: 1 });

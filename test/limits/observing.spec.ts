@@ -19,8 +19,8 @@ const apps = new HandlerApps();
 const Api = defineLimit<Work>('api', { concurrency: { limit: 1, key: byKey } });
 const Call = defineJob<Work>('call', { limits: [Api] });
 
-describe('jobs with limits, in statistics', () => {
-  it('are delayed, and then waiting while their limit is paused', async () => {
+describe('statistics of jobs with limits', () => {
+  it('count a delayed job as pending, and the due jobs of a paused limit as waiting', async () => {
     const { app, scheduler } = await apps.boot({ call: [Call, () => undefined] });
     await app.get(RatchetLimits).pause(Api);
     await scheduler.enqueueMany(Call, [...work('a', 2), ...work('b', 1)]);
@@ -55,10 +55,10 @@ describe('jobs with limits, in statistics', () => {
   });
 });
 
-describe('jobs with limits, in a lane that nobody serves', () => {
+describe('jobs with limits in a lane that no node serves', () => {
   const astray = () => work('a', 3).map((job) => ({ ...job, options: { lane: 'astray' } }));
 
-  it('make it a listed lane, and run in order when they are moved', async () => {
+  it('make the lane appear in lanes(), and run in order after moveLane', async () => {
     const seen = new Witness();
     const { app, scheduler } = await apps.boot({ call: [Call, seen.handler()] });
     const handles = await scheduler.enqueueMany(Call, astray());
@@ -69,7 +69,7 @@ describe('jobs with limits, in a lane that nobody serves', () => {
     expect(seen.started).toEqual(['a0', 'a1', 'a2']);
   });
 
-  it('are not moved to where their priority is switched off', async () => {
+  it('cannot be moved to a lane in which their priority is disabled', async () => {
     const { app, scheduler } = await apps.boot({}, { worker: false });
     await scheduler.enqueue(Call, { key: 'a', no: 0 }, { lane: 'astray', priority: 'low' });
     const picky = { id: 'other', host: 'test', pid: 1, version: '0', lanes: ['picky'], handlers: [] };
@@ -77,7 +77,7 @@ describe('jobs with limits, in a lane that nobody serves', () => {
     await expect(app.get(RatchetBuckets).moveLane('astray', 'picky')).rejects.toThrow(/\blow\b/);
   });
 
-  it('run in a fallback bucket, under their limit', async () => {
+  it('run in a fallback bucket and still obey their limit', async () => {
     const seen = new Witness();
     const { scheduler } = await apps.boot({ call: [Call, seen.handler()] }, { fallbackAfter: '1s' });
     await allEnded(await scheduler.enqueueMany(Call, astray()));
@@ -85,8 +85,8 @@ describe('jobs with limits, in a lane that nobody serves', () => {
   });
 });
 
-describe('limits, in metrics', () => {
-  it('show their jobs, the numbers in force, a pause and a hold, and no key', async () => {
+describe('the metrics of limits', () => {
+  it('show job counts, the current settings, a pause and a hold, but no limit key', async () => {
     const seen = new Witness();
     const { app, scheduler } = await apps.boot({ call: [Call, seen.handler()] }, {}, measured());
     seen.hold('secret0');
@@ -112,7 +112,7 @@ describe('limits, in metrics', () => {
     expect(await scrape(app)).not.toContain('secret');
   });
 
-  it('count as _other beyond maxNames', async () => {
+  it('use the label _other for limits beyond maxNames', async () => {
     const { app, scheduler } = await apps.boot(
       { call: [Call, () => undefined] },
       {},
@@ -124,16 +124,18 @@ describe('limits, in metrics', () => {
     expect(await scrape(app)).not.toContain('limit="api"');
   });
 
-  it('do not cost the backlog when they cannot be read', async () => {
+  it('are left out with one warning when limits cannot be read, while the backlog is still reported', async () => {
     const { app } = await apps.boot({}, { worker: false }, measured());
     jest.spyOn(connectionOf(app).limits!, 'names').mockRejectedValue(new Error('The limits are gone.'));
     await reaches(app, 'backlog_reporter', 1);
-    expect(apps.lines(/left out of the metrics/)).toEqual([expect.stringMatching(/^the limits are/)]);
+    expect(apps.lines(/metrics do not include/)).toEqual([
+      expect.stringMatching(/^The metrics do not include the limits,/),
+    ]);
   });
 });
 
-describe('events', () => {
-  it('tell what this process did to a limit, and nothing of a call that changed nothing', async () => {
+describe('events of limits and outages', () => {
+  it('each change that this process makes to a limit emits an event, and a call that changes nothing emits none', async () => {
     const Step = defineJob<Work>('step', {
       maxRetries: 0,
       concurrency: { limit: 1, key: byKey, onFailure: 'hold' },
@@ -168,7 +170,7 @@ describe('events', () => {
     ]);
   });
 
-  it('and metrics tell a snooze for an outage from one that the handler chose', async () => {
+  it('events and metrics distinguish a snooze for an outage from a call of ctx.snooze', async () => {
     const ask = (_: unknown, context: JobContext) => {
       if (context.execution === 1) context.snooze(1);
       if (context.execution === 2) throw Object.assign(new Error('429'), { retryAfter: 1 });

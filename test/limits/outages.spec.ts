@@ -7,7 +7,7 @@ import { HandlerApps } from '../support/handler-app.js';
 const NOW_MS = Date.parse('2030-01-01T00:00:00Z');
 const down = (facts: object): Error => Object.assign(new Error('try later'), facts);
 
-describe('an error that says when to come back', () => {
+describe('an error that reports an outage', () => {
   it.each([
     [1_500, 1_500],
     ['120', 120_000],
@@ -24,20 +24,20 @@ describe('an error that says when to come back', () => {
   });
 
   it.each([null, undefined, -1, Number.NaN, '', 'soon', 'room 5', {}])(
-    'retryAfter %j means nothing',
+    'retryAfter %j is ignored',
     (retryAfter) => {
       expect(outageOf(down({ retryAfter }), NOW_MS)).toBeUndefined();
     },
   );
 
-  it('may be an open circuit, with a time or without', () => {
+  it('can be an open-circuit error, with or without a retry time', () => {
     expect(outageOf(down({ isBrokenCircuitError: true }), NOW_MS)).toEqual({ retryAfterMs: undefined });
     expect(outageOf(down({ name: 'CircuitOpenError', retryAfterMs: 7 }), NOW_MS)).toEqual({
       retryAfterMs: 7,
     });
   });
 
-  it('waits by a backoff that grows where it names no time, and never beyond the day', () => {
+  it('uses a growing backoff when the error has no retry time, and never delays beyond one day of outage', () => {
     const backoff = { ...DEFAULT_BACKOFF, jitter: 0 };
     const delays = [0, 1_000, 3_000, 7_000].map((sinceMs) =>
       outageDelayMs({ retryAfterMs: undefined }, sinceMs, backoff),
@@ -52,26 +52,19 @@ describe('a job whose service is down', () => {
   const apps = new HandlerApps();
   const Call = defineJob('call', { maxRetries: 0 });
 
-  it.each([false, true])(
-    'snoozes without being charged a retry (isBrokenCircuitError: %j)',
-    async (isOpen) => {
-      const error = down(isOpen ? { isBrokenCircuitError: true } : { retryAfter: 10 });
-      const handler = (_: never, { execution }: { execution: number }) =>
-        execution < 3 ? Promise.reject(error) : 'done';
-      const { scheduler } = await apps.boot({ call: [Call, handler] }, { backoff: { type: 'none' } });
-      const handle = await scheduler.enqueue(Call);
-      expect(await handle.result()).toBe('done');
-      expect(await scheduler.get(handle.id)).toMatchObject({ failures: 0, executions: 3 });
-      const snoozed = { outcome: 'snoozed', error: expect.stringContaining('try later') };
-      expect(await scheduler.executions(handle.id)).toMatchObject([
-        snoozed,
-        snoozed,
-        { outcome: 'succeeded' },
-      ]);
-    },
-  );
+  it.each([false, true])('snoozes without using a retry (isBrokenCircuitError: %j)', async (isOpen) => {
+    const error = down(isOpen ? { isBrokenCircuitError: true } : { retryAfter: 10 });
+    const handler = (_: never, { execution }: { execution: number }) =>
+      execution < 3 ? Promise.reject(error) : 'done';
+    const { scheduler } = await apps.boot({ call: [Call, handler] }, { backoff: { type: 'none' } });
+    const handle = await scheduler.enqueue(Call);
+    expect(await handle.result()).toBe('done');
+    expect(await scheduler.get(handle.id)).toMatchObject({ failures: 0, executions: 3 });
+    const snoozed = { outcome: 'snoozed', error: expect.stringContaining('try later') };
+    expect(await scheduler.executions(handle.id)).toMatchObject([snoozed, snoozed, { outcome: 'succeeded' }]);
+  });
 
-  it('fails once that has gone on for a day in a row; a snooze of its own breaks the row', async () => {
+  it('fails after a day of continuous outage, and ctx.snooze restarts that day', async () => {
     const { app, scheduler } = await apps.boot({
       call: [
         Call,

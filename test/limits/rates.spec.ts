@@ -7,8 +7,8 @@ import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();
 
-describe('rates', () => {
-  it('start no more than max in any window as the handlers see it, on three nodes', async () => {
+describe('a rate limit', () => {
+  it('starts at most max jobs in any window, measured in the handlers of three nodes', async () => {
     const Api = defineLimit('api', { rateLimit: { max: 5, duration: 200 } });
     const Call = defineJob<Work>('call', { limits: [Api], backoff: { type: 'none' } });
     const seen = new Witness();
@@ -23,7 +23,7 @@ describe('rates', () => {
   });
 
   itWithTransactions(
-    'count the starts of transactional handlers from when they have a connection',
+    'counts the start of a transactional handler from the moment it gets a connection',
     async () => {
       const Call = defineJob<Work>('call', { rateLimit: { max: 1, duration: 50 } });
       const Clock = defineJob<Work>('clock', { rateLimit: { max: 1, duration: 50 } });
@@ -51,7 +51,7 @@ describe('rates', () => {
     },
   );
 
-  it('let max start at once, and each key has its own', async () => {
+  it('lets max jobs start at once, and counts each key separately', async () => {
     const Call = defineJob<Work>('call', { rateLimit: { max: 3, duration: '1h', key: byKey } });
     const seen = new Witness();
     seen.hold('a0', 'a1', 'a2');
@@ -63,7 +63,7 @@ describe('rates', () => {
     expect(seen.of('a')).toHaveLength(3);
   });
 
-  it('are not used up, nor saved up, while all slots are full', async () => {
+  it('neither uses nor accumulates starts while all slots are full', async () => {
     const Call = defineJob<Work>('call', { rateLimit: { max: 2, duration: 100 } });
     const Plain = defineJob<Work>('plain');
     const [seen, plain] = [new Witness(), new Witness()];
@@ -86,7 +86,7 @@ describe('rates', () => {
     expect(seen.mostWithin(100)).toBe(2);
   });
 
-  it('hold beside a concurrency by another key', async () => {
+  it('applies together with a concurrency limit by key', async () => {
     const Charge = defineJob<Work>('charge', {
       concurrency: { limit: 1, key: byKey },
       rateLimit: { max: 4, duration: 150 },
@@ -105,19 +105,22 @@ describe('rates', () => {
 });
 
 describe('ctx.limit().hold()', () => {
-  it.each([400, '0.4'])('makes the whole cluster wait, also when nobody awaits it: %p', async (time) => {
-    const Api = defineLimit('api', { concurrency: 1 });
-    const Call = defineJob<Work>('call', { limits: [Api] });
-    const seen = new Witness();
-    const handler = seen.handler(({ no }, ctx) => {
-      if (no === 0) void ctx.limit('api').hold(time);
-    });
-    const { scheduler } = await apps.boot({ call: [Call, handler] });
-    await allEnded(await scheduler.enqueueMany(Call, work('a', 2)));
-    expect(seen.startedMs[1]! - seen.startedMs[0]!).toBeGreaterThanOrEqual(400);
-  });
+  it.each([400, '0.4'])(
+    'delays the next job of the limit even when the handler does not await the hold: %p',
+    async (time) => {
+      const Api = defineLimit('api', { concurrency: 1 });
+      const Call = defineJob<Work>('call', { limits: [Api] });
+      const seen = new Witness();
+      const handler = seen.handler(({ no }, ctx) => {
+        if (no === 0) void ctx.limit('api').hold(time);
+      });
+      const { scheduler } = await apps.boot({ call: [Call, handler] });
+      await allEnded(await scheduler.enqueueMany(Call, work('a', 2)));
+      expect(seen.startedMs[1]! - seen.startedMs[0]!).toBeGreaterThanOrEqual(400);
+    },
+  );
 
-  it('holds only its own key of a limit by key, until a resume', async () => {
+  it('holds only the key of the calling job under a limit by key, until the limit is resumed', async () => {
     const Call = defineJob<Work>('call', { concurrency: { limit: 1, key: byKey } });
     const seen = new Witness();
     const handler = seen.handler(
@@ -133,14 +136,17 @@ describe('ctx.limit().hold()', () => {
   });
 
   it.each([
-    ['stripe', '30s', /LIMIT_NOT_FOUND: the job "call" has no limit "stripe"; there is: "call"/],
-    ['call', true as never, /INVALID_LIMIT: ctx.limit\("call"\).hold: duration: true/],
-  ])('refuses the limit %s for %s', async (name, duration, error) => {
-    const Call = defineJob<Work>('call', { concurrency: 1, maxRetries: 0 });
-    const handler = new Witness().handler((_, ctx) => ctx.limit(name).hold(duration));
-    const { scheduler } = await apps.boot({ call: [Call, handler] });
-    const handle = await scheduler.enqueue(Call, { key: 'a', no: 0 });
-    await expect(handle.result()).rejects.toThrow('JOB_FAILED');
-    expect((await scheduler.get(handle.id))?.error).toMatch(error);
-  });
+    ['stripe', '30s', /LIMIT_NOT_FOUND: Job "call" has no limit named "stripe"\. Known limits: "call"/],
+    ['call', true as never, /INVALID_LIMIT: ctx.limit\("call"\).hold: duration must be .*, but it is true\./],
+  ])(
+    'rejects an unknown limit or an invalid duration (limit %s, duration %s)',
+    async (name, duration, error) => {
+      const Call = defineJob<Work>('call', { concurrency: 1, maxRetries: 0 });
+      const handler = new Witness().handler((_, ctx) => ctx.limit(name).hold(duration));
+      const { scheduler } = await apps.boot({ call: [Call, handler] });
+      const handle = await scheduler.enqueue(Call, { key: 'a', no: 0 });
+      await expect(handle.result()).rejects.toThrow('JOB_FAILED');
+      expect((await scheduler.get(handle.id))?.error).toMatch(error);
+    },
+  );
 });

@@ -48,7 +48,7 @@ async function boot(worker = true) {
 }
 
 describe('a job with limits', () => {
-  it('is pending until it is due by the clock of the store, and waiting from then on', async () => {
+  it('is pending until it is due by the clock of the store, and then has the status waiting', async () => {
     const { scheduler, store, enqueue, found } = await boot(false);
     const [due] = await enqueue(Charge, 'a', 1);
     const { id } = await scheduler.enqueue(Charge, { key: 'a', no: 1 }, { delay: '1h' });
@@ -75,7 +75,7 @@ describe('a job with limits', () => {
     expect(await found({ status: 'paused' })).toEqual([due, id]);
   });
 
-  it('names the jobs of its key before it, and those that have all turns', async () => {
+  it('lists in waitingFor the earlier jobs of its key, or the jobs that hold all permits', async () => {
     const { scheduler, enqueue, waitingFor } = await boot();
     seen.hold('a0', 'b0');
     const a = await enqueue(Charge, 'a', 9);
@@ -92,7 +92,7 @@ describe('a job with limits', () => {
     expect(jobs.map((job) => job.waitingFor)).toEqual([shared, undefined]);
   });
 
-  it('tells of a rate, a hold and a pause, the longest first', async () => {
+  it('reports in waitingFor whichever of a rate, a hold and a pause lasts longest', async () => {
     const { limits, enqueue, waitingFor, reaches } = await boot();
     const [first, second] = await enqueue(Mail, 'a', 2);
     await reaches(first, 'succeeded');
@@ -108,7 +108,7 @@ describe('a job with limits', () => {
     expect(await waitingFor(second)).toMatchObject({ cause: 'paused', until: undefined });
   });
 
-  it('names the failed or paused job that holds its line', async () => {
+  it('names the failed or paused job that blocks its key queue', async () => {
     const { scheduler, limits, enqueue, waitingFor, reaches } = await boot();
     const [failed, next, last] = await enqueue(Charge, 'bad', 3);
     await reaches(failed, 'failed');
@@ -120,7 +120,7 @@ describe('a job with limits', () => {
     expect(await limits.keys('charge')).toMatchObject([{ key: 'bad', waiting: 1, heldBy: next }]);
   });
 
-  it('is held back by no limit that nobody has declared', async () => {
+  it('waits only for a claim when no worker has declared its limit', async () => {
     const { enqueue, waitingFor } = await boot(false);
     const [, id] = await enqueue(defineJob<Work>('unknown', { concurrency: 1 }), 'a', 2);
     expect(await waitingFor(id)).toEqual({ reason: 'limit', limit: 'unknown', cause: 'claim', behind: [] });
@@ -128,7 +128,7 @@ describe('a job with limits', () => {
 });
 
 describe('the filters limit and limitKey', () => {
-  it('find live and failed jobs, and act on them', async () => {
+  it('find, redrive and cancel live and failed jobs', async () => {
     const { scheduler, limits, enqueue, found, reaches } = await boot();
     const bad = await enqueue(Charge, 'bad', 2);
     await reaches(bad[0], 'failed');
@@ -147,17 +147,23 @@ describe('the filters limit and limitKey', () => {
     expect(await scheduler.count({ limit: 'api' })).toBe(1);
   });
 
-  it('are refused where they cannot be answered', async () => {
+  it('are rejected for limitKey without limit, for the history, and for a store without limits', async () => {
     const { scheduler } = await boot(false);
-    await expect(scheduler.cancel({ limitKey: 'a' })).rejects.toThrow(/limitKey: "a".*only beside limit/);
+    await expect(scheduler.cancel({ limitKey: 'a' })).rejects.toThrow(
+      /limitKey "a" must be combined with limit/,
+    );
     await expect(scheduler.cancel({ limit: 'api', limitKey: undefined })).rejects.toThrow('limitKey');
-    await expect(scheduler.find({ limit: 'api', status: 'succeeded' })).rejects.toThrow('history keeps no');
-    expect(() => requireSupported({}, 'find', { limit: 'api' })).toThrow('this jobStore knows no limits');
+    await expect(scheduler.find({ limit: 'api', status: 'succeeded' })).rejects.toThrow(
+      'the history does not store limits',
+    );
+    expect(() => requireSupported({}, 'find', { limit: 'api' })).toThrow(
+      'this job store does not support limits',
+    );
   });
 });
 
 describe('RatchetLimits', () => {
-  it('shows what the code says, what was changed, and how each limit and key stands', async () => {
+  it('shows the declared settings, the run-time changes, and the state of each limit and key', async () => {
     const { scheduler, limits, enqueue, reaches } = await boot();
     seen.hold('a0');
     await enqueue(Charge, 'a', 3);

@@ -66,14 +66,14 @@ describe.each([new ListKit(), new StoreKit()])('an error with retryAfter, with $
     expect(await waitsAfter(errorWith({ retryAfter: 30, cause: slack }))).toEqual([30_000]);
   });
 
-  it("is read as milliseconds when it is the app's own, whatever its name", async () => {
+  it('is read as milliseconds when the app throws it, even with the name of an SDK error', async () => {
     const { waitsAfter } = await boot();
     for (const name of ['Error', 'RateLimitExceededException', 'TooManyRequestsError'])
       expect(await waitsAfter(errorWith({ name, status: 429, retryAfter: 30 }))).toEqual([30]);
     expect(await waitsAfter(errorWith({ retryAfter: 5_000, cause: slack }))).toEqual([5_000]);
   });
 
-  it("fails the job when it is an app's own cause, or behind an unrecoverable error", async () => {
+  it("fails the job when the app's own error is only a cause, or when an UnrecoverableError wraps an SDK error", async () => {
     const { waitsAfter } = await boot();
     expect(await waitsAfter(errorWith({ cause: errorWith({ retryAfter: 30 }) }))).toEqual([undefined]);
     expect(await waitsAfter(Object.assign(new UnrecoverableError('no'), { cause: slack }))).toEqual([
@@ -81,7 +81,7 @@ describe.each([new ListKit(), new StoreKit()])('an error with retryAfter, with $
     ]);
   });
 
-  it('waits at least the growing backoff from the second bare number in a row on', async () => {
+  it('waits at least the growing backoff when a numeric retryAfter repeats', async () => {
     const { waitsAfter } = await boot();
     expect(await waitsAfter(errorWith({ retryAfter: 30 }), 4)).toEqual([30, 120_000, 240_000, 480_000]);
     expect(await waitsAfter(slack, 3)).toEqual([30_000, 120_000, 240_000]);
@@ -90,21 +90,21 @@ describe.each([new ListKit(), new StoreKit()])('an error with retryAfter, with $
     ]);
   });
 
-  it('waits at least the growing backoff from the second header of less than a second on', async () => {
+  it('waits at least the growing backoff when a header value below one second repeats', async () => {
     const { waitsAfter } = await boot();
     expect(await waitsAfter(errorWith({ retryAfter: '0.001' }), 3)).toEqual([1, 120_000, 240_000]);
     expect(await waitsAfter(errorWith({ retryAfter: '1' }), 2)).toEqual([1_000, 1_000]);
     expect(await waitsAfter(errorWith({ retryAfter: '50ms' }), 2)).toEqual([50, 50]);
   });
 
-  it('keeps retryAfterMs and a header exact, however often they come', async () => {
+  it('waits exactly as long as retryAfterMs or a header value says, however often the error repeats', async () => {
     const { waitsAfter } = await boot();
     expect(await waitsAfter(errorWith({ retryAfterMs: 30 }), 3)).toEqual([30, 30, 30]);
     expect(await waitsAfter(errorWith({ retryAfter: 2, retryAfterMs: 2_000 }), 2)).toEqual([2_000, 2_000]);
     expect(await waitsAfter(errorWith({ retryAfter: '3' }), 3)).toEqual([3_000, 3_000, 3_000]);
   });
 
-  it('makes a step wait by the same rules', async () => {
+  it('delays the retry of a step by the same rules as the retry of a job', async () => {
     const { stage, tester, scheduler } = await boot();
     let attempts = 0;
     stage.act = (ctx) =>

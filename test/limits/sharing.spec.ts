@@ -54,13 +54,13 @@ async function moreOfTheBacklog(seen: Witness, count: number): Promise<void> {
   await seen.starts(`b${seen.of('b').length + count}`);
 }
 
-describe('under a shared limit, critical jobs pass the backlog of another node', () => {
+describe('under a shared limit, critical jobs overtake a backlog', () => {
   it.each([
     ['a concurrency', { concurrency: 2 }],
     ['a concurrency by key', { concurrency: { limit: 2, key: oneTenant } }],
     ['a rate', { rateLimit: { max: 1, duration: 30 } }],
     ['a rate by key', { rateLimit: { max: 1, duration: 30, key: oneTenant } }],
-  ])('with %s', async (_, policy) => {
+  ])('of another node, with %s', async (_, policy) => {
     const { Bulk, Urgent, seen, bulk, urgent } = sharing(policy);
     const { scheduler } = await apps.boot(bulk);
     await apps.boot(urgent);
@@ -72,8 +72,8 @@ describe('under a shared limit, critical jobs pass the backlog of another node',
   });
 
   it.each([
-    ['that serves another lane', [['default'], ['fast']]],
-    ['or of another lane of their own node', [['default', 'fast']]],
+    ['of a node that serves another lane', [['default'], ['fast']]],
+    ['of another lane on the same node', [['default', 'fast']]],
   ])('%s', async (_, nodes) => {
     const { Bulk, Urgent, seen, bulk, urgent } = sharing({ concurrency: 2 }, 'fast');
     for (const serveLanes of nodes) await apps.boot({ ...bulk, ...urgent }, { serveLanes });
@@ -88,7 +88,7 @@ describe('under a shared limit, critical jobs pass the backlog of another node',
   it.each([
     ['short', 2, 5_000],
     ['long', 1_800, 10],
-  ])('although their own node is busy with %s jobs without limits', async (_, ms, count) => {
+  ])('of another node, although their own node is busy with %s jobs without limits', async (_, ms, count) => {
     const { Bulk, Urgent, seen, urgent } = sharing();
     const Plain = defineJob<Work>('plain');
     // With slow handlers a permit is hardly ever free by chance at the moment when the other node has a slot.
@@ -106,7 +106,7 @@ describe('under a shared limit, critical jobs pass the backlog of another node',
   });
 });
 
-it('jobs of one priority start in the order of their age, whichever node runs them', async () => {
+it('under a shared limit, jobs of equal priority start oldest first, whichever node runs them', async () => {
   const { Bulk, Urgent, seen, bulk, urgent } = sharing({ concurrency: { limit: 1, ordered: false } });
   const { scheduler, app } = await apps.boot(bulk);
   await apps.boot(urgent);
@@ -120,7 +120,7 @@ it('jobs of one priority start in the order of their age, whichever node runs th
   expect(seen.started).toEqual(labels);
 });
 
-describe('a backlog goes on although more urgent jobs wait', () => {
+describe('a backlog gets the shared permits that more urgent jobs cannot use', () => {
   /** The node of the urgent jobs has asked for a permit in vain, and both permits are taken. */
   async function contest() {
     const { Bulk, Urgent, seen, bulk, urgent } = sharing({ concurrency: 2 }, 'fast');
@@ -143,15 +143,15 @@ describe('a backlog goes on although more urgent jobs wait', () => {
 
   it.each<[string, (contest: Contest) => Promise<unknown>]>([
     [
-      'when their node is full',
+      'when the node of the urgent jobs is full',
       async ({ scheduler, Plain, seen }) => {
         await scheduler.enqueue(Plain, { key: 'p', no: 0 });
         await seen.starts('p0');
       },
     ],
-    ['when their node has shut down', ({ other }) => other.app.close()],
-    ['when their node is drained', ({ buckets }) => buckets.drainNode('other')],
-    ['when their lane is paused', ({ buckets }) => buckets.pauseLane('fast')],
+    ['when the node of the urgent jobs has shut down', ({ other }) => other.app.close()],
+    ['when the node of the urgent jobs is drained', ({ buckets }) => buckets.drainNode('other')],
+    ['when the lane of the urgent jobs is paused', ({ buckets }) => buckets.pauseLane('fast')],
   ])('%s', async (_, disable) => {
     const given = await contest();
     await disable(given);

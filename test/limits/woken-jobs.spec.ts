@@ -82,7 +82,7 @@ describe.each([new ListKit(), new StoreKit()])('a woken job under a limit in $na
   afterAll(() => kit.close());
 
   describe.each(Object.entries(LIMITS))('with %s', (_, policy) => {
-    it.each(Object.entries(WAKES))('goes before the backlog after %s', async (_, [flow, wake]) => {
+    it.each(Object.entries(WAKES))('runs before the backlog after %s', async (_, [flow, wake]) => {
       const app = await boot(kit, policy, flow);
       const id = await app.enqueue({ key: 'a', isFlow: true });
       await app.runNext(1);
@@ -94,7 +94,7 @@ describe.each([new ListKit(), new StoreKit()])('a woken job under a limit in $na
     });
   });
 
-  it('goes before older jobs without limits, but not before a higher priority', async () => {
+  it('runs before older jobs without limits, but after a job with a higher priority', async () => {
     const app = await boot(kit, { concurrency: 2 }, (ctx) => ctx.sleep('pause', '1s'));
     const id = await app.enqueue({ key: 'a', isFlow: true });
     await app.runNext(1);
@@ -104,7 +104,7 @@ describe.each([new ListKit(), new StoreKit()])('a woken job under a limit in $na
     expect(await app.runNext(3)).toEqual([urgent, id, plain.id]);
   });
 
-  it('waits for a rate that is used up, and then gets its next start', async () => {
+  it('waits while the rate is used up, and then starts first', async () => {
     const app = await boot(kit, { rateLimit: { max: 1, duration: '1h' } }, (ctx) => ctx.sleep('pause', '1m'));
     const id = await app.enqueue({ key: 'a', isFlow: true });
     await app.runNext(1);
@@ -130,7 +130,7 @@ describe.each([new ListKit(), new StoreKit()])('a woken job under a limit in $na
     expect(rounds).toBeLessThan(100);
   }, 30_000);
 
-  it('does not hold up other keys when many jobs of one key are woken', async () => {
+  it('does not delay other keys when many jobs of one key are woken', async () => {
     const app = await boot(kit, LIMITS['a concurrency by key']!, (ctx) => ctx.waitForSignal('payment', Paid));
     for (let no = 0; no < 50; no += 1) await app.enqueue({ key: 'a', isFlow: true });
     await app.tester.drain();
@@ -143,7 +143,7 @@ describe.each([new ListKit(), new StoreKit()])('a woken job under a limit in $na
 describe('woken jobs under a limit on real nodes', () => {
   const apps = new HandlerApps();
 
-  it('end before the backlog, and never exceed the limit', async () => {
+  it('finish before the backlog, and never exceed the limit', async () => {
     const Call = defineJob<Work>('call', { concurrency: 2 });
     const seen = new Witness();
     const work = seen.handler();

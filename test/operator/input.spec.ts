@@ -6,8 +6,8 @@ import { readFilterText } from '../../lib/admin/operator/filter-text.js';
 
 const id = '0193b2f0-0000-7000-8000-00000000000a';
 
-describe('a filter as text', () => {
-  it('takes ordinary spellings', () => {
+describe('readFilterText', () => {
+  it('accepts any letter case, extra white space and escaped commas', () => {
     expect(
       readFilterText({
         status: [' Cancelled, FAILED\r\n', 'pending paused'],
@@ -33,7 +33,7 @@ describe('a filter as text', () => {
   });
 
   it.each(['2 H ago', '2 hours ago', '120MIN', '-2h', '1h 60m ago'])(
-    'reads %s as so long ago',
+    'reads %s as two hours ago',
     (createdUntil) => {
       const { created } = readFilterText({ createdUntil });
       expect((Date.now() - created!.until!.getTime()) / 3_600_000).toBeCloseTo(2, 1);
@@ -54,7 +54,7 @@ describe('a filter as text', () => {
     { createdUntil: '1 M ago' },
     { endedFrom: ['1h', '2h'] },
     { endedFrom: '1h', endedUntil: '2h' },
-  ])('refuses %j', (filter) => {
+  ])('rejects %j', (filter) => {
     expect(() => readFilterText(filter)).toThrow('INVALID_JOB_FILTER');
   });
 });
@@ -65,7 +65,7 @@ describe('names and keys in a filter', () => {
     expect(readFilterText({ ...filter, under: ' b' })).toEqual({ ...filter, limit: ' b' });
   });
 
-  it('reads any name back that was written as an item of a list', () => {
+  it('reads back any name that listItem has written', () => {
     const names = fc.string({ unit: fc.constantFrom('a', ' ', '\n', ',', '\\'), minLength: 1, maxLength: 5 });
     fc.assert(
       fc.property(names, (name) => {
@@ -89,13 +89,13 @@ describe('numbers in the payload of a signal', () => {
   it.each(['9007199254740993', '-1234567890123456800', '0.12345678901234567891', '1e999', '1e-999'])(
     'rejects %s, which JavaScript would change',
     (json) => {
-      expect(() => read(`{"a\\\\":[1,${json}]}`)).toThrow(`"${json}" is wrong`);
+      expect(() => read(`{"a\\\\":[1,${json}]}`)).toThrow(`"${json}" cannot be stored exactly`);
     },
   );
 });
 
-describe('an action as JSON', () => {
-  it('counts back from its preview', () => {
+describe('readAction', () => {
+  it('counts relative times back from asOf, the time of the preview', () => {
     expect(readAction({ kind: 'redrive', filter: { endedFrom: '1d' }, asOf: '2026-11-30' })).toMatchObject({
       filter: { ended: { from: new Date('2026-11-29'), until: new Date('2026-11-30') } },
     });
@@ -138,7 +138,7 @@ describe('an action as JSON', () => {
     { kind: 'cancel', lane: 'a' },
     { kind: 'pause_lane', id },
     { kind: 'cancel', filter: {}, asOf: '2026-11-30' },
-  ])('refuses %j', (action) => {
+  ])('rejects %j', (action) => {
     expect(() => readAction(action)).toThrow(/^INVALID_/);
   });
 });

@@ -23,7 +23,7 @@ describe('redactSecrets', () => {
     'credentials',
     'card_number',
     'Ocp-Apim-Subscription-Key',
-  ])('hides %s at any depth, in a copy', (key) => {
+  ])('hides the value of the key %s at any depth, without changing the input', (key) => {
     const value = { list: [{ [key]: { any: 'hunter2' }, order: 7 }] };
     expect(redactSecrets(value)).toEqual({ list: [{ [key]: '[redacted]', order: 7 }] });
     expect(JSON.stringify(value)).toContain('hunter2');
@@ -55,7 +55,7 @@ describe('redactSecrets', () => {
     'Key (user_id, token)=(§) already exists.',
     'pg_dump --password § shop',
     '<wsse:Password>§</wsse:Password>',
-  ])('hides just the secret of %j, however often it is applied', (text) => {
+  ])('hides only the secret in %j, and changes nothing when applied again', (text) => {
     const expected = text.replace('§', '[redacted]');
     expect(redactSecrets(text.replace('§', 'hunter2'))).toBe(expected);
     expect(redactSecrets(expected)).toBe(expected);
@@ -156,7 +156,7 @@ describe('withoutUrlCredentials', () => {
     'postgres://app:§@db?user=me@server',
     'docker://ann:§@registry.test/node:20@sha256:abcd',
     'https://§:x-oauth-basic@github.test',
-  ])('removes just the credentials of %j', (text) => {
+  ])('removes only the credentials from %j', (text) => {
     expect(withoutUrlCredentials(text.replaceAll('§', 'hunter2'))).toBe(text.replaceAll('§', '[redacted]'));
   });
 
@@ -172,7 +172,7 @@ describe('withoutUrlCredentials', () => {
     ['https://§@h/x', 'Hunter2token.with.dots0123456789'],
     ['https://§@h/x', 'ghp_hunter2hunter2hunter2'],
     ['https://§@sentry.test/7', '0123456789abcdef'.repeat(2)],
-  ])('removes from %j the whole of %j, however often it is applied', (text, secret) => {
+  ])('in %j, removes the whole secret %j, and changes nothing when applied again', (text, secret) => {
     const expected = text.replace('§', '[redacted]');
     expect(withoutUrlCredentials(text.replace('§', secret))).toBe(expected);
     expect(withoutUrlCredentials(expected)).toBe(expected);
@@ -202,7 +202,7 @@ describe('withoutUrlCredentials', () => {
   });
 });
 
-describe("an app's redact", () => {
+describe('the redact hook of an app', () => {
   const job = {
     name: 'send',
     payload: { to: 'ann' },
@@ -210,21 +210,25 @@ describe("an app's redact", () => {
     at: new Date(0),
   };
 
-  it('is told field and job', () => {
+  it('receives the field and the job name', () => {
     const shown = new Redaction((_, { field, name }) => `${field} of ${name!}`).of(job);
     expect(shown).toEqual({ ...job, payload: 'payload of send', executions: [{ error: 'error of send' }] });
   });
 
-  it.each(['error', 'message', 'sentence'])('is given the whole %s, also its names', (key) => {
-    const text = 'StepFailedError: STEP_FAILED: step "token:hunter2" failed after 1 attempt: password:reset';
-    const seen: unknown[] = [];
-    const hook: Redact = (value) => (seen.push(value), String(value).replace('hunter2', '***'));
-    const shown = new Redaction(hook).of({ [key]: text }, 'password:reset');
-    expect(seen).toEqual([text]);
-    expect(shown[key]).toBe(text.replace('hunter2', '***'));
-  });
+  it.each(['error', 'message', 'sentence'])(
+    'receives the whole %s, including the step names in it',
+    (key) => {
+      const text =
+        'StepFailedError: STEP_FAILED: step "token:hunter2" failed after 1 attempt: password:reset';
+      const seen: unknown[] = [];
+      const hook: Redact = (value) => (seen.push(value), String(value).replace('hunter2', '***'));
+      const shown = new Redaction(hook).of({ [key]: text }, 'password:reset');
+      expect(seen).toEqual([text]);
+      expect(shown[key]).toBe(text.replace('hunter2', '***'));
+    },
+  );
 
-  it('leaves texts to the default if it knows only objects', () => {
+  it('falls back to the default redaction for strings when the hook returns an object', () => {
     const shown = new Redaction((value) => ({ ...(value as object), to: '*' })).of(job);
     expect(shown).toMatchObject({ payload: { to: '*' }, executions: [{ error: 'token=[redacted]' }] });
   });
@@ -232,7 +236,7 @@ describe("an app's redact", () => {
   it.each<[string, Redact]>([
     ['throws', () => JSON.parse('hunter2') as unknown],
     ['rejects', () => Promise.reject(new Error('hunter2'))],
-  ])('hides everything when it %s, which is said once', (_, hook) => {
+  ])('hides every value and logs one warning when the hook %s', (_, hook) => {
     const lines: string[] = [];
     Logger.overrideLogger({ log() {}, error() {}, warn: (line: string) => lines.push(line) });
     expect(new Redaction(hook).of(job)).toMatchObject({

@@ -1,4 +1,4 @@
-/** Secrets in the errors and the data of real jobs: what is stored, what is logged, and what people are shown. */
+/** Tests that secrets in the errors and data of real jobs are hidden in the store, in logs and from operators. */
 import { describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import {
@@ -66,7 +66,7 @@ describe('the redact hook', () => {
     expect(JSON.stringify(await app.get(Operator).job(job.id))).not.toContain('hunter2');
   });
 
-  it("hides the fault of a schedule under its job's name, also in a finding", async () => {
+  it('hides the error of a schedule by the name of its job, also in a finding', async () => {
     const { app } = await apps.boot({ run: [Payroll, refuseSalary] }, { redact: hidePayroll });
     await app
       .get(RecurringScheduler)
@@ -74,13 +74,13 @@ describe('the redact hook', () => {
     await apps.database.query(`update ratchet.schedule set fault = 'cannot store hunter2'`);
     const operator = app.get(Operator);
     const shown = [await operator.schedules(), await operator.schedule('monthly'), await operator.findings()];
-    expect(JSON.stringify(shown)).toContain('does not fire ([private])');
+    expect(JSON.stringify(shown)).toContain('is not creating jobs because of an error ([private])');
     expect(JSON.stringify(shown)).not.toContain('hunter2');
   });
 });
 
 describe('the page of a job with many steps', () => {
-  it('lets the app work between two steps while their results are redacted', async () => {
+  it('yields to the event loop between steps while their results are redacted', async () => {
     const order: string[] = [];
     const slowHook: Redact = (value, { field }) => {
       if (field !== 'result') return value;
@@ -154,19 +154,19 @@ describe('an error with secrets', () => {
   });
 });
 
-describe('the text of an error', () => {
+describe('the message of an error', () => {
   async function failWith(messages: string[]) {
     const { app, scheduler } = await apps.boot({
       'password:reset': (message) => Promise.reject(new UnrecoverableError(message as string)),
     });
     const Reset = defineJob<string>('password:reset');
     const jobs = await Promise.all(messages.map((message) => scheduler.enqueue(Reset, message)));
-    await until(() => apps.lines(/failed for good/).length === messages.length);
+    await until(() => apps.lines(/failed permanently/).length === messages.length);
     const pages = await Promise.all(jobs.map(({ id }) => app.get(Operator).job(id)));
-    return { pages, lines: apps.lines(/failed for good/) };
+    return { pages, lines: apps.lines(/failed permanently/) };
   }
 
-  it('has its secrets hidden on the page and in the log, also where they read like names', async () => {
+  it('has its secrets hidden on the job page and in the log, even where they look like job or step names', async () => {
     const { pages, lines } = await failWith([
       'CI step "mysqldump --password hunter2 shop" exited with 1',
       'job "curl -H Authorization: Bearer hunter2abc" failed',
@@ -180,7 +180,7 @@ describe('the text of an error', () => {
     expect(JSON.stringify([shown, lines])).not.toContain('hunter2');
   });
 
-  it('does not cut off the log line or the explanation that quotes it', async () => {
+  it('is redacted without cutting off the rest of the log line or explanation that quotes it', async () => {
     const { pages, lines } = await failWith([
       'Invalid cookie: expired',
       'Missing header Authorization: none was sent',
@@ -188,7 +188,10 @@ describe('the text of an error', () => {
       'Invalid token: expired',
       'GET https://api.test/?password=hunter2',
     ]);
-    for (const line of lines) expect(line).toMatch(/^password:reset \(.*\); it is in the dead letter$/);
+    for (const line of lines)
+      expect(line).toMatch(
+        /^Job "password:reset" \(\S+\): The job failed permanently and was moved to the dead letter\. Failure 1: .*\[redacted\]$/,
+      );
     for (const { explanation } of pages) expect(explanation.sentence).toMatch(/\[redacted\]\)\.$/);
   });
 
@@ -204,7 +207,7 @@ describe('the text of an error', () => {
 });
 
 describe('a name that looks like a secret', () => {
-  it('stays as it is in explain and diagnose', async () => {
+  it('is not redacted by explain and diagnose', async () => {
     const { scheduler, start } = await bootFlow(apps, (ctx) =>
       ctx.waitForSignal('auth:wait', Answered.for('token=7')),
     );
@@ -215,11 +218,11 @@ describe('a name that looks like a secret', () => {
     const shown =
       (await out(`explain ${id}`)) + (await out(`explain ${waiting.id}`)) + (await out('diagnose'));
     expect(shown).toContain('"password:reset"');
-    expect(shown).toContain('at "auth:wait" for signal "answered" with key "token=7"');
+    expect(shown).toContain('at step "auth:wait" for signal "answered" with key "token=7"');
     expect(shown).not.toContain('[redacted]');
   });
 
-  it('stays as it is in log lines and in the errors that are shown', async () => {
+  it('is not redacted in log lines or in the errors that operators see', async () => {
     const { app, scheduler } = await apps.boot({
       'password:reset': (_, ctx) =>
         ctx.step('token:refresh', () => Promise.reject(new UnrecoverableError('bad password:hunter2'))),
@@ -233,7 +236,7 @@ describe('a name that looks like a secret', () => {
     await until(() => apps.lines(/dead letter/).length > 0);
     for (const text of [explanation.sentence, shown?.error, ...apps.lines(/failed/)])
       expect(text).toMatch(/step "token:refresh" failed .*bad password:\[redacted\]/);
-    expect(apps.lines(/^password:reset \(/)).toHaveLength(2);
+    expect(apps.lines(/^Job "password:reset" \(/)).toHaveLength(2);
     expect(apps.lines(/name "a" or "password:reset", businessKey "token:7"/)).toHaveLength(1);
   });
 });

@@ -7,7 +7,7 @@ import { Apps } from '../module/app.js';
 const apps = new Apps();
 afterEach(() => apps.closeAll());
 
-it('acts without PostgreSQL, and says where to find the actions that it cannot list', async () => {
+it('without PostgreSQL, an operator can cancel a job, and actions() rejects with a hint to the operator.acted event', async () => {
   const app = await apps.boot({ imports: [RatchetTestingModule.forRoot()] });
   const operator = app.get(Operator);
   const acted = new Promise((resolve) => app.get(RatchetEvents).on('operator.acted', resolve));

@@ -27,7 +27,7 @@ async function countingStore(database: TestDatabase) {
   return { inside, store, readSoFar };
 }
 
-it('explain and diagnose read a bounded part of the jobs, with and without statistics', async () => {
+it('explain and diagnose read a bounded number of job rows, with and without planner statistics', async () => {
   const database = await createMigratedDatabase();
   try {
     const { inside, store, readSoFar } = await countingStore(database);
@@ -50,7 +50,7 @@ it('explain and diagnose read a bounded part of the jobs, with and without stati
   }
 });
 
-it('a cycle through two large batches is found in a bounded part of their jobs', async () => {
+it('explain and diagnose find a cycle through two large batches by reading a bounded number of rows', async () => {
   const database = await createMigratedDatabase();
   try {
     const { inside, store, readSoFar } = await countingStore(database);

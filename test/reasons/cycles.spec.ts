@@ -9,11 +9,11 @@ interface Transfer {
   readonly to?: string;
 }
 
-describe('diagnose, of jobs that wait for children in ordered queues', () => {
+describe('diagnose, for jobs that wait for children in ordered queues', () => {
   const scene = new Scene();
   beforeEach(() => scene.observe());
 
-  it('reports a cycle once and a chain never, and advises no pause where that holds the queue', async () => {
+  it("reports a cycle once, ignores a chain, and suggests cancel instead of pause with onFailure: 'hold'", async () => {
     const Book = defineJob<Transfer>('book', {
       concurrency: { limit: 1, key: ({ from }) => from, onFailure: 'hold' },
     });
@@ -33,14 +33,14 @@ describe('diagnose, of jobs that wait for children in ordered queues', () => {
     expect(await scene.findings()).toEqual([]);
 
     await scheduler.signal(Answered, { by: 'me' }, { key: 'b' });
-    const { mend } = await scene.found('line_blocked', {
+    const { fix } = await scene.found('line_blocked', {
       severity: 'critical',
       data: { limit: 'book', key: 'b', jobId: other.id, cycle: { length: 4 } },
-      ...saying(/^Jobs wait for each other in a cycle: job \S+ waits for its child /),
+      ...saying(/^Jobs are waiting for each other in a cycle, .*\. Job \S+ waits for its child /),
     });
     expect(await scene.findings()).toHaveLength(1);
-    expect(mend).toMatch(new RegExp(`^Run \`npx nestjs-ratchet cancel ${other.id}\``));
-    await scene.explained(one.id, 'batch', { mend, cycle: { length: 4 } });
+    expect(fix).toMatch(new RegExp(`^To break the cycle, run \`npx nestjs-ratchet cancel ${other.id}\``));
+    await scene.explained(one.id, 'batch', { fix, cycle: { length: 4 } });
 
     await scheduler.cancel(other.id);
     await one.result();

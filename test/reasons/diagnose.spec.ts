@@ -42,7 +42,7 @@ describe('diagnose', () => {
     expect(await codes()).toEqual(['schema_ahead']);
     await scene.observe({ schema: 'other' });
     expect(await scene.findings()).toMatchObject([
-      { code: 'schema_missing', mend: expect.stringContaining(`migrate --schema=other`) },
+      { code: 'schema_missing', fix: expect.stringContaining(`migrate --schema=other`) },
     ]);
     await scene.sql(
       `create schema other; ${migrationTableSql('other')}; ${stepSql('other', MIGRATIONS[0]!)}`,
@@ -52,7 +52,7 @@ describe('diagnose', () => {
     ]);
   });
 
-  it('says which checks could not run, and runs the others', async () => {
+  it('reports a check that could not run, and still runs the other checks', async () => {
     await (await scene.apps.database.connect()).query('begin; lock table ratchet.dead_letter');
     await scene.sql('alter table ratchet.job set (autovacuum_enabled = off)');
     expect(await scene.findings()).toMatchObject([
@@ -61,19 +61,19 @@ describe('diagnose', () => {
     ]);
   });
 
-  it('needs no more than the right to read', async () => {
+  it('works with a read-only database role', async () => {
     await scene.observe({
       connection: withSetting('role=pg_read_all_data -c default_transaction_read_only=on'),
     });
     expect(await codes()).toEqual(['database_read_only', 'no_node']);
   });
 
-  it('finds that connections run out', async () => {
+  it('finds a database that is running out of connections', async () => {
     await scene.sql(`alter database ${scene.apps.database.name} connection limit 2`);
     await scene.found('connections_low', { data: { of: 'database', max: 2 } });
   });
 
-  it('finds a pooler in the way of a node, and a database that is gone', async () => {
+  it('finds a pooler between a node and the database, and an unreachable database', async () => {
     const pooler = await createFakePooler(scene.apps.database.url, { ownPid: true });
     const { app } = await scene.worker({ work }, { ...OFTEN, connection: pooler.url });
     try {
@@ -100,12 +100,12 @@ describe('diagnose', () => {
     await scene.found('coordinator_down', { data: { node: 'w1' } }).finally(() => allow(true));
   });
 
-  it('does not blame the pooler for a broker that is away', async () => {
+  it('does not blame the pooler when the broker is unreachable', async () => {
     const pooler = await createFakePooler(scene.apps.database.url, { ownPid: true });
     const coordinator = coordinatorSaying({ state: 'down', broker: 'Redis at cache:6379' });
     const { app } = await scene.worker({ work }, { connection: pooler.url, coordinator });
     try {
-      await scene.found('coordinator_down', { mend: expect.stringContaining('Redis at cache:6379') });
+      await scene.found('coordinator_down', { fix: expect.stringContaining('Redis at cache:6379') });
       await scene.found('pooler', { severity: 'info' });
     } finally {
       await app.close();
@@ -113,20 +113,20 @@ describe('diagnose', () => {
     }
   });
 
-  it('gets heartbeats from a node whose coordinator gives an error for a reason', async () => {
+  it('reports a coordinator that is down when its health detail is an Error with invalid characters', async () => {
     const coordinator = coordinatorSaying({ state: 'down', detail: new Error('gone \0\ud800😀') });
     await scene.worker({ work }, { coordinator });
     await scene.found('coordinator_down', saying(/gone/));
   });
 
-  it('finds a node without shutdown hooks, until it has them', async () => {
+  it('finds a node without shutdown hooks, until the hooks are enabled', async () => {
     const { app } = await scene.worker({ work }, { ...OFTEN, shutdownSignals: false });
     await scene.found('shutdown_unsafe', { data: { node: 'w1' } });
     app.enableShutdownHooks();
     await until(async () => (await codes()).length === 0);
   });
 
-  it('finds the wrong clock of a node, and its own', async () => {
+  it('finds clock skew on a node and in the calling process', async () => {
     const clock = Object.assign(new HastyClock(), { skewMs: -600_000 });
     await scene.worker({ work }, { clock: { useValue: clock } });
     await scene.found('clock_skew', saying(/^Node "w1" .* 10 minutes behind/));
@@ -166,7 +166,11 @@ describe('diagnose', () => {
     const held = await Promise.all([pool.connect(), pool.connect(), pool.connect()]);
     const { app } = await scene.worker({}, { handlerTransactions: fromPg(pool) }, { providers: [Jobs] });
     try {
-      await scene.explained(await scene.enqueue('book'), 'running', saying(/waiting for a connection/));
+      await scene.explained(
+        await scene.enqueue('book'),
+        'running',
+        saying(/waiting .* to get a database connection/),
+      );
       await scene.found('pool_too_small', { severity: 'warning', data: { size: 3, waiting: 1 } });
     } finally {
       for (const client of held) client.release();
@@ -175,7 +179,7 @@ describe('diagnose', () => {
     }
   });
 
-  it("finds Ratchet's own pool exhausted", async () => {
+  it("finds that Ratchet's own pool is exhausted", async () => {
     const { scheduler, clock } = await scene.worker({ work }, { pool: { client: 1 } });
     const client = await scene.apps.database.connect();
     await client.query('begin; lock table ratchet.job_payload');
@@ -186,12 +190,12 @@ describe('diagnose', () => {
     await calls;
   });
 
-  it('finds a node whose claims the database refuses', async () => {
+  it('finds a node whose claims the database rejects', async () => {
     await scene.sql('alter table ratchet.job add check (status <> 1)');
     const id = await scene.enqueue('work');
     await scene.worker({ work }, OFTEN);
     await scene.found('node_failing', { severity: 'critical' });
-    await scene.explained(id, 'node_stalled', saying(/refuses its claims/));
+    await scene.explained(id, 'node_stalled', saying(/requests that claim jobs .* keep failing/));
   });
 
   it('finds a node whose app does not finish booting', async () => {
@@ -205,13 +209,13 @@ describe('diagnose', () => {
     await booting;
   });
 
-  it('finds a lane that lives on a fallback bucket', async () => {
+  it('finds a lane that only a fallback bucket serves', async () => {
     await scene.enqueue('hang', { lane: 'nobody' });
     await scene.worker({ hang: scene.hang }, { fallbackAfter: '1s' });
     await scene.found('lane_fallback', { data: { lane: 'nobody', node: 'w1' } });
   });
 
-  it('finds a transaction that has pinned dead rows for a minute, and the rows', async () => {
+  it('finds a long transaction that blocks vacuum, and the dead rows that pile up', async () => {
     const client = await scene.apps.database.connect();
     await client.query('begin isolation level repeatable read');
     const query = `select pg_backend_pid() as pid,\n 'postgres://a:hunter2@db'`;
@@ -219,10 +223,12 @@ describe('diagnose', () => {
     expect(await codes()).toEqual(['no_node']);
     scene.store.travel(600_000);
     const finding = await scene.found('long_transaction', {
-      ...saying(/10 minutes \(last query: select pg_backend_pid/),
-      mend: expect.stringContaining(`pg_terminate_backend(${String(pid)})`),
+      ...saying(/10 minutes.*last query was: select pg_backend_pid/),
+      fix: expect.stringContaining(`pg_terminate_backend(${String(pid)})`),
       data: { pid, state: 'idle in transaction', ageMs: expect.any(Number), query: expect.any(String) },
     });
+    // The deprecated `mend` is an alias of `fix`, which is checked above.
+    expect(finding).toHaveProperty('mend', finding.fix);
     expect(JSON.stringify(finding)).not.toContain('hunter2');
 
     await scene.sql(`
@@ -236,7 +242,7 @@ describe('diagnose', () => {
     expect(await codes()).toEqual(['no_node']);
   });
 
-  it("names another role's old transaction, and not the young ones that began after it", async () => {
+  it('reports the old transaction of another role, but not a newer transaction', async () => {
     const [old, young] = [await scene.apps.database.connect(), await scene.apps.database.connect()];
     await old.query('begin');
     const { pid } = (await old.query('select pg_backend_pid() as pid, pg_current_xact_id()')).rows[0];
@@ -251,7 +257,7 @@ describe('diagnose', () => {
   });
 
   it.each(['begin; lock table ratchet.departure', 'drop table ratchet.departure'])(
-    'lets a node leave after "%s"',
+    'does not keep a node from deregistering at shutdown after "%s"',
     async (trouble) => {
       const { app } = await scene.worker({ work });
       await (await scene.apps.database.connect()).query(trouble);
@@ -272,7 +278,7 @@ describe('diagnose', () => {
     await scene.found('partitions_missing');
   });
 
-  it('says what it leaves out', async () => {
+  it('reports how many findings it omitted, and after which lane it stopped scanning', async () => {
     await scene.worker({ work });
     await scene.sql(`
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at)

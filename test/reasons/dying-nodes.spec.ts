@@ -2,11 +2,11 @@ import { describe, expect, it } from '@jest/globals';
 import { begun, ChaosFixture, SOON } from '../chaos/chaos-fixture.js';
 import { Asker, saying } from './scene.js';
 
-describe('explain and diagnose, of processes that freeze and die', () => {
+describe('explain and diagnose, for nodes that freeze and die', () => {
   const cluster = new ChaosFixture('reasons');
   const asker = (): Asker => Object.assign(new Asker(), { scheduler: cluster.scheduler });
 
-  it('follow a node from a blocked event loop through its silence to a rescue that is stuck', async () => {
+  it('report a blocked event loop, then missing heartbeats, and then a stuck rescue', async () => {
     const ask = asker();
     const frozen = cluster.start(SOON, 'frozen');
     const id = await ask.enqueue('chaos.spin', {}, { ms: 600_000 });
@@ -31,7 +31,7 @@ describe('explain and diagnose, of processes that freeze and die', () => {
     await ask.found('node_crashed', { data: { nodes: ['frozen'], duringDrain: 0 } });
   }, 120_000);
 
-  it('tell of jobs that were running in two crashes', async () => {
+  it('report jobs that were running during two crashes', async () => {
     const ask = asker();
     const ids = await cluster.enqueue('chaos.hold', {}, 2);
     for (let crashes = 0; crashes < 2; crashes += 1) {

@@ -6,13 +6,13 @@ import { degradations } from '../../lib/health/health-rules.js';
 import { until } from '../support/until.js';
 import { saying, Scene } from './scene.js';
 
-describe('explain, and what diagnose says of the same jobs', () => {
+describe('explain and diagnose', () => {
   const scene = new Scene();
   const { hang } = scene;
   const work = (): void => {};
   beforeEach(() => scene.observe());
 
-  it('follows jobs through a healthy cluster, in which there is nothing to find', async () => {
+  it('explain gives the reason for each job state in a healthy cluster, and diagnose finds nothing', async () => {
     const { scheduler } = scene;
     await scene.worker({ work, hang, nap: (_, context) => context.snooze('1h') });
     const runAt = new Date(Date.now() + 3 * 3_600_000);
@@ -21,12 +21,14 @@ describe('explain, and what diagnose says of the same jobs', () => {
       id,
       status: 'pending',
       reason: 'not_due',
-      sentence: `It is due in 3 hours, at ${runAt.toISOString()}.`,
+      sentence: `The job is due in 3 hours, at ${runAt.toISOString()}.`,
       dueAt: runAt,
       dueInMs: expect.any(Number),
     });
     await scheduler.pause(id);
-    await scene.explained(id, 'paused', { mend: `Run \`npx nestjs-ratchet resume ${id}\`.` });
+    const resume = `To resume the job, run \`npx nestjs-ratchet resume ${id}\`.`;
+    // The deprecated `mend` is an alias of `fix`.
+    await scene.explained(id, 'paused', { fix: resume, mend: resume });
     await scheduler.cancel(id);
     await scene.explained(id, 'canceled');
     await scene.explained(await scene.enqueue('work'), 'succeeded', { node: 'w1', executions: 1 });
@@ -45,7 +47,7 @@ describe('explain, and what diagnose says of the same jobs', () => {
     expect(await scene.findings()).toEqual([]);
   });
 
-  it('names the error of a backoff and of a failure, on one line and without its password', async () => {
+  it('show the error of a retrying or failed job on one line and without its password', async () => {
     await scene.worker({
       boom: () => Promise.reject(new Error('\u001b[2Jno postgres://a:hunter2@db\nmore')),
     });
@@ -56,11 +58,11 @@ describe('explain, and what diagnose says of the same jobs', () => {
     });
     expect(sentence).not.toMatch(/hunter2|more/);
     await scene.scheduler.reschedule(id, { delay: 0 });
-    await scene.explained(id, 'failed', { executions: 2, mend: expect.stringContaining(`redrive ${id}`) });
+    await scene.explained(id, 'failed', { executions: 2, fix: expect.stringContaining(`redrive ${id}`) });
     await scene.found('jobs_failed', { data: { count: 1, names: ['boom'] } });
   });
 
-  it('knows who had the handler last, after its clean exit and after later nodes', async () => {
+  it('name the last node that had a missing handler, even after other nodes have started and stopped', async () => {
     await scene.found('no_node', { severity: 'warning' });
     await (await scene.worker({ invoice: work }, { nodeId: 'old' })).app.close();
     const id = await scene.enqueue('invoice');
@@ -71,12 +73,16 @@ describe('explain, and what diagnose says of the same jobs', () => {
     await (await scene.worker({ work }, { nodeId: 'between' })).app.close();
     await scene.sql(`update ratchet.departure set seen_at = seen_at - interval '1 day'`);
     const { app } = await scene.worker({ work });
-    await scene.explained(id, 'no_handler', saying(/"invoice"; node "old" had it last, 10 days ago/));
+    await scene.explained(
+      id,
+      'no_handler',
+      saying(/"invoice"\. The last node with this handler was "old", last seen 10 days ago/),
+    );
     await scene.found('no_handler', {
       severity: 'critical',
       data: { lastNode: 'old', count: 1, exampleId: id },
     });
-    await scene.explained(await scene.enqueue('wrok'), 'no_handler', saying(/did you mean "work"/));
+    await scene.explained(await scene.enqueue('wrok'), 'no_handler', saying(/Did you mean "work"/));
     await scene.explained(await scene.enqueue('invoice', { delay: '1h' }), 'not_due', {
       obstacle: 'no_handler',
     });
@@ -87,7 +93,7 @@ describe('explain, and what diagnose says of the same jobs', () => {
     ]);
   });
 
-  it('tells why no bucket takes a job', async () => {
+  it('report a disabled priority, a newer version, an unserved lane and a paused lane', async () => {
     const low = await scene.enqueue('work', { lane: 'picky', priority: 'low' });
     await scene.worker({ work }, { lanes: { picky: { buckets: { low: 0 } }, mail: {} } });
     await scene.explained(low, 'priority_disabled', { priority: 'low', nodes: ['w1'] });
@@ -95,10 +101,10 @@ describe('explain, and what diagnose says of the same jobs', () => {
       newestVersion: 1,
     });
     const lost = await scene.enqueue('work', { lane: 'mial' });
-    await scene.explained(lost, 'lane_unserved', saying(/did you mean "mail"/));
+    await scene.explained(lost, 'lane_unserved', saying(/Did you mean "mail"/));
     await scene.buckets.pauseLane('mail');
     await scene.explained(await scene.enqueue('work', { lane: 'mail' }), 'lane_paused', {
-      mend: 'Run `npx nestjs-ratchet resume lane mail`.',
+      fix: 'To resume the lane, run `npx nestjs-ratchet resume lane mail`.',
     });
     expect((await scene.findings()).map(({ severity, code }) => `${severity} ${code}`)).toEqual([
       'critical version_too_new',
@@ -107,17 +113,17 @@ describe('explain, and what diagnose says of the same jobs', () => {
       'info lane_paused',
     ]);
     await scene.worker({ other: work }, { nodeId: 'w2', lanes: { mial: {} } });
-    await scene.explained(lost, 'lane_unserved', saying(/only by node "w2", which cannot run "work"/));
+    await scene.explained(lost, 'lane_unserved', saying(/only by node "w2", which cannot run job "work"/));
   });
 
-  it('tells of nodes that are drained or shut down, with a command that is safe to paste', async () => {
+  it('report drained and stopping nodes, and suggest a command that is safe to paste into a shell', async () => {
     const nodeId = `it's $(echo x) Ł`;
     const { app } = await scene.worker({ work }, { nodeId });
     await scene.buckets.drainNode(nodeId);
     await scene.found('node_drained', { severity: 'info' });
     const id = await scene.enqueue('work');
-    const { mend } = await scene.explained(id, 'node_drained', { nodes: [nodeId] });
-    const word = /resume node (.*)`/.exec(mend!)![1]!;
+    const { fix } = await scene.explained(id, 'node_drained', { nodes: [nodeId] });
+    const word = /resume node (.*)`/.exec(fix!)![1]!;
     expect(execFileSync('sh', ['-c', `printf %s ${word}`], { encoding: 'utf8' })).toBe(nodeId);
     await scene.found('node_drained', { severity: 'critical' });
     app.get(RatchetRuntime).beginDrain();
@@ -128,7 +134,7 @@ describe('explain, and what diagnose says of the same jobs', () => {
     ['the node', { concurrency: 2 }],
     ['a lane', { lanes: { default: { concurrency: 2 } } }],
     ['the node that are not reserved', { concurrency: 3, lanes: { mail: { reserved: 1 } } }],
-  ])('sees that the slots of %s are full', async (_, options) => {
+  ])('report that the slots of %s are full', async (_, options) => {
     const { clock } = await scene.worker({ hang, work }, options);
     for (const name of ['hang', 'hang', 'work']) await scene.enqueue(name);
     await scene.hanging(2);
@@ -146,7 +152,7 @@ describe('explain, and what diagnose says of the same jobs', () => {
     await scene.found('backlog_old', { severity: 'warning', data: { lane: 'default' } });
   });
 
-  it('sees slots held by handlers that ignore a timeout or cancel, and so does health', async () => {
+  it('report slots held by handlers that ignore a timeout or cancel, as the health check does', async () => {
     const { app, clock } = await scene.worker({ hang, work }, { concurrency: 2 });
     const degraded = (): string[] => degradations(app.get(RatchetMonitor).snapshot());
     await scene.enqueue('hang', { timeout: 20, maxRetries: 0 });
@@ -161,13 +167,13 @@ describe('explain, and what diagnose says of the same jobs', () => {
       severity: 'critical',
       data: { node: 'w1', count: 2, handlers: ['hang'] },
     });
-    expect(degraded()).toEqual([expect.stringMatching(/^2 of 2 slots of lane "default" are held by hung/)]);
+    expect(degraded()).toEqual([expect.stringMatching(/^Hung handlers hold 2 of 2 slots in lane "default"/)]);
     scene.release();
     await scene.explained(id, 'succeeded');
     expect(degraded()).toEqual([]);
   });
 
-  it('says for how long a job runs that was claimed ahead, whose row does not know', async () => {
+  it('explain reports the running time of a prefetched job, whose row has no start time', async () => {
     let id: string | undefined;
     let buffered = 0;
     const { app, clock, scheduler } = await scene.worker(
@@ -192,7 +198,7 @@ describe('explain, and what diagnose says of the same jobs', () => {
     await scene.explained(id!, 'running', { execution: 1, ...saying(/running on node "w1" for 10 minutes/) });
   });
 
-  it('tells a job that only waits for a claim from one whose row is locked', async () => {
+  it('explain distinguishes a job that waits for a claim from a job whose row is locked', async () => {
     await scene.worker({ work });
     const id = await scene.enqueue('work', { delay: '10m' });
     scene.store.travel(660_000);
@@ -203,7 +209,7 @@ describe('explain, and what diagnose says of the same jobs', () => {
     await scene.explained(id, 'row_locked', { holder: rows[0] });
   });
 
-  it('does not judge a node of an earlier release by what its predecessor said', async () => {
+  it('explain ignores handler versions that an earlier process with the same node id reported', async () => {
     await scene.worker({ work });
     const id = await scene.enqueue('work', { version: 2 });
     await scene.explained(id, 'version_too_new');

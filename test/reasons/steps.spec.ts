@@ -3,17 +3,17 @@ import { defineJob, type JobContext, UnrecoverableError } from 'nestjs-ratchet';
 import { Answered } from '../steps/support.js';
 import { saying, Scene } from './scene.js';
 
-describe('explain and diagnose, of jobs with steps', () => {
+describe('explain and diagnose, for jobs with steps', () => {
   const scene = new Scene();
   const Flow = defineJob('flow', { version: 3, backoff: { type: 'fixed', delay: '1h' } });
-  const mending = (text: string): { mend: unknown } => ({ mend: expect.stringContaining(text) });
+  const withFix = (text: string): { fix: unknown } => ({ fix: expect.stringContaining(text) });
   const start = async (handler: (ctx: JobContext) => unknown) => {
     const worker = await scene.worker({ flow: [Flow, (_, ctx) => handler(ctx)] });
     return { ...worker, id: (await scene.scheduler.enqueue(Flow)).id };
   };
   beforeEach(() => scene.observe());
 
-  it('names the signal, how to send it, and that old ones are gone; and finds no fault', async () => {
+  it('name the awaited signal, how to send it and when old signals were removed, without a finding', async () => {
     const { id, app } = await start((ctx) => ctx.waitForSignal('answer', Answered.for('order 7')));
     const why = await scene.explained(id, 'signal', {
       status: 'waiting',
@@ -21,15 +21,15 @@ describe('explain and diagnose, of jobs with steps', () => {
       signal: 'answered',
       key: 'order 7',
       since: expect.any(Date),
-      ...saying(/^It has waited .* at "answer" for signal "answered" with key "order 7"\.$/),
-      ...mending("nestjs-ratchet signal answered --key 'order 7' --payload JSON"),
+      ...saying(/^The job has waited .* at step "answer" for signal "answered" with key "order 7"\.$/),
+      ...withFix("nestjs-ratchet signal answered --key 'order 7' --payload JSON"),
     });
     expect(why).not.toHaveProperty('removedBefore');
     expect(await scene.findings()).toEqual([]);
     await scene.sql(`update ratchet.step_wait set since = since - interval '31 days'`);
     await scene.explained(id, 'signal', {
       removedBefore: expect.any(Date),
-      ...saying(/removed after 30 days/),
+      ...saying(/deleted after 30 days/),
     });
 
     await app.close();
@@ -38,20 +38,24 @@ describe('explain and diagnose, of jobs with steps', () => {
     expect(await scene.findings()).toEqual([]);
   });
 
-  it('tells until when a job sleeps', async () => {
+  it('report when a sleeping job continues', async () => {
     const { id } = await start((ctx) => ctx.sleep('review', '7d'));
-    await scene.explained(id, 'sleeping', saying(/^It sleeps at "review", and goes on in 7 days, at /));
+    await scene.explained(
+      id,
+      'sleeping',
+      saying(/^The job is sleeping at step "review" and will continue in 7 days, at /),
+    );
   });
 
-  it('tells the error of a step that is tried again', async () => {
+  it('show the error of a step that waits for its retry', async () => {
     const { id } = await start((ctx) => ctx.step('charge', () => Promise.reject(new Error('declined'))));
     await scene.explained(id, 'step_retry', {
       failures: 1,
-      ...saying(/^Step "charge" has failed 1 time \(.*declined\), and is tried again in /),
+      ...saying(/^Step "charge" has failed 1 time \(.*declined\) and will be retried in /),
     });
   });
 
-  it('counts the jobs of a batch', async () => {
+  it('count the jobs of the batch that a job waits for', async () => {
     const { id } = await start((ctx) => ctx.all('labels', defineJob<number>('label'), [1, 2, 3]));
     await scene.explained(id, 'batch');
     const [last, , first] = (await scene.scheduler.find({ parentId: id })).jobs;
@@ -59,11 +63,11 @@ describe('explain and diagnose, of jobs with steps', () => {
     await scene.explained(id, 'batch', {
       step: 'labels',
       counts: { total: 3, live: 2, failed: 0, canceled: 1 },
-      ...mending(`explain ${first!.id}`),
+      ...withFix(`explain ${first!.id}`),
     });
   });
 
-  it.each(['cancel', 'failure'])('tells of an undo after a %s, and what it does now', async (after) => {
+  it.each(['cancel', 'failure'])('report an undo after a %s, and what the undo waits for', async (after) => {
     const { id } = await start(async (ctx) => {
       await ctx.step('charge', () => 1, { compensate: () => Promise.reject(new Error('bank down')) });
       if (after === 'failure') throw new UnrecoverableError('out of stock');
@@ -74,23 +78,23 @@ describe('explain and diagnose, of jobs with steps', () => {
       after,
       meanwhile: 'step_retry',
       ...saying(
-        /^It (was canceled .* ago|failed for good .*out of stock\)), and ends when its steps are undone\. .*bank down/,
+        /^The job (was canceled .* ago|failed permanently .*out of stock\))\. It will end when its steps have been undone\. .*bank down/,
       ),
     });
   });
 
-  it('says that a job was undone, and what a redrive does then', async () => {
+  it('report that a failed job was undone, and what a redrive will do', async () => {
     const { id } = await start(async (ctx) => {
       await ctx.step('charge', () => 1, { compensate: () => undefined });
       throw new UnrecoverableError('out of stock');
     });
     await scene.explained(id, 'failed', {
       ...saying(/Its steps were undone\.$/),
-      ...mending('from the first undone step again'),
+      ...withFix('start over from its first undone step'),
     });
   });
 
-  it('tells a failed undo from a failure', async () => {
+  it('distinguish a failed undo from an ordinary failure', async () => {
     const { id } = await start(async (ctx) => {
       await ctx.step('charge', () => 1, {
         compensate: () => Promise.reject(new UnrecoverableError('no refund')),
@@ -99,12 +103,12 @@ describe('explain and diagnose, of jobs with steps', () => {
     });
     await scene.explained(id, 'failed', {
       undoFailed: true,
-      ...saying(/^Its undo failed .*no refund/),
-      ...mending('goes on with the undo'),
+      ...saying(/^The undo of this job failed .*no refund/),
+      ...withFix('to continue the undo'),
     });
   });
 
-  it('shows nobody the marked version, and knows nodes of a release without steps', async () => {
+  it("show the job's own version without the marker for steps, and recognize nodes that do not support steps", async () => {
     const { id, app } = await start((ctx) => ctx.sleep('long', '1d'));
     await scene.explained(id, 'sleeping');
     await app.close();
@@ -119,7 +123,7 @@ describe('explain and diagnose, of jobs with steps', () => {
     await scene.explained(id, 'version_too_new', {
       version: 3,
       lacksSteps: true,
-      ...saying(/on node "w2" knows no steps/),
+      ...saying(/on node "w2" does not support steps/),
     });
     await scene.found('version_too_new', { data: { lacksSteps: true } });
   });

@@ -14,7 +14,7 @@ class Jobs {
   }
 }
 
-describe('explain by the public ports', () => {
+describe('explain through the public store interfaces', () => {
   const apps = new Apps();
   const providers = [Jobs];
   let database: TestDatabase;
@@ -32,7 +32,7 @@ describe('explain by the public ports', () => {
           manualRatchet,
         ),
     ],
-  ])('goes by the time and the handlers of %s', async (_, boot) => {
+  ])('uses the clock and the handlers of %s', async (_, boot) => {
     const app = await boot();
     const scheduler = app.get(JobScheduler);
     const tester = RatchetTester.of(app);
@@ -51,7 +51,7 @@ describe('explain by the public ports', () => {
     expect(await scheduler.diagnose()).toMatchObject([{ code: 'check_failed', severity: 'info' }]);
   });
 
-  it("goes by the nodes that a store of the app's own lists", async () => {
+  it('uses the nodes that a custom store lists', async () => {
     const inner = createStore(database.url);
     const own = new Proxy(
       {},

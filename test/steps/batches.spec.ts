@@ -51,7 +51,7 @@ describe('ctx.all', () => {
     expect(await scheduler.count({ parentId: job.id })).toBe(2_500);
   });
 
-  it('refuses a step among its payloads', async () => {
+  it('rejects a call of ctx.step inside its payload generator', async () => {
     const flow = (ctx: JobContext) =>
       ctx.all(
         'squares',
@@ -61,15 +61,15 @@ describe('ctx.all', () => {
         })(),
       );
     const { start, scheduler } = await bootFlow(apps, flow);
-    expect(await failureOf(scheduler, await start())).toContain('not inside the step "squares"');
+    expect(await failureOf(scheduler, await start())).toContain('cannot be used inside the step "squares"');
   });
 
-  it('takes no payloads at all', async () => {
+  it('accepts an empty list of payloads', async () => {
     const { start } = await bootFlow(apps, async (ctx) => (await ctx.all('none', Square, [])).total);
     expect(await (await start()).result()).toBe(0);
   });
 
-  it('goes on sending where an execution was cut off', async () => {
+  it('enqueues only the remaining children when an execution failed partway through the payloads', async () => {
     const { more } = squares();
     const { start, scheduler } = await bootFlow(
       apps,
@@ -96,10 +96,10 @@ describe('ctx.all', () => {
     [
       'fewer payloads than were sent',
       (ctx: JobContext) => (ctx.execution === 1 ? cutOff() : [1]),
-      /1 is wrong.* has sent 1000/,
+      /is 1, but an earlier execution already enqueued 1000/,
     ],
-    ['the generator of an earlier one', () => shared, /an iterator that was read before/],
-  ])('fails when an execution comes with %s', async (_, payloadsOf, error) => {
+    ['the generator of an earlier execution', () => shared, /an iterator that was already read/],
+  ])('fails the job when a retry passes %s', async (_, payloadsOf, error) => {
     const { start, scheduler } = await bootFlow(
       apps,
       (ctx) => ctx.all('squares', Square, payloadsOf(ctx)),
@@ -108,7 +108,7 @@ describe('ctx.all', () => {
     expect(await failureOf(scheduler, await start())).toMatch(error);
   });
 
-  it('keeps an error in sending from the handler, whose replay would not meet it', async () => {
+  it('does not let the handler catch an enqueue error, because a replay would not throw that error', async () => {
     const { start, scheduler, done } = await bootFlow(
       apps,
       async (ctx, did) => {
@@ -126,7 +126,7 @@ describe('ctx.all', () => {
   it.each([
     ['cannot be opened', 'steps', 'openBatch', 'unavailable'],
     ['loses the reply to its jobs', 'jobs', 'insert', 'unknown'],
-  ] as const)('comes back uncharged when the batch %s', async (_, part, method, kind) => {
+  ] as const)('snoozes the job without using a retry when the batch %s', async (_, part, method, kind) => {
     const outage = new StoreError(kind, 'STORE_FAULT: cut off', undefined);
     let spy: { mockRestore(): void } | undefined;
     const { app, start, scheduler } = await bootFlow(
@@ -146,7 +146,7 @@ describe('ctx.all', () => {
     expect(await job.result()).toBe(1);
   });
 
-  it('refuses children that would wait in line behind their parent', async () => {
+  it('rejects children that would wait behind their parent in an ordered queue', async () => {
     const Split = defineJob<number>('split', { concurrency: { limit: 1, key: (number) => number % 2 } });
     const { scheduler } = await apps.boot({
       split: [Split, (number: number, ctx) => (number > 0 ? ctx.all('rest', Split, [1 - number, 0]) : 0)],
@@ -155,7 +155,7 @@ describe('ctx.all', () => {
     expect(await failureOf(scheduler, await scheduler.enqueue(Split, 2))).toContain('wait for each other');
   });
 
-  it('fails with a child, and ends well after a redrive of both', async () => {
+  it('fails the parent when a child fails, and succeeds after both are redriven', async () => {
     const { more, state } = squares();
     const { start, scheduler } = await bootFlow(
       apps,
@@ -164,7 +164,7 @@ describe('ctx.all', () => {
     );
     const job = await start();
     expect(await failureOf(scheduler, job)).toMatch(
-      /BATCH_FAILED: step "squares": of the 3 jobs of batch \S+, 1 failed/,
+      /BATCH_FAILED: step "squares": In batch \S+, 1 of 3 jobs failed/,
     );
     state.broken = false;
     await scheduler.redrive({ parentId: job.id });
@@ -172,7 +172,7 @@ describe('ctx.all', () => {
     expect(await scheduler.handle(job.id).result()).toEqual([1, 4, 9]);
   });
 
-  it('has its running children canceled and undone before the parent undoes', async () => {
+  it('cancels and undoes the live children before a canceled parent is undone', async () => {
     const undone: number[] = [];
     const { more } = squares(undone);
     const { start, scheduler } = await bootFlow(
@@ -199,7 +199,7 @@ describe('enqueueBatch', () => {
     return { state, ...(await apps.boot({}, { worker: false })) };
   }
 
-  it('gives progress, counts and pages, and goes on past failures when told to', async () => {
+  it("reports progress, counts and pages, and continues after a failure with onFailure: 'continue'", async () => {
     const { scheduler } = await boot();
     const batch = await scheduler.enqueueBatch(Square, [2, -1, 10_000], { onFailure: 'continue' });
     await until(async () => (await batch.progress()).live === 1);
@@ -221,7 +221,7 @@ describe('enqueueBatch', () => {
   it.each([
     [{ onFailure: 'failFast' }, [-1]],
     [{ maxFailures: 1 }, [-1, -2]],
-  ] as const)('cancels the rest with %j', async (options, bad) => {
+  ] as const)('cancels the remaining jobs after too many failures with %j', async (options, bad) => {
     const { scheduler } = await boot();
     const batch = await scheduler.enqueueBatch(Square, [10_000, 10_001, ...bad], options);
     await expect(batch.result()).rejects.toMatchObject({
@@ -230,7 +230,7 @@ describe('enqueueBatch', () => {
     });
   });
 
-  it('that has failed fast lets its redriven jobs run', async () => {
+  it('runs the redriven jobs of a batch that has failed fast', async () => {
     const { scheduler, state } = await boot();
     const batch = await scheduler.enqueueBatch(Square, [10_000, -3], { onFailure: 'failFast' });
     await expect(batch.result()).rejects.toThrow('BATCH_FAILED');
@@ -240,7 +240,7 @@ describe('enqueueBatch', () => {
     expect(await resultsOf(batch)).toEqual(['canceled', 9]);
   });
 
-  it('that was not sent to its end never ends well', async () => {
+  it('never lets a batch succeed whose payload generator threw, even after a redrive', async () => {
     const { scheduler, state } = await boot();
     async function* cutShort(): AsyncGenerator<number> {
       yield* [-1, ...Array<number>(999).fill(2)];
@@ -257,7 +257,7 @@ describe('enqueueBatch', () => {
     await expect(batch.result()).rejects.toThrow('BATCH_FAILED');
   });
 
-  it('ends well after a redrive of its failed jobs', async () => {
+  it('lets a failed batch succeed after its failed jobs are redriven', async () => {
     const { scheduler, state } = await boot();
     const batch = await scheduler.enqueueBatch(Square, [-3, 4]);
     await expect(batch.result()).rejects.toThrow('BATCH_FAILED');
@@ -266,7 +266,7 @@ describe('enqueueBatch', () => {
     expect(await resultsOf(await batch.result())).toEqual([9, 16]);
   });
 
-  itWithTransactions('is committed with a transaction, or not at all', async () => {
+  itWithTransactions("saves the batch only when the caller's transaction commits", async () => {
     const { scheduler } = await boot();
     const data = await apps.testStore.appData();
     const first = await data.begin();
@@ -280,7 +280,7 @@ describe('enqueueBatch', () => {
     expect(await scheduler.count()).toBe(3);
   });
 
-  it('names a payload that is refused, and leaves no job behind it running', async () => {
+  it('names the index of an invalid payload, and cancels the jobs that were already enqueued', async () => {
     const { scheduler } = await boot();
     const payloads = [...Array<number>(1_000).fill(1), Number.NaN];
     await expect(scheduler.enqueueBatch(Square, payloads, { lane: 'unserved' })).rejects.toThrow(

@@ -6,7 +6,7 @@ import { bootFlow } from './support.js';
 
 const apps = new HandlerApps();
 
-it('a replay that returns before a long branch has come to its last record is not taken for changed code', async () => {
+it('a replay that returns before a long branch reaches its last recorded step is not reported as changed code', async () => {
   const names = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'];
   const reached = deferred();
   const { start, done } = await bootFlow(apps, async (ctx, did) => {

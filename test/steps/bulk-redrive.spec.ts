@@ -1,4 +1,7 @@
-/** What only a real store shows of a bulk redrive: pages, and parents that are gone. test/testing/workflows.spec.ts has the rules. */
+/**
+ * Tests the parts of a bulk redrive that need a real store: several pages of jobs, and parents that are no longer stored.
+ * The rules of a redrive are tested in test/testing/workflows.spec.ts.
+ */
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { defineJob, type JobContext, type JobPolicy, UnrecoverableError } from 'nestjs-ratchet';
 import { connectionOf, HandlerApps } from '../support/handler-app.js';
@@ -57,7 +60,7 @@ describe('a bulk redrive of several pages', () => {
     expect(shipped).toHaveLength(LEAVES.length);
   });
 
-  it('leaves out the old children of an undone parent that has succeeded since and left no history', async () => {
+  it("skips the old children of an undone parent that has since succeeded with history: 'drop'", async () => {
     const { scheduler, job, shipped } = await bootFailedTree({ isUndone: true, policy: { history: 'drop' } });
 
     expect(await scheduler.redrive({ status: 'failed' })).toMatchObject({

@@ -12,7 +12,7 @@ import { Answered, hasLeft, bootFlow, failureOf } from './support.js';
 
 const fail = () => Promise.reject(new UnrecoverableError('no'));
 
-describe('on a node', () => {
+describe('handler cleanup on a real node', () => {
   const apps = new HandlerApps();
   type Flow = Awaited<ReturnType<typeof bootFlow>>;
 
@@ -71,7 +71,7 @@ describe('on a node', () => {
     });
   });
 
-  it('the pending step rejects with the abort reason when its record finds that the claim is lost', async () => {
+  it('the pending step rejects with the abort reason when the claim is lost before its result is recorded', async () => {
     const caught = deferred<{ error: unknown; signal: AbortSignal }>();
     // A cancel in the store itself takes the claim away, and sends no message to the node.
     const other = await apps.testStore.open();
@@ -197,7 +197,7 @@ describe('on a node', () => {
     expect(apps.lines(/"first" is still open.*ctx\.waitForAny/)).toHaveLength(1);
   });
 
-  it('a step that pauses before a short retry rejects at a cancel, and is not tried again', async () => {
+  it('a step that waits for a short retry rejects when the job is canceled, and is not retried', async () => {
     const ended = deferred<boolean>();
     const { done } = await canceledIn(async (ctx, did, untilCanceled) => {
       const flaky = (): never => {
@@ -222,7 +222,7 @@ describe('on a node', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'canceled', failures: 0 });
   });
 
-  it('a mutex that finally unlocks is free for the retry after a timeout', async () => {
+  it('a mutex that is unlocked in a finally block is free for the retry after a timeout', async () => {
     let mutex = Promise.resolve();
     const { start } = await bootFlow(
       apps,
@@ -245,7 +245,7 @@ describe('on a node', () => {
     expect(await (await start()).result()).toBe('done');
   });
 
-  it('a branch gets the answer of its step after the handler has failed, and its next call rejects', async () => {
+  it('a branch gets the result of its step after the handler has failed, and its next ctx call rejects', async () => {
     const [failed, ended] = [deferred(), deferred()];
     const { start, done, scheduler } = await bootOnce(async (ctx, did) => {
       const branch = async (): Promise<void> => {
@@ -316,7 +316,7 @@ describe('on a node', () => {
     expect(await warningsAfter('alsoRetriesLate')).toBe(2);
   });
 
-  it('a handler that reaches a step after the job has left it at a wait gets a warning, and the step runs later', async () => {
+  it('a step that is called after the job was suspended at a wait logs a warning, and runs in the next execution', async () => {
     const [loaded, reached] = [deferred(), deferred()];
     const { start, scheduler, done } = await bootFlow(apps, (ctx, did) => {
       const mail = loaded.promise.then(() => (reached.resolve(), ctx.step('mail', () => did('mail'))));
@@ -326,7 +326,7 @@ describe('on a node', () => {
     await hasLeft(scheduler, job);
     loaded.resolve();
     await reached.promise;
-    expect(apps.lines(/called ctx\.step after the job had left it at a wait/)).toHaveLength(1);
+    expect(apps.lines(/called ctx\.step after the job had already stopped at a wait/)).toHaveLength(1);
     expect(done).toEqual([]);
     await scheduler.signal(Answered, { by: 'Ann' });
     expect(await job.result()).toEqual([{ by: 'Ann' }, 'mail']);
@@ -377,7 +377,7 @@ describe.each([new ListKit(), new StoreKit()])('ctx.defer in $name', (kit) => {
     },
   );
 
-  it('runs only after a step beside a wait has ended', async () => {
+  it('runs only after a step in parallel with a wait has ended', async () => {
     const { tester, done } = await startInKit(kit, async (ctx, did) => {
       ctx.defer(() => did('deferred'));
       const slow = async () => (await setImmediate(), did('step ended'));

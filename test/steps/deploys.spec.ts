@@ -41,11 +41,14 @@ describe.each([new ListKit(), new StoreKit()])('deploys in $name', (kit) => {
       expect(done).toEqual(['charge', 'reserve', 'undo charge']);
     });
 
-    it.each(['charge', 'reserve'])('runs in its place when "%s" already had a compensation', async (name) => {
-      const { finish, done } = await deployed(order([name]), order(['charge', 'reserve'], fail));
-      await finish();
-      expect(done).toEqual(['charge', 'reserve', 'undo reserve', 'undo charge']);
-    });
+    it.each(['charge', 'reserve'])(
+      'runs in reverse step order when the step "%s" already had a compensation',
+      async (name) => {
+        const { finish, done } = await deployed(order([name]), order(['charge', 'reserve'], fail));
+        await finish();
+        expect(done).toEqual(['charge', 'reserve', 'undo reserve', 'undo charge']);
+      },
+    );
 
     it('runs when the job is canceled at a wait that it reached with the new code', async () => {
       const { finish, done, tester, scheduler, id } = await deployed(
@@ -99,7 +102,7 @@ describe.each([new ListKit(), new StoreKit()])('deploys in $name', (kit) => {
   });
 
   describe('ctx.changed', () => {
-    it('answers true for a job that only met the new code, although a parallel branch is slower', async () => {
+    it('returns true for a job that has only run the new code, although a parallel branch is slower', async () => {
       const { finish } = await startInKit(kit, async (ctx) => {
         const slow = sleep(20).then(() => ctx.step('beside', () => 1));
         // The first execution records the slow branch, and fails before it comes to ctx.changed.
@@ -111,7 +114,7 @@ describe.each([new ListKit(), new StoreKit()])('deploys in $name', (kit) => {
       expect(await finish()).toMatchObject({ status: 'succeeded', result: true });
     });
 
-    it('answers true after a recorded step, although a parallel branch is slower at each of its steps', async () => {
+    it('returns true after a recorded step, although a parallel branch is slower at each of its steps', async () => {
       const { finish } = await startInKit(kit, async (ctx) => {
         const slow = async (): Promise<void> => {
           for (const name of ['x', 'y', 'z']) await sleep(20).then(() => ctx.step(name, () => 1));
@@ -124,7 +127,7 @@ describe.each([new ListKit(), new StoreKit()])('deploys in $name', (kit) => {
       expect(await finish()).toMatchObject({ status: 'succeeded', result: true });
     });
 
-    it('answers false in each replay for a job that had passed the line', async () => {
+    it('returns false in each replay for a job that had passed that point with the old code', async () => {
       const { finish, done } = await deployed(
         async (ctx) => {
           await ctx.step('charge', () => 1);

@@ -45,7 +45,7 @@ async function keysOf(ctx: JobContext, names: string[]): Promise<string[]> {
 describe.each([new ListKit(), new StoreKit()])('idempotency keys in $name', (kit) => {
   useKit(kit);
 
-  it('stay the job id and the name where that is safe in a header', async () => {
+  it('consist of the job id and the step name when the name is safe in an HTTP header', async () => {
     // The first name moves the job to the new format, which must not change the keys of the others.
     const { finish, id } = await startInKit(kit, async (ctx) =>
       (await keysOf(ctx, ['Łódź', ...SAFE_NAMES])).slice(1),
@@ -53,7 +53,7 @@ describe.each([new ListKit(), new StoreKit()])('idempotency keys in $name', (kit
     expect(await finish()).toMatchObject({ result: SAFE_NAMES.map((name) => `${id}:${name}`) });
   });
 
-  it('are safe in a header for all other names, and differ from each other', async () => {
+  it('are safe in an HTTP header and unique when the step name is not safe in a header', async () => {
     const { finish } = await startInKit(kit, (ctx) => keysOf(ctx, [...UNSAFE_NAMES, 'charge']));
     const keys = (await finish())?.result as string[];
     for (const key of keys) expectAsciiHeader(key);
@@ -69,7 +69,7 @@ describe.each([new ListKit(), new StoreKit()])('idempotency keys in $name', (kit
     expect(new Set(done).size).toBe(2);
   });
 
-  it('cannot be taken by a step that is named after the key of another step', async () => {
+  it('do not collide when a step is named after the key of another step', async () => {
     const { finish } = await startInKit(kit, async (ctx) => {
       const key = await ctx.step('Łódź', keyOf);
       return [key, await ctx.step(key.slice(ctx.jobId.length + 1).replace(/^@|Łódź/, 'x'), keyOf)];

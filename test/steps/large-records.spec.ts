@@ -57,7 +57,7 @@ describe.each([new ListKit(), new StoreKit()])('limits.stepBytes in $name', (kit
     expect(await outcomesOf(scheduler, id)).toHaveLength(2);
   });
 
-  it('counts the results of earlier executions, and names the option', async () => {
+  it('counts the results of earlier executions, and the error names the option', async () => {
     const { finish, done } = await startInKit(
       kit,
       async (ctx, did) => {
@@ -147,7 +147,7 @@ describe('a job with many records', () => {
     expect(done).toHaveLength(9);
   });
 
-  it('gets one warning when its records pass 100 MB, and goes on', async () => {
+  it('logs one warning when its records exceed 100 MB, and still succeeds', async () => {
     const warningCounts: number[] = [];
     const { finish } = await startAfterPages(396, PAGE_BYTES, async (ctx) => {
       warningCounts.push(warnings().length);

@@ -1,4 +1,4 @@
-/** A job that shows which signals count for it. */
+/** A job that returns the first signal that it receives, so that a test can check which signals reach a job. */
 import { defineJob, type JobContext, type JobScheduler } from 'nestjs-ratchet';
 import { Answered } from './support.js';
 

@@ -80,7 +80,7 @@ describe.each([new ListKit(), new StoreKit()])('ctx.logger in $name', (kit) => {
       ['after 1 h', 'after 2 h', 'after 3 h'],
     ));
 
-  it('writes the lines of a compensation, and none of the replay that finds it', () =>
+  it('writes the lines of a compensation, but not the lines of the replay before it', () =>
     expectLines(
       async (ctx) => {
         ctx.logger.log('> start');

@@ -21,7 +21,7 @@ describe.each([new ListKit(), new StoreKit()])('the signals of one key in $name'
     return { ...flow, send };
   }
 
-  it('are taken in order, and a repeat of an id is skipped however long ago the id was taken', async () => {
+  it('are consumed in order, and a repeated id is skipped however long ago it was consumed', async () => {
     const { send, finish } = await start((ctx) => takeTicks(ctx, 32));
     await send(...upTo(30).flatMap((tick) => [tick, tick]));
     await send(0, 29, 30);
@@ -52,11 +52,11 @@ describe.each([new ListKit(), new StoreKit()])('the signals of one key in $name'
   });
 });
 
-describe('on a node', () => {
+describe('a job with several waits on a real node', () => {
   const apps = new HandlerApps();
 
   itWithTransactions(
-    'a signal whose transaction commits late is taken, although later signals were taken before',
+    'receives a signal whose transaction commits after later signals were consumed',
     async () => {
       const { start, scheduler } = await bootFlow(apps, (ctx) => takeTicks(ctx, 4));
       const job = await start();
@@ -71,7 +71,7 @@ describe('on a node', () => {
   );
 
   itWithTransactions(
-    'a repeat of an id that commits late is skipped, although it was sent first',
+    'skips a repeated signal id that commits late, although that signal was sent first',
     async () => {
       const { start, scheduler } = await bootFlow(apps, (ctx) => takeTicks(ctx, 2));
       const job = await start();
@@ -85,7 +85,7 @@ describe('on a node', () => {
     },
   );
 
-  it('a wait with since takes an old signal, although an earlier wait has taken a newer one', async () => {
+  it('receives an old signal in a wait with since, although an earlier wait has consumed a newer signal', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx) => [
       await ctx.waitForSignal('new', Tick.for('key')),
       await ctx.waitForSignal('old', Tick.for('key', { since: '1h' })),

@@ -120,7 +120,7 @@ describe('an Observable in a workflow', () => {
     expect(done).toEqual(['ended']);
   });
 
-  it('of a handler is unsubscribed when the job leaves at a wait', async () => {
+  it('of a handler is unsubscribed when the job is suspended at a wait', async () => {
     const { start, scheduler, done } = await bootFlow(apps, (ctx, did) =>
       defer(() => ctx.sleep('nap', '1h')).pipe(finalize(() => did('finalize'))),
     );
@@ -128,7 +128,7 @@ describe('an Observable in a workflow', () => {
     expect(done).toEqual(['finalize']);
   });
 
-  it('gets a warning when it is still open after a minute', async () => {
+  it('causes a warning when it is still open after a minute', async () => {
     const timer = realTime.timer.bind(realTime);
     const { start } = await bootFlow(apps, (ctx) =>
       ctx.step('listen', () => {
@@ -163,7 +163,7 @@ describe('an Observable in a workflow', () => {
     expect(await data.committed()).toEqual(['execution 2']);
   });
 
-  it('fails its step without a retry when it is a generator instead', async () => {
+  it('cannot be replaced by a generator: the step fails without a retry', async () => {
     const { start, scheduler } = await bootFlow(apps, (ctx) =>
       ctx.step('rows', function* () {
         yield 1;

@@ -42,7 +42,7 @@ async function counted(app: INestApplicationContext) {
 const charge = (ctx: JobContext) => ctx.step('charge', () => 1, { compensate: () => undefined });
 
 describe('events and metrics of a job with steps', () => {
-  it('tell a wait, and a cancel only when its undo is complete', async () => {
+  it('report a wait, and report a cancel only after the undo is complete', async () => {
     const { app, scheduler, heard, upTo, start } = await observe(async (ctx) => {
       await charge(ctx);
       await ctx.waitForSignal('answer', Answered);
@@ -65,38 +65,41 @@ describe('events and metrics of a job with steps', () => {
     });
   });
 
-  it.each(['arrives', 'is lost'])('tell a failure once, after its undo, when the reply %s', async (reply) => {
-    const { app, heard, upTo, start } = await observe(async (ctx) => {
-      await charge(ctx);
-      await ctx.step('reserve', () => Promise.reject(new UnrecoverableError('out of stock')));
-    });
-    if (reply === 'is lost') {
-      const off = app.get(DebugPoints).at('record.answered', () => {
-        off();
-        return Promise.reject(new StoreError('unknown', 'cut', undefined));
+  it.each(['arrives', 'is lost'])(
+    'report a failure once, after the undo, when the reply of the store %s',
+    async (reply) => {
+      const { app, heard, upTo, start } = await observe(async (ctx) => {
+        await charge(ctx);
+        await ctx.step('reserve', () => Promise.reject(new UnrecoverableError('out of stock')));
       });
-    }
-    await start();
-    await upTo('job.failed');
-    const error = expect.stringContaining('out of stock');
-    expect(heard).toMatchObject([
-      { type: 'step.succeeded', step: 'charge' },
-      { type: 'step.failed', step: 'reserve', error },
-      { type: 'job.undoing', cause: 'failed', error },
-      { type: 'step.succeeded', step: '@undo charge' },
-      { type: 'job.failed', error },
-    ]);
-    expect(apps.lines(/its steps are undone now/)).toHaveLength(1);
-    expect(await counted(app)).toEqual({
-      'executions_ended undoing': 1,
-      'executions_ended failed': 1,
-      jobs_dead: 1,
-      'steps_ended succeeded': 2,
-      'steps_ended failed': 1,
-    });
-  });
+      if (reply === 'is lost') {
+        const off = app.get(DebugPoints).at('record.answered', () => {
+          off();
+          return Promise.reject(new StoreError('unknown', 'cut', undefined));
+        });
+      }
+      await start();
+      await upTo('job.failed');
+      const error = expect.stringContaining('out of stock');
+      expect(heard).toMatchObject([
+        { type: 'step.succeeded', step: 'charge' },
+        { type: 'step.failed', step: 'reserve', error },
+        { type: 'job.undoing', cause: 'failed', error },
+        { type: 'step.succeeded', step: '@undo charge' },
+        { type: 'job.failed', error },
+      ]);
+      expect(apps.lines(/its steps are being undone/)).toHaveLength(1);
+      expect(await counted(app)).toEqual({
+        'executions_ended undoing': 1,
+        'executions_ended failed': 1,
+        jobs_dead: 1,
+        'steps_ended succeeded': 2,
+        'steps_ended failed': 1,
+      });
+    },
+  );
 
-  it('count failures anew after a step', async () => {
+  it('restart the failure count after a step succeeds', async () => {
     const { scheduler, heard, upTo, start } = await observe(async (ctx) => {
       if (ctx.execution < 3) throw new Error('before');
       await ctx.step('further', () => 1);

@@ -7,17 +7,17 @@ import { arrivals, Child, milestones, payEach, startInKit, useKit } from './flow
 
 const Ready = defineSignal('ready');
 
-describe.each([new ListKit(), new StoreKit()])('the order of answers in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('the order of step results in a replay, in $name', (kit) => {
   useKit(kit);
 
-  it('pays each entry once when the list is in the order in which parallel steps ended', async () => {
+  it('pays each entry exactly once when a list is built in the order in which parallel steps finished', async () => {
     const collect = arrivals();
     const { finish, done } = await startInKit(kit, async (ctx, did) => payEach(ctx, did, await collect(ctx)));
     expect(await finish()).toMatchObject({ status: 'succeeded' });
     expect(done).toEqual(['pay b', 'pay a']);
   });
 
-  it('keeps the order when the job is retried after an error of its own', async () => {
+  it('keeps the order when the job is retried after its handler throws', async () => {
     const collect = arrivals();
     const { finish, done } = await startInKit(kit, async (ctx, did) => {
       did((await collect(ctx)).join());
@@ -125,7 +125,7 @@ describe.each([new ListKit(), new StoreKit()])('the order of answers in $name', 
     expect(await finish()).toMatchObject({ status: 'succeeded', result: 'short' });
   });
 
-  it('keeps the order when the first answer passes through many async functions', async () => {
+  it('keeps the order when the first result passes through many async functions', async () => {
     const { mark, after } = milestones();
     const nested = async <T>(depth: number, work: () => Promise<T>): Promise<T> =>
       depth === 0 ? await work() : await nested(depth - 1, work);
@@ -141,7 +141,7 @@ describe.each([new ListKit(), new StoreKit()])('the order of answers in $name', 
     expect(done).toEqual(['pay b', 'pay a']);
   });
 
-  it('holds an answer back until a slower branch has asked for the answer before it', async () => {
+  it('delays a result until a slower branch has requested the result that was recorded before it', async () => {
     const { mark, after } = milestones();
     const { finish, done } = await startInKit(kit, async (ctx, did) => {
       const list: string[] = [];
@@ -175,7 +175,7 @@ describe.each([new ListKit(), new StoreKit()])('the order of answers in $name', 
     expect(done).toEqual(['y 2', 'y 3', 'y 4', 'x 1']);
   });
 
-  it('does not hang when new code asks for the answers in another order', async () => {
+  it('does not hang when new code calls the recorded steps in another order', async () => {
     const collect = arrivals();
     const { finish, deploy, tester, done } = await startInKit(kit, async (ctx) => {
       await collect(ctx);
@@ -202,7 +202,7 @@ describe.each([new ListKit(), new StoreKit()])('the order of answers in $name', 
     expect(done).toEqual(['pay b', 'refund b']);
   });
 
-  it('still undoes parallel steps in the reverse order of their start', async () => {
+  it('undoes parallel steps in the reverse order of their start, not of their results', async () => {
     const { mark, after } = milestones();
     const { finish, done } = await startInKit(kit, async (ctx, did) => {
       await Promise.all([

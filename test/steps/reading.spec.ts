@@ -8,11 +8,11 @@ import { Answered, bootFlow, hasLeft } from './support.js';
 const apps = new HandlerApps();
 const aDate: unknown = expect.any(Date);
 
-describe('a job that has left at a wait', () => {
+describe('a job that is suspended at a wait', () => {
   it.each([
     ['without limits', {}],
     ['with limits', { limits: [defineLimit('api', { concurrency: 2 })] }],
-  ])('is waiting wherever people look, %s', async (_, policy) => {
+  ])('has the status waiting in get, find, watch, count and statistics, %s', async (_, policy) => {
     const { app, start, scheduler } = await bootFlow(
       apps,
       (ctx) => ctx.waitForAny('answer', { yes: Answered.for('k'), late: ctx.timer('1h') }),
@@ -63,7 +63,7 @@ describe('a job that has left at a wait', () => {
     expect(await scheduler.count({ status: 'waiting' })).toBe(0);
   });
 
-  it('names retries and batches as the handler does', async () => {
+  it('lists a step retry and a batch in waitingFor under their step names', async () => {
     const { start, scheduler } = await bootFlow(
       apps,
       (ctx) =>
@@ -85,7 +85,7 @@ describe('a job that has left at a wait', () => {
     });
   });
 
-  it('gives those behind it in a line no time, if it has none', async () => {
+  it('gives the next job in its key queue no until time when the wait has no timeout', async () => {
     const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered), {
       policy: { limits: [defineLimit('line', { concurrency: { limit: 1, ordered: true } })] },
     });
@@ -100,8 +100,8 @@ describe('a job that has left at a wait', () => {
   });
 });
 
-describe('a job whose undo is under way', () => {
-  it('says so, and still has its own version when it has ended', async () => {
+describe('a job whose undo is running', () => {
+  it('shows undoing: true until the undo ends, and keeps its own version afterwards', async () => {
     let end: (() => void) | undefined;
     const { start, scheduler } = await bootFlow(apps, async (ctx) => {
       await ctx.step('a', () => 1, { compensate: () => new Promise<void>((resolve) => (end = resolve)) });
@@ -121,9 +121,9 @@ describe('a job whose undo is under way', () => {
   });
 });
 
-it('refuses the filter batchId for a store that would ignore it', async () => {
+it('the filter batchId is rejected when the store does not support batches', async () => {
   const { scheduler } = listScheduler({ store: { features: {} } });
   await expect(scheduler.count({ batchId: '01900000-0000-7000-8000-000000000000' })).rejects.toThrow(
-    'knows no batches',
+    'does not support batches',
   );
 });

@@ -37,7 +37,7 @@ class PricedOrder extends Order {
 }
 
 describe('the result of a step', () => {
-  it('gets a warning with the path when it loses something, and is stored as before', async () => {
+  it('logs a warning with the path when JSON loses information, and is still stored', async () => {
     const loop: Record<string, unknown> = {};
     loop['self'] = loop;
     const cases: [name: string, value: unknown, stored: unknown, words: string][] = [
@@ -69,7 +69,7 @@ describe('the result of a step', () => {
     );
   });
 
-  it('gets no warning when it loses nothing', async () => {
+  it('logs no warning when JSON loses nothing', async () => {
     await record({
       date: () => new Date(),
       entity: () => [new Order()],
@@ -80,7 +80,7 @@ describe('the result of a step', () => {
     expect(warnings()).toEqual([]);
   });
 
-  it('gets one warning for all jobs and for all rounds of a loop', async () => {
+  it('logs only one warning for all jobs and for all iterations of a loop', async () => {
     const { start } = await bootFlow(apps, async (ctx) => {
       for (const id of [1, 2, crypto.randomUUID()]) await ctx.step(`pay ${id}`, () => 1n);
     });
@@ -132,7 +132,7 @@ describe('an HTTP response in a result', () => {
     }
   });
 
-  it('holds no credentials, wherever the request is hidden', async () => {
+  it('is stored without credentials, wherever the response contains its request', async () => {
     const broken = () =>
       client()
         .get('/broken')

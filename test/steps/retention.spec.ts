@@ -17,7 +17,7 @@ async function stepNames(store: StoreConnection, jobs: readonly JobHandle[]): Pr
     .toSorted();
 }
 
-describe('retention', () => {
+describe('retention of steps, signals and batches', () => {
   it('keeps steps as long as their job', async () => {
     const store = await apps.testStore.open();
     const { app, scheduler } = await apps.boot({
@@ -43,7 +43,7 @@ describe('retention', () => {
     expect(await store.steps!.isAwaited({ name: 'answered', key: '' })).toBe(true);
   });
 
-  it("takes the steps of a job with history: 'drop' when it succeeds, and not before", async () => {
+  it("deletes the steps of a job with history: 'drop' only when the job succeeds", async () => {
     const { scheduler, start } = await bootFlow(
       apps,
       async (ctx) => {
@@ -75,7 +75,7 @@ describe('retention', () => {
     expect(await (await start()).result()).toEqual({ by: 'young' });
   });
 
-  it('keeps the failed jobs of a batch that has not ended, which counts them then', async () => {
+  it('keeps the failed jobs of a batch until the batch has ended and counted them', async () => {
     const store = await apps.testStore.open();
     const Child = defineJob<boolean>('child');
     const { scheduler } = await apps.boot({
@@ -89,12 +89,12 @@ describe('retention', () => {
     await until(async () => (await batch.progress()).failed === 1);
     await retain(store, 1, { deadLetterMs: 1_000 });
     await scheduler.signal(Answered, { by: 'late' });
-    await expect(batch.result()).rejects.toThrow('1 failed');
+    await expect(batch.result()).rejects.toThrow('1 of 2 jobs failed');
     await retain(store, 1, { deadLetterMs: 1_000 });
     expect(await scheduler.count({ status: 'failed' })).toBe(0);
   });
 
-  it('keeps a batch while one of its jobs is kept, or its parent may go on', async () => {
+  it('keeps a batch while one of its jobs is kept, or while its parent can still continue', async () => {
     const job = (name: string) => defineJob<number>(name);
     const [Good, Bad, Canceled, Open] = [job('good'), job('bad'), job('canceled'), job('open')];
     const [OfLive, OfFailed] = [job('of-live'), job('of-failed')];

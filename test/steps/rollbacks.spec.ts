@@ -1,4 +1,4 @@
-/** What becomes of steps when the transaction around them breaks or rolls back, with nestjs-cls. */
+/** Tests what happens to steps when the nestjs-cls transaction around them fails or rolls back. */
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { expect, it } from '@jest/globals';
 import { UnrecoverableError } from 'nestjs-ratchet';
@@ -25,7 +25,7 @@ describeWithTransactions('the undo of a step that was rolled back', () => {
     expect(done).toEqual(['seat 1', 'free seat 1']);
   });
 
-  it('does not take back rows that the rollback has taken back already', async () => {
+  it('does not compensate a second time for rows that the rollback has already removed', async () => {
     const { startWrapped, scheduler, rows } = await bootTenantApp(apps, CLS, async (ctx, { insert }) => {
       await ctx.step('reserve', () => insert('reserve'), { compensate: () => insert('release') });
       await fail();
@@ -49,7 +49,7 @@ describeWithTransactions('the undo of a step that was rolled back', () => {
 });
 
 describeWithTransactions('steps that run again after a rollback', () => {
-  it('give their answers in the order of their first run', async () => {
+  it('return their results in the order of their first run', async () => {
     const [first, second] = [milestones(), milestones()];
     const { startWrapped } = await bootTenantApp(apps, CLS, async (ctx) => {
       const [{ mark, after }, fast] = ctx.execution === 1 ? [first, 'b'] : [second, 'a'];
@@ -95,7 +95,7 @@ describeWithTransactions('a transaction around the handler commits each row once
     expect(await rows()).toEqual(['order']);
   });
 
-  it('when a step breaks the transaction under a parallel step, which is not charged', async () => {
+  it('when a step breaks the transaction under a parallel step, which uses no retry', async () => {
     const [began, broken] = [deferred(), deferred()];
     const { startWrapped, rows } = await bootTenantApp(apps, CLS, (ctx, { insert, breakTransaction }) => {
       const flaky = async (): Promise<void> => {

@@ -20,8 +20,8 @@ async function boot() {
 
 const resultsOf = (jobs: readonly JobHandle[]) => Promise.all(jobs.map((job) => job.result()));
 
-describe('a signal counts from the call of enqueue, and not before', () => {
-  it('right after a buffered enqueue, in the same app and in another', async () => {
+describe('a job receives only the signals sent after its enqueue call', () => {
+  it('when the signal directly follows a buffered enqueue, from the same app or from another', async () => {
     const { scheduler, other } = await boot();
     const jobs: JobHandle[] = [];
     for (let key = 0; key < 40; key += 1) {
@@ -35,7 +35,7 @@ describe('a signal counts from the call of enqueue, and not before', () => {
     expect(await resultsOf(jobs)).toEqual(jobs.map(() => 'after'));
   });
 
-  it('when buffered jobs wait out an outage on a node whose clock is an hour wrong', async () => {
+  it('when buffered jobs are saved after an outage by a node whose clock is an hour ahead', async () => {
     const { app, scheduler, other } = await boot();
     const { now } = Date;
     jest.spyOn(Date, 'now').mockImplementation(() => now() + 3_600_000);
@@ -62,7 +62,7 @@ describe('a signal counts from the call of enqueue, and not before', () => {
     expect(await apps.testStore.orderedJobIds('ordered')).toEqual(jobs.map(({ id }) => id));
   });
 
-  itWithTransactions("when the insert waits for its turn in the caller's transaction", async () => {
+  itWithTransactions("when the insert waits behind another enqueue in the caller's transaction", async () => {
     const { scheduler, other } = await boot();
     const { handle: transaction, commit } = await (await apps.testStore.appData()).begin();
     await send(other, 1, 'before');

@@ -10,7 +10,7 @@ import { Answered, bootFlow, failureOf, hasLeft } from './support.js';
 const apps = new HandlerApps();
 
 describe('a step', () => {
-  it('runs once, and answers each replay with the same JSON', async () => {
+  it('runs once, and returns the same JSON result in each replay', async () => {
     const seen: unknown[] = [];
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       seen.push(
@@ -36,7 +36,7 @@ describe('a step', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ version: 1 });
   });
 
-  it('is retried in place under one key, and the job is charged nothing', async () => {
+  it('is retried within the execution under one idempotency key, without using a retry of the job', async () => {
     const keys = new Set<string>();
     const { start, scheduler } = await bootFlow(apps, (ctx) =>
       ctx.step(
@@ -53,7 +53,7 @@ describe('a step', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ executions: 1, failures: 0 });
   });
 
-  it('leaves its slot for a long retry, and for a service that is down', async () => {
+  it('frees its slot and uses no retry when its error has a retryAfter of more than a second', async () => {
     let calls = 0;
     const run = () =>
       ++calls === 1 ? Promise.reject(Object.assign(new Error('429'), { retryAfter: 1_100 })) : calls;
@@ -66,7 +66,7 @@ describe('a step', () => {
     ]);
   });
 
-  it('has its long retry moved by a reschedule, which ends no other wait', async () => {
+  it('is retried early when the job is rescheduled, but a reschedule does not end a sleep', async () => {
     const { start, scheduler, done } = await bootFlow(apps, async (ctx, did) => {
       const call = () => (did('call') && done.length === 1 ? Promise.reject(new Error('down')) : 1);
       await ctx.step('call', call, { backoff: { type: 'fixed', delay: '1h' } });
@@ -82,7 +82,7 @@ describe('a step', () => {
     expect(done).toEqual(['call', 'call']);
   });
 
-  it('leaves for short retries, too, rather than spend the timeout of its job on them', async () => {
+  it("suspends the job for short retries that would otherwise use up the job's timeout", async () => {
     const { start, done } = await bootFlow(
       apps,
       (ctx, did) => {
@@ -94,12 +94,12 @@ describe('a step', () => {
     expect(await (await start()).result()).toBe('up');
   });
 
-  it('refuses a snooze, after which it would count as done', async () => {
+  it('rejects ctx.snooze inside its function, because the step would then count as done', async () => {
     const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.step('poll', () => ctx.snooze('1s')));
     expect(await failureOf(scheduler, await start())).toMatch(/ctx\.snooze.*"poll".*retryAfter/);
   });
 
-  it('has the signal of its job, and belongs to that job wherever it is called from', async () => {
+  it('gets the abort signal and currentJob() of its job, even when called from another async context', async () => {
     const { start } = await bootFlow(apps, (ctx) =>
       inOwnContext(() =>
         ctx.step('look', (step) => [{ ...step }.signal === ctx.signal, currentJob() === ctx]),
@@ -108,7 +108,7 @@ describe('a step', () => {
     expect(await (await start()).result()).toEqual([true, true]);
   });
 
-  it('is listed with its result only among the last ones, if the reader asks so', async () => {
+  it('is listed with its result only when it is among the last N steps, with { results: N }', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx) => {
       for (const name of ['a', 'b', 'c']) await ctx.step(name, () => name);
     });
@@ -120,7 +120,7 @@ describe('a step', () => {
     expect(await values(1)).toEqual([undefined, undefined, 'c']);
   });
 
-  it('records its last failure, which a handler may catch in each replay alike', async () => {
+  it('records its final failure, so the handler catches the same error in each replay', async () => {
     const { start, done } = await bootFlow(apps, async (ctx, did) => {
       const run = () => Promise.reject(Object.assign(new RangeError(did('declined')), { code: 'CARD' }));
       const failure = await ctx
@@ -138,7 +138,7 @@ describe('a step', () => {
     expect(done).toEqual(['declined', 'declined']);
   });
 
-  it('fails the job when nobody catches that; a redrive goes on after the last finished step', async () => {
+  it('fails the job when its error leaves the handler, and a redrive continues after the last finished step', async () => {
     let isMended = false;
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('a', () => did('a'));
@@ -160,7 +160,7 @@ describe('a step', () => {
     expect(done).toEqual(['a', 'tell', 'b', 'c']);
   });
 
-  it('makes failures count anew', async () => {
+  it('resets the failure count of the job when it succeeds', async () => {
     const { start } = await bootFlow(
       apps,
       async (ctx) => {
@@ -172,10 +172,10 @@ describe('a step', () => {
       { policy: { maxRetries: 1 } },
     );
     await (await start()).result();
-    expect(apps.lines(/failed for good/)).toEqual([]);
+    expect(apps.lines(/failed permanently/)).toEqual([]);
   });
 
-  it('runs beside others, and the job leaves only when all have ended', async () => {
+  it('runs in parallel with a wait, and the job is suspended only after all running steps have ended', async () => {
     const slow = deferred();
     const { start, done, scheduler } = await bootFlow(apps, (ctx, did) =>
       Promise.all([
@@ -194,37 +194,45 @@ describe('a step', () => {
 
   it.each([
     [
-      'a name twice',
+      'a repeated name',
       (ctx: JobContext) => ctx.step('a', () => 1).then(() => ctx.step('a', () => 2)),
-      'each name once',
+      '"a" cannot be used twice in one job',
     ],
     [
       'a wait inside a step',
       (ctx: JobContext) => ctx.step('a', () => ctx.sleep('b', 1)),
-      'not inside the step "a"',
+      'cannot be used inside the step "a"',
     ],
     [
       'a result that is too large',
       (ctx: JobContext) => ctx.step('a', () => 'x'.repeat(300_000)),
-      'store it elsewhere',
+      'Store the data elsewhere',
     ],
-    ['no function', (ctx: JobContext) => ctx.step('a', Promise.resolve(1) as never), 'allowed: a function'],
-    ['no duration', (ctx: JobContext) => ctx.sleep('a', 'soon' as never), 'time: "soon"'],
+    [
+      'a promise instead of a function',
+      (ctx: JobContext) => ctx.step('a', Promise.resolve(1) as never),
+      'must be a function',
+    ],
+    [
+      'an invalid duration',
+      (ctx: JobContext) => ctx.sleep('a', 'soon' as never),
+      /time must be .*, but it is the string "soon"/,
+    ],
     [
       'a key that is missing',
       (ctx: JobContext) => ctx.waitForSignal('a', Answered.for(undefined)),
-      'key: undefined',
+      /key must be .*, but it is undefined/,
     ],
-  ])('%s fails the job at once, with the mend', async (_, handler, words) => {
+  ])('fails the job without a retry, and the error says how to fix it, for %s', async (_, handler, words) => {
     const { start, scheduler } = await bootFlow(apps, handler);
     const job = await start();
-    expect(await failureOf(scheduler, job)).toContain(words);
+    expect(await failureOf(scheduler, job)).toMatch(words);
     expect(await scheduler.get(job.id)).toMatchObject({ executions: 1 });
   });
 });
 
 describe('a transactional step', () => {
-  it('fails its job at once, and undoes nothing, where the module has no transactions', async () => {
+  it('fails its job at once and undoes nothing when the module is not set up for transactions', async () => {
     const { start, scheduler, done } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('charge', () => did('charge'), { compensate: () => did('refund') });
       await ctx.step('reserve', () => did('reserve'), { transactional: true });
@@ -235,7 +243,7 @@ describe('a transactional step', () => {
   });
 
   itWithTransactions(
-    'commits its rows with its record, and rolls them back with a failed attempt',
+    'commits its rows together with its step record, and rolls them back when an attempt fails',
     async () => {
       const data = await apps.testStore.appData();
       const { start } = await bootFlow(
@@ -264,7 +272,7 @@ describe('a transactional step', () => {
 });
 
 describe('a deploy', () => {
-  it('is not suspected by a job that is woken while a parallel branch is still on its way', async () => {
+  it('is not assumed when a woken job has a parallel branch that has not reached its recorded step yet', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx) => {
       const slow = sleep(1).then(() => ctx.step('beside', () => 1));
       if (ctx.execution === 1) await slow;
@@ -293,18 +301,18 @@ describe('a deploy', () => {
     return { ...after, job: after.scheduler.handle(id) };
   }
 
-  it('that drops a recorded step fails the job before anything new is done', async () => {
+  it('that removes a recorded step fails the job before any new step runs', async () => {
     const { job, scheduler, done } = await deployed(async (ctx, did) => {
       await ctx.step('a', () => 1);
       await ctx.step('new', () => did('new'));
     });
     expect(await failureOf(scheduler, job)).toMatch(
-      /STEPS_CHANGED: Jobs.flow no longer comes to the recorded step "b".*ctx.changed/,
+      /STEPS_CHANGED: Jobs.flow no longer reaches the recorded step "b".*ctx.changed/,
     );
     expect(done).toEqual([]);
   });
 
-  it('lets new code into the middle for jobs that have not passed that line', async () => {
+  it('can insert a step with ctx.changed, which runs only for jobs that have not passed that point', async () => {
     const { job, start, scheduler, done } = await deployed(async (ctx, did) => {
       await ctx.step('a', () => 1);
       const isNew = await ctx.changed('mail');

@@ -30,10 +30,10 @@ function besideSlowStep(wait: (ctx: JobContext) => Promise<unknown>): FlowHandle
 }
 const WAIT_FIRST = ['wait ended', 'slow step ended'];
 
-describe('on a node', () => {
+describe('the timing of steps on a real node', () => {
   const apps = new HandlerApps();
 
-  it('the time for which a replay holds an answer back does not count against the timeout of the job', async () => {
+  it('the time for which a replay delays a step result does not count against the timeout of the job', async () => {
     const { start, scheduler } = await bootFlow(
       apps,
       async (ctx) => {
@@ -47,7 +47,7 @@ describe('on a node', () => {
     expect(await outcomesOf(scheduler, job.id)).toEqual(['retried', 'succeeded']);
   });
 
-  describe('beside a step that still runs', () => {
+  describe('while a parallel step is still running', () => {
     const failsOnce = ({ attempt }: { attempt: number }) =>
       attempt === 1 ? Promise.reject(new Error('once')) : 1;
 
@@ -67,7 +67,7 @@ describe('on a node', () => {
         (ctx) => ctx.step('flaky', failsOnce, { backoff: { type: 'fixed', delay: 1_100, jitter: 0 } }),
       ],
       ['a batch', 0, (ctx) => ctx.all('children', Child, [1, 2]).then(() => undefined)],
-    ])('%s ends, and not before its time', async (_, minMs, wait) => {
+    ])('%s ends without waiting for that step, and not too early', async (_, minMs, wait) => {
       const timed = async (ctx: JobContext): Promise<number> => {
         const began = Date.now();
         await wait(ctx);
@@ -146,7 +146,7 @@ describe('on a node', () => {
       expect(outcomes).toEqual(['succeeded']);
     });
 
-    it('starts no step in its second half, and releases the job without a charge', async () => {
+    it('starts no step in its second half, and releases the job without using a retry', async () => {
       const { id, done, outcomes, bootNext } = await drainedAt(AFTER_HALF_MS, twoSteps);
       expect(done).toEqual(['first', 'deferred']);
       expect(outcomes).toEqual(['released']);
@@ -175,7 +175,7 @@ describe('on a node', () => {
   });
 });
 
-describe.each([new ListKit(), new StoreKit()])('beside a step that still runs in $name', (kit) => {
+describe.each([new ListKit(), new StoreKit()])('while a parallel step is still running in $name', (kit) => {
   useKit(kit);
 
   it('a signal arrives', async () => {

@@ -88,7 +88,7 @@ describeWithTransactions.each([CLS, HAND_WRITTEN] as const)(
       expect(await rows()).toHaveLength(1);
     });
 
-    it('run again in a retry when the transaction was rolled back', async () => {
+    it('run again when the job is retried after their transaction was rolled back', async () => {
       const { start, rows, done } = await bootTenantApp(
         apps,
         setup,
@@ -106,7 +106,7 @@ describeWithTransactions.each([CLS, HAND_WRITTEN] as const)(
       expect(done).toEqual(['outside']);
     });
 
-    it('run again under the same key when the commit itself failed', async () => {
+    it('run again with the same idempotency key when the commit itself failed', async () => {
       const { start, rows, done } = await bootTenantApp(apps, setup, (ctx, services) =>
         services.inTransaction(async () => {
           await ctx.step(
@@ -192,7 +192,7 @@ describeWithTransactions('a transaction around steps', () => {
     expect(done).toEqual(['order', 'order', 'order']);
   });
 
-  it('whose rollback the handler catches does not keep the job from going on after a wait', async () => {
+  it('whose rollback the handler catches does not keep the job from continuing after a wait', async () => {
     const { start, rows } = await bootTenantApp(apps, CLS, async (ctx, { inTransaction, insert }) => {
       await inTransaction(async () => {
         await ctx.step('order', () => insert('order'));

@@ -40,12 +40,12 @@ describeWithTransactions('a transactional step whose transaction cannot begin', 
     expect(await data.committed()).toEqual(['reserve']);
   }
 
-  it("is not charged while the app's pool is busy", async () => {
+  it("uses no retry while the app's pool is exhausted", async () => {
     const data = await apps.testStore.appData({ connections: 3, connectTimeoutMs: 500 });
     await expectNoCharge(data, () => data.exhaustPool());
   });
 
-  it('is not charged while the database refuses connections', async () => {
+  it('uses no retry while the database rejects connections', async () => {
     const data = await apps.testStore.appData({ canBeCutOff: true });
     await expectNoCharge(data, () => data.cutOff());
   });

@@ -27,7 +27,7 @@ describeWithTransactions.each([CLS, HAND_WRITTEN] as const)('the tenant in an un
     expect(await rows()).toEqual(['undo globex for globex', 'undo acme for acme', 'undo shared']);
   });
 
-  it('is there after a cancel at a wait, in each attempt of the compensation', async () => {
+  it('is set in each attempt of a compensation after a cancel at a wait', async () => {
     const { start, scheduler, done } = await bootTenantApp(apps, setup, (ctx, { asTenant, tenant, did }) =>
       asTenant('acme', async () => {
         await ctx.step('charge', () => 1, {
@@ -46,7 +46,7 @@ describeWithTransactions.each([CLS, HAND_WRITTEN] as const)('the tenant in an un
     expect(done).toEqual(['attempt 1 for acme', 'attempt 2 for acme']);
   });
 
-  it('is there for an unfinished step that the undo runs again', async () => {
+  it('is set for an unfinished step that the undo runs again', async () => {
     const { start, scheduler, rows } = await bootTenantApp(apps, setup, (ctx, { asTenant, insert }) =>
       asTenant('acme', () =>
         ctx.step(
@@ -66,7 +66,7 @@ describeWithTransactions.each([CLS, HAND_WRITTEN] as const)('the tenant in an un
     expect(await rows()).toEqual(['charge for acme', 'refund for acme']);
   });
 
-  it('is there for the compensation of a transactional step', async () => {
+  it('is set for the compensation of a transactional step', async () => {
     const { start, scheduler, rows } = await bootTenantApp(apps, setup, (ctx, { asTenant, insert }) =>
       asTenant('acme', async () => {
         await ctx.step('reserve', () => 1, {
@@ -117,7 +117,7 @@ describeWithTransactions.each([CLS, HAND_WRITTEN, CLS_WITHOUT_OPTION] as const)(
       expect(await openTransactions()).toBe(0);
     });
 
-    it('commits a refund that asks for a transaction itself', async () => {
+    it('commits a refund that opens its own transaction', async () => {
       const { start, scheduler, rows } = await boot(async (ctx, { inTransaction, insert }) => {
         await ctx.step('charge', () => 1, { compensate: () => inTransaction(() => insert('refund')) });
         await fail();
@@ -126,7 +126,7 @@ describeWithTransactions.each([CLS, HAND_WRITTEN, CLS_WITHOUT_OPTION] as const)(
       expect(await rows()).toEqual(['refund for acme']);
     });
 
-    it('commits its refund when the tenant is set inside the transaction, or fails the undo if no option shows the transaction', async () => {
+    it('commits its refund when the tenant is set inside the transaction, or fails the undo without the transaction option', async () => {
       const { start, scheduler, rows } = await bootTenantApp(apps, setup, (ctx, services) =>
         services.inTransaction(() => services.asTenant('acme', () => charge(ctx, services).then(fail))),
       );

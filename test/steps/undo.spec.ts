@@ -10,7 +10,7 @@ const apps = new HandlerApps();
 const undoable = (ctx: JobContext, did: (what: string) => string, name: string) =>
   ctx.step(name, () => did(name), { compensate: (result) => did(`undo ${result}`) });
 
-describe('the undo', () => {
+describe('the undo of a job', () => {
   it('runs the compensations since the last commit in reverse, then the job fails with its own error', async () => {
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');
@@ -24,7 +24,7 @@ describe('the undo', () => {
     expect(done).toEqual(['a', 'b', 'plain', 'c', 'undo c', 'undo b']);
   });
 
-  it('follows a cancel of a waiting job, which is canceled only then', async () => {
+  it('runs when a waiting job is canceled, and the job ends as canceled only after its compensations', async () => {
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');
       await ctx.waitForSignal('answer', Answered);
@@ -37,7 +37,7 @@ describe('the undo', () => {
     expect(done).toEqual(['a', 'undo a']);
   });
 
-  it('takes no signal that came before the cancel, and keeps the wait on record', async () => {
+  it('does not consume a signal that arrived before the cancel, and leaves the record of the wait open', async () => {
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');
       await ctx.waitForSignal('answer', Answered);
@@ -55,7 +55,7 @@ describe('the undo', () => {
     );
   });
 
-  it('waits for a step that goes on after the cancel on its own node', async () => {
+  it('waits for a step that is still running on the same node after the cancel', async () => {
     const [began, mayEnd] = [deferred(), deferred()];
     const { start, done, scheduler } = await bootFlow(
       apps,
@@ -79,7 +79,7 @@ describe('the undo', () => {
     expect(done).toEqual(['ship 1', 'ship 2', 'unship']);
   });
 
-  it('can be given up when its handler is gone, as the explanation says', async () => {
+  it('can be abandoned when no node has the handler, as explain suggests', async () => {
     const {
       app,
       start,
@@ -94,13 +94,13 @@ describe('the undo', () => {
     await app.close();
     const { scheduler } = await apps.boot({ other: () => 1 });
     await scheduler.cancel(id);
-    expect((await scheduler.explain(id)).mend).toContain(`abandon ${id}`);
+    expect((await scheduler.explain(id)).fix).toContain(`abandon ${id}`);
     expect([await scheduler.abandon(id), await scheduler.abandon(id)]).toEqual([true, false]);
     expect(await scheduler.get(id)).toMatchObject({ status: 'canceled' });
     expect(done).toEqual(['a']);
   });
 
-  it('is not needed where nothing is owed: such a job is canceled at once', async () => {
+  it('is skipped when there is nothing to compensate, so the job is canceled at once', async () => {
     const { app, start, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');
       await ctx.commit('kept');
@@ -115,7 +115,7 @@ describe('the undo', () => {
     expect(await isAwaited()).toBe(false);
   });
 
-  it('first runs a step again that had begun, under its key, so that its compensation gets a result', async () => {
+  it('first reruns an interrupted step with the same idempotency key, so that its compensation gets a result', async () => {
     const begun = deferred();
     const keys: string[] = [];
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
@@ -136,7 +136,7 @@ describe('the undo', () => {
     expect(keys).toEqual([`${job.id}:charge`, `${job.id}:charge`]);
   });
 
-  it('waits for a step that runs beside the one that failed', async () => {
+  it('waits for a step that runs in parallel with the failed step', async () => {
     const failed = deferred();
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       const slow = ctx.step('slow', () => failed.promise.then(() => did('slow')), {
@@ -150,7 +150,7 @@ describe('the undo', () => {
     expect(done).toEqual(['slow', 'undo slow']);
   });
 
-  it('finds the compensations of a long branch, although the replay of a short one has failed the handler by then', async () => {
+  it('runs all compensations of a long branch, although a short branch fails the handler earlier in the replay', async () => {
     const names = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'];
     const reached = deferred();
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
@@ -165,7 +165,7 @@ describe('the undo', () => {
     expect(done).toEqual([...names, ...names.toReversed().map((name) => `undo ${name}`)]);
   });
 
-  it('follows a timeout, too', async () => {
+  it('runs after the job has timed out', async () => {
     const { start, done, scheduler } = await bootFlow(
       apps,
       async (ctx, did) => {
@@ -178,7 +178,7 @@ describe('the undo', () => {
     expect(done).toEqual(['a', 'undo a']);
   });
 
-  it('that fails for good says so in the dead letter, and a redrive goes on with it', async () => {
+  it("is reported in the job's error when a compensation fails permanently, and a redrive continues the undo", async () => {
     let isMended = false;
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('a', () => did('a'), {
@@ -198,7 +198,7 @@ describe('the undo', () => {
     expect(done).toEqual(['a', 'b', 'undo b', 'bank is down', 'bank is down', 'undo a']);
   });
 
-  it('does not sit out the backoff of the step that it runs again', async () => {
+  it('does not wait for the backoff of a step that it runs again', async () => {
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('a', ({ attempt }) => attempt > 1 || Promise.reject(new Error('not now')), {
         backoff: { type: 'fixed', delay: '1h' },
@@ -212,7 +212,7 @@ describe('the undo', () => {
     expect(done).toEqual(['undo a']);
   });
 
-  it('leaves a step that failed for good in it to a redrive, whatever has succeeded beside it', async () => {
+  it('lets a redrive retry a step that failed permanently during the undo, although a parallel step succeeded', async () => {
     let isMended = false;
     const unlessMended = (error: Error) => (isMended ? 'mended' : Promise.reject(error));
     const { start, scheduler } = await bootFlow(apps, (ctx) =>
@@ -234,7 +234,7 @@ describe('the undo', () => {
     expect(await scheduler.handle(job.id).result()).toEqual(['mended', 'mended']);
   });
 
-  it('gives no signal back: after a redrive the job waits for a new one', async () => {
+  it('does not restore a consumed signal, so a redriven job waits for a new signal', async () => {
     const { start, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await undoable(ctx, did, 'a');
       const { by } = await ctx.waitForSignal('answer', Answered);
@@ -250,7 +250,7 @@ describe('the undo', () => {
     await scheduler.handle(job.id).result();
   });
 
-  it('stays owed to a step whose result could not be stored', async () => {
+  it('still compensates a step whose result was too large to store, after a redrive', async () => {
     let result: unknown = 'x'.repeat(300_000);
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('a', () => result, { compensate: () => did('undo a') });
@@ -264,7 +264,7 @@ describe('the undo', () => {
     expect(done).toEqual(['undo a']);
   });
 
-  it('that is complete makes a redrive begin at the first undone step, under new keys', async () => {
+  it('makes a later redrive start at the first undone step, with new idempotency keys', async () => {
     const keys: string[] = [];
     const { start, done, scheduler } = await bootFlow(apps, async (ctx, did) => {
       await ctx.step('first', () => did('first'));

@@ -8,7 +8,7 @@ import { Answered, bootFlow, hasLeft } from './support.js';
 const apps = new HandlerApps();
 
 describe('a wait', () => {
-  it('holds no slot, and leaves the handler without its catch or finally', async () => {
+  it('holds no slot, and suspends the handler without running its finally block', async () => {
     const { start, scheduler, done } = await bootFlow(
       apps,
       async (ctx, did) => {
@@ -29,7 +29,7 @@ describe('a wait', () => {
     expect(done).toEqual(['finally']);
   });
 
-  it('answers with what came first, however late the job looks', async () => {
+  it('returns whichever of a signal and a timer came first, however late the job resumes', async () => {
     const { app, start, scheduler } = await bootFlow(apps, (ctx) =>
       ctx.waitForAny('end', { answered: Answered.for(ctx.jobId), late: ctx.timer(600) }),
     );
@@ -46,7 +46,7 @@ describe('a wait', () => {
     expect(await late.result()).toEqual({ key: 'late', value: null });
   });
 
-  it('tells a timeout from a signal without a payload', async () => {
+  it('distinguishes a timeout from a signal without a payload', async () => {
     const Ping = defineSignal('ping');
     const { start, scheduler } = await bootFlow(apps, async (ctx) => [
       (await ctx.waitForSignal('first', Ping, { timeout: '1h' })) === null,
@@ -65,7 +65,7 @@ describe('a signal', () => {
     return got;
   };
 
-  it('reaches every job of its key once and in order, on another node; repeats by id count once', async () => {
+  it('reaches every job of its key once and in order from another node, and a repeated id counts once', async () => {
     const { start } = await bootFlow(apps, three);
     const { scheduler } = await apps.boot({}, { worker: false });
     await scheduler.signal(Answered, { by: 'before the enqueue' }, { key: 'k', id: 'early' });
@@ -76,7 +76,7 @@ describe('a signal', () => {
     expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(Array(2).fill(['a', 'b', 'c']));
   });
 
-  it('counts from before the enqueue with since', async () => {
+  it('that was sent before the enqueue is received by a wait with since', async () => {
     const { start, scheduler } = await bootFlow(apps, (ctx) =>
       ctx.waitForSignal('answer', Answered, { key: 7, since: '1h' }),
     );
@@ -84,22 +84,25 @@ describe('a signal', () => {
     expect(await (await start()).result()).toEqual({ by: 'a webhook' });
   });
 
-  itWithTransactions('is sent with its transaction or not at all, and holds up no other sender', async () => {
-    const { start, scheduler } = await bootFlow(apps, three);
-    const job = await start();
-    const data = await apps.testStore.appData();
-    const [kept, undone] = [await data.begin(), await data.begin()];
-    await scheduler.signal(Answered, { by: 'late' }, { key: 'k', transaction: kept.handle });
-    await scheduler.signal(Answered, { by: 'never' }, { key: 'k', id: 'same', transaction: undone.handle });
-    await scheduler.signal(Answered, { by: 'a' }, { key: 'k', id: 'same' });
-    await scheduler.signal(Answered, { by: 'b' }, { key: 'k' });
-    await hasLeft(scheduler, job);
-    await undone.rollback();
-    await kept.commit();
-    expect(((await job.result()) as string[]).toSorted()).toEqual(['a', 'b', 'late']);
-  });
+  itWithTransactions(
+    'is sent only when its transaction commits, and does not block other senders',
+    async () => {
+      const { start, scheduler } = await bootFlow(apps, three);
+      const job = await start();
+      const data = await apps.testStore.appData();
+      const [kept, undone] = [await data.begin(), await data.begin()];
+      await scheduler.signal(Answered, { by: 'late' }, { key: 'k', transaction: kept.handle });
+      await scheduler.signal(Answered, { by: 'never' }, { key: 'k', id: 'same', transaction: undone.handle });
+      await scheduler.signal(Answered, { by: 'a' }, { key: 'k', id: 'same' });
+      await scheduler.signal(Answered, { by: 'b' }, { key: 'k' });
+      await hasLeft(scheduler, job);
+      await undone.rollback();
+      await kept.commit();
+      expect(((await job.result()) as string[]).toSorted()).toEqual(['a', 'b', 'late']);
+    },
+  );
 
-  it('whose sender died before it could wake anybody is found by the sweep', async () => {
+  it('is delivered by the periodic sweep when its sender died before waking the job', async () => {
     const { start, scheduler } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered));
     const job = await start();
     await hasLeft(scheduler, job);
@@ -108,7 +111,7 @@ describe('a signal', () => {
     expect(await job.result()).toEqual({ by: 'the dead' });
   });
 
-  it('wakes more jobs than one statement takes', async () => {
+  it('wakes 700 jobs, which is more than one statement handles', async () => {
     const { scheduler, start } = await bootFlow(apps, (ctx) => ctx.waitForSignal('answer', Answered), {
       options: { concurrency: 100 },
     });
@@ -118,7 +121,7 @@ describe('a signal', () => {
     expect(await Promise.all(jobs.map((job) => job.result()))).toEqual(Array(700).fill({ by: 'all' }));
   });
 
-  it('is lost by no job, when it comes just as that leaves', async () => {
+  it('is not lost when it arrives at the moment the job is suspended at its wait', async () => {
     const { app, start, scheduler } = await bootFlow(apps, async (ctx) => {
       for (let no = 0; no < 10; no += 1) {
         await ctx.step(
