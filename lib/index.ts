@@ -3,6 +3,8 @@
  * and {@link JobScheduler}.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet
  */
 export {
   RatchetModule,

@@ -3,6 +3,8 @@
  * `class-validator` and `class-transformer`.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/class-validator
  */
 export { type ClassSchema, classSchema } from './class-schema.js';
 export { type ClassSchemaOptions } from './class-schema.js';

@@ -99,6 +99,8 @@ const FIND_ALL_PAGE_SIZE = 100;
  * constructor(private readonly scheduler: JobScheduler) {}
  *
  * await this.scheduler.enqueue(SendInvoice, { orderId }, { priority: 'high', delay: '5m' });
+ *
+ * @hideconstructor
  */
 export class JobScheduler {
   readonly #parts: JobSchedulerParts;

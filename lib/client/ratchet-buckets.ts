@@ -65,6 +65,8 @@ export interface RatchetBucketsParts {
  * await this.buckets.moveLane('reports', 'night', { priority: 'low' });
  * await this.buckets.drainNode('web-7'); // before its machine is shut down
  * ```
+ *
+ * @hideconstructor
  */
 export class RatchetBuckets {
   readonly #logger = loggerOf('RatchetBuckets');

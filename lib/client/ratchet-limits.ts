@@ -65,6 +65,8 @@ const MAX_KEY_COUNT = 1_000;
  *
  * Every method that takes a limit throws `LimitNotFoundError` if no worker has declared that limit, and
  * `InvalidLimitError` if an argument is invalid.
+ *
+ * @hideconstructor
  */
 export class RatchetLimits {
   readonly #parts: RatchetLimitsParts;

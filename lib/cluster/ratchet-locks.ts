@@ -29,6 +29,8 @@ export interface LocksRegistry {
  * })
  * export class AppModule {}
  * ```
+ *
+ * @hideconstructor
  */
 export class RatchetLocks {
   readonly #leases: FencedLeases;

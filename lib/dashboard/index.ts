@@ -3,6 +3,8 @@
  * `serveDashboard` to start a separate server.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/dashboard
  */
 export { basicAuthGuard, type BasicAuthUser } from './basic-auth.js';
 export type {

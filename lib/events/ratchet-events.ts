@@ -59,6 +59,8 @@ interface ListenerGroup {
  *   }
  * }
  * ```
+ *
+ * @hideconstructor
  */
 export class RatchetEvents {
   /**

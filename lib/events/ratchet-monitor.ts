@@ -20,6 +20,8 @@ export interface MonitorSources {
  * const { state, heartbeat, lanes } = monitor.snapshot();
  * for (const { id, status } of await monitor.nodes()) console.log(id, status);
  * ```
+ *
+ * @hideconstructor
  */
 export class RatchetMonitor {
   readonly #sources: MonitorSources;

@@ -20,7 +20,11 @@ export interface IdempotencyKey {
   expiresIn?: Duration | undefined;
 }
 
-/** When a job is due. Pass either `delay` or `runAt`. Without either, the job is due immediately. */
+/**
+ * When a job is due. Pass either `delay` or `runAt`. Without either, the job is due immediately.
+ *
+ * @inline
+ */
 export type EnqueueWhen =
   | {
       /** How long after its insert the job is due, by the database's clock. */
@@ -33,7 +37,11 @@ export type EnqueueWhen =
       runAt?: Date | undefined;
     };
 
-/** The options of a single job, which add to or override the settings of its definition. */
+/**
+ * The options of a single job, which add to or override the settings of its definition.
+ *
+ * @inline
+ */
 export interface EnqueueOverrides extends PlainAttributes, WithRetry {
   /** How urgent the job is. @defaultValue the definition's `priority` */
   priority?: JobPriority | undefined;
@@ -59,6 +67,8 @@ export interface EnqueueOverrides extends PlainAttributes, WithRetry {
 
 /**
  * The keys that prevent duplicate jobs. Both kinds of key are global, so jobs of different definitions can conflict.
+ *
+ * @inline
  */
 export interface EnqueueKeys {
   /** A key of 1 to 200 characters that only one job can hold at a time. The key is free again when that job ends. */
@@ -80,7 +90,11 @@ export interface EnqueueKeys {
   idempotencyKey?: string | IdempotencyKey | undefined;
 }
 
-/** The option that enqueues jobs inside your own transaction. */
+/**
+ * The option that enqueues jobs inside your own transaction.
+ *
+ * @inline
+ */
 export interface EnqueueTransaction<Transaction = DefaultTransaction> {
   /**
    * An active transaction, as your database client passes it to a transaction callback. The jobs exist only if this

@@ -3,6 +3,8 @@
  * `prom-client` to use the `prometheus` option, and `@opentelemetry/api` to use the `openTelemetry` option.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/metrics
  */
 export {
   type OpenTelemetryOptions,

@@ -4,6 +4,8 @@
  * The types mirror those of `@opentelemetry/sdk-metrics`, which is not a peer dependency.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/metric-producer
  */
 
 /** The parts of the OpenTelemetry SDK's `ScopeMetrics` type that are needed for histograms. */

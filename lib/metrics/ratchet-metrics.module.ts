@@ -26,6 +26,7 @@ const { ConfigurableModuleClass, MODULE_OPTIONS_TOKEN } =
     .setExtras({}, (definition) => ({ ...definition, global: true }))
     .build();
 
+/** @inline */
 type AsyncOptions<Options> = ConfigurableModuleAsyncOptions<Options, 'createRatchetMetricsOptions'>;
 
 /**

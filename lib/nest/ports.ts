@@ -115,7 +115,11 @@ export interface RatchetExtras extends RatchetPorts {
   extraProviders?: NonNullable<ModuleMetadata['providers']> | undefined;
 }
 
-/** {@link RatchetExtras} in which `isGlobal` may also be a string, such as `'false'` from an environment variable. */
+/**
+ * {@link RatchetExtras} in which `isGlobal` may also be a string, such as `'false'` from an environment variable.
+ *
+ * @inline
+ */
 export interface RatchetExtrasInput extends Omit<RatchetExtras, 'isGlobal'> {
   /**
    * Makes `JobScheduler` and Ratchet's other providers available in every module, without an import.

@@ -5,6 +5,8 @@
  *
  * @experimental
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/store
  */
 export type { ConnectionCounts, RequestUse, Store, StoreConnection, StoreContext } from './store.js';
 export type { EngineEvents } from '../events/engine-events.js';

@@ -30,7 +30,11 @@ export type StoreFaultKind =
   /** Any other failure, such as a bug, a missing grant or a dropped table. */
   | 'fatal';
 
-/** A more specific cause of a failed request, which a store can give in addition to the kind. */
+/**
+ * A more specific cause of a failed request, which a store can give in addition to the kind.
+ *
+ * @inline
+ */
 export type StoreFaultReason =
   /** Another session held a lock for longer than the request was allowed to wait. */
   | 'locked'

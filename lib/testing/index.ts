@@ -3,6 +3,8 @@
  * application. Use the contract suites to test a custom store or coordinator. This entry point imports no test runner.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/testing
  */
 export { manualRatchet, type ManualRatchetOptions, type OverridableBuilder } from './manual-ratchet.js';
 export { type EnqueuedJob, type RanJob } from './test-executions.js';

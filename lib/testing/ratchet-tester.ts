@@ -79,6 +79,8 @@ export interface DrainJobsOptions {
  * await tester.advance('1d');
  * expect(await tester.runNext(SendReminder)).toMatchObject({ outcome: 'succeeded' });
  * ```
+ *
+ * @hideconstructor
  */
 export class RatchetTester {
   readonly #parts: RatchetTesterParts;

@@ -104,6 +104,8 @@ const NOT_CLOSED_MS = 5_000;
  * 5. The node is unregistered, and its connections are closed.
  *
  * You can safely call every method twice, before the start, or while another method is in progress.
+ *
+ * @hideconstructor
  */
 export class RatchetRuntime
   implements OnModuleInit, OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown

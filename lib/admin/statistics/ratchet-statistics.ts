@@ -85,6 +85,8 @@ const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
  * const [largest] = (await statistics.deadLetter()).groups;
  * if (largest) await scheduler.redrive({ errorGroup: largest.errorGroup });
  * ```
+ *
+ * @hideconstructor
  */
 export class RatchetStatistics {
   readonly #store: StatisticsStore;

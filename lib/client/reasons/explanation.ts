@@ -53,7 +53,11 @@ export interface ObstacleData {
   lane_unserved: { lane: string };
 }
 
-/** Maps each reason to the data that comes with it. Later releases may add reasons. */
+/**
+ * Maps each reason to the data that comes with it. Later releases may add reasons.
+ *
+ * @inline
+ */
 export interface ReasonData extends ObstacleData {
   not_found: object;
   succeeded: End;
@@ -126,7 +130,11 @@ export interface ReasonData extends ObstacleData {
 /** The name of a reason that `JobScheduler.explain` can return. */
 export type Reason = keyof ReasonData;
 
-/** An {@link Explanation} without the job's `id` and `status`. */
+/**
+ * An {@link Explanation} without the job's `id` and `status`.
+ *
+ * @inline
+ */
 export type Because<R extends Reason = Reason> = {
   [One in R]: Readonly<ReasonData[One]> & {
     readonly reason: One;

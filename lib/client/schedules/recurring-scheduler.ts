@@ -70,6 +70,8 @@ const DEFAULT_PREVIEW = 10;
  *   payload: { tenantId: tenant.id },
  *   ifExists: 'replace',
  * });
+ *
+ * @hideconstructor
  */
 export class RecurringScheduler {
   readonly #parts: RecurringSchedulerParts;

@@ -1,6 +1,8 @@
 /**
  * The entry point `nestjs-ratchet/amqp`. It sends wakeups through a fanout exchange of RabbitMQ. Each node has its own
  * queue, which the broker deletes when the node disconnects.
+ *
+ * @module nestjs-ratchet/amqp
  */
 import { randomUUID } from 'node:crypto';
 import { promisify } from 'node:util';

@@ -1,6 +1,8 @@
 /**
  * The entry point `nestjs-ratchet/nats`. It sends wakeups on a subject of core NATS, through the package
  * `@nats-io/transport-node` or `nats`. JetStream is not needed.
+ *
+ * @module nestjs-ratchet/nats
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';

@@ -1,6 +1,8 @@
 /**
  * The entry point `nestjs-ratchet/redis`. It sends wakeups over Redis Pub/Sub, through the package `ioredis` or
  * `redis`. It never writes a key.
+ *
+ * @module nestjs-ratchet/redis
  */
 import type * as IoRedis from 'ioredis';
 import { hasMethods } from '../../support/input/shapes.js';

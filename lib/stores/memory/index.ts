@@ -3,6 +3,8 @@
  * process.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/memory
  */
 import type { Store } from '../../store/store.js';
 import { loggerOf } from '../../support/logging/line-logger.js';

@@ -2,6 +2,8 @@
  * The PostgreSQL store. The module options `connection`, `dataSource` and `database` are shorthands for this store.
  *
  * @packageDocumentation
+ *
+ * @module nestjs-ratchet/postgres
  */
 import type { Store } from '../../store/store.js';
 import { OptionSection } from '../../support/input/option-section.js';

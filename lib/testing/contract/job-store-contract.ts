@@ -15,7 +15,7 @@ import { describeUpkeep } from './job-store/upkeep.js';
 import { describeLogs, describeWatched } from './job-store/watching.js';
 
 /**
- * Registers the tests that every {@link JobStore} must pass. Call it in a test file of Jest, or of Vitest with
+ * Registers the tests that every `JobStore` must pass. Call it in a test file of Jest, or of Vitest with
  * `globals: true`. `create` is called once, before the first test. A feature in `JobStore.features` is tested only if
  * the store declares it.
  *

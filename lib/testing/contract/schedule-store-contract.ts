@@ -10,7 +10,7 @@ import { ScheduleBench, type ScheduleParts, type ScheduleStoreSubject } from './
 import { describeWriting } from './schedule-store/writing.js';
 
 /**
- * Registers the tests that every {@link ScheduleStore} must pass. Call it in a test file of Jest, or of Vitest with
+ * Registers the tests that every `ScheduleStore` must pass. Call it in a test file of Jest, or of Vitest with
  * `globals: true`. `create` is called once, before the first test.
  *
  * @example
