@@ -30,8 +30,8 @@ function anchorsOf(page: string): string[] {
   );
 }
 
-const all = [...pages(), 'CONTRIBUTING.md', 'CHANGELOG.md', 'sample/README.md'].flatMap((page) =>
-  linksOf(page).map((link) => ({ page, ...link })),
+const all = [...pages(), 'CONTRIBUTING.md', 'CHANGELOG.md', 'SECURITY.md', 'sample/README.md'].flatMap(
+  (page) => linksOf(page).map((link) => ({ page, ...link })),
 );
 
 describe('links of README and docs', () => {
