@@ -18,10 +18,10 @@ export class InvalidEnqueueOptionError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(
-      `INVALID_ENQUEUE_OPTION: Job ${showValue(jobName)}: ${option} ${wrongValue(value, allowed)}`,
-      options,
-    );
+    // Without a valid definition or name, the caller passes the name of the method as `jobName`.
+    const isMethod = /^(enqueue|enqueueNamed|handle)$/.test(jobName) && /^(definition|name)$/.test(option);
+    const subject = isMethod ? `${jobName}()` : `Job ${showValue(jobName)}`;
+    super(`INVALID_ENQUEUE_OPTION: ${subject}: ${option} ${wrongValue(value, allowed)}`, options);
   }
 }
 

@@ -160,7 +160,7 @@ export async function writeInside(
 }
 
 const EARLY_COMMIT_MESSAGE =
-  'Ratchet refuses a COMMIT in the middle of a call: await every call that is given the transaction';
+  'COMMIT was sent while a Ratchet call was still writing. Await every call that uses the transaction before you commit.';
 
 /**
  * Runs a write that consists of several statements. If the app sends COMMIT before `work` has finished, that COMMIT

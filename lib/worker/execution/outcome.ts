@@ -138,7 +138,7 @@ export class SettlementMaker {
   }
 
   releasedFor(why: string): Settlement {
-    return { ...this.#claim(), outcome: 'released', error: `${why}; job released` };
+    return { ...this.#claim(), outcome: 'released', error: `The job was released, because ${why}.` };
   }
 
   /**

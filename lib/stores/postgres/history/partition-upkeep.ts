@@ -70,7 +70,7 @@ export class PartitionUpkeep implements StoreUpkeep {
     if (days >= MIN_DAYS_AHEAD) return;
     this.logger.warn(
       `History partitions exist for only ${counted(days, 'more day')}, and finished jobs are stored in them. ` +
-        `Ask the owner of the schema to run ratchet.ensure_partitions(${PARTITION_DAYS}).`,
+        `Ask the owner of Ratchet's schema to call the function ensure_partitions(${PARTITION_DAYS}) in that schema.`,
     );
   }
 }

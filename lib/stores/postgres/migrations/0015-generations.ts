@@ -50,7 +50,7 @@ begin
   if exists (select from live_generation l where l.number < checked and l.table_oid = l.tableoid) then
     raise exception 'this server is no longer the primary' using errcode = 'read_only_sql_transaction';
   end if;
-  raise exception 'the database has restarted or failed over, and this node has to check what survived before it goes on'
+  raise exception 'the database has restarted or failed over, and this node must check for lost commits before it continues'
     using errcode = '${UNCHECKED_GENERATION}';
 end
 $ratchet$;
