@@ -3,6 +3,7 @@
  * claim was closed, for example by a timeout or a cancellation. A late outcome is only a note on the execution, and
  * must never change the job.
  */
+import { withFullStop } from '../errors/wording.js';
 import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
@@ -66,7 +67,7 @@ export class LateOutcomes {
         this.#rejectionWarning.allows()
       ) {
         this.#logger.warn(
-          `The handler of job ${late.jobId} ended late, and its outcome could not be noted: ${redactedMessage(error)}. ` +
+          `The handler of job ${late.jobId} ended late, and its outcome could not be noted: ${withFullStop(redactedMessage(error))} ` +
             'Make sure that the node may update the tables "execution" and "dead_letter". ' +
             'This warning is logged only once.',
         );
