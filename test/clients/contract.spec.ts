@@ -1,4 +1,7 @@
-/** What holds for the transactions of every client. One file: to load the clients takes longer than to test them. */
+/**
+ * Tests the rules that hold for the transactions of every supported database client. They share one file, because
+ * loading the clients takes longer than testing them.
+ */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { type EntityManager } from '@mikro-orm/postgresql';
 import { type TestingModule } from '@nestjs/testing';
@@ -145,7 +148,7 @@ describe("a caller's transaction", () => {
     beforeAll(async () => void (client = await open(database.url)));
     afterAll(() => client.close());
 
-    it('commits job and data together, and wakes the lane', async () => {
+    it("commits a job together with the caller's data, and wakes the lane", async () => {
       const payload = { snake_case: AWKWARD, at: '2030-01-01T00:00:00.000Z', long: 'x'.repeat(2_000) };
       const job = await client.transaction(async (transaction) => {
         await note(transaction, 'order');
@@ -159,14 +162,14 @@ describe("a caller's transaction", () => {
       expect(await notes()).toEqual(['order']);
     });
 
-    it('leaves nothing after a rollback, and tells who awaits the result', async () => {
+    it('leaves no job after a rollback, and result() rejects with JOB_NOT_FOUND', async () => {
       let job!: JobHandle;
       await rolledBack(async (tx) => (job = await later(tx, 1, { idempotencyKey: 'k' })));
       expect(await waiting()).toEqual([]);
       await expect(job.result()).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
     });
 
-    it('takes back, and does not announce, what a savepoint takes back', async () => {
+    it("neither keeps a job nor emits job.enqueued when the job's savepoint is rolled back", async () => {
       const told: string[] = [];
       const stop = app.get(RatchetEvents).on('job.enqueued', ({ jobId }) => void told.push(jobId));
       await client.transaction(async (tx) => {
@@ -181,7 +184,7 @@ describe("a caller's transaction", () => {
       expect(told.sort()).toEqual(await column('select id from ratchet.job order by id'));
     });
 
-    it('stays usable after refused keys', async () => {
+    it('stays usable after an enqueue is rejected because its business key is held', async () => {
       const holder = await later(undefined, 1, { businessKey: AWKWARD, idempotencyKey: 'NULL' });
       await client.transaction(async (transaction) => {
         const held = { code: 'BUSINESS_KEY_HELD' };
@@ -195,31 +198,34 @@ describe("a caller's transaction", () => {
       expect([await waiting(), await notes()]).toEqual([[5], ['after']]);
     });
 
-    it.each(['repeatable read', 'serializable'])('works under %s, and names a conflict', async (level) => {
-      const strictly = (work: (tx: AnyTransaction) => Promise<unknown>) =>
-        client.transaction((tx) =>
-          client.query(tx, `set transaction isolation level ${level}`).then(() => work(tx)),
-        );
-      await strictly((tx) => later(tx, 1, { businessKey: 'a' }));
-      const error = await strictly(async (tx) => {
-        await note(tx, 'snapshot');
-        await later(undefined, 2, { businessKey: 'b' });
-        await later(tx, 'secret', { businessKey: 'b' });
-      }).catch((error: unknown) => error);
-      expect(error).toMatchObject({
-        code: 'ENQUEUE_CONFLICT',
-        cause: { sourceCode: '40001', message: expect.not.stringContaining('secret') },
-      });
-      expect(await waiting()).toEqual([1, 2]);
-    });
+    it.each(['repeatable read', 'serializable'])(
+      'can enqueue under %s, and rejects a key conflict with ENQUEUE_CONFLICT',
+      async (level) => {
+        const strictly = (work: (tx: AnyTransaction) => Promise<unknown>) =>
+          client.transaction((tx) =>
+            client.query(tx, `set transaction isolation level ${level}`).then(() => work(tx)),
+          );
+        await strictly((tx) => later(tx, 1, { businessKey: 'a' }));
+        const error = await strictly(async (tx) => {
+          await note(tx, 'snapshot');
+          await later(undefined, 2, { businessKey: 'b' });
+          await later(tx, 'secret', { businessKey: 'b' });
+        }).catch((error: unknown) => error);
+        expect(error).toMatchObject({
+          code: 'ENQUEUE_CONFLICT',
+          cause: { sourceCode: '40001', message: expect.not.stringContaining('secret') },
+        });
+        expect(await waiting()).toEqual([1, 2]);
+      },
+    );
 
-    it('takes the calls of a Promise.all in their order', async () => {
+    it('runs the enqueues of a Promise.all in call order', async () => {
       const options = (n: number) => ({ businessKey: 'one', onConflict: 'replace', idempotencyKey: `k${n}` });
       await client.transaction((tx) => Promise.all([1, 2, 3, 4].map((n) => later(tx, n, options(n)))));
       expect(await waiting()).toEqual([4]);
     });
 
-    it('writes nothing behind a rollback that did not wait', async () => {
+    it('keeps no job when it rolls back without awaiting its enqueues', async () => {
       const calls: Promise<unknown>[] = [];
       const hasty = async (tx: AnyTransaction) =>
         void calls.push(Promise.allSettled([later(tx, 1), later(tx, 2)]));
@@ -231,7 +237,7 @@ describe("a caller's transaction", () => {
       expect(await waiting()).toEqual([]);
     });
 
-    it('keeps all or nothing of a call that a commit overtakes', async () => {
+    it('keeps all jobs of an enqueueMany or none when it commits during the call', async () => {
       const rival = await database.connect();
       await rival.query('begin');
       await later(rival, 0, { businessKey: 'b' });
@@ -244,16 +250,16 @@ describe("a caller's transaction", () => {
           ends = Promise.allSettled([call, rival.end()]);
         })
         .catch((error: unknown) =>
-          expect(String((error as Error).cause) + String(error)).toContain('await every call'),
+          expect(String((error as Error).cause) + String(error)).toContain('Await every call'),
         );
       const [call] = await ends;
       const kept = [await waiting(), await column('select key from ratchet.idempotency_key')];
       expect(kept).toEqual(call!.status === 'fulfilled' ? [[1, 2], ['k']] : [[], []]);
     });
 
-    it('refuses the root handle, and one that was kept', async () => {
+    it('is required: the root client and the handle of an ended transaction are rejected', async () => {
       await expect(later(client.root, 1)).rejects.toThrow(
-        /^TRANSACTION_NOT_ACTIVE: .*no active transaction.*; give /,
+        /^TRANSACTION_NOT_ACTIVE: .*no active transaction.*\. Pass /,
       );
       const { kept } = await client.transaction(async (kept) => ({ kept }));
       await expect(later(kept, 2)).rejects.toMatchObject(NOT_ACTIVE);
@@ -273,7 +279,7 @@ describe("a caller's transaction", () => {
       ]);
     });
 
-    it('refuses one of another database, which stays usable', async () => {
+    it('is rejected when it belongs to another database, and stays usable', async () => {
       const other = await open(serverUrl());
       await other
         .transaction(async (tx) => {
@@ -283,11 +289,13 @@ describe("a caller's transaction", () => {
         .finally(() => other.close());
     });
 
-    it('is joined as the ambient one, by jobs alone; the root handle is none', async () => {
+    it('is joined by jobs but not by schedules when it is ambient, and an ambient root client is ignored', async () => {
       await rolledBack(async (tx) => {
         ambient = tx;
         await later(undefined, 1);
-        await expect(later(undefined, 2, { durability: 'buffered' })).rejects.toThrow('in a transaction');
+        await expect(later(undefined, 2, { durability: 'buffered' })).rejects.toThrow(
+          'cannot be used inside a transaction',
+        );
         await recurring.create({ id: 'apart', every: '1h', job: Echo });
       });
       ambient = client.root;
@@ -295,7 +303,7 @@ describe("a caller's transaction", () => {
       expect([await waiting(), await column('select id from ratchet.schedule')]).toEqual([[3], ['apart']]);
     });
 
-    it('changes schedules with the commit, or not at all', async () => {
+    it('applies a schedule change on commit, and discards the change on rollback', async () => {
       const id = AWKWARD;
       const changes: ((transaction: AnyTransaction) => Promise<unknown>)[] = [
         (transaction) =>
@@ -317,7 +325,7 @@ describe("a caller's transaction", () => {
       }
     });
 
-    it('has a read-only connection replaced, or logs how to do that', async () => {
+    it('has its read-only connection replaced, or else Ratchet logs how to replace it', async () => {
       const logs = captureLogs();
       const stale = await open(database.url);
       try {
@@ -334,7 +342,7 @@ describe("a caller's transaction", () => {
       }
     });
 
-    it('keeps nothing when the connection is lost in the middle', async () => {
+    it('keeps no job when its connection is lost between two enqueues', async () => {
       let second!: Promise<unknown>;
       let done!: Promise<unknown>;
       const work = async (tx: AnyTransaction) => {
@@ -345,13 +353,13 @@ describe("a caller's transaction", () => {
       await expect(client.transaction((tx) => (done = work(tx)))).rejects.toBeDefined();
       await Promise.allSettled([done]);
       await expect(second).rejects.toThrow(
-        /^TRANSACTION_NOT_ACTIVE|^STORE_FAULT: the connection to the database broke/,
+        /^TRANSACTION_NOT_ACTIVE|^STORE_FAULT: The connection to the database was lost/,
       );
       expect(await waiting()).toEqual([]);
     });
   });
 
-  it('holds up no other schedule, however many due ones it has locked', async () => {
+  it('does not block other schedules when it has locked 260 due schedules', async () => {
     const ids = Array.from({ length: 260 }, (_, n) => `held-${n}`);
     await Promise.all(ids.map((id) => recurring.create({ id, every: '1h', job: Echo })));
     const holder = await database.connect();
@@ -365,7 +373,7 @@ describe("a caller's transaction", () => {
     }
   });
 
-  it('refuses a call whose statement is dropped at the rollback, as by postgres.js 3', async () => {
+  it('rejects an enqueue whose statement the client drops at a rollback, as postgres.js 3 does', async () => {
     const connection = await database.connect();
     await connection.query('begin');
     const sql = {
@@ -379,7 +387,7 @@ describe("a caller's transaction", () => {
     await expect(later(sql, 1)).rejects.toMatchObject(NOT_ACTIVE);
   });
 
-  it('rejects when the statement after the insert aborts the transaction', async () => {
+  it('rejects an enqueue when the statement after the insert aborts the transaction', async () => {
     const connection = await database.connect();
     await connection.query('begin');
     const query = (text: string, parameters: unknown[]) =>
@@ -389,20 +397,20 @@ describe("a caller's transaction", () => {
     await connection.query('rollback');
   });
 
-  describe('of Drizzle, which lets a kept handle send', () => {
+  describe('of Drizzle, whose handle still sends statements after the transaction has ended', () => {
     beforeAll(
       async () =>
         void (client = await SOURCES.find(({ name }) => name.includes('node-postgres'))!.open(database.url)),
     );
     afterAll(() => client.close());
 
-    it('is not taken for the next transaction of its connection', async () => {
+    it('is rejected after its commit, even while its connection is in the next transaction', async () => {
       const kept = await client.transaction((tx) => later(tx, 1).then(() => tx));
       await client.transaction(() => expect(later(kept, 2)).rejects.toMatchObject(NOT_ACTIVE));
       expect(await waiting()).toEqual([1]);
     });
 
-    it('carries one mark, however many calls it has seen', async () => {
+    it('has a single marker in ratchet.joined after several enqueues', async () => {
       await rolledBack(async (tx) => {
         for (const n of [1, 2, 3]) await later(tx, n);
         expect(await client.query(tx, `select current_setting('ratchet.joined') as marks`)).toEqual([
@@ -411,7 +419,7 @@ describe("a caller's transaction", () => {
       });
     });
 
-    it('tells the runner of a schedule after the commit, and not before', async () => {
+    it('wakes the runner of a new schedule after the commit, and not before', async () => {
       const newWork = jest.spyOn(app.get(ClusterMessages, { strict: false }), 'newWork');
       // Wakeups for the jobs of the test before may still come.
       const isTold = () => newWork.mock.calls.some(([lane]) => lane !== 'default');
@@ -445,31 +453,31 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
     await client.close();
   });
 
-  it('commits its writes and children with the outcome', async () => {
+  it("commits its writes and child jobs together with the job's outcome", async () => {
     let child!: JobHandle;
     const result = await run(async (ctx) => {
       await note(ctx.transaction, 'kept');
       await nested(ctx.transaction, (inner) => note(inner, 'undone').then(undo));
       child = await ctx.enqueue(Echo, 'child');
       await expect(child.result()).rejects.toMatchObject({ code: 'RESULT_OF_UNCOMMITTED' });
-      expect(() => (ctx as unknown as TransactionalJobContext).manager).toThrow('use ctx.transaction');
+      expect(() => (ctx as unknown as TransactionalJobContext).manager).toThrow('Use ctx.transaction');
       return AWKWARD;
     });
     expect([result, await notes(), await child.result()]).toEqual([AWKWARD, ['kept'], 'child']);
   });
 
-  it('may be a step, which commits its writes with its record', async () => {
+  it("can be a step, which commits its writes together with the step's record", async () => {
     const result = await (await scheduler.enqueueNamed('steps')).result();
     expect([result, await notes()]).toEqual([AWKWARD, ['attempt 2']]);
   });
 
-  it('replaces read-only connections of the pool, and uses no retry for them', async () => {
+  it('replaces read-only connections of the pool without using a retry', async () => {
     await makePoolReadOnly();
     const result = run((ctx) => note(ctx.transaction, 'kept').then(() => ctx.execution));
     expect([await result, await notes()]).toEqual([1, ['kept']]);
   });
 
-  it('fails in the end when it writes after making its own transaction read-only', async () => {
+  it('eventually fails when it writes after making its own transaction read-only', async () => {
     const failing = run(async ({ transaction }) => {
       await client.query(transaction, 'set transaction read only');
       await note(transaction, 'lost');
@@ -485,7 +493,7 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
     expect(await scheduler.get(id)).toMatchObject({ status: 'pending', failures: 0 });
   });
 
-  it('has the isolation that it asks for', async () => {
+  it('runs at the isolation level that it declares', async () => {
     const level = (ctx: Context) =>
       client.query(ctx.transaction, `select current_setting('transaction_isolation') as level`);
     expect(await run(level, Strict)).toEqual([{ level: 'serializable' }]);
@@ -501,7 +509,7 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
     ['breaks a deferred constraint', (tx) => note(tx, 'lost'), /duplicate key/],
     ['rolls back by itself', (tx) => client.query(tx, 'rollback'), /TRANSACTION_ENDED_BY_HANDLER/],
     ['loses its connection', cutOff, /TRANSACTION_CUT_OFF/],
-  ])('keeps nothing when it %s', async (_, mishap, error) => {
+  ])('keeps no writes and no child jobs when it %s', async (_, mishap, error) => {
     const failing = run(async (ctx) => {
       await note(ctx.transaction, 'lost');
       await ctx.enqueue(Echo, 1, { delay: '1h' });
@@ -511,7 +519,7 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
     expect([await notes(), await waiting()]).toEqual([[], []]);
   });
 
-  it('has its statement canceled with the job, and can write nothing afterwards', async () => {
+  it('has its running statement canceled when the job is canceled, and cannot write afterwards', async () => {
     const asleep = async () =>
       (
         await column(
@@ -529,7 +537,7 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
     expect(await notes()).toEqual([]);
   });
 
-  it('leaves connections of the pool to others', async () => {
+  it('leaves connections of the pool free for other queries', async () => {
     expect(client.source!.poolSize).toBe(POOL_SIZE);
     body = (ctx) => client.transaction((second) => note(second, ctx.jobId));
     const jobs = await scheduler.enqueueMany(
@@ -541,13 +549,13 @@ describe.each(SOURCES)('a transactional handler on $name', ({ name, open }) => {
   });
 
   if (name === 'MikroORM') {
-    it('is flushed before the outcome', async () => {
+    it('has its entities flushed before the outcome is committed', async () => {
       await run(async (ctx) => void (ctx.transaction as EntityManager).create(Note, { text: 'entity' }));
       expect(await notes()).toEqual(['entity']);
     });
   }
 
-  it('runs in the test kit, which takes the transactions of callers too', async () => {
+  it("runs in the test kit, which also accepts a caller's transaction", async () => {
     await apps.closeAll();
     body = (ctx) => note(ctx.transaction, 'by hand');
     const kits = [

@@ -2,7 +2,7 @@ import { expect, it } from '@jest/globals';
 import { compileLibrary, WorkerProcess } from '../chaos/worker-process.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 
-it('a kill -9 inside a transactional handler on Drizzle leaves the writes of one execution', async () => {
+it('after a kill -9 inside a transactional handler on Drizzle, only the writes of the second execution remain', async () => {
   const library = compileLibrary('clients');
   const database = await createMigratedDatabase();
   const { url } = database;

@@ -50,14 +50,14 @@ function accelerateOn(own: pg.Pool) {
 
 describe('the option handlerTransactions', () => {
   it.each([fromDrizzle, fromKnex, fromKysely, fromMikroOrm, fromPg, fromPrisma])(
-    '%p says what it takes',
+    '%p rejects an argument that is not its client, and says what it expects',
     (from) => {
       for (const wrong of [undefined, null, {}, connection])
-        expect(() => from(wrong as never)).toThrow(`${from.name}() takes`);
+        expect(() => from(wrong as never)).toThrow(`The first argument of ${from.name}() must be`);
     },
   );
 
-  it('refuses a bare client without showing it, and a wrong pool size', () => {
+  it('rejects an unwrapped client without showing its password, and rejects a poolSize of 0', () => {
     expect(() => resolveOptions({ connection, handlerTransactions: pool as never })).toThrow(
       /^(?!.*secret).*fromPg/s,
     );
@@ -66,21 +66,26 @@ describe('the option handlerTransactions', () => {
 
   it.each([{ timeout: 0 }, { timeout: '30d' }, { maxWait: 'soon' }])('fromPrisma rejects %j', (options) => {
     expect(() => fromPrisma(accelerateOn(pool), options as never)).toThrow(
-      new RegExp(`${Object.keys(options)[0]}: .*fromPrisma`),
+      new RegExp(`${Object.keys(options)[0]} must be .*fromPrisma`),
     );
   });
 
-  it('is refused beside useFactory', () => {
+  it('is rejected when it is passed next to useFactory', () => {
     const options = { useFactory: () => ({ connection }), handlerTransactions: fromPg(pool) };
-    expect(() => RatchetModule.forRootAsync(options)).toThrow('has no effect beside useFactory');
+    expect(() => RatchetModule.forRootAsync(options)).toThrow('has no effect next to useFactory');
   });
 });
 
-it.each(['connection', 'dataSource'])('asks for the URL, in one line, when %s is a client', (key) => {
-  expect(() => resolveOptions({ [key]: pool } as never)).toThrow(/^.*is a database client; give its URL.*$/);
-});
+it.each(['connection', 'dataSource'])(
+  'a database client in the option %s is rejected with a one-line error that asks for the URL',
+  (key) => {
+    expect(() => resolveOptions({ [key]: pool } as never)).toThrow(
+      /^.*is a database client, .*Pass the URL of the database.*$/,
+    );
+  },
+);
 
-describe('in an app', () => {
+describe('in an app that uses its own database client', () => {
   const apps = new PostgresApps();
   class Jobs {
     @Job('work', { transactional: true, maxRetries: 0 })
@@ -88,14 +93,14 @@ describe('in an app', () => {
   }
   const providers = [Jobs];
 
-  it('a pool that is too small fails the boot', async () => {
+  it('the boot fails when the pool is too small for transactional handlers', async () => {
     const app = await apps.create(
       apps.module({}, { handlerTransactions: fromPg(pool, { poolSize: 2 }) }, { providers }),
     );
-    await expect(app.init()).rejects.toThrow('handlerTransactions.poolSize: 2 connections');
+    await expect(app.init()).rejects.toThrow('handlerTransactions.poolSize is 2, which is too small');
   });
 
-  it('a client on another database fails the job, and gets its connection back', async () => {
+  it('a client on another database fails the job, and the connection returns to its pool', async () => {
     const other = new pg.Pool({ connectionString: serverUrl() });
     const { scheduler } = await apps.boot({}, { handlerTransactions: fromPg(other) }, { providers });
     const job = await scheduler.enqueueNamed('work', undefined);
@@ -121,7 +126,7 @@ describe('in an app', () => {
       expect(asked).toMatchObject([{ timeout: 15_000, maxWait: 2_000 }]);
     });
 
-    it('a handler that outlasts that timeout fails with an error that names it', async () => {
+    it('a handler that exceeds the timeout of fromPrisma fails with an error that names the timeout', async () => {
       class Slow {
         @Job('work', { transactional: true, maxRetries: 0 })
         work(): Promise<void> {
@@ -134,7 +139,7 @@ describe('in an app', () => {
       );
     });
 
-    it('the log, explain, diagnose and health say why jobs do not run', async () => {
+    it('without a timeout, the log, explain, diagnose and the health check say why jobs do not run', async () => {
       const { app, scheduler } = await boot();
       const { id } = await scheduler.enqueueNamed('work');
       const finding = async () =>
@@ -148,7 +153,7 @@ describe('in an app', () => {
       expect(apps.lines(/fromPrisma\(prisma, \{ timeout/)).toHaveLength(1);
     });
 
-    it('the pauses of a job grow, and after a day the fault counts as a failure', async () => {
+    it('without a timeout, the retry delay of a job grows, and after a day the error counts as a failure', async () => {
       const { scheduler } = await boot();
       const after = async (age: string) => {
         const { id } = await scheduler.enqueueNamed('work', undefined, { delay: '1h' });
@@ -168,7 +173,7 @@ describe('in an app', () => {
     });
   });
 
-  it('the drain is over before a hook of the app can close the client', async () => {
+  it('the drain ends before an onModuleDestroy hook of the app can close the client', async () => {
     const states: string[] = [];
     const closer = {
       provide: 'closer',
@@ -180,7 +185,7 @@ describe('in an app', () => {
     expect(states).toEqual(['drained']);
   });
 
-  it('a schedule takes neither null nor a bare transaction as its options', async () => {
+  it('pausing a schedule rejects a null transaction, and a transaction in place of the options', async () => {
     const recurring = (await apps.boot({})).app.get(RecurringScheduler);
     for (const wrong of [{ transaction: null }, await apps.database.connect()])
       await expect(recurring.pause('id', wrong as never)).rejects.toThrow(/pause\("id"\).*transaction/);
@@ -193,6 +198,6 @@ it.each([
     { code: 'P2010', message: 'wrapped', meta: { code: '40001', message: 'no' } },
   ],
   ['an executor on Drizzle', { message: 'params: secret', cause: { code: '40001', message: 'no' } }],
-])("finds the server's answer in an error of %s", (_, thrown) => {
+])("driverErrorOf finds the server's code and message in an error of %s", (_, thrown) => {
   expect(driverErrorOf(thrown)).toMatchObject({ code: '40001', message: 'no' });
 });

@@ -32,7 +32,7 @@ async function boot(
   );
 }
 
-it("pg-promise's database object and tasks are rejected as a transaction, and are none for the option transaction", async () => {
+it("pg-promise's database object and tasks are rejected as a transaction, and an ambient database object is ignored", async () => {
   const payloads = await boot(async (db, enqueue) => {
     await expect(enqueue(db)).rejects.toThrow(/TRANSACTION_NOT_ACTIVE.*pg-promise.*db\.tx/);
     await expect(db.task(enqueue)).rejects.toThrow(/TRANSACTION_NOT_ACTIVE.*pg-promise/);
@@ -41,7 +41,7 @@ it("pg-promise's database object and tasks are rejected as a transaction, and ar
   expect(payloads).toEqual(['on its own']);
 });
 
-it('a job commits and rolls back with a transaction or savepoint of pg-promise, and a kept handle is rejected', async () => {
+it('a job commits and rolls back with a transaction or savepoint of pg-promise, and an ended transaction is rejected', async () => {
   const undone = async (work: Promise<unknown>): Promise<never> => {
     await work;
     throw new Error('undone');

@@ -88,8 +88,8 @@ async function openTypeOrm(url: string) {
   return dataSource;
 }
 
-describe.each(SOURCES)('on $name', ({ open }) => {
-  it('a handler that sets a role commits its children and its outcome, and keeps that role', async () => {
+describe.each(SOURCES)('a transactional job on $name', ({ open }) => {
+  it('commits its children and its outcome after its handler sets a role, and keeps that role until the commit', async () => {
     const client = await open(database.url);
     query = (tx, text) => client.query(tx, text);
     const options = { connection: database.url, handlerTransactions: client.source };
@@ -108,7 +108,7 @@ describe.each(SOURCES)('on $name', ({ open }) => {
   });
 });
 
-describe('on TypeORM', () => {
+describe('database roles on TypeORM', () => {
   let dataSource: DataSource;
   beforeAll(async () => {
     dataSource = await openTypeOrm(database.url);
@@ -151,11 +151,11 @@ describe('on TypeORM', () => {
     }
   });
 
-  it("an enqueue in a transaction of the app's own needs the grants of that transaction's role", async () => {
+  it("an enqueue in the app's own transaction fails when that transaction's role lacks the grants", async () => {
     const enqueue = dataSource.transaction(async (transaction) => {
       await transaction.query(`set local role ${TENANT}`);
       await app.get(JobScheduler).enqueue(Echo, 'never', { transaction });
     });
-    await expect(enqueue).rejects.toThrow(/permission denied.*grant the role/);
+    await expect(enqueue).rejects.toThrow(/permission denied.*Grant the database role/);
   });
 });

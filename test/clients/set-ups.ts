@@ -1,4 +1,7 @@
-/** The clients of the contract, each with the settings that would break a careless statement: renamed columns, changed answers. */
+/**
+ * Sets up the database clients for contract.spec.ts. Each client uses settings that could break Ratchet's statements,
+ * such as renamed columns or transformed results.
+ */
 import { createRequire } from 'node:module';
 import { type EntityManager as MikroManager, EntitySchema, MikroORM } from '@mikro-orm/postgresql';
 import { drizzle } from 'drizzle-orm/node-postgres';

@@ -64,7 +64,7 @@ describe("database: 'embedded'", () => {
     await again.close();
   });
 
-  it('is refused under NODE_ENV=production', async () => {
+  it('fails the boot when NODE_ENV is production', async () => {
     process.env['NODE_ENV'] = 'production';
     try {
       const booted = Test.createTestingModule({

@@ -31,7 +31,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
   });
   afterEach(() => afterCommit.close());
 
-  it('tells after the commit, once', async () => {
+  it('calls each listener once, after the commit', async () => {
     await source.transaction(async (tx) => {
       listen(tx.queryRunner, 'a');
       listen(tx.queryRunner, 'b');
@@ -43,7 +43,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     expect(heard).toEqual(['a', 'b']);
   });
 
-  it('tells nothing of a rollback, then or later', async () => {
+  it('never calls a listener of a transaction that was rolled back', async () => {
     const runner = source.createQueryRunner();
     await runner.startTransaction();
     listen(runner, 'rolled back');
@@ -55,7 +55,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     expect(heard).toEqual(['committed']);
   });
 
-  it('waits for the outer commit when a savepoint is released', async () => {
+  it('calls a listener of a released savepoint only after the outer commit', async () => {
     await source.transaction(async (tx) => {
       await tx.transaction(async (inner) => {
         listen(inner.queryRunner, 'inner');
@@ -79,7 +79,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     expect(heard).toEqual(['outer']);
   });
 
-  it('tells nothing when the commit fails', async () => {
+  it('calls no listener when the commit fails', async () => {
     const failing = source.transaction(async (tx) => {
       listen(tx.queryRunner, 'never');
       await tx.query('insert into child values (1)');
@@ -88,7 +88,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     expect(heard).toEqual([]);
   });
 
-  it('works by hand: startTransaction and commitTransaction', async () => {
+  it('calls a listener when the app uses startTransaction and commitTransaction', async () => {
     const runner = source.createQueryRunner();
     await runner.startTransaction('SERIALIZABLE');
     listen(runner, 'manual');
@@ -97,7 +97,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     expect(heard).toEqual(['manual']);
   });
 
-  it('cannot reject a committed transaction', async () => {
+  it('does not reject a committed transaction when a listener throws', async () => {
     const result = source.transaction(async (tx) => {
       afterCommit.listen(tx.queryRunner as unknown as QueryRunnerShape, () => {
         throw new Error('ours');
@@ -109,7 +109,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     expect(heard).toEqual(['next']);
   });
 
-  it('is heard although a subscriber of the app throws', async () => {
+  it('calls its listeners although a subscriber of the app throws', async () => {
     const broken = {
       afterTransactionCommit: () => {
         throw new Error('of the app');
@@ -125,7 +125,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     }
   });
 
-  it('is there again after initialize() has made a new list', async () => {
+  it('still calls listeners after the DataSource is destroyed and initialized again', async () => {
     await source.transaction(async (tx) => listen(tx.queryRunner, 'before'));
     await source.destroy();
     await source.initialize();
@@ -133,7 +133,7 @@ describe.each(TYPEORM_VERSIONS)('AfterCommit with TypeORM $version', ({ make }) 
     expect(heard).toEqual(['before', 'after']);
   });
 
-  it('keeps transactions apart that run at once, and leaves nothing in the DataSource when it closes', async () => {
+  it('keeps concurrent transactions separate, and removes its subscriber from the DataSource on close', async () => {
     const before = source.subscribers.length;
     const rollback = source
       .transaction(async (tx) => {

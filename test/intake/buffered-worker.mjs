@@ -1,8 +1,8 @@
 /**
- * A process that enqueues without a pause, `durability: 'buffered'`, until it is told to stop. Prints `begin` for each job that was
- * taken, `ended` for each that is said to be saved.
+ * A process that enqueues jobs with `durability: 'buffered'` until it shuts down. It prints `begin` for each accepted
+ * job, and `ended` when the job's `saved` promise resolves.
  *
- * argv: as test/chaos/worker.mjs.
+ * The arguments are the same as for test/chaos/worker.mjs.
  */
 import { setImmediate } from 'node:timers/promises';
 import 'reflect-metadata';

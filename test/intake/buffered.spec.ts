@@ -78,7 +78,7 @@ const settled = async (handles: readonly JobHandle[]): Promise<unknown[]> => {
 };
 
 describe("durability: 'buffered'", () => {
-  it('resolves before the job is there, and saved when it is; the order is that of the calls', async () => {
+  it('resolves the enqueue before the job is saved, resolves `saved` afterwards, and keeps the call order', async () => {
     const scheduler = (await boot()).get(JobScheduler);
     const lock = await database.connect();
     await lock.query('begin');
@@ -92,7 +92,7 @@ describe("durability: 'buffered'", () => {
     expect(handles.map(({ id }) => id)).toEqual(handles.map(({ id }) => id).sort());
   });
 
-  it('is what saved is for: the handle of a plain enqueue has it done', async () => {
+  it('lets a caller await `saved` on the handles of both a plain and a buffered enqueue', async () => {
     const scheduler = (await boot()).get(JobScheduler);
     const [plain, named] = [
       await scheduler.enqueue(Note, { n: 1 }, { durability: 'saved' }),
@@ -103,7 +103,7 @@ describe("durability: 'buffered'", () => {
     expect(await numbers()).toEqual([1, 2]);
   });
 
-  it('of many saves all or none', async () => {
+  it('saves all jobs of an enqueueMany or none, and reports the unsaved jobs', async () => {
     const app = await boot();
     const scheduler = app.get(JobScheduler);
     const told: string[] = [];
@@ -130,11 +130,11 @@ describe("durability: 'buffered'", () => {
     }
     await app.close();
     expect(lines.filter(({ level }) => level === 'error')).toEqual([
-      { level: 'error', line: expect.stringMatching(/^3 buffered jobs could not be saved: note \(3\); /) },
+      { level: 'error', line: expect.stringMatching(/^3 buffered jobs could not be saved: note \(3\)\. /) },
     ]);
   });
 
-  it('refuses keys, transactions and other words, before anything is taken', async () => {
+  it('rejects keys, transactions and unknown values without saving a job', async () => {
     const ambient: { manager: DataSource['manager'] | undefined } = { manager: undefined };
     const app = await apps.boot({
       imports: [
@@ -149,24 +149,29 @@ describe("durability: 'buffered'", () => {
       expect(error).toMatchObject({ code: 'INVALID_ENQUEUE_OPTION', option: 'durability' });
       return (error as Error).message;
     };
-    expect(await refused({ ...buffered, businessKey: 'k' })).toContain("'saved' with a key (businessKey)");
-    expect(await refused({ ...buffered, idempotencyKey: 'k' })).toContain('(idempotencyKey)');
-    expect(await refused({ durability: 'none' })).toContain("allowed: 'saved', 'buffered'");
+    expect(await refused({ ...buffered, businessKey: 'k' })).toMatch(
+      /cannot be combined with businessKey, .*Use 'saved'/,
+    );
+    expect(await refused({ ...buffered, idempotencyKey: 'k' })).toContain(
+      'cannot be combined with idempotencyKey',
+    );
+    expect(await refused({ durability: 'none' })).toContain("must be 'saved' or 'buffered'");
     await app.get(DataSource).transaction(async (transaction) => {
-      expect(await refused({ ...buffered, transaction })).toContain("'saved' in a transaction");
+      const insideTransaction = /cannot be used inside a transaction, .*Use 'saved'/;
+      expect(await refused({ ...buffered, transaction })).toMatch(insideTransaction);
       ambient.manager = transaction;
-      expect(await refused(buffered)).toContain("'saved' in a transaction");
+      expect(await refused(buffered)).toMatch(insideTransaction);
       ambient.manager = undefined;
     });
     const items = [{ payload: { n: 1 } }, { payload: { n: 2 }, options: { businessKey: 'k' } }];
     await expect(scheduler.enqueueMany(Note, items, buffered)).rejects.toMatchObject({
       code: 'INVALID_ENQUEUE_OPTION',
-      message: expect.stringContaining('(businessKey of items[1])') as unknown,
+      message: expect.stringContaining('cannot be combined with businessKey of items[1]') as unknown,
     });
     expect(await numbers()).toEqual([]);
   });
 
-  it('of a child is refused: it would be saved when its parent has ended', async () => {
+  it('is rejected for a child job, which could be saved after its parent has ended', async () => {
     @Injectable()
     class Parents {
       @Job(Slow)
@@ -184,7 +189,7 @@ describe("durability: 'buffered'", () => {
     expect(job?.result).toEqual(expect.stringContaining("'saved' for a child"));
   });
 
-  it('survives an outage within its bounds: callers wait in order, those beyond are refused, and nothing is lost or doubled', async () => {
+  it('loses and duplicates no job in an outage: callers wait in order, and calls over the limit are rejected', async () => {
     const scheduler = (await boot({ intake: { bufferedJobs: 5, bufferedBytes: 1_000_000 } })).get(
       JobScheduler,
     );
@@ -205,7 +210,7 @@ describe("durability: 'buffered'", () => {
     expect(await numbers()).toEqual([-1, ...handles.map((_, n) => n)]);
   });
 
-  it('lets result() wait for the job to be there', async () => {
+  it('lets result() wait for a job that is not saved yet', async () => {
     @Injectable()
     class Jobs {
       @Job(Slow)
@@ -224,8 +229,8 @@ describe("durability: 'buffered'", () => {
     expect(await result).toBe('done');
   });
 
-  describe('at a drain', () => {
-    it('is flushed first, and what handlers enqueue meanwhile is flushed too', async () => {
+  describe('during a drain', () => {
+    it('saves the buffer before running jobs end, and also saves what their handlers enqueue', async () => {
       const begun = deferred();
       const gate = deferred();
       @Injectable()
@@ -257,7 +262,7 @@ describe("durability: 'buffered'", () => {
       expect(rows).toHaveLength(31);
     });
 
-    it('refuses what comes after it while the database is away: nothing waits for ever', async () => {
+    it('rejects later jobs on close when the database is unavailable, so that no caller waits forever', async () => {
       const app = await boot({ drainTimeout: '300ms' });
       const scheduler = app.get(JobScheduler);
       const [first] = await notes(scheduler, 1);
@@ -273,7 +278,7 @@ describe("durability: 'buffered'", () => {
     });
 
     it.each([{ worker: true }, { worker: false }])(
-      'with $worker and the database away ends in time, and refuses and counts what is not saved',
+      'closes in time while the database is unavailable, and rejects and counts the unsaved jobs (worker: $worker)',
       async ({ worker }) => {
         const app = await boot({ worker, drainTimeout: '300ms' });
         const scheduler = app.get(JobScheduler);
@@ -290,7 +295,7 @@ describe("durability: 'buffered'", () => {
         expect([['ENQUEUE_ABANDONED'], ['ENQUEUE_IN_DOUBT']]).toContainEqual([...codes]);
         expect(lines.map(({ line }) => line)).toContainEqual(
           expect.stringMatching(
-            /^20 buffered jobs could not be saved: note \(20\); of the last one: ENQUEUE_/,
+            /^20 buffered jobs could not be saved: note \(20\)\. Ratchet will not try again\. Last error: ENQUEUE_/,
           ),
         );
         expect(await numbers()).toEqual([0]);
@@ -309,7 +314,7 @@ describe('a process with buffered enqueues', () => {
   }, 120_000);
 
   it.each(['SIGTERM', 'SIGKILL'] as const)(
-    '%s: whatever was said to be saved is there, and after a drain all that was taken',
+    '%s: every job that was reported as saved is in the database, and after a drain so is every accepted job',
     async (signal) => {
       const worker = new WorkerProcess({
         library,

@@ -32,14 +32,14 @@ describe('CommitWatch', () => {
     watch = new CommitWatch({ transactionEnds }, { log: warn, warn, error: warn }, clock);
   });
 
-  it('asks for all at once, after 50 ms and then ever more rarely', async () => {
+  it('polls all transactions in one query, first after 50 ms and then at growing intervals', async () => {
     watch.add('1', told);
     watch.add('2', told);
     await pass(3_600);
     expect(asked).toEqual([50, 100, 200, 400, 800, 1_600, 2_600, 3_600].map((ms) => `${ms}: 1,2`));
   });
 
-  it('asks at once when a client of pg ends its transaction, and stops listening', () =>
+  it('polls immediately when a pg client ends its transaction, and removes its listener', () =>
     admin(async (client) => {
       const listeners = client.connection.listenerCount('readyForQuery');
       await client.query('begin');
@@ -53,7 +53,7 @@ describe('CommitWatch', () => {
       expect(client.connection.listenerCount('readyForQuery')).toBe(listeners);
     }));
 
-  it('piles up no listeners on a connection while its answer is late', () =>
+  it('removes its listener from the connection even while the poll has no reply', () =>
     admin(async (client) => {
       const listeners = client.connection.listenerCount('readyForQuery');
       answer = () => new Promise(() => undefined);
@@ -63,7 +63,7 @@ describe('CommitWatch', () => {
       expect(client.connection.listenerCount('readyForQuery')).toBe(listeners);
     }));
 
-  it('says once that it cannot ask, and asks a last time when it is closed', async () => {
+  it('warns once when polls fail, and polls a last time on close', async () => {
     answer = () => Promise.reject(new Error('away'));
     watch.add('1', told);
     await pass(200);

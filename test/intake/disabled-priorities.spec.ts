@@ -8,7 +8,7 @@ import { createRatchetDatabase, type RatchetDatabase } from './ratchet-database.
 const Mail = defineJob<{ n: number }>('mail.send', { lane: 'mail' });
 
 /** What the callers of an enqueue are told when the nodes of a lane have switched a priority off. */
-describe('an enqueue into a priority that is switched off', () => {
+describe('an enqueue with a priority that is turned off', () => {
   let app: RatchetDatabase;
   let node: NodeRef;
 
@@ -45,11 +45,12 @@ describe('an enqueue into a priority that is switched off', () => {
     priority: 'lowest',
     nodes: [node.id],
     message:
-      `PRIORITY_DISABLED: "mail.send": priority "lowest" of lane "mail" is switched off by 1 node, all that serve it (${node.id}); ` +
-      'give the job another priority or lane, or give the priority a bucket (option "buckets" of the lane, not 0) on one of them',
+      `PRIORITY_DISABLED: "mail.send": Priority "lowest" of lane "mail" is turned off on every node that serves the lane (1 node: ${node.id}), ` +
+      'so jobs with this priority would never run. Use another priority or lane, ' +
+      'or give this priority at least 1 bucket in the "buckets" option of the lane on one of those nodes.',
   });
 
-  it('is refused by name: job, lane, priority, nodes, and the mend', async () => {
+  it('is rejected with an error that names the job, lane, priority, nodes and fix', async () => {
     for (const options of [
       {},
       { businessKey: 'b' },
@@ -67,7 +68,7 @@ describe('an enqueue into a priority that is switched off', () => {
     expect(app.wakeups).toEqual([]);
   });
 
-  it('fails its own caller alone, of all that are saved by one insert', async () => {
+  it('does not fail the other enqueues that share its insert', async () => {
     const outcomes = await Promise.allSettled(
       Array.from({ length: 200 }, (_, n) =>
         app.scheduler.enqueue(Mail, { n }, { priority: n % 50 === 7 ? 'lowest' : 'normal' }),
@@ -81,7 +82,7 @@ describe('an enqueue into a priority that is switched off', () => {
     expect(app.wakeups).toEqual([{ lane: 'mail', priority: 2, source: 'test' }]);
   });
 
-  it('leaves the transaction that it was made in usable', async () => {
+  it("leaves the caller's transaction usable", async () => {
     await app.source.transaction(async (transaction) => {
       await expect(
         app.scheduler.enqueue(Mail, { n: 1 }, { priority: 'lowest', transaction }),
@@ -95,7 +96,7 @@ describe('an enqueue into a priority that is switched off', () => {
     expect(await stored()).toEqual([2, 4]);
   });
 
-  it('tells a buffered call by its promise `saved`, and the others of the buffer nothing', async () => {
+  it('rejects `saved` when it is buffered, and the other buffered jobs are saved', async () => {
     const handles = await Promise.all(
       [0, 1, 2].map((n) =>
         app.scheduler.enqueue(
@@ -111,7 +112,7 @@ describe('an enqueue into a priority that is switched off', () => {
     expect(await stored()).toEqual([0, 2]);
   });
 
-  it('is taken once a node serves the priority, and refused again when that one has left', async () => {
+  it('is accepted while a node serves the priority, and rejected again after that node has left', async () => {
     const other = await register([1]);
     await app.scheduler.enqueue(Mail, { n: 1 }, { priority: 'lowest' });
     await expect(app.scheduler.enqueue(Mail, { n: 2 }, { priority: 'low' })).rejects.toMatchObject({

@@ -55,7 +55,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     enlistment = new Enlistment({ dataSource: source, reaches, join });
   });
 
-  it('finds none when none is given and none is ambient', async () => {
+  it('finds no transaction when none is passed and none is ambient', async () => {
     await expect(find(undefined)).resolves.toBeUndefined();
     ambient = source.manager;
     await expect(find(undefined)).resolves.toBeUndefined();
@@ -63,7 +63,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     await expect(find(undefined)).resolves.toBeUndefined();
   });
 
-  it('joins by manager, by query runner, and by what the module option returns', async () => {
+  it('joins a transaction through its manager, its query runner, or the module option', async () => {
     await source.transaction(async (tx) => {
       expect((await find(tx))?.runner).toBe(tx.queryRunner);
       expect((await find(tx.queryRunner))?.runner).toBe(tx.queryRunner);
@@ -73,7 +73,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     expect(asked).toBe(0);
   });
 
-  it('writes into that transaction, and gets rows for every kind of statement', async () => {
+  it('writes in the joined transaction, and returns rows for INSERT, UPDATE and DELETE', async () => {
     await source
       .transaction(async (tx) => {
         const transaction = (await find(tx))!;
@@ -88,7 +88,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     expect(await database.query('select * from note')).toEqual([]);
   });
 
-  it('refuses what is given and in no transaction', async () => {
+  it('rejects a value that is not an active transaction', async () => {
     const runner = source.createQueryRunner();
     const strangers = [source.manager, source, runner, runner.manager, () => undefined, {}, 'tx', 1];
     for (const given of strangers) {
@@ -97,7 +97,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     await runner.release();
   });
 
-  it('refuses a runner whose transaction is over or whose connection is gone', async () => {
+  it('rejects a query runner whose transaction has ended or whose connection was released', async () => {
     const runner = source.createQueryRunner();
     await runner.startTransaction();
     await runner.commitTransaction();
@@ -108,7 +108,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     await expect(find(over)).rejects.toMatchObject({ code: 'TRANSACTION_RELEASED' });
   });
 
-  it('says that a transaction whose backend died must run again', async () => {
+  it('rejects a transaction whose backend was terminated, and says that its connection was lost', async () => {
     const runner = source.createQueryRunner();
     await runner.startTransaction();
     const [backend] = (await runner.query('select pg_backend_pid() as pid')) as { pid: number }[];
@@ -116,14 +116,14 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     while (!runner.isReleased) await new Promise((resolve) => setImmediate(resolve));
     await expect(find(runner)).rejects.toMatchObject({
       code: 'TRANSACTION_NOT_ACTIVE',
-      message: expect.stringContaining('its connection was lost'),
+      message: expect.stringContaining('Its connection was lost'),
     });
     // Nor is it passed over when it is the ambient one: the job would be committed although its transaction is not.
     ambient = runner.manager;
     await expect(find(undefined)).rejects.toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
   });
 
-  it('asks once whether the transaction of another DataSource reaches the tables', async () => {
+  it("checks only once whether a transaction of another DataSource can reach Ratchet's tables", async () => {
     enlistment = new Enlistment({ dataSource: undefined, reaches, join });
     await source.transaction(async (tx) => {
       expect(await find(tx)).toBeDefined();
@@ -132,7 +132,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     expect(asked).toBe(1);
   });
 
-  it('names the database of a transaction that does not reach them', async () => {
+  it("names the database of a transaction that cannot reach Ratchet's tables", async () => {
     reached = false;
     enlistment = new Enlistment({ dataSource: undefined, reaches, join });
     await source.transaction(async (tx) => {
@@ -144,7 +144,7 @@ describe.each(TYPEORM_VERSIONS)('Enlistment with TypeORM $version', ({ make }) =
     });
   });
 
-  it('passes on what the module option throws', () => {
+  it('rethrows an error that the module option throws', () => {
     expect(() =>
       ambientOf(() => {
         throw new Error('no store');

@@ -49,7 +49,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
     describe.each(KEY_KINDS)('key: %s', (kind) => {
       const keyed = kind === 'idempotency' || kind === 'both' ? 1 : 0;
 
-      it('commits with the transaction, and wakes only then', async () => {
+      it('commits the job with the transaction, and wakes the lane only after the commit', async () => {
         const keys = keysFor(kind);
         const handle = await source.transaction(level, async (tx) => {
           await buy(tx);
@@ -65,7 +65,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
         expect(app.wakeups).toHaveLength(1);
       });
 
-      it('vanishes with a rollback', async () => {
+      it('leaves no job and frees its keys when the transaction rolls back', async () => {
         const keys = keysFor(kind);
         const rolledBack = source.transaction(level, async (tx) => {
           await buy(tx);
@@ -80,7 +80,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
         expect((await enqueue(keys)).created).toBe(true);
       });
 
-      it('vanishes with a savepoint, and the rest is committed', async () => {
+      it('discards the job of a savepoint that rolls back, and commits the other jobs', async () => {
         const keys = keysFor(kind);
         const outer = await source.transaction(level, async (tx) => {
           const kept = await enqueue({ transaction: tx });
@@ -96,7 +96,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
         expect(app.wakeups.length).toBeGreaterThan(0);
       });
 
-      it('commits with a released savepoint', async () => {
+      it('commits the job of a released savepoint with the outer transaction', async () => {
         const keys = keysFor(kind);
         const handle = await source.transaction(level, async (tx) => {
           const made = await tx.transaction((inner) => enqueue({ ...keys, transaction: inner }));
@@ -107,7 +107,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
         expect(app.wakeups).toHaveLength(1);
       });
 
-      it('vanishes when the commit fails', async () => {
+      it('leaves no job when the commit fails', async () => {
         const failed = source.transaction(level, async (tx) => {
           await enqueue({ ...keysFor(kind), transaction: tx });
           await tx.query('insert into line values (4711)');
@@ -119,7 +119,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
       });
     });
 
-    it('refuses a held key, and the transaction can go on', async () => {
+    it('rejects a business key that is held, and the transaction stays usable', async () => {
       const holder = await enqueue({ businessKey: 'k' });
       await source.transaction(level, async (tx) => {
         await buy(tx);
@@ -138,7 +138,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
       expect(await keysKept()).toBe(0);
     });
 
-    it('answers a repeat and onConflict inside the transaction', async () => {
+    it('applies idempotency keys and onConflict inside the transaction', async () => {
       const first = await enqueue({ businessKey: 'k', idempotencyKey: 'i' });
       await source.transaction(level, async (tx) => {
         const repeat = await enqueue({ idempotencyKey: 'i', transaction: tx });
@@ -158,7 +158,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
       expect(await purchases()).toBe(1);
     });
 
-    it('enqueues many, all or nothing, and can go on after a refusal', async () => {
+    it('saves all jobs of an enqueueMany or none, and the transaction stays usable after a rejection', async () => {
       await enqueue({ businessKey: 'held' });
       await source.transaction(level, async (tx) => {
         const items = ['a', 'held', 'b'].map((businessKey) => ({
@@ -177,7 +177,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
     });
   });
 
-  it('tells a conflict when a key was committed behind the snapshot of the transaction', async () => {
+  it("rejects with ENQUEUE_CONFLICT when the key was committed after the transaction's snapshot", async () => {
     for (const level of ['REPEATABLE READ', 'SERIALIZABLE'] as const) {
       for (const key of ['businessKey', 'idempotencyKey'] as const) {
         const value = randomUUID();
@@ -191,7 +191,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
     }
   });
 
-  it('sees such a key under READ COMMITTED, and can go on', async () => {
+  it('sees a key that was committed meanwhile under READ COMMITTED, and the transaction stays usable', async () => {
     await source.transaction('READ COMMITTED', async (tx) => {
       await tx.query('select 1 from purchase');
       const { id } = await enqueue({ businessKey: 'k', idempotencyKey: 'i' });
@@ -205,9 +205,9 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
     expect(await purchases()).toBe(1);
   });
 
-  describe('two transactions that want one key', () => {
+  describe('when another transaction holds the same key', () => {
     it.each(['commits', 'rolls back'] as const)(
-      'the second gets its answer when the first %s',
+      'the second enqueue waits, and resolves when the first transaction %s',
       async (end) => {
         const first = source.createQueryRunner();
         await first.startTransaction();
@@ -227,7 +227,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
       },
     );
 
-    it('a deadlock over two keys is a conflict of one, and the other commits', async () => {
+    it('a deadlock over two keys rejects one enqueue with ENQUEUE_CONFLICT, and the other transaction commits', async () => {
       const [one, two] = [source.createQueryRunner(), source.createQueryRunner()];
       await Promise.all([one.startTransaction(), two.startTransaction()]);
       await enqueue({ businessKey: 'a', transaction: one });
@@ -249,7 +249,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
       expect((await app.live()).map(({ business_key }) => business_key).sort()).toEqual(['a', 'b']);
     });
 
-    it('an enqueue outside a transaction does not wait for ever', async () => {
+    it('an enqueue outside a transaction rejects with ENQUEUE_CONFLICT instead of waiting forever', async () => {
       const holder = source.createQueryRunner();
       await holder.startTransaction();
       await enqueue({ businessKey: 'k', transaction: holder });
@@ -266,7 +266,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
   });
 
   describe('the ambient transaction of the module option', () => {
-    it('is joined by enqueue and enqueueMany that name none', async () => {
+    it('is joined by enqueue and enqueueMany when the call passes no transaction', async () => {
       const rolledBack = source.transaction(async (tx) => {
         ambient = tx;
         await enqueue({});
@@ -281,7 +281,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
       expect(await app.live()).toHaveLength(2);
     });
 
-    it('gives way to a transaction that is named', async () => {
+    it('is ignored when the call passes its own transaction', async () => {
       await source
         .transaction(async (outer) => {
           ambient = outer;
@@ -293,7 +293,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
     });
   });
 
-  it('joins by a query runner that was started by hand, many calls at once', async () => {
+  it('commits 20 concurrent jobs with a transaction that was started on a query runner', async () => {
     const runner = source.createQueryRunner();
     await runner.startTransaction();
     const handles = await Promise.all(Array.from({ length: 20 }, () => enqueue({ transaction: runner })));
@@ -303,7 +303,7 @@ describe.each(TYPEORM_VERSIONS)('enqueue in a transaction of TypeORM $version', 
     expect((await app.live()).map(({ id }) => id)).toEqual(handles.map(({ id }) => id));
   });
 
-  it('accepts another DataSource of the same database, and names one of another database', async () => {
+  it('accepts another DataSource of the same database, and rejects a DataSource of another database', async () => {
     const same = await make(app.database.url).initialize();
     const handle = await same.transaction((tx) => enqueue({ transaction: tx }));
     expect((await app.live()).map(({ id }) => id)).toEqual([handle.id]);

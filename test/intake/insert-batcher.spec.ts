@@ -5,7 +5,7 @@ import { InsertRetry } from '../../lib/client/intake/insert-retry.js';
 import { type NewJob } from '../../lib/store/new-job.js';
 import { fault, HeldStore, newJob } from './support.js';
 
-describe('Gathering', () => {
+describe('InsertBatcher', () => {
   let store: HeldStore;
   let committed: NewJob[][];
   let gathering: InsertBatcher;
@@ -24,7 +24,7 @@ describe('Gathering', () => {
     return { jobs, answers: Promise.allSettled(jobs.map((job) => gathering.add([job]))) };
   };
 
-  it('saves what is added at the same moment by one insert, in call order', async () => {
+  it('saves jobs that are added at the same time with one insert, in call order', async () => {
     const { jobs, answers } = add(1_000);
     const call = await store.call(0);
     expect(call.jobs).toEqual(jobs);
@@ -37,7 +37,7 @@ describe('Gathering', () => {
     expect(committed).toEqual([jobs]);
   });
 
-  it('lets what arrives while its inserts are in flight go with the next', async () => {
+  it('collects jobs for the next insert while two inserts are in flight', async () => {
     const first = add(1);
     const one = await store.call(0);
     const second = add(1);
@@ -53,7 +53,7 @@ describe('Gathering', () => {
     await Promise.all([first.answers, second.answers, third.answers]);
   });
 
-  it('cuts groups at 1 000 jobs and at 1 MB', async () => {
+  it('splits a batch at 1 000 jobs and at 1 MB', async () => {
     store.judge = () => undefined;
     await add(2_500).answers;
     expect(store.calls.map(({ jobs }) => jobs.length)).toEqual([1_000, 1_000, 500]);
@@ -62,7 +62,7 @@ describe('Gathering', () => {
     expect(store.calls.map(({ jobs }) => jobs.length)).toEqual([2, 2, 1]);
   });
 
-  it('gives each caller of a group with bad rows its own answer', async () => {
+  it('rejects only the callers whose rows are bad, and saves the rest of the batch', async () => {
     const bad = new Set([3, 17]);
     store.judge = (jobs) =>
       jobs.some(({ name }) => name === 'bad') ? { error: fault('bad_row') } : undefined;
@@ -75,7 +75,7 @@ describe('Gathering', () => {
     expect(committed.flat()).toHaveLength(18);
   });
 
-  it('finds out with few statements that every row fails, and finds a row that fails fatally', async () => {
+  it('uses few inserts when every row fails fatally, and isolates a single row that fails fatally', async () => {
     store.judge = () => ({ error: fault('fatal') });
     const answers = await add(500).answers;
     expect(answers.every(({ status }) => status === 'rejected')).toBe(true);
@@ -87,7 +87,7 @@ describe('Gathering', () => {
     expect(mixed.map(({ status }) => status)).toEqual(['rejected', 'fulfilled', 'fulfilled']);
   });
 
-  it('does not mix children of one claim with other jobs: a fence refuses them together', async () => {
+  it('does not batch the children of a claim with other jobs, because a lost claim rejects the whole insert', async () => {
     const children = add(2, { parent: { id: newJob().id, claimSeq: '1' } });
     const others = add(2);
     (await store.call(0)).answer();
@@ -96,7 +96,7 @@ describe('Gathering', () => {
     expect(store.calls.map(({ jobs }) => jobs)).toEqual([children.jobs, others.jobs]);
   });
 
-  it('inserts in the async context of no caller', async () => {
+  it('inserts outside the async context of its callers', async () => {
     const tenant = new AsyncLocalStorage<string>();
     const seen: unknown[] = [];
     store.judge = () => void seen.push(tenant.getStore());
@@ -111,7 +111,7 @@ describe('Gathering', () => {
     expect(seen).toEqual([undefined, undefined]);
   });
 
-  it('refuses more than it may hold', async () => {
+  it('rejects jobs with INTAKE_FULL while its backlog is full', async () => {
     gathering = new InsertBatcher(new InsertRetry(store), () => undefined, {
       waiting: new Backlog({ jobs: 10, bytes: 1_000 }),
     });

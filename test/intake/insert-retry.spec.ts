@@ -12,7 +12,7 @@ describe('InsertRetry', () => {
     inserts = new InsertRetry(store);
   });
 
-  it.each(['rolled_back', 'unavailable'] as const)('sends again what was %s', async (kind) => {
+  it.each(['rolled_back', 'unavailable'] as const)('retries an insert that fails with %s', async (kind) => {
     let failures = 2;
     store.judge = () => (failures-- > 0 ? { error: fault(kind) } : undefined);
     const job = newJob();
@@ -27,13 +27,13 @@ describe('InsertRetry', () => {
     expect(store.calls.length).toBeLessThan(10);
   });
 
-  it.each(['bad_row', 'fatal'] as const)('does not send again what is %s', async (kind) => {
+  it.each(['bad_row', 'fatal'] as const)('does not retry an insert that fails with %s', async (kind) => {
     store.judge = () => ({ error: fault(kind) });
     await expect(inserts.insert([newJob()])).rejects.toMatchObject({ kind });
     expect(store.calls).toHaveLength(1);
   });
 
-  it('finds by id what was committed although the reply was lost, and doubles nothing', async () => {
+  it('finds committed jobs by id after a lost reply, and does not insert them twice', async () => {
     store.judge = () => (store.calls.length === 1 ? { error: fault('unknown'), committed: true } : undefined);
     const jobs = [newJob(), newJob()];
     const inserted = await inserts.insert(jobs);
@@ -41,7 +41,7 @@ describe('InsertRetry', () => {
     expect(store.calls).toHaveLength(1);
   });
 
-  it('inserts again what was not committed when the reply was lost', async () => {
+  it('inserts the jobs again when the reply was lost and nothing was committed', async () => {
     store.judge = () =>
       store.calls.length === 1 ? { error: fault('unknown'), committed: false } : undefined;
     const jobs = [newJob(), newJob()];
@@ -50,7 +50,7 @@ describe('InsertRetry', () => {
     expect(store.rows.size).toBe(2);
   });
 
-  it('looks again when its own id turns out to be there already', async () => {
+  it("looks the job up again when the retry fails because the job's id already exists", async () => {
     const job = newJob();
     const racing = new HeldStore();
     racing.judge = () => {
@@ -68,17 +68,20 @@ describe('InsertRetry', () => {
   it.each<(id: string) => Inserted>([
     (id) => ({ outcome: 'existing', id }),
     (id) => ({ outcome: 'held', holder: id, running: false }),
-  ])('knows its own key again when the lost attempt commits after the look', async (answer) => {
-    const job = newJob({ businessKey: 'k' });
-    let calls = 0;
-    const racing = new InsertRetry({
-      get: () => Promise.resolve(undefined),
-      insert: () => (calls++ === 0 ? Promise.reject(fault('unknown')) : Promise.resolve([answer(job.id)])),
-    });
-    await expect(racing.insert([job])).resolves.toEqual([{ outcome: 'created', id: job.id }]);
-  });
+  ])(
+    "reports the job as created when the lost attempt commits after the lookup and holds the job's key",
+    async (answer) => {
+      const job = newJob({ businessKey: 'k' });
+      let calls = 0;
+      const racing = new InsertRetry({
+        get: () => Promise.resolve(undefined),
+        insert: () => (calls++ === 0 ? Promise.reject(fault('unknown')) : Promise.resolve([answer(job.id)])),
+      });
+      await expect(racing.insert([job])).resolves.toEqual([{ outcome: 'created', id: job.id }]);
+    },
+  );
 
-  it('counts what is left out beside its own key as committed, too', async () => {
+  it('reports the other jobs as created too when the retry conflicts with a key of the lost attempt', async () => {
     const keyed = newJob({ businessKey: 'k' });
     const jobs = [newJob(), keyed];
     const answers: Inserted[] = [
@@ -93,19 +96,22 @@ describe('InsertRetry', () => {
     await expect(racing.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
   });
 
-  it.each([true, false])('asks for one job of many, which tells of all: committed %s', async (committed) => {
-    store.judge = () => (store.calls.length === 1 ? { error: fault('unknown'), committed } : undefined);
-    const jobs = Array.from({ length: 5_000 }, (_, n) => newJob(n % 2 ? { businessKey: `k${n}` } : {}));
-    const asked: string[] = [];
-    const get = store.get.bind(store);
-    store.get = (id) => (asked.push(id), get(id));
-    await expect(inserts.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
-    expect(asked).toHaveLength(1);
-    expect(store.calls).toHaveLength(committed ? 1 : 2);
-    expect(store.rows.size).toBe(5_000);
-  });
+  it.each([true, false])(
+    'looks up only one of many jobs after a lost reply (committed: %s)',
+    async (committed) => {
+      store.judge = () => (store.calls.length === 1 ? { error: fault('unknown'), committed } : undefined);
+      const jobs = Array.from({ length: 5_000 }, (_, n) => newJob(n % 2 ? { businessKey: `k${n}` } : {}));
+      const asked: string[] = [];
+      const get = store.get.bind(store);
+      store.get = (id) => (asked.push(id), get(id));
+      await expect(inserts.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
+      expect(asked).toHaveLength(1);
+      expect(store.calls).toHaveLength(committed ? 1 : 2);
+      expect(store.rows.size).toBe(5_000);
+    },
+  );
 
-  it('asks for none of many whose idempotency keys know them again', async () => {
+  it('looks up no job after a lost reply when every job has an idempotency key', async () => {
     const jobs = Array.from({ length: 500 }, (_, n) =>
       newJob({ idempotencyKey: { key: `i${n}`, expiresInMs: 60_000 } }),
     );
@@ -120,7 +126,7 @@ describe('InsertRetry', () => {
     await expect(lost.insert(jobs)).resolves.toEqual(jobs.map(({ id }) => ({ outcome: 'created', id })));
   });
 
-  it('looks each of them up once it has met its own ids, although the last has left no trace', async () => {
+  it('looks up every job when the last job is missing but the retry finds that other ids exist', async () => {
     const jobs = Array.from({ length: 10 }, () => newJob());
     store.judge = (given) => {
       if (store.calls.length === 1) return { error: fault('unknown'), committed: true };
@@ -132,12 +138,12 @@ describe('InsertRetry', () => {
     expect(store.calls.map(({ jobs: sent }) => sent.length)).toEqual([10, 10, 1]);
   });
 
-  it('tells that nobody knows when no reply comes at all', async () => {
+  it('rejects with the kind unknown when no reply arrives', async () => {
     const silent = new InsertRetry(store, 20);
     await expect(silent.insert([newJob()])).rejects.toMatchObject({ kind: 'unknown' });
   });
 
-  it('does not say that nothing was saved when an earlier attempt may have been', async () => {
+  it('rejects with the kind unknown when an attempt may have committed and the lookups fail', async () => {
     store.judge = () => ({ error: fault('unknown'), committed: true });
     let asked = 0;
     store.get = () => {
@@ -148,7 +154,7 @@ describe('InsertRetry', () => {
     expect(asked).toBeGreaterThan(1);
   });
 
-  it('with persistence goes on until it is told to stop, and then says what is certain', async () => {
+  it('retries until its signal is aborted, and then rejects with the kind unavailable', async () => {
     store.judge = () => ({ error: fault('unavailable') });
     const stop = new AbortController();
     const failures: unknown[] = [];

@@ -29,7 +29,7 @@ describe('Intake on a database', () => {
   const many = (count: number): Promise<JobHandle[]> =>
     Promise.all(Array.from({ length: count }, (_, n) => app.scheduler.enqueue(Note, { n })));
 
-  it('saves a thousand enqueues made at once in call order, with one wakeup', async () => {
+  it('saves 1 000 concurrent enqueues in call order, with one wakeup', async () => {
     const handles = await many(1_000);
     const rows = await app.database.query<{ id: string; n: string }>(
       "select id, payload ->> 'n' as n from ratchet.job order by id",
@@ -39,7 +39,7 @@ describe('Intake on a database', () => {
     expect(app.wakeups).toEqual([{ lane: 'default', priority: 2, source: 'test' }]);
   });
 
-  it('tells nobody of a repeat or a refusal', async () => {
+  it('sends no wakeup for a duplicate or rejected enqueue', async () => {
     await app.scheduler.enqueue(Note, { n: 1 }, { businessKey: 'k', idempotencyKey: 'i' });
     app.wakeups.length = 0;
     await app.scheduler.enqueue(Note, { n: 1 }, { idempotencyKey: 'i' });
@@ -49,7 +49,7 @@ describe('Intake on a database', () => {
     expect(app.wakeups).toEqual([]);
   });
 
-  it('answers two hundred enqueues of one idempotency key with one job', async () => {
+  it('creates one job for 200 concurrent enqueues with the same idempotency key', async () => {
     const handles = await Promise.all(
       Array.from({ length: 200 }, (_, n) => app.scheduler.enqueue(Note, { n }, { idempotencyKey: 'once' })),
     );
@@ -57,7 +57,7 @@ describe('Intake on a database', () => {
     expect(handles.map(({ created }) => created)).toEqual(handles.map((_, index) => index === 0));
   });
 
-  it('is all or nothing for many, whatever their number', async () => {
+  it('saves all jobs of an enqueueMany or none, even with 5 000 jobs', async () => {
     await app.scheduler.enqueue(Note, { n: 0 }, { businessKey: 'held' });
     const items = Array.from({ length: 5_000 }, (_, n) => ({
       payload: { n },
@@ -70,7 +70,7 @@ describe('Intake on a database', () => {
     expect(await app.live()).toHaveLength(5_000);
   });
 
-  it('keeps large payloads, and many of them at once', async () => {
+  it('saves many large payloads that are enqueued concurrently', async () => {
     const Text = defineJob<string>('text');
     const texts = Array.from({ length: 20 }, (_, n) => `${n}${'x'.repeat(200_000)}`);
     const handles = await Promise.all(texts.map((text) => app.scheduler.enqueue(Text, text)));
@@ -78,7 +78,7 @@ describe('Intake on a database', () => {
     expect(views.map((view) => view?.payload)).toEqual(texts);
   });
 
-  describe('children', () => {
+  describe('child jobs', () => {
     let parent: { id: string; claimSeq: string };
 
     beforeEach(async () => {
@@ -95,7 +95,7 @@ describe('Intake on a database', () => {
         Array.from({ length: count }, (_, n) => app.children.enqueueChild(parent, Note as never, { n }, {})),
       );
 
-    it('record their parent, and share inserts', async () => {
+    it('store the id of their parent, and share one insert', async () => {
       app.wakeups.length = 0;
       const results = await children(100);
       expect(results.every(({ status }) => status === 'fulfilled')).toBe(true);
@@ -104,7 +104,7 @@ describe('Intake on a database', () => {
       expect(app.wakeups).toHaveLength(1);
     });
 
-    it('are refused, keyed or not, once the claim is lost', async () => {
+    it("are rejected, with or without keys, when the parent's claim is lost", async () => {
       await app.database.query('update ratchet.job set claim_seq = 8 where id = $1', [parent.id]);
       const independent = app.scheduler.enqueue(Note, { n: 1 });
       const results = await children(3);
@@ -123,7 +123,7 @@ describe('Intake on a database', () => {
       expect((await app.live()).map(({ name }) => name).sort()).toEqual(['note', 'parent']);
     });
 
-    it('join a transaction', async () => {
+    it('roll back with the transaction that they were enqueued in', async () => {
       const rolledBack = app.source.transaction(async (transaction) => {
         await app.children.enqueueChild(parent, Note, { n: 1 }, { transaction });
         throw new Error('no');
@@ -133,7 +133,7 @@ describe('Intake on a database', () => {
     });
   });
 
-  describe('faults', () => {
+  describe('when the database fails', () => {
     /** A scheduler over the same store, whose inserts the test can spoil. */
     const spoiled = (insert: (jobs: readonly NewJob[]) => Promise<readonly Inserted[]>): JobScheduler => {
       const store = new Proxy(app.store, {
@@ -158,7 +158,7 @@ describe('Intake on a database', () => {
     };
 
     it.each([{}, { businessKey: 'k' }, { idempotencyKey: 'i' }, { businessKey: 'k', idempotencyKey: 'i' }])(
-      'acknowledges what was committed although the reply was lost, once: %j',
+      'an enqueue that was committed resolves without a second insert although its reply was lost: %j',
       async (keys) => {
         let calls = 0;
         const scheduler = spoiled(async (jobs) => {
@@ -173,7 +173,7 @@ describe('Intake on a database', () => {
       },
     );
 
-    it('says that nobody knows, with the id, when the database stays away', async () => {
+    it('an enqueue rejects with ENQUEUE_IN_DOUBT and the job id when every reply is lost', async () => {
       const scheduler = spoiled(() => Promise.reject(new StoreError('unknown', 'lost', undefined)));
       await expect(scheduler.enqueue(Note, { n: 1 })).rejects.toMatchObject({
         code: 'ENQUEUE_IN_DOUBT',
@@ -181,7 +181,7 @@ describe('Intake on a database', () => {
       });
     });
 
-    it('loses and doubles nothing when connections are killed under its statements', async () => {
+    it('no job is lost or duplicated although connections are killed during the inserts', async () => {
       const blocker = await app.database.connect();
       for (let round = 0; round < 3; round += 1) {
         await app.database.query('truncate ratchet.job');
@@ -202,7 +202,7 @@ describe('Intake on a database', () => {
     });
   });
 
-  it('refuses more jobs with keys than may wait, and takes them again when there is room', async () => {
+  it('rejects jobs with keys while the backlog is full, and accepts them again when there is capacity', async () => {
     const { store, messages } = app;
     const intake = testIntake({
       store,
@@ -230,7 +230,7 @@ describe('Intake on a database', () => {
     await intake.close();
   });
 
-  it('flushes what is on its way, and takes its subscriber out when it closes', async () => {
+  it('finishes pending enqueues and removes its TypeORM subscriber on close', async () => {
     const before = app.source.subscribers.length;
     const intake = testIntake({
       store: app.store,

@@ -17,7 +17,7 @@ function held(log: string[], name: string) {
 }
 
 describe('KeyedInsertQueue', () => {
-  it('takes one at a time per key, in call order, and other keys beside it', async () => {
+  it('runs inserts with the same key one at a time in call order, and other keys concurrently', async () => {
     const turns = new KeyedInsertQueue();
     const log: string[] = [];
     const [a, b, c] = [held(log, 'a'), held(log, 'b'), held(log, 'c')];
@@ -34,7 +34,7 @@ describe('KeyedInsertQueue', () => {
     await expect(Promise.all([second, other])).resolves.toEqual(['b', 'c']);
   });
 
-  it('waits for all of its keys, in whatever order they are named', async () => {
+  it('starts an insert only when all of its keys are free, whatever their order', async () => {
     const turns = new KeyedInsertQueue();
     const log: string[] = [];
     const a = held(log, 'a');
@@ -49,7 +49,7 @@ describe('KeyedInsertQueue', () => {
     expect(log).toEqual(['a', 'b', 'c']);
   });
 
-  it('goes on after a failure', async () => {
+  it('runs the next insert of a key after an insert fails', async () => {
     const turns = new KeyedInsertQueue();
     const failing = turns.run(['k'], () => Promise.reject(new Error('no')));
     const next = turns.run(['k'], () => Promise.resolve('yes'));
@@ -57,7 +57,7 @@ describe('KeyedInsertQueue', () => {
     await expect(next).resolves.toBe('yes');
   });
 
-  it('runs a few keys at once', async () => {
+  it('runs inserts for five different keys concurrently', async () => {
     const turns = new KeyedInsertQueue();
     const log: string[] = [];
     const works = Array.from({ length: 8 }, (_, index) => held(log, String(index)));
@@ -69,7 +69,7 @@ describe('KeyedInsertQueue', () => {
     expect(log).toHaveLength(8);
   });
 
-  it('lets nobody in beside the one whose turn it is', async () => {
+  it('never runs more than five inserts, even when one arrives just as another ends', async () => {
     const turns = new KeyedInsertQueue();
     let running = 0;
     let most = 0;

@@ -74,7 +74,7 @@ describe('any mix of enqueues with keys', () => {
     }
   }
 
-  it('leaves exactly one live job per business key, and every answer true', async () => {
+  it('leaves exactly one live job per business key, and every returned handle refers to a saved job', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(caller, { minLength: 2, maxLength: 5 }), async (callers) => {
         await app.database.query('truncate ratchet.job, ratchet.job_history, ratchet.idempotency_key');
@@ -88,7 +88,7 @@ describe('any mix of enqueues with keys', () => {
         // Nothing lost, nothing doubled, nothing invented.
         assert.deepEqual([...created].sort(), [...known].sort());
         for (const { handle } of answers)
-          assert.ok(known.has(handle.id), `answered with ${handle.id}, which is no job`);
+          assert.ok(known.has(handle.id), `an enqueue returned ${handle.id}, which is not a saved job`);
 
         for (const key of ['a', 'b']) {
           const holders = live.filter((job) => job.business_key === key).length;

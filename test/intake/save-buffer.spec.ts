@@ -36,7 +36,7 @@ describe('SaveBuffer', () => {
     process.off('unhandledRejection', hear);
   });
 
-  it('takes jobs before any of them is saved, and saves them by one insert in the order of the calls', async () => {
+  it('accepts jobs before they are saved, and saves them with one insert in call order', async () => {
     const jobs = several(50);
     const taken = await addAll(jobs);
     expect(buffer.jobs).toBe(50);
@@ -48,7 +48,7 @@ describe('SaveBuffer', () => {
     expect(store.calls).toHaveLength(1);
   });
 
-  it('has one insert under way: what comes later is committed later', async () => {
+  it('runs one insert at a time, so that later jobs are committed later', async () => {
     const [first] = await addAll(several(1));
     const one = await store.call(0);
     const later = several(2);
@@ -65,7 +65,7 @@ describe('SaveBuffer', () => {
     expect([...store.rows.keys()].slice(1)).toEqual(later.map(({ id }) => id));
   });
 
-  it('lets calls wait for room, in order, and refuses them when as many wait as fit', async () => {
+  it("makes calls wait in order when it is full, and rejects calls when a second buffer's worth is waiting", async () => {
     buffer = make({ jobs: 3, bytes: 10_000 });
     const jobs = several(8);
     const done: number[] = [];
@@ -86,7 +86,7 @@ describe('SaveBuffer', () => {
     expect(buffer.jobs).toBe(0);
   });
 
-  it('counts bytes of payload and metadata until they are saved, not until they are sent', async () => {
+  it('counts the bytes of payload and metadata until the insert commits', async () => {
     buffer = make({ jobs: 100, bytes: 1_000 });
     const big = several(3, { payload: 'x'.repeat(300), metadata: 'y'.repeat(100) });
     const calls = big.map((job) => buffer.add([job]));
@@ -102,7 +102,7 @@ describe('SaveBuffer', () => {
     await buffer.flush();
   });
 
-  it('takes one call that is larger than the buffer when nothing else is in it', async () => {
+  it('accepts a call that is larger than the buffer when the buffer is empty', async () => {
     buffer = make({ jobs: 2, bytes: 1_000 });
     store.judge = () => undefined;
     const many = await buffer.add(several(5));
@@ -110,7 +110,7 @@ describe('SaveBuffer', () => {
     expect(store.calls.map(({ jobs }) => jobs.length)).toEqual([5]);
   });
 
-  it('saves the jobs of one call together or not at all, whatever its neighbours are', async () => {
+  it('saves all jobs of a call or none, independently of the other calls in the insert', async () => {
     store.judge = (jobs) =>
       jobs.some(({ name }) => name === 'bad') ? { error: fault('bad_row') } : undefined;
     const mixed = [...several(3), newJob({ name: 'bad' }), ...several(3)];
@@ -124,7 +124,7 @@ describe('SaveBuffer', () => {
     expect(store.rows.size).toBe(4);
   });
 
-  it('outlasts an outage longer than a plain enqueue does, and doubles nothing', async () => {
+  it('retries through a longer outage than a plain enqueue does, and saves no job twice', async () => {
     let attempts = 0;
     store.judge = () => {
       attempts += 1;
@@ -141,12 +141,14 @@ describe('SaveBuffer', () => {
     expect(attempts).toBe(1);
     expect(store.rows.size).toBe(3);
     expect(lines).toEqual([
-      expect.stringMatching(/^3 buffered jobs cannot be saved now, and are kept and tried again: /),
-      'buffered jobs are saved again',
+      expect.stringMatching(
+        /^3 buffered jobs cannot be saved at the moment\. Ratchet keeps them in memory and tries again\. Error: /,
+      ),
+      'Buffered jobs are being saved again.',
     ]);
   });
 
-  it('refuses all that it holds when it is closed, and all that comes later', async () => {
+  it('rejects all buffered jobs and all later calls when it is closed', async () => {
     buffer = make({ jobs: 2, bytes: 10_000 });
     store.judge = () => ({ error: fault('unavailable') });
     const [taken] = await addAll(several(1));
@@ -162,7 +164,7 @@ describe('SaveBuffer', () => {
     expect(store.rows.size).toBe(0);
   });
 
-  it('sends nothing more of a group that is being divided when it is closed', async () => {
+  it('sends no more inserts when it is closed while it splits a failed batch', async () => {
     const taken = await addAll(several(4));
     (await store.call(0)).answer({ error: fault('bad_row') });
     await store.call(1);
@@ -172,7 +174,7 @@ describe('SaveBuffer', () => {
     expect(store.calls).toHaveLength(2);
   });
 
-  it('says which jobs were not saved: by the promise, an event and one line; nobody has to look', async () => {
+  it('reports unsaved jobs with events and one log line, and causes no unhandled rejection', async () => {
     const told: EngineEventMap['unsaved'][] = [];
     events.on('unsaved', (event) => told.push(event));
     store.judge = () => ({ error: fault('fatal') });
@@ -183,7 +185,7 @@ describe('SaveBuffer', () => {
     await new Promise(setImmediate);
     expect(told.map(({ jobId }) => jobId).sort()).toEqual(jobs.map(({ id }) => id).sort());
     expect(lines).toEqual([
-      '5 buffered jobs could not be saved: test.job (3), other (2); of the last one: fatal',
+      '5 buffered jobs could not be saved: test.job (3), other (2). Ratchet will not try again. Last error: fatal',
     ]);
     // Soon after: not another line, until it is time or somebody asks.
     await addAll(several(1));
@@ -194,7 +196,7 @@ describe('SaveBuffer', () => {
     expect(unhandled).toEqual([]);
   });
 
-  it('gives up when it is told to: what is not there is named so, and what may be there is in doubt', async () => {
+  it('rejects unsent jobs as abandoned and jobs in flight as in doubt when abandon() is called', async () => {
     buffer = make({ jobs: 2, bytes: 10_000 });
     const inFlight = several(1);
     const [first] = await addAll(inFlight);
@@ -210,7 +212,7 @@ describe('SaveBuffer', () => {
     });
     expect(buffer.jobs).toBe(0);
     report.logNow();
-    expect(lines).toEqual([expect.stringMatching(/^3 buffered jobs could not be saved: test\.job \(3\); /)]);
+    expect(lines).toEqual([expect.stringMatching(/^3 buffered jobs could not be saved: test\.job \(3\)\. /)]);
     // It goes on.
     store.judge = () => undefined;
     const [next] = await addAll(several(1));
@@ -218,7 +220,7 @@ describe('SaveBuffer', () => {
     expect(unhandled).toEqual([]);
   });
 
-  it('what is tried again and certainly not there is not in doubt when it is given up', async () => {
+  it('rejects a job as abandoned, not in doubt, when abandon() is called after its inserts certainly failed', async () => {
     store.judge = () => ({ error: fault('unavailable') });
     const [taken] = await addAll(several(1));
     while (store.calls.length < 2) await store.call(store.calls.length);

@@ -121,71 +121,77 @@ class Caller {
 }
 
 const matrix = TYPEORM_VERSIONS.flatMap((typeorm) => [
-  { ...typeorm, events: 'heard' },
-  { ...typeorm, events: 'out of reach' },
+  { ...typeorm, events: 'available' },
+  { ...typeorm, events: 'unavailable' },
 ]);
 
-describe.each(matrix)('savepoints as text, TypeORM $version, events $events', ({ make, events }) => {
-  let app: RatchetDatabase;
-  let source: DataSource;
+describe.each(matrix)(
+  'savepoints in raw SQL, with TypeORM $version and its transaction events $events',
+  ({ make, events }) => {
+    let app: RatchetDatabase;
+    let source: DataSource;
 
-  beforeAll(async () => {
-    app = await createRatchetDatabase({ make });
-    source = app.source;
-    if (events !== 'heard') Object.freeze(source.subscribers);
-  });
-  afterAll(() => app.close());
-
-  const liveIds = async (): Promise<string[]> => (await app.live()).map(({ id }) => id);
-
-  it('take an enqueue after the rollback of the savepoint that was the first to have one', async () => {
-    await app.database.query('truncate ratchet.job');
-    const id = await source.transaction(async (manager) => {
-      await manager.query('savepoint a');
-      await app.scheduler.enqueue(Note, { n: 1 }, { transaction: manager });
-      await manager.query('rollback to a');
-      return (await app.scheduler.enqueue(Note, { n: 2 }, { transaction: manager })).id;
+    beforeAll(async () => {
+      app = await createRatchetDatabase({ make });
+      source = app.source;
+      if (events !== 'available') Object.freeze(source.subscribers);
     });
-    expect(await liveIds()).toEqual([id]);
-  });
+    afterAll(() => app.close());
 
-  it('are noticed by the next enqueue but one, when they are sent past TypeORM', async () => {
-    await app.database.query('truncate ratchet.job');
-    const id = await source.transaction(async (manager) => {
-      const enqueue = () => app.scheduler.enqueue(Note, { n: 1 }, { transaction: manager });
-      const client = (await manager.queryRunner?.connect()) as { query(text: string): Promise<unknown> };
-      await client.query('savepoint a');
-      await enqueue();
-      await client.query('rollback to a');
-      if (events === 'heard')
-        await expect(enqueue()).rejects.toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
-      return (await enqueue()).id;
-    });
-    expect(await liveIds()).toEqual([id]);
-  });
+    const liveIds = async (): Promise<string[]> => (await app.live()).map(({ id }) => id);
 
-  it('keep exactly the jobs whose part of the transaction was committed', async () => {
-    const steps = fc.array(fc.constantFrom<Step>(...STEPS, 'rollbackNested', 'enqueue', 'rollbackTo'), {
-      maxLength: 14,
+    it('allow another enqueue after the savepoint with the first enqueue is rolled back', async () => {
+      await app.database.query('truncate ratchet.job');
+      const id = await source.transaction(async (manager) => {
+        await manager.query('savepoint a');
+        await app.scheduler.enqueue(Note, { n: 1 }, { transaction: manager });
+        await manager.query('rollback to a');
+        return (await app.scheduler.enqueue(Note, { n: 2 }, { transaction: manager })).id;
+      });
+      expect(await liveIds()).toEqual([id]);
     });
-    const transactions = fc.array(fc.tuple(steps, fc.constantFrom(...ENDS)), { minLength: 1, maxLength: 3 });
-    await fc.assert(
-      fc.asyncProperty(transactions, async (all) => {
-        await app.database.query('truncate ratchet.job');
-        const runner = source.createQueryRunner();
-        try {
-          const caller = new Caller(app, runner);
-          for (const [each, how] of all) {
-            await caller.begin();
-            for (const step of each) await caller.do(step);
-            await caller.end(how);
+
+    it('make at most one later enqueue fail when they are rolled back directly on the pg client', async () => {
+      await app.database.query('truncate ratchet.job');
+      const id = await source.transaction(async (manager) => {
+        const enqueue = () => app.scheduler.enqueue(Note, { n: 1 }, { transaction: manager });
+        const client = (await manager.queryRunner?.connect()) as { query(text: string): Promise<unknown> };
+        await client.query('savepoint a');
+        await enqueue();
+        await client.query('rollback to a');
+        if (events === 'available')
+          await expect(enqueue()).rejects.toMatchObject({ code: 'TRANSACTION_NOT_ACTIVE' });
+        return (await enqueue()).id;
+      });
+      expect(await liveIds()).toEqual([id]);
+    });
+
+    it('keep exactly the jobs whose savepoints and transaction were committed', async () => {
+      const steps = fc.array(fc.constantFrom<Step>(...STEPS, 'rollbackNested', 'enqueue', 'rollbackTo'), {
+        maxLength: 14,
+      });
+      const transactions = fc.array(fc.tuple(steps, fc.constantFrom(...ENDS)), {
+        minLength: 1,
+        maxLength: 3,
+      });
+      await fc.assert(
+        fc.asyncProperty(transactions, async (all) => {
+          await app.database.query('truncate ratchet.job');
+          const runner = source.createQueryRunner();
+          try {
+            const caller = new Caller(app, runner);
+            for (const [each, how] of all) {
+              await caller.begin();
+              for (const step of each) await caller.do(step);
+              await caller.end(how);
+            }
+            expect((await liveIds()).sort()).toEqual(caller.committed.sort());
+          } finally {
+            await runner.release();
           }
-          expect((await liveIds()).sort()).toEqual(caller.committed.sort());
-        } finally {
-          await runner.release();
-        }
-      }),
-      { numRuns: 60 },
-    );
-  });
-});
+        }),
+        { numRuns: 60 },
+      );
+    });
+  },
+);

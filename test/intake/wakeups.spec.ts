@@ -19,7 +19,7 @@ function sent(jobs: NewJob[], insertedAgoMs = 0): Omit<Wakeup, 'source'>[] {
 }
 
 describe('wakeLanes', () => {
-  it('sends one for each stream, whatever the number of jobs', () => {
+  it('sends one wakeup for each lane and priority, whatever the number of jobs', () => {
     const jobs = [newJob(), newJob(), newJob({ lane: 'mail' }), newJob({ priority: 4 }), newJob()];
     expect(sent(jobs)).toEqual([
       { lane: 'default', priority: 2 },
@@ -29,7 +29,7 @@ describe('wakeLanes', () => {
     expect(sent([])).toEqual([]);
   });
 
-  it('tells when the earliest job of the stream is due, counted from now', () => {
+  it('sets dueInMs to the time from now until the earliest job is due', () => {
     const [wakeup] = sent([newJob({ delayMs: 9 * HOUR }), newJob({ delayMs: HOUR })], HOUR / 2);
     expect(wakeup?.behind).toBeUndefined();
     expect(wakeup?.dueInMs).toBeGreaterThan(HOUR / 2 - 1_000);
@@ -37,17 +37,17 @@ describe('wakeLanes', () => {
     expect(sent([newJob({ delayMs: HOUR }), newJob()])).toEqual([{ lane: 'default', priority: 2 }]);
   });
 
-  it('looks behind when the commit came late: claims may have gone beyond the job', () => {
+  it('sets `behind` when the commit was late, because the scan cursor may have passed the job', () => {
     expect(sent([newJob()], 50)).toEqual([{ lane: 'default', priority: 2 }]);
     expect(sent([newJob()], 150)).toEqual([{ lane: 'default', priority: 2, behind: true }]);
     expect(sent([newJob({ delayMs: 10 })], 150)).toEqual([{ lane: 'default', priority: 2, behind: true }]);
   });
 
-  it('looks behind for a runAt in the past', () => {
+  it('sets `behind` for a runAt in the past', () => {
     expect(sent([newJob({ runAt: new Date(0) })])).toEqual([{ lane: 'default', priority: 2, behind: true }]);
   });
 
-  it('does not trust its own clock with a runAt that is near: whoever it wakes asks the database', () => {
+  it("wakes the lane immediately for a near runAt, because the node's clock may differ from the database's", () => {
     const soon = new Date(Date.now() + HOUR / 2);
     expect(sent([newJob({ runAt: soon })])).toEqual([{ lane: 'default', priority: 2, behind: true }]);
     const [far] = sent([newJob({ runAt: new Date(Date.now() + 5 * HOUR) })]);

@@ -19,9 +19,9 @@ function restless(): JobInserter {
 const insert = (jobs: readonly Partial<NewJob>[]) => restless().insert(jobs.map((job) => newJob(job)));
 const both = { idempotencyKey: { key: 'i', expiresInMs: 1_000 } };
 
-describe('a key that keeps changing hands', () => {
+describe('an insert whose key other jobs keep taking and freeing', () => {
   it.each(['return', 'replace'] as const)(
-    'is a conflict to try again, when onConflict is %s',
+    'fails with a retryable ENQUEUE_CONFLICT when onConflict is %s',
     async (onConflict) => {
       for (const jobs of [
         [{ businessKey: 'b', onConflict }],
@@ -32,23 +32,29 @@ describe('a key that keeps changing hands', () => {
         expect(error).toMatchObject({
           code: 'ENQUEUE_CONFLICT',
           retryable: true,
-          cause: { message: 'STORE_FAULT: the business key "b" keeps changing hands' },
+          cause: {
+            message:
+              'STORE_FAULT: The job was not enqueued, because other jobs kept taking and freeing the business key "b". Try again.',
+          },
         });
       }
     },
   );
 
-  it('is a conflict too, when it is an idempotency key', async () => {
+  it('fails with ENQUEUE_CONFLICT when the key is an idempotency key', async () => {
     for (const jobs of [[both], [{ ...both, businessKey: 'b' }], [both, {}]]) {
       const error = await insert(jobs).catch((reason: unknown) => enqueueError(reason, []));
       expect(error).toMatchObject({
         code: 'ENQUEUE_CONFLICT',
-        cause: { message: 'STORE_FAULT: the idempotency key "i" keeps changing hands' },
+        cause: {
+          message:
+            'STORE_FAULT: The job was not enqueued, because other jobs kept taking and freeing the idempotency key "i". Try again.',
+        },
       });
     }
   });
 
-  it('is held, as far as the call can know, when onConflict is left out', async () => {
+  it('reports the business key as held when onConflict is not set', async () => {
     await expect(insert([{ businessKey: 'b' }])).resolves.toEqual([{ outcome: 'held', running: false }]);
   });
 });

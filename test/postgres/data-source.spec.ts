@@ -20,7 +20,7 @@ const versions = [
   ['0.3', OldDataSource as unknown as typeof CurrentDataSource],
 ] as const;
 
-describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
+describe.each(versions)('the store on a DataSource of TypeORM %s', (_, Source) => {
   let source: DataSource;
 
   beforeAll(async () => {
@@ -34,7 +34,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
   });
   afterAll(() => source.destroy());
 
-  it('survives a connection that the server ends as it is opened', async () => {
+  it('handles an error on a new connection before TypeORM has received that connection', async () => {
     await new DataSourceSqlClient(source).query({ text: 'select 1' });
     const { master } = source.driver as unknown as { master: pg.Pool };
     const used = await Promise.all(Array.from({ length: master.idleCount }, () => master.connect()));
@@ -56,7 +56,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     expect(lost).toBe('heard');
   });
 
-  it('does everything that the application asks, whatever its type parsers are', async () => {
+  it('inserts, claims, redrives and cancels jobs although the app has changed the type parsers of pg', async () => {
     const { builtins } = pg.types;
     const changed = [
       builtins.INT8,
@@ -102,7 +102,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     expect(source.isInitialized).toBe(true);
   });
 
-  it('commits with the transaction of an EntityManager, and not without', async () => {
+  it('commits and rolls back a job with the transaction of an EntityManager', async () => {
     const store = createStore(database.url, { client: new DataSourceSqlClient(source) });
     await store.open();
     const [kept, lost] = [newJob(), newJob()];
@@ -122,7 +122,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     await store.close();
   });
 
-  it('does not wait for ever for a connection that only its callers could free', async () => {
+  it("times out, and suggests the option transaction, when the app's transactions hold every connection", async () => {
     const client = new DataSourceSqlClient(source, 100);
     const holders = await Promise.all(
       [1, 2, 3].map(async () => {
@@ -135,7 +135,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     await expect(store.insert([newJob()])).rejects.toMatchObject({
       code: 'STORE_FAULT',
       kind: 'unavailable',
-      message: expect.stringMatching(/DataSource's pool .* within 100 ms; .* "transaction"/),
+      message: expect.stringMatching(/DataSource's pool .* within 100 ms\. .* "transaction"/),
     });
     for (const runner of holders) await runner.release();
     // The one that came too late is back in the pool.
@@ -143,7 +143,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     await store.close();
   });
 
-  it('says the same when the limit of the pool strikes', async () => {
+  it("also suggests the option transaction when the pool's own connect timeout expires", async () => {
     const small = await new Source({
       type: 'postgres',
       url: database.url,
@@ -160,7 +160,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     await small.destroy();
   });
 
-  it('refuses what is asked after the close, whether or not the DataSource is still there', async () => {
+  it('rejects calls with STORE_CLOSED after it is closed, although the DataSource is still open', async () => {
     const store = createStore(database.url, { client: new DataSourceSqlClient(source) });
     await store.close();
     await expect(store.insert([newJob()])).rejects.toMatchObject({ code: 'STORE_CLOSED' });
@@ -190,7 +190,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     }
   });
 
-  it('enqueues on a new connection when all those of the pool are read-only', async () => {
+  it('enqueues on a new connection when all connections of the pool are read-only', async () => {
     const stale = await new Source({ type: 'postgres', url: database.url, poolSize: 8 }).initialize();
     const store = createStore(database.url, { client: new DataSourceSqlClient(stale) });
     try {
@@ -205,7 +205,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
     }
   });
 
-  it('returns its connections, also after errors', async () => {
+  it('returns its connections to the pool after failed statements', async () => {
     const client = new DataSourceSqlClient(source);
     for (let round = 0; round < 10; round += 1) {
       await expect(client.query({ text: 'select 1/0' })).rejects.toMatchObject({ code: '22012' });
@@ -218,7 +218,7 @@ describe.each(versions)('on a DataSource of TypeORM %s', (_, Source) => {
 });
 
 describe('connectionConfigOf', () => {
-  it('takes the connection settings and nothing else', async () => {
+  it('copies only the connection settings of a DataSource', async () => {
     const password = () => Promise.resolve('secret');
     const source = new CurrentDataSource({
       type: 'postgres',
@@ -249,7 +249,7 @@ describe('connectionConfigOf', () => {
     });
   });
 
-  it('takes the master of a replicated DataSource', async () => {
+  it('uses the master of a replicated DataSource', async () => {
     const source = new CurrentDataSource({
       type: 'postgres',
       replication: { master: { host: 'master', username: 'u' }, slaves: [{ host: 'slave' }] },
@@ -257,7 +257,7 @@ describe('connectionConfigOf', () => {
     expect(await connectionConfigOf(source)()).toEqual({ host: 'master', user: 'u' });
   });
 
-  it('takes timeouts and names out of a URL, which would win over ours', async () => {
+  it("removes statement_timeout and application_name from a URL, where they would override Ratchet's values", async () => {
     const source = new CurrentDataSource({
       type: 'postgres',
       url: 'postgres://u:p%40@h:1/d?application_name=app&statement_timeout=5&options=-c%20work_mem%3D5MB&sslmode=require',
@@ -268,7 +268,7 @@ describe('connectionConfigOf', () => {
     });
   });
 
-  it('refuses another database', () => {
+  it('rejects a DataSource that is not for PostgreSQL', () => {
     const other = { options: { type: 'mysql' } } as unknown as DataSource;
     expect(() => connectionConfigOf(other)).toThrow(
       expect.objectContaining({ code: 'DATA_SOURCE_UNSUPPORTED' }),

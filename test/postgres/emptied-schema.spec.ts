@@ -62,7 +62,7 @@ describe('a schema that the tests of an app have cleaned', () => {
     expect(await rowsOf('job')).toHaveLength(jobsLeft + 2);
   });
 
-  it.each([1, 4, 6])('is upgraded when it was emptied at migration %i', async (version) => {
+  it.each([1, 4, 6])('is upgraded when its tables were truncated at migration %i', async (version) => {
     await database.query(migrationTableSql('public'));
     for (const step of MIGRATIONS.slice(0, version)) await database.query(stepSql('public', step));
     await allTables('truncate');
@@ -71,7 +71,7 @@ describe('a schema that the tests of an app have cleaned', () => {
     expect(await rowsOf('migration')).toHaveLength(MIGRATIONS.length);
   });
 
-  it('takes the printed migrations again, and passes the check when emptied', async () => {
+  it('accepts the SQL of migrationSql() again, and passes the mode "check" after its tables are truncated', async () => {
     await boot();
     await dropSchema();
     await database.query(migrationSql('public'));
@@ -80,8 +80,11 @@ describe('a schema that the tests of an app have cleaned', () => {
     expect(await rowsOf('job')).toHaveLength(1);
   });
 
-  it.each(['table job (mine int)', 'sequence node_epoch'])("leaves the app's own %s alone", async (own) => {
-    await database.query(`create ${own}`);
-    await expect(boot()).rejects.toThrow(/already exists.*a schema of its own/);
-  });
+  it.each(['table job (mine int)', 'sequence node_epoch'])(
+    "fails the boot when the app's own %s has a name that Ratchet needs",
+    async (own) => {
+      await database.query(`create ${own}`);
+      await expect(boot()).rejects.toThrow(/already exists.*a schema of its own/);
+    },
+  );
 });

@@ -1,6 +1,7 @@
 /**
- * Each test loses exactly one kind of write, which a real standby cannot be made to do. It removes the rows and ends the generation in one
- * transaction, as a promotion would. test/chaos/failover.spec.ts uses real standbys.
+ * Tests what a node does after a database failover. Each test loses exactly one kind of write, which a real standby
+ * cannot be made to do. The test removes the rows and ends the generation (the period between two restarts or
+ * failovers) in one transaction, as a promotion would. test/chaos/failover.spec.ts uses real standbys.
  */
 import { describe, expect, it } from '@jest/globals';
 import { defineJob, fromPg, type JobContext, type JobScheduler, type RatchetAbort } from 'nestjs-ratchet';
@@ -72,7 +73,7 @@ describe('a running job after a failover', () => {
       'update ratchet.job set status = 0, claim_seq = 0, bucket = null, begun_at = null, executions = 0;',
     ],
   ])(
-    'runs again without a failure or a crash when %s is lost, and one line says so',
+    'runs again without counting a failure or a crash when %s is lost, and the loss is logged once',
     async (_, before, loss) => {
       const { executions, id, scheduler } = await runThrough(before, loss);
       expect(executions).toBe(2);
@@ -120,7 +121,7 @@ describe('a running job after a failover', () => {
     expect(done).toEqual(['enqueued', 'enqueued']);
   });
 
-  it('goes on when all of its writes survived', async () => {
+  it('keeps running when all of its writes survived', async () => {
     const { executions, scheduler } = await runThrough(async (ctx, scheduler) => {
       await ctx.step('a', () => 1, { compensate: () => 0 });
       await ctx.sleep('nap', 0);
@@ -129,7 +130,7 @@ describe('a running job after a failover', () => {
       await scheduler.enqueueNamed('dropped', {}, LATER);
     }, `delete from ratchet.job where name = 'dropped';`);
     expect(executions).toBe(1);
-    expect(apps.lines(/went back in time|cannot prove/)).toEqual([]);
+    expect(apps.lines(/went back in time|cannot confirm/)).toEqual([]);
     expect((await scheduler.diagnose()).map(({ code }) => code)).not.toContain('database_lost_commits');
   });
 
@@ -141,7 +142,7 @@ describe('a running job after a failover', () => {
     expect((await scheduler.diagnose()).map(({ code }) => code)).not.toContain('database_lost_commits');
   });
 
-  it('goes on after a promotion when the old primary ended its sessions in order', async () => {
+  it('keeps running after a promotion when the old primary closed its sessions cleanly', async () => {
     const { executions } = await runThrough(async (ctx) => {
       await ctx.step('a', () => 1);
       await apps.database.query(
@@ -153,7 +154,7 @@ describe('a running job after a failover', () => {
     expect(apps.lines(/back in time/)).toEqual([]);
   });
 
-  it('uses no retry, and is not undone, when its transactional step throws because the server went away', async () => {
+  it('uses no retry, and is not undone, when its transactional step throws because the connection was lost', async () => {
     let hasFailedOver = false;
     const policy = { maxRetries: 0 };
     const pool = new pg.Pool({ connectionString: apps.database.url });
@@ -179,7 +180,7 @@ describe('a running job after a failover', () => {
     expect(done).toEqual(['charge', 'reserve']);
   });
 
-  it('runs again when a child without history is missing, but no line claims that commits were lost', async () => {
+  it('runs again when a child without history is missing, but the log does not say that commits were lost', async () => {
     const { executions, id, scheduler } = await runThrough(
       (ctx) => ctx.enqueue(DroppedChild, undefined, LATER),
       `delete from ratchet.job where name = 'dropped';`,
@@ -187,7 +188,7 @@ describe('a running job after a failover', () => {
     expect(executions).toBe(2);
     expect(await outcomesOf(scheduler, id)).toEqual(['released', 'succeeded']);
     expect(wentBack()).toEqual([]);
-    expect(apps.lines(/cannot prove that the writes of 1 running job survived/)).toHaveLength(1);
+    expect(apps.lines(/cannot confirm that the writes of 1 running job survived/)).toHaveLength(1);
   });
 
   it('repeats a step whose surrounding transaction lost its commit', async () => {
@@ -209,7 +210,7 @@ describe('a running job after a failover', () => {
     ]);
   });
 
-  it('is aborted with the reason lost at the next heartbeat, although it writes nothing and fills the node', async () => {
+  it('is aborted with the reason "lost" at the next heartbeat, although it writes nothing and the node has no free slot', async () => {
     const reasons: unknown[] = [];
     const handler = async (ctx: JobContext): Promise<void> => {
       await ctx.step('a', () => 1);
@@ -227,7 +228,7 @@ describe('a running job after a failover', () => {
 });
 
 describe('the metric ratchet_database_lossy_failovers_total', () => {
-  it('counts a failover that lost a commit, and not one that lost nothing', async () => {
+  it('counts a failover only when the failover lost a commit', async () => {
     const METRIC = 'database_lossy_failovers_total';
     const losses = ['', 'delete from ratchet.step;'];
     const handler = async (_: unknown, ctx: JobContext): Promise<void> => {
@@ -244,7 +245,7 @@ describe('the metric ratchet_database_lossy_failovers_total', () => {
 });
 
 describe('the sequence of node epochs and lock tokens', () => {
-  it('is raised at a failover also by a role that may only use it, so that older nodes draw high numbers too', async () => {
+  it('jumps at a failover even when the role has only USAGE on it, so that older nodes also get high numbers', async () => {
     const role = `uses_sequence_${String(process.pid)}`;
     const next = async (): Promise<number> =>
       Number((await apps.database.query<{ n: string }>(`select nextval('ratchet.node_epoch') as n`))[0]?.n);

@@ -28,8 +28,8 @@ const count = async (where: string, parameters: unknown[] = []): Promise<number>
     )[0]?.n,
   );
 
-describe('insert', () => {
-  it('takes thousands of jobs in one call, of every kind of key, in call order', async () => {
+describe('PostgresJobStore.insert', () => {
+  it('saves 5 000 jobs with and without keys in one call, and returns the results in call order', async () => {
     const jobs = Array.from({ length: 5_000 }, (_, index) =>
       newJob({
         lane: 'bulk',
@@ -42,7 +42,7 @@ describe('insert', () => {
     expect(await count(`lane = 'bulk'`)).toBe(5_000);
   });
 
-  it('stores each of many plain jobs as it would store it alone', async () => {
+  it('stores the same rows for jobs without keys, whether they are inserted together or one by one', async () => {
     const parents = [newJob({ lane: 'parents' }), newJob({ lane: 'parents' })];
     await store.insert(parents);
     await store.exchange(turn(await openBucket(database, uuidv7(), 'parents')));
@@ -120,14 +120,14 @@ describe('insert', () => {
     );
   });
 
-  it('is all or nothing over several statements', async () => {
+  it('saves no job when the last of several statements fails', async () => {
     const jobs = Array.from({ length: 4_500 }, () => newJob({ lane: 'nothing' }));
     const bad = newJob({ lane: 'nothing', payload: '"\\u0000"' });
     await expect(store.insert([...jobs, bad])).rejects.toMatchObject({ kind: 'bad_row' });
     expect(await count(`lane = 'nothing'`)).toBe(0);
   });
 
-  it('settles doubles within a call: the first wins a key', async () => {
+  it('gives a key to the first job when two jobs of one call share that key', async () => {
     const businessKey = uuidv7();
     const idempotencyKey = { key: uuidv7(), expiresInMs: 60_000 };
     const [a, b, c, d] = [
@@ -148,7 +148,7 @@ describe('insert', () => {
     expect(await count('business_key = $1', [key])).toBe(0);
   });
 
-  it('remembers under the idempotency key the job that its business key returned', async () => {
+  it('stores under the idempotency key the existing job that the business key returned', async () => {
     const businessKey = uuidv7();
     const idempotencyKey = { key: uuidv7(), expiresInMs: 60_000 };
     const holder = newJob({ businessKey });
@@ -159,7 +159,7 @@ describe('insert', () => {
     expect(await ask()).toEqual([{ outcome: 'existing', id: holder.id }]);
   });
 
-  it('replaces several holders in one call', async () => {
+  it('replaces the holders of several business keys in one call', async () => {
     const keys = [uuidv7(), uuidv7(), uuidv7()];
     const old = keys.slice(0, 2).map((businessKey) => newJob({ businessKey }));
     await store.insert(old);
@@ -179,7 +179,7 @@ describe('insert', () => {
       'both',
       () => newJob({ businessKey: 'locked-3', idempotencyKey: { key: 'locked-3', expiresInMs: 60_000 } }),
     ],
-  ])('waits two seconds for an open transaction that holds a %s key, no longer', async (_, make) => {
+  ])('gives up after two seconds when an open transaction holds the key (%s)', async (_, make) => {
     const other = await database.connect();
     await other.query('begin');
     const transaction = transactionOf(other);
@@ -191,7 +191,7 @@ describe('insert', () => {
     expect((await store.insert([make()]))[0]?.outcome).toBe('created');
   });
 
-  it('takes the key of a transaction that rolls back while it waits', async () => {
+  it('gets the key when the transaction that holds the key rolls back during the wait', async () => {
     const other = await database.connect();
     await other.query('begin');
     const transaction = transactionOf(other);
@@ -203,7 +203,7 @@ describe('insert', () => {
     expect((await waiting)[0]?.outcome).toBe('created');
   });
 
-  it('does not let groups with the same keys deadlock', async () => {
+  it('does not deadlock when concurrent calls use the same keys in opposite orders', async () => {
     const keys = Array.from({ length: 30 }, () => uuidv7());
     const groups = Array.from({ length: 6 }, (_, index) => {
       const order = index % 2 === 0 ? keys : [...keys].reverse();
@@ -220,7 +220,7 @@ describe('insert', () => {
     expect(created).toHaveLength(keys.length);
   });
 
-  it('leaves what the caller did beside a refused call in the same transaction', async () => {
+  it("keeps the other writes of the caller's transaction when a call is rejected", async () => {
     const businessKey = uuidv7();
     await store.insert([newJob({ businessKey })]);
     const other = await database.connect();
@@ -245,7 +245,7 @@ describe('insert', () => {
     ]);
   });
 
-  it('writes a large payload once and leaves it there', async () => {
+  it('stores a large payload outside the job row, and keeps the payload through a failure and a redrive', async () => {
     const node = await registerTestNode(store);
     const bucket = await store.openBucket(node, 'large');
     const payload = JSON.stringify('é'.repeat(600));
@@ -262,7 +262,7 @@ describe('insert', () => {
     expect((await store.exchange(turn(bucket))).claimed[0]?.payload).toBe('é'.repeat(600));
   });
 
-  it('reckons due times from the moment of the call, also in a long transaction', async () => {
+  it('computes the due time from the time of the call, not from the start of the transaction', async () => {
     const other = await database.connect();
     await other.query('begin');
     await other.query('select pg_sleep(0.2)');

@@ -10,8 +10,14 @@ import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, turn } from '../support/store.js';
 
 /**
- * Whatever is asked in whatever order, of one job or of many: a job moves only as the table of transitions says (to paused where a pause was asked for), is always in exactly one place, its claim_seq never falls, and each claim has
- * at most one recorded outcome. Settles are sent for any claim that was ever made, so most of them are late.
+ * Sends random requests, for one job or for many, and checks these invariants after each request:
+ *
+ * - A job changes its status only as the table of transitions allows. It becomes paused where a pause was requested.
+ * - A job is always in exactly one table.
+ * - The `claim_seq` of a job never decreases.
+ * - Each claim has at most one recorded outcome.
+ *
+ * Outcomes are sent for any claim that was ever made, so most of them are late.
  */
 let database: TestDatabase;
 let store: PostgresJobStore;
@@ -296,7 +302,7 @@ class World {
 }
 
 describe('the states of a job', () => {
-  it('hold their invariants under any sequence of requests', async () => {
+  it('keep their invariants under any sequence of store requests', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 10, maxLength: 50, size: 'max' }), async (steps) => {
         const world = await World.create();

@@ -9,7 +9,7 @@ const TTL_MS = 60_000;
 const a = { id: 'a', epoch: '1' };
 const b = { id: 'b', epoch: '2' };
 
-/** What every lock store does is in its contract: this is what faults make of it. */
+/** The lock store contract covers normal behaviour. These tests cover failed statements and concurrent stores. */
 describe('PostgresLockStore', () => {
   let database: TestDatabase;
   let store: PostgresJobStore;
@@ -50,7 +50,7 @@ describe('PostgresLockStore', () => {
     ['before', 'rolled_back'],
     ['before', 'unavailable'],
     ['after', 'unknown'],
-  ] as const)('tries again when a statement fails %s it was carried out: %s', async (when, kind) => {
+  ] as const)('retries a statement that fails %s it was executed, with the kind %s', async (when, kind) => {
     fail(when, kind, kind);
     expect(await locks.tryLock('x', TTL_MS, a)).toBe(true);
     expect(attempts).toBe(3);
@@ -68,13 +68,13 @@ describe('PostgresLockStore', () => {
     expect(attempts).toBe(3);
   });
 
-  it('does not try again what no patience mends', async () => {
+  it('does not retry after a fatal error', async () => {
     fail('before', 'fatal');
     await expect(locks.renew('x', TTL_MS, a)).rejects.toMatchObject({ kind: 'fatal' });
     expect(attempts).toBe(1);
   });
 
-  it('gives the lease to one of 20 processes with connections of their own', async () => {
+  it('gives the lease to exactly one of 20 concurrent stores, each with its own connections', async () => {
     const stores = Array.from({ length: 20 }, () => createStore(database.url));
     try {
       await Promise.all(stores.map((one) => one.open()));

@@ -53,7 +53,7 @@ describe('migrations', () => {
     expect(await applied()).toEqual(MIGRATIONS.map(({ version }) => ({ version })));
   });
 
-  it('hold up no heartbeat while they wait for a transaction that has enqueued', async () => {
+  it('do not block heartbeats while they wait for a transaction that has enqueued a job', async () => {
     await migrateTo(8);
     const [application, owner] = [await database.connect(), await database.connect()];
     await application.query('begin; lock ratchet.job in row exclusive mode');
@@ -63,7 +63,7 @@ describe('migrations', () => {
     await migrated;
   });
 
-  it('keep no running node waiting while they wait for a long reader', async () => {
+  it('do not block running nodes while they wait for a long read', async () => {
     await migrateTo(6);
     const [reader, node] = [await database.connect(), await database.connect()];
     await reader.query('begin; select from ratchet.job_history');
@@ -76,7 +76,7 @@ describe('migrations', () => {
     expect(await applied()).toHaveLength(SCHEMA_VERSION);
   });
 
-  it('let nodes start at once whose connections default to REPEATABLE READ', async () => {
+  it('let several nodes start at once when the database defaults to REPEATABLE READ', async () => {
     await database.query(
       `alter database ${database.name} set default_transaction_isolation = 'repeatable read'`,
     );
@@ -107,11 +107,11 @@ describe('migrations', () => {
     },
   );
 
-  it.each(['', 'pg_mine', 'x'.repeat(64), 'a\0b'])('refuse the schema name %j', (schema) => {
+  it.each(['', 'pg_mine', 'x'.repeat(64), 'a\0b'])('reject the schema name %j', (schema) => {
     expect(() => store({ schema })).toThrow(expect.objectContaining({ code: 'SCHEMA_NAME' }));
   });
 
-  it('print the same schema as SQL, which mode "check" then accepts', async () => {
+  it('can be applied with the SQL of migrationSql(), which the mode "check" then accepts', async () => {
     await expect(store({ migrations: 'check' }).open()).rejects.toMatchObject({ code: 'SCHEMA_OLDER' });
     await database.query(migrationSql('ratchet'));
     await store({ migrations: 'check' }).open();
@@ -119,12 +119,12 @@ describe('migrations', () => {
     expect(await applied()).toEqual(MIGRATIONS.map(({ version }) => ({ version })));
   });
 
-  it('look at nothing with mode "off"', async () => {
+  it('do not create the schema in the mode "off"', async () => {
     await store({ migrations: 'off' }).open();
     expect(await database.query(`select 1 from pg_namespace where nspname = 'ratchet'`)).toEqual([]);
   });
 
-  it('work beside a newer schema that allows it, and name one that does not', async () => {
+  it('accept a newer schema that allows this version, and otherwise fail with SCHEMA_NEWER', async () => {
     await store().open();
     const next = SCHEMA_VERSION + 1;
     await database.query(
@@ -135,7 +135,7 @@ describe('migrations', () => {
     await expect(store().open()).rejects.toMatchObject({ code: 'SCHEMA_NEWER' });
   });
 
-  it('leave nothing behind when a step fails', async () => {
+  it('leave no tables behind when a migration fails', async () => {
     await database.query(`create schema ratchet; create table ratchet.job_payload (mine int)`);
     await expect(store().open()).rejects.toMatchObject({ code: 'STORE_FAULT', kind: 'fatal' });
     const tables = await database.query(
@@ -145,7 +145,7 @@ describe('migrations', () => {
   });
 
   it.each(['off', 'check', 'auto'] as const)(
-    'with %s: say what is missing, and what to do',
+    'in the mode %s, a missing database or schema fails the start with a fix',
     async (migrations) => {
       const elsewhere = new URL(database.url);
       elsewhere.pathname = '/nowhere';
@@ -156,17 +156,17 @@ describe('migrations', () => {
         return registerTestNode(node);
       };
       await expect(start(noDatabase)).rejects.toMatchObject({
-        message: expect.stringContaining('create the database, or correct its name'),
+        message: expect.stringContaining('Create the database, or correct its name'),
       });
       if (migrations === 'auto') return;
       await expect(start(store({ schema: 'nowhere', migrations }))).rejects.toMatchObject({
-        message: expect.stringMatching(/check the name of the schema|SCHEMA_OLDER.*migrationSql/),
+        message: expect.stringMatching(/Check that the schema name is correct|SCHEMA_OLDER.*migrationSql/),
       });
     },
   );
 
   it.each(['check', 'auto'] as const)(
-    'with %s: tell a role that may not use the schema',
+    'in the mode %s, say which grants are needed when the role may not use the schema',
     async (migrations) => {
       await store().open();
       await database.query(`create role ${database.name} login password 'x'`);
@@ -176,7 +176,9 @@ describe('migrations', () => {
       const config = clientConfigOf(url.href);
       const open = (): Promise<void> =>
         store({ client: new PoolSqlClient(config, 1), engine: config, migrations }).open();
-      const message = expect.stringMatching(/is there, but this role may not use it: .*grant it USAGE/);
+      const message = expect.stringMatching(
+        /exists, but the database role may not use it: .*Grant the role USAGE/,
+      );
       try {
         await expect(open()).rejects.toMatchObject({ code: 'SCHEMA_PRIVILEGE', message });
         await database.query(`grant usage on schema ratchet to ${database.name}`);
@@ -188,7 +190,7 @@ describe('migrations', () => {
     },
   );
 
-  it('name the missing privilege', async () => {
+  it('fail with SCHEMA_PRIVILEGE when the role may not create the schema', async () => {
     await database.query(`create role ${database.name} login password 'x'`);
     const url = new URL(database.url);
     url.username = database.name;
@@ -203,7 +205,7 @@ describe('migrations', () => {
     }
   });
 
-  it('refuse a server older than 15', async () => {
+  it('reject a server older than PostgreSQL 15', async () => {
     const old: SqlClient = {
       query: () => Promise.resolve<Row[]>([{ number: '140011', name: '14.11', present: 'false' }]),
       transaction: () => Promise.reject(new Error('not reached')),

@@ -9,8 +9,8 @@ const { newJob } = await import('../support/store.js');
 
 const f = new ClaimFixture();
 
-describe('with a pg that cannot pipeline', () => {
-  it('a claim is one statement, in no transaction that a frozen process could leave open', async () => {
+describe('with the oldest supported pg, which cannot pipeline', () => {
+  it('a claim is a single statement, so a frozen process cannot leave a transaction open', async () => {
     const other = await f.openBucket('mail');
     expect(await f.wire.during(() => Promise.all([f.claim(), f.claim(other)]))).toEqual([
       ['ratchet-exchange-claim-lock'],
@@ -18,9 +18,10 @@ describe('with a pg that cannot pipeline', () => {
     ]);
   });
 
-  it('that statement has the lock inside: it waits for a takeover', () => f.expectTakeoverToWin());
+  it('a claim waits for a concurrent takeover of its bucket, and then claims nothing', () =>
+    f.expectTakeoverToWin());
 
-  it('jobs are claimed, born claimed and recorded', async () => {
+  it('jobs can be claimed, inserted as already claimed, and settled', async () => {
     const { claimed } = await f.claim();
     const jobs = [...claimed, ...(await f.store.insertClaimed(f.bucket, [newJob()]))];
     expect(jobs.map(({ begun }) => begun)).toEqual([true, false, true]);

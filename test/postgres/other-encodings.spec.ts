@@ -68,7 +68,7 @@ describe.each([
     await database.drop();
   });
 
-  it('keeps a retry and a success, with what it can hold of their texts, and says so once', async () => {
+  it('records a retry and a success, escapes any characters that it cannot store, and warns once if it does', async () => {
     const job = await scheduler.enqueue(Flaky, { name: 'José' }, { businessKey: 'é' });
     expect(await job.result()).toEqual({ [kept]: kept });
     expect(await scheduler.get(job.id)).toMatchObject({ payload: { name: 'José' }, progress: kept });
@@ -79,15 +79,15 @@ describe.each([
     expect(warnings.filter((line) => line.includes(encoding))).toHaveLength(kept === TEXT ? 0 : 1);
   });
 
-  it('gives the replay of a step its very result', async () => {
+  it('returns the exact result of a step in a replay', async () => {
     expect(await (await scheduler.enqueue(Steps, 'é')).result()).toBe(encodeURIComponent(TEXT));
   });
 
-  it('keeps the success of a transactional handler', async () => {
+  it('stores the result of a transactional handler', async () => {
     expect(await (await scheduler.enqueue(Within)).result()).toBe(kept);
   });
 
-  it('keeps a late outcome', async () => {
+  it('stores the error of a late outcome', async () => {
     const late = app.get(EngineEvents, { strict: false }).next('late');
     const { id } = await scheduler.enqueue(Late);
     await late;
@@ -96,7 +96,7 @@ describe.each([
 
   if (kept === TEXT) return;
   const refusal = (field: string): string =>
-    `${field} holds "🚀" (U+1F680), which the database's encoding ${encoding}`;
+    `${field} contains "🚀" (U+1F680), which the database's encoding ${encoding}`;
 
   it.each([
     ['payload', { text: '🚀' }, {}],
@@ -104,16 +104,19 @@ describe.each([
     ['idempotencyKey', {}, { idempotencyKey: '🚀' }],
     ['tags', {}, { tags: ['🚀'] }],
     ['metadata', {}, { metadata: ['🚀'] }],
-  ])('refuses a %s that it cannot hold, and the transaction goes on', async (field, payload, options) => {
-    await app.get(DataSource).transaction(async (transaction) => {
-      await expect(scheduler.enqueue(Flaky, payload, { ...options, transaction })).rejects.toThrow(
-        refusal(field),
-      );
-      await transaction.query('select 1');
-    });
-  });
+  ])(
+    'rejects an unsupported character in %s, and the transaction stays usable',
+    async (field, payload, options) => {
+      await app.get(DataSource).transaction(async (transaction) => {
+        await expect(scheduler.enqueue(Flaky, payload, { ...options, transaction })).rejects.toThrow(
+          refusal(field),
+        );
+        await transaction.query('select 1');
+      });
+    },
+  );
 
-  it('refuses none of the calls beside it', async () => {
+  it('rejects only the enqueues with an unsupported character among concurrent enqueues', async () => {
     const calls = ['🚀', 'a', '🚀', 'é', '🚀'].map((text) =>
       scheduler.enqueue(Flaky, { text }, { delay: '1h' }),
     );
@@ -121,13 +124,13 @@ describe.each([
     expect(saved).toEqual([false, true, false, true, false]);
   });
 
-  it('refuses such a name of a step before that runs', async () => {
+  it('rejects a step name with an unsupported character before the step runs', async () => {
     const name = encodeURIComponent('🚀');
-    await expect((await scheduler.enqueue(Steps, name)).result()).rejects.toThrow(/step holds .*U\+1F680/);
+    await expect((await scheduler.enqueue(Steps, name)).result()).rejects.toThrow(/step contains .*U\+1F680/);
     expect(ran).not.toContain(name);
   });
 
-  it('refuses such a schedule', async () => {
+  it('rejects a schedule whose payload has an unsupported character', async () => {
     const schedule = { id: 'rocket', job: Flaky, payload: { text: '🚀' }, every: '1h' } as const;
     await expect(app.get(RecurringScheduler).create(schedule)).rejects.toThrow(refusal('payload'));
   });

@@ -88,7 +88,7 @@ describe('an app that has patched', () => {
     return { enqueued, moved, result: await scheduler.handle((await fired).jobId!).result() };
   }
 
-  it.each(PATCHES)('%s stores the same as any other', async (name, apply) => {
+  it.each(PATCHES)('%s stores the same job data as an unpatched app', async (name, apply) => {
     const undo = apply();
     const seen = await work(name.toLowerCase().replaceAll(/\W/g, '_')).finally(() => {
       undo();

@@ -19,7 +19,7 @@ afterAll(async () => {
 });
 
 describe('reachedBy', () => {
-  it('tells another database by what it holds, and leaves its transaction usable', async () => {
+  it("is false for a transaction of another database, even one with Ratchet's schema, and leaves the transaction usable", async () => {
     const client = await other.connect();
     await client.query('begin');
     expect(await store.reachedBy(transactionOf(client))).toBe(false);
@@ -33,7 +33,7 @@ describe('reachedBy', () => {
 });
 
 describe('setBucketStatus', () => {
-  it('moves those that are asked for in one tick together, each by a compare-and-set of its own', async () => {
+  it('applies a separate compare-and-set to each bucket whose status is changed in the same tick', async () => {
     const node = await registerTestNode(store);
     const open = (): Promise<BucketRef> => store.openBucket(node, 'together');
     const buckets = await Promise.all([open(), open(), open()]);
@@ -59,7 +59,7 @@ describe('setBucketStatus', () => {
     ]);
   });
 
-  it('deletes an empty bucket that is ready for it, and waits for the exchange in flight', async () => {
+  it('deletes an empty bucket that becomes ready_to_delete, after the exchange in flight has ended', async () => {
     const bucket = await store.openBucket(await registerTestNode(store), 'l');
     const exchange = await database.connect();
     await exchange.query('begin');

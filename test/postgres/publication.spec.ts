@@ -24,7 +24,7 @@ describe('a database with a publication of all tables', () => {
     await database.drop();
   });
 
-  it('takes a late outcome', async () => {
+  it('can record a late outcome', async () => {
     await store.open();
     const job = newJob();
     await store.insert([job]);
@@ -33,7 +33,7 @@ describe('a database with a publication of all tables', () => {
     expect(await store.recordLate({ jobId: job.id, claimSeq: '1', outcome: 'succeeded' })).toBe(true);
   });
 
-  it('is said once to refuse late outcomes, when somebody has taken an identity away', async () => {
+  it('causes one warning when late outcomes cannot be recorded because a replica identity was removed', async () => {
     const warnings: string[] = [];
     const logger = { log() {}, error() {}, warn: (line: string) => void warnings.push(line) };
     const imports = [RatchetModule.forRoot({ connection: database.url })];
@@ -48,10 +48,12 @@ describe('a database with a publication of all tables', () => {
       await scheduler.enqueue(Greet, { name });
       await late;
     }
-    expect(warnings.filter((line) => /late outcome.*replica identity/.test(line))).toHaveLength(1);
+    expect(
+      warnings.filter((line) => /ended late, and its outcome could not be .*replica identity/.test(line)),
+    ).toHaveLength(1);
   });
 
-  it('has an identity for every table: those of the last release, and days that are made later', async () => {
+  it('has a replica identity for every table after an upgrade, including partitions that are created later', async () => {
     const client = await database.connect();
     await client.query(readFileSync(new URL('../upgrade/schema-6.sql', import.meta.url), 'utf8'));
     await store.open();

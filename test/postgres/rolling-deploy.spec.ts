@@ -29,7 +29,7 @@ describe('a rolling deploy', () => {
     heartbeat: { baseMs: 10_000, graceMs: 3_600_000, stallMs: 300_000 },
   };
 
-  it('of a schema with additions leaves running nodes at work, and lets more of the old version start', async () => {
+  it('that only adds to the schema keeps old nodes working, and lets more old nodes start', async () => {
     const { database } = fixture;
     const held = deferred();
     const began: string[] = [];
@@ -102,7 +102,7 @@ describe('a rolling deploy', () => {
   });
 
   it.each(['old', 'new'] as const)(
-    'leaves jobs of a new handler to the new node, the %s one first',
+    'runs the jobs of a new handler only on the new node, when the %s node starts first',
     async (first) => {
       const ran: string[] = [];
       const note =

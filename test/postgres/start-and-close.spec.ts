@@ -20,20 +20,20 @@ const sessions = async (): Promise<number> =>
     )
   ).length;
 
-describe('a store that starts', () => {
-  it('fails at once without a database, when told so', async () => {
+describe('opening the PostgreSQL store', () => {
+  it('fails immediately when the database is unreachable and onDatabaseDown is "fail"', async () => {
     const store = createStore(NOBODY, { startup: { onDatabaseDown: 'fail', timeoutMs: 60_000 } });
     await expect(store.open()).rejects.toMatchObject({ code: 'DATABASE_UNAVAILABLE', retryable: true });
     await store.close();
   });
 
-  it('waits for the database as long as it may', async () => {
+  it('fails after timeoutMs when the database is unreachable and onDatabaseDown is "wait"', async () => {
     const store = createStore(NOBODY, { startup: { onDatabaseDown: 'wait', timeoutMs: 300 } });
     await expect(store.open()).rejects.toMatchObject({ code: 'DATABASE_UNAVAILABLE' });
     await store.close();
   });
 
-  it('comes up with a database that comes up later', async () => {
+  it('succeeds when the database becomes reachable during the wait', async () => {
     const proxy = await createTcpProxy(database.url);
     proxy.refuse(true);
     const store = createStore(proxy.url, { startup: { onDatabaseDown: 'wait', timeoutMs: 20_000 } });
@@ -45,7 +45,7 @@ describe('a store that starts', () => {
     await proxy.close();
   });
 
-  it('can be closed while it waits', async () => {
+  it('rejects with STORE_CLOSED when the store is closed during the wait', async () => {
     const store = createStore(NOBODY, { startup: { onDatabaseDown: 'wait', timeoutMs: 60_000 } });
     const opened = store.open();
     const refused = expect(opened).rejects.toMatchObject({ code: 'STORE_CLOSED' });
@@ -53,7 +53,7 @@ describe('a store that starts', () => {
     await refused;
   });
 
-  it('does not take a mistake for a database that is away', async () => {
+  it('fails without waiting when the database name does not exist', async () => {
     const url = new URL(database.url);
     url.pathname = '/no_such_database';
     const store = createStore(url.href, { startup: { onDatabaseDown: 'wait', timeoutMs: 60_000 } });
@@ -62,8 +62,8 @@ describe('a store that starts', () => {
   });
 });
 
-describe('a store that closes', () => {
-  it('opens and closes many times and leaves no session behind', async () => {
+describe('closing the PostgreSQL store', () => {
+  it('leaves no session behind after 30 rounds of opening and closing', async () => {
     const before = await sessions();
     for (let round = 0; round < 30; round += 1) {
       const store = createStore(database.url);
@@ -76,7 +76,7 @@ describe('a store that closes', () => {
     expect(await sessions()).toBe(before);
   });
 
-  it('is bounded while the network swallows everything', async () => {
+  it('ends within 8 s although the network drops all traffic', async () => {
     const proxy = await createTcpProxy(database.url);
     const store = createStore(proxy.url);
     await store.open();
@@ -92,7 +92,7 @@ describe('a store that closes', () => {
     expect(['unknown', 'unavailable']).toContain(await turns);
   });
 
-  it('refuses what is asked afterwards', async () => {
+  it('makes later calls reject with STORE_CLOSED', async () => {
     const store = createStore(database.url);
     await store.open();
     await store.close();

@@ -1,11 +1,13 @@
 /**
- * Makes the fixture of this folder: fills an empty database by the last release (`test/support/last-release.mjs`) as an app would, and
- * prints it as SQL that PostgreSQL 15 and later load.
+ * Creates a fixture for this folder. The script fills an empty database with the last release
+ * (`test/support/last-release.mjs`), as an app would, and prints the database as SQL that PostgreSQL 15 and later can
+ * load.
  *
  *   node test/upgrade/fill.mjs postgres://…/empty > test/upgrade/schema-11.sql
  *
- * Run it on PostgreSQL 15, with its `pg_dump` on the path. Two processes work one after the other, and each is killed in the midst of
- * its work: the second one takes back what the first one held, and what it holds itself is left for whoever loads the fixture.
+ * Run the script on PostgreSQL 15, with that version's `pg_dump` on the path. Two processes run one after the other,
+ * and each is killed while it runs jobs. The second process rescues the jobs of the first. Its own jobs are left for
+ * the test that loads the fixture.
  */
 import 'reflect-metadata';
 import { execFileSync, spawn } from 'node:child_process';

@@ -79,14 +79,14 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
     return scheduler.get(id);
   }
 
-  it('a job whose sleep is over goes on behind its recorded steps, with keys in the released format', async () => {
+  it('a job whose sleep is over continues after its recorded steps, with idempotency keys in the released format', async () => {
     const id = await idOf('sleep');
     expect(await resultOf(id)).toEqual(['old a', true, 'new b']);
     expect(await newCallsOf(id)).toEqual(['b']);
     expect(await keysOf(id, 'b')).toEqual([`${id}:b`]);
   });
 
-  it('a job whose sleep is not over still waits, and a cancel undoes its steps since the commit', async () => {
+  it('a job whose sleep is not over still waits, and a cancel undoes its steps since ctx.commit()', async () => {
     const id = await idOf('long sleep');
     const { executions } = (await scheduler.get(id))!;
     await scheduler.reschedule(id, { delay: 0 });
@@ -99,7 +99,7 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
     expect(await newCallsOf(id)).toEqual(['undo old c', 'undo old b']);
   });
 
-  it('a loop over signals takes none of the earlier signals again, and ignores a repeat of their ids', async () => {
+  it('a loop over signals receives no earlier signal again, and ignores a repeated signal id', async () => {
     for (const id of [2, 3, 4]) await scheduler.signal(Go, `new ${id}`, { key: 'signals', id });
     expect(await resultOf(await idOf('signals'))).toEqual(['old 1', 'old 2', 'new 3', 'new 4']);
   });
@@ -114,21 +114,21 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
     expect(await resultOf(await idOf('timer or signal'))).toEqual({ key: 'late', value: null });
   });
 
-  it('steps at a long retry run once more, each with the idempotency key that it had', async () => {
+  it('steps that were waiting for a retry run once more, each with its original idempotency key', async () => {
     const id = await idOf('long retry');
     const names = ['charge', 'charge:1', 'charge card #2 (50%)', 'charge café'];
     expect(await resultOf(id)).toEqual(names.map((name) => `new ${name}`));
     for (const name of names) expect(await keysOf(id, name)).toEqual([`${id}:${name}`, `${id}:${name}`]);
   });
 
-  it('a step that was cut off runs again with the idempotency key that it had', async () => {
+  it('a step that was interrupted runs again with its original idempotency key', async () => {
     const id = await idOf('cut off');
     expect(await resultOf(id)).toEqual(['old a', 'new b']);
     expect(await newCallsOf(id)).toEqual(['b']);
     expect(await keysOf(id, 'b')).toEqual([`${id}:b`, `${id}:b`]);
   });
 
-  it('parallel steps answer with their recorded results and failures, and waiting branches go on', async () => {
+  it('parallel steps replay their recorded results and failures, and waiting branches continue', async () => {
     const id = await idOf('parallel');
     // The job is replayed once more after this step, with records of both releases.
     await until(
@@ -140,7 +140,7 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
   });
 
   it.each(['undo cut off', 'undo at a retry', 'undo failed'])(
-    'an undo goes on at the compensation that had not finished, with the key that it had (%s)',
+    'an undo continues at the unfinished compensation, with its original idempotency key (%s)',
     async (tag) => {
       const id = await idOf(tag);
       if (tag === 'undo failed') await scheduler.redrive(id);
@@ -188,7 +188,7 @@ describe.each(fixturesSince(11))('after the upgrade of %s', (file) => {
     expect(calls.map(({ name }) => name)).toEqual(['undo old c', 'undo old b', 'undo old a']);
   });
 
-  it('a batch without a parent ends', async () => {
+  it('a batch without a parent job finishes', async () => {
     const [batch] = await database.query<{ id: string }>(
       'select id from ratchet.batch where parent_id is null',
     );
