@@ -81,7 +81,7 @@ async function ask(schema: StandardSchemaV1, value: unknown): Promise<StandardSc
 }
 
 describe('classSchema', () => {
-  it('stores the plain shape and hands over an instance, nested ones and methods too', async () => {
+  it('stores plain JSON and gives the handler an instance with nested instances and methods', async () => {
     expect(JSON.parse(await encode(PlaceOrder, plain))).toEqual(plain);
     const order = (await trip(PlaceOrder, plain)) as Order;
     expect(order).toBeInstanceOf(Order);
@@ -89,7 +89,7 @@ describe('classSchema', () => {
     expect(order.total()).toBe(5);
   });
 
-  it('takes a Date as its text, or as a Date that is stored as text', async () => {
+  it('accepts a Date or an ISO string, and stores the date as a string', async () => {
     const due = new Date(plain.due);
     for (const given of [plain, { ...plain, due }]) {
       expect(await trip(PlaceOrder, given)).toMatchObject({ due });
@@ -100,7 +100,7 @@ describe('classSchema', () => {
     });
   });
 
-  it('names the mend when a Date has no @Type', async () => {
+  it('suggests @Type(() => Date) when a Date property has no @Type', async () => {
     class Dated {
       @IsDate() due!: Date;
     }
@@ -108,18 +108,18 @@ describe('classSchema', () => {
     await expect(encode(Remind, { due: new Date(0) })).rejects.toThrow('@Type(() => Date) in a class');
   });
 
-  it('takes an instance of the class', async () => {
+  it('accepts an instance of the class as the payload', async () => {
     const order = (await trip(PlaceOrder, plain)) as Order;
     expect(await trip(PlaceOrder, order)).toEqual(order);
   });
 
-  it('lets a default of the class stand where nothing was given', async () => {
+  it('applies the default of the class to a missing property, without storing the default', async () => {
     const { email, items, due } = plain;
     expect(await trip(PlaceOrder, { email, items, due })).toMatchObject({ tags: [] });
     expect(JSON.parse(await encode(PlaceOrder, { email, items, due }))).not.toHaveProperty('tags');
   });
 
-  it('runs a transform on what was stored, never on its own result', async () => {
+  it('runs a transform on the stored value, never on its own result', async () => {
     class Priced {
       @IsInt() @Transform(({ value }) => Number(value) * 100) cents!: number;
     }
@@ -129,7 +129,7 @@ describe('classSchema', () => {
     expect(await trip(Price, { cents: '3' })).toEqual({ cents: 300 });
   });
 
-  it('says where each fault is', async () => {
+  it('reports the path of each validation error', async () => {
     const faulty = {
       email: 'ada',
       items: [
@@ -153,23 +153,23 @@ describe('classSchema', () => {
     ]);
   });
 
-  it('names the place of what is no object at all', async () => {
+  it('reports the path of a nested item that is not an object', async () => {
     expect(await refusal(PlaceOrder, { ...plain, items: [null, 5] })).toMatchObject({
       issues: [{ path: 'payload.items[0]' }, { path: 'payload.items[1]' }],
     });
   });
 
   it.each([[null], [undefined], ['x'], [7], [true], [[]], [[plain]]])(
-    'refuses %p as a payload',
+    'rejects %p as a payload',
     async (value) => {
       expect(await refusal(PlaceOrder, value)).toMatchObject({
         code: 'PAYLOAD_INVALID',
-        issues: [{ path: 'payload', message: 'must be an object, the plain shape of Order' }],
+        issues: [{ path: 'payload', message: 'must be an object with the properties of Order' }],
       });
     },
   );
 
-  it('refuses a cycle, and what throws when it is read', async () => {
+  it('rejects a payload with a cycle or with a getter that throws', async () => {
     const cycle: Record<string, unknown> = { ...plain };
     cycle['items'] = [cycle];
     expect(await refusal(PlaceOrder, cycle)).toMatchObject({ code: expect.stringContaining('PAYLOAD_') });
@@ -182,7 +182,7 @@ describe('classSchema', () => {
     expect(await refusal(PlaceOrder, trap)).toMatchObject({ code: 'PAYLOAD_INVALID' });
   });
 
-  it('says so when a transform throws', async () => {
+  it('reports the error of a transform that throws', async () => {
     class Broken {
       @Allow()
       @Transform(() => {
@@ -191,10 +191,10 @@ describe('classSchema', () => {
       rate!: number;
     }
     const Convert: JobDefinition = defineJob('convert', { schema: classSchema(Broken) });
-    await expect(encode(Convert, { rate: 1 })).rejects.toThrow('the schema threw: no rate today');
+    await expect(encode(Convert, { rate: 1 })).rejects.toThrow('The schema threw an error: no rate today');
   });
 
-  it('checks what a superclass decorated', async () => {
+  it('validates the decorated properties of a superclass', async () => {
     class Express extends Order {
       @IsIn(['air', 'road']) by!: string;
     }
@@ -202,7 +202,7 @@ describe('classSchema', () => {
     expect(result.issues?.map(({ path }) => path)).toEqual(expect.arrayContaining([['by'], ['email']]));
   });
 
-  it('gives no prototype away', async () => {
+  it('does not let a __proto__ key pollute a prototype', async () => {
     const given: unknown = JSON.parse(`{"__proto__":{"polluted":true},${JSON.stringify(plain).slice(1)}`);
     const result = await ask(classSchema(Order), given);
     expect(result).not.toHaveProperty('value.polluted');
@@ -213,7 +213,7 @@ describe('classSchema', () => {
 describe('the options of classSchema', () => {
   const extra = { ...plain, surprise: 1 };
 
-  it('let pass what no decorator names, unless they say otherwise', async () => {
+  it('keep undecorated properties unless whitelist is set', async () => {
     expect(await ask(classSchema(Order), extra)).toHaveProperty('value.surprise', 1);
     const stripped = await ask(classSchema(Order, { whitelist: true }), extra);
     expect(stripped).toHaveProperty('value');
@@ -228,7 +228,7 @@ describe('the options of classSchema', () => {
     ]);
   });
 
-  it('refuse items without @Type, of which nothing is known', async () => {
+  it('reject nested items without @Type unless forbidUnknownValues is false', async () => {
     class Bag {
       @ValidateNested({ each: true }) items!: Item[];
     }
@@ -238,7 +238,7 @@ describe('the options of classSchema', () => {
     expect(await ask(classSchema(Bag, { forbidUnknownValues: false }), bag)).toHaveProperty('value');
   });
 
-  it('choose groups and stop at the first error', async () => {
+  it('support groups and stopAtFirstError', async () => {
     class Grouped {
       @IsInt({ groups: ['strict'] }) @Min(5, { groups: ['strict'] }) n!: unknown;
       @IsString({ groups: ['lax'] }) text!: unknown;
@@ -251,7 +251,7 @@ describe('the options of classSchema', () => {
     expect(first.issues).toHaveLength(1);
   });
 
-  it('are passed on to class-transformer', async () => {
+  it('pass transformOptions to class-transformer', async () => {
     const schema = classSchema(Item, { transformOptions: { enableImplicitConversion: true } });
     expect(await ask(schema, { sku: 5, price: '7' })).toEqual({ value: { sku: '5', price: 7 } });
   });
@@ -268,34 +268,37 @@ describe('the options of classSchema', () => {
     [{ groups: [1] }, 'groups'],
     [{ transformOptions: null }, 'transformOptions'],
     [{ forbidNonWhitelisted: true }, 'forbidNonWhitelisted'],
-  ])('are refused by name: %p', (options, key) => {
+  ])('are rejected with the name of the invalid key: %p', (options, key) => {
     expect(() => classSchema(Order, options as unknown as ClassSchemaOptions)).toThrow(
       expect.objectContaining({ code: 'INVALID_CLASS_SCHEMA', key }),
     );
   });
 
-  it('may be undefined', () => {
+  it('may have the value undefined', () => {
     expect(() => classSchema(Order, { whitelist: undefined })).not.toThrow();
   });
 });
 
-describe('a class that cannot be a schema', () => {
-  it.each([[undefined], [null], ['Order'], [{}], [() => plain]])('%p is none', (dto) => {
-    expect(() => classSchema(dto as never)).toThrow(
-      expect.objectContaining({ code: 'INVALID_CLASS_SCHEMA', key: 'class' }),
-    );
-  });
+describe('classSchema with an unusable class', () => {
+  it.each([[undefined], [null], ['Order'], [{}], [() => plain]])(
+    'rejects %p, which is not a class',
+    (dto) => {
+      expect(() => classSchema(dto as never)).toThrow(
+        expect.objectContaining({ code: 'INVALID_CLASS_SCHEMA', key: 'class' }),
+      );
+    },
+  );
 
-  it('is refused where it is made when no property has a decorator', () => {
+  it('throws immediately when no property has a decorator', () => {
     class Bare {
       id!: string;
     }
-    expect(() => classSchema(Bare)).toThrow('a decorator of class-validator on at least one property');
+    expect(() => classSchema(Bare)).toThrow('a class-validator decorator on at least one property');
   });
 });
 
-describe('the packages that it needs', () => {
-  it('are imported by this folder only: who has none of them has typings without them', () => {
+describe('class-validator and class-transformer', () => {
+  it('are imported only in lib/class-validator, so other typings work without them', () => {
     const lib = join(import.meta.dirname, '../../lib');
     const importing = readdirSync(lib, { recursive: true, encoding: 'utf8' })
       .filter((file) => file.endsWith('.ts'))
@@ -308,21 +311,21 @@ describe('the packages that it needs', () => {
     throw Object.assign(new Error(`Cannot find module '${name}'`), { code: 'MODULE_NOT_FOUND' });
   };
 
-  it('are named with the command that installs them', () => {
+  it('are named in an error with the install command when they are missing', () => {
     expect(() => loadPeers([missing, missing])).toThrow(
-      'CLASS_SCHEMA_PACKAGE_MISSING: classSchema: the package class-validator is not installed; ' +
-        'npm install class-validator class-transformer',
+      'CLASS_SCHEMA_PACKAGE_MISSING: classSchema needs class-validator, but the package is not installed. ' +
+        'Run `npm install class-validator class-transformer`.',
     );
     const onlyOne = (name: string): unknown => (name === 'class-validator' ? {} : missing(name));
-    expect(() => loadPeers([onlyOne])).toThrow('the package class-transformer is not installed');
+    expect(() => loadPeers([onlyOne])).toThrow('needs class-transformer, but the package is not installed');
   });
 
-  it('are looked for where the process runs as well', () => {
+  it('are loaded from the second location when the first location does not have them', () => {
     const found = {};
     expect(loadPeers([missing, () => found]).validator).toBe(found);
   });
 
-  it('are not called missing when they are broken', () => {
+  it('are reported as not loadable, not as missing, when they throw on load', () => {
     const broken = (): never => {
       throw new Error('a syntax error');
     };

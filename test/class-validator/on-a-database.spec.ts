@@ -20,7 +20,7 @@ class Price {
 describe('a class as the schema of a job', () => {
   const fixture = engineFixture();
 
-  it('gives each execution an instance made of what was stored', async () => {
+  it('gives each execution a new instance that is built from the stored payload', async () => {
     const policy = {
       version: 2,
       schema: classSchema<Price, { cents: string; from: Date | string }>(Price),

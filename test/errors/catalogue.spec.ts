@@ -16,14 +16,14 @@ const declared = sources.flatMap((text) =>
   ),
 );
 
-describe('the errors', () => {
+describe('the error classes', () => {
   it('are all exported by the main entry', () => {
     const listed: Record<string, unknown> = { ...errors };
     expect(declared.length).toBeGreaterThan(15);
     for (const { name } of declared) expect([name, typeof listed[name]]).toEqual([name, 'function']);
   });
 
-  it('have codes of their own, in one form', () => {
+  it('have unique codes in UPPER_SNAKE_CASE', () => {
     const codes = declared.map(({ code }) => code);
     expect(new Set(codes).size).toBe(codes.length);
     for (const code of codes) expect(code).toMatch(/^[A-Z][A-Z_]+[A-Z]$/);
@@ -42,18 +42,20 @@ describe('the errors', () => {
     expect(new errors.EnqueueConflictError({ cause }).retryable).toBe(true);
   });
 
-  it('name the thing, the value and the mend', () => {
+  it('have messages that name the job, the value and what is allowed', () => {
     expect(
       new errors.InvalidJobDefinitionError('invoice.send', 'timeout', '10 minutes', 'a duration').message,
-    ).toBe('INVALID_JOB_DEFINITION: "invoice.send".timeout: "10 minutes" is wrong; allowed: a duration');
+    ).toBe(
+      'INVALID_JOB_DEFINITION: Job "invoice.send": timeout must be a duration, but it is the string "10 minutes".',
+    );
     expect(new errors.BusinessKeyHeldError('invoice:7', 'j1').message).toContain(
       '"invoice:7" is held by job j1',
     );
     expect(new errors.JobTimeoutError('invoice.send', 2_000).message).toContain('2000 ms');
   });
 
-  it('stay short, whatever value they show', () => {
-    const error = new errors.InvalidEnqueueOptionError('x', 'lane', 'y'.repeat(1e6), 'a text');
+  it('have short messages even when the value is huge', () => {
+    const error = new errors.InvalidEnqueueOptionError('x', 'lane', 'y'.repeat(1e6), 'a string');
     expect(error.message.length).toBeLessThan(300);
   });
 });

@@ -11,7 +11,7 @@ const revoked = (): object => {
 };
 
 describe('describeError', () => {
-  it('reads an error', () => {
+  it('returns the name, message, code and stack of an error', () => {
     const error = Object.assign(new TypeError('no'), { code: 'E_NO' });
     expect(describeError(error)).toEqual({
       name: 'TypeError',
@@ -27,16 +27,16 @@ describe('describeError', () => {
   });
 
   it.each([
-    [null, 'null', 'null was thrown, which is no Error'],
-    [undefined, 'undefined', 'undefined was thrown, which is no Error'],
-    [42, 'number', '42 was thrown, which is no Error'],
+    [null, 'null', 'null was thrown instead of an Error'],
+    [undefined, 'undefined', 'undefined was thrown instead of an Error'],
+    [42, 'number', '42 was thrown instead of an Error'],
     ['boom', 'string', 'boom'],
-    [Symbol('s'), 'symbol', 'Symbol(s) was thrown, which is no Error'],
-  ])('names what is no error: %p', (thrown, name, message) => {
+    [Symbol('s'), 'symbol', 'Symbol(s) was thrown instead of an Error'],
+  ])('describes a thrown value that is not an Error: %p', (thrown, name, message) => {
     expect(describeError(thrown)).toEqual({ name, message, code: undefined, stack: undefined });
   });
 
-  it('takes a plain object for what it says', () => {
+  it('reads message and code from a plain object', () => {
     expect(describeError({ message: 'quota', code: 429 })).toMatchObject({
       name: 'Object',
       message: 'quota',
@@ -45,7 +45,7 @@ describe('describeError', () => {
     expect(describeError({ status: 7 }).message).toBe('{ status: 7 }');
   });
 
-  it('survives getters that throw', () => {
+  it('does not throw for an error whose getters throw', () => {
     const hostile = new Error('x');
     for (const key of ['stack', 'message', 'name', 'code', 'cause', 'errors']) {
       Object.defineProperty(hostile, key, {
@@ -58,7 +58,7 @@ describe('describeError', () => {
     expect(typeof errorText(hostile)).toBe('string');
   });
 
-  it('survives a revoked proxy', () => {
+  it('does not throw for a revoked proxy', () => {
     expect(describeError(revoked())).toMatchObject({ name: 'Error' });
     expect(typeof errorText(revoked())).toBe('string');
   });
@@ -83,7 +83,7 @@ describe('describeError', () => {
 });
 
 describe('errorText', () => {
-  it('shows the causes and the errors inside, briefly', () => {
+  it('lists the causes and the inner errors of an AggregateError', () => {
     const root = Object.assign(new Error('connection refused'), { code: 'ECONNREFUSED' });
     const error = new AggregateError([new Error('first'), 'second'], 'all failed', {
       cause: new Error('outer', { cause: root }),
@@ -96,7 +96,7 @@ describe('errorText', () => {
     expect(text).toContain('holds string: second');
   });
 
-  it('ends with a cause that refers to itself', () => {
+  it('does not follow a cause that refers to the error itself', () => {
     const error = new Error('loop');
     error.cause = error;
     expect(errorText(error).match(/caused by/g)).toBeNull();
@@ -115,7 +115,7 @@ describe('cleanText', () => {
     expect(cleanText('a\0b\ud800c😀')).toBe('ab\uFFFDc😀');
   });
 
-  it('keeps to the bytes that it is given, and is well formed', () => {
+  it('returns a well-formed string within the byte limit', () => {
     fc.assert(
       fc.property(
         fc.string({ unit: 'binary', maxLength: 300 }),
@@ -129,7 +129,7 @@ describe('cleanText', () => {
     );
   });
 
-  it('leaves alone what fits', () => {
+  it('does not cut a string that fits the limit', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'grapheme' }), (text) => {
         expect(cleanText(text, 100_000)).toBe(text.replaceAll('\0', ''));
@@ -137,7 +137,7 @@ describe('cleanText', () => {
     );
   });
 
-  it('says how much there was', () => {
+  it('notes the original length when it cuts a string', () => {
     expect(cleanText('x'.repeat(1_000), 100)).toMatch(/^x+ … \(cut, 1000 characters\)$/);
   });
 });

@@ -70,7 +70,7 @@ class Reports {
 }
 
 describe('adoptCron', () => {
-  it('makes schedules of @Cron methods that do what @Cron did', async () => {
+  it('turns @Cron methods into schedules with equivalent settings', async () => {
     const app = await boot([Reports]);
     expect(specsOf(app)).toMatchObject([
       {
@@ -106,16 +106,17 @@ describe('adoptCron', () => {
     expect(await handler?.invoke(null, context)).toEqual(['digest', []]);
   });
 
-  it('says which it adopted, and in which zone each is read', async () => {
+  it('logs each adopted method with its time zone', async () => {
     await boot([Reports]);
     expect(lines).toContain(
-      'RatchetModule: adoptCron: this process runs none (worker: false); workers run 2 @Cron methods once for all nodes: ' +
+      'RatchetModule: adoptCron took over 2 @Cron methods: ' +
         '"daily-digest" (Reports.digest, "0 6 * * *", Europe/Lisbon), ' +
-        `"Reports.poll" ("*/5 * * * * *", ${ownZone}, this process's own zone, disabled)`,
+        `"Reports.poll" ("*/5 * * * * *", ${ownZone} as the time zone of this process, disabled). ` +
+        'This process runs no jobs (worker: false). Worker nodes run each occurrence once in the whole cluster.',
     );
   });
 
-  it('warns of a text that does not mean what it seems to, and of no other', async () => {
+  it('warns only about a cron expression that runs differently than it reads', async () => {
     @Injectable()
     class Syncs {
       @Cron('*/90 * * * *')
@@ -123,22 +124,24 @@ describe('adoptCron', () => {
     }
     await boot([Reports, Syncs]);
     expect(lines.filter((line) => line.startsWith('warning'))).toEqual([
-      expect.stringContaining('Syncs.run: "*/90 * * * *" runs as "0 * * * *"'),
+      expect.stringContaining('"*/90 * * * *" of Syncs.run runs as "0 * * * *"'),
     ]);
   });
 
-  it('leaves @Cron alone, and is silent, when it is not asked for', async () => {
+  it('ignores @Cron methods and logs nothing when the option is off', async () => {
     const app = await boot([Reports], {});
     expect(specsOf(app)).toEqual([]);
     expect(lines.join('\n')).not.toMatch(/adoptCron|@Cron/);
   });
 
-  it('says so when there is none', async () => {
+  it('logs that no method has @Cron when the app has none', async () => {
     await boot([]);
-    expect(lines).toContain('RatchetModule: adoptCron: no method of this app has a @Cron');
+    expect(lines).toContain(
+      'RatchetModule: adoptCron is enabled, but no method in this app has a @Cron decorator.',
+    );
   });
 
-  it('finds those of controllers, and inherited ones under the name of the subclass', async () => {
+  it('adopts methods of controllers, and inherited methods under the name of the subclass', async () => {
     class Base {
       @Cron('0 7 * * *')
       run(): void {}
@@ -154,7 +157,7 @@ describe('adoptCron', () => {
     expect(specsOf(app).map(({ id }) => id)).toEqual(['Mails.run', 'Pages.warm']);
   });
 
-  it('runs those of request-scoped providers, which @nestjs/schedule cannot', async () => {
+  it('runs @Cron methods of request-scoped providers, which @nestjs/schedule cannot', async () => {
     @Injectable({ scope: Scope.REQUEST })
     class Scoped {
       constructor(@Inject(REQUEST) readonly request: unknown) {}
@@ -168,7 +171,7 @@ describe('adoptCron', () => {
     expect(await handler?.invoke(null, context)).toBe(context);
   });
 
-  it('runs an occurrence as a job of the cluster, which is not retried', async () => {
+  it('runs an occurrence as a job that is not retried', async () => {
     let calls = 0;
     @Injectable()
     class Failing {
@@ -186,16 +189,16 @@ describe('adoptCron', () => {
   });
 });
 
-describe('adoptCron beside ScheduleModule', () => {
+describe('adoptCron together with ScheduleModule', () => {
   const word = /ScheduleModule\.forRoot\(\{ cronJobs: false \}\)/;
 
-  it('is refused while that runs cron jobs, and says the word to add', async () => {
+  it('fails the boot and suggests cronJobs: false when ScheduleModule runs cron jobs', async () => {
     await expect(boot({ imports: [ScheduleModule.forRoot()], providers: [Reports] })).rejects.toEqual(
       refusal('CRON_STILL_LOCAL', word),
     );
   });
 
-  it('is refused when the options come of a factory', async () => {
+  it('also fails the boot when the options of ScheduleModule come from a factory', async () => {
     const schedule = ScheduleModule.forRootAsync({ useFactory: () => Promise.resolve({}) });
     await expect(boot({ imports: [schedule], providers: [Reports] })).rejects.toEqual(
       refusal('CRON_STILL_LOCAL', word),
@@ -208,7 +211,7 @@ describe('adoptCron beside ScheduleModule', () => {
   });
 });
 
-describe('adoptCron refuses', () => {
+describe('adoptCron at boot', () => {
   const withOptions = (cronTime: unknown, options: object): Type => {
     @Injectable()
     class Jobs {
@@ -220,25 +223,33 @@ describe('adoptCron refuses', () => {
   };
 
   it.each([
-    ['initialDelay', { initialDelay: 1_000 }, /Jobs\.run: initialDelay: 1000 .*; no node may delay/],
-    ['threshold', { threshold: 500 }, /Jobs\.run: threshold: 500 .*; leave it out/],
-    ['utcOffset', { utcOffset: 120 }, /Jobs\.run: utcOffset: 120 .*; give a timeZone/],
-    ['what @nestjs/schedule does not know', { runOnInit: true }, /Jobs\.run: runOnInit: true /],
-    ['an empty name', { name: '' }, /Jobs\.run: name: "" .*; allowed: /],
-    ['a name that is none', { name: 7 }, /Jobs\.run: name: 7 .*; allowed: /],
-  ])('%s, with the method and the mend', async (_what, options, message) => {
+    ['initialDelay', { initialDelay: 1_000 }, /Jobs\.run: .* initialDelay is 1000\. One node cannot delay/],
+    ['threshold', { threshold: 500 }, /Jobs\.run: .* threshold is 500\. Remove the option/],
+    ['utcOffset', { utcOffset: 120 }, /Jobs\.run: .* utcOffset is 120\. Set timeZone instead/],
+    [
+      'an option that @nestjs/schedule does not have',
+      { runOnInit: true },
+      /Jobs\.run: .* runOnInit is true\. /,
+    ],
+    ['an empty name', { name: '' }, /Jobs\.run: .* name is ""\. The option name must be a string/],
+    [
+      'a name that is not a string',
+      { name: 7 },
+      /Jobs\.run: .* name is 7\. The option name must be a string/,
+    ],
+  ])('rejects %s, and the error names the method', async (_what, options, message) => {
     await expect(boot([withOptions('0 6 * * *', options)])).rejects.toEqual(
       refusal('CRON_NOT_ADOPTABLE', message),
     );
   });
 
-  it('a Date, which comes once', async () => {
+  it('rejects a Date as cronTime, and suggests runAt', async () => {
     await expect(boot([withOptions(new Date(), {})])).rejects.toEqual(
-      refusal('CRON_NOT_ADOPTABLE', /Jobs\.run: cronTime: .*enqueue a job with runAt/),
+      refusal('CRON_NOT_ADOPTABLE', /Jobs\.run: .* cronTime is .*enqueue a job with runAt/),
     );
   });
 
-  it('an expression and a zone that are none, by class and method', async () => {
+  it('rejects an invalid expression or time zone, and names the class and method', async () => {
     await expect(boot([withOptions('61 * * * *', {})])).rejects.toEqual(
       refusal('RECURRING_BAD_EXPRESSION', /Jobs\.run/),
     );
@@ -247,18 +258,18 @@ describe('adoptCron refuses', () => {
     );
   });
 
-  it('two of one name', async () => {
+  it('rejects two @Cron methods with the same name', async () => {
     @Injectable()
     class Other {
       @Cron('0 7 * * *', { name: 'daily-digest' })
       run(): void {}
     }
     await expect(boot([Reports, Other])).rejects.toEqual(
-      refusal('DUPLICATE_SCHEDULE', /Other\.run: .*Reports\.digest; give each @Cron a name/),
+      refusal('DUPLICATE_SCHEDULE', /Other\.run: .*Reports\.digest\. Give each @Cron a unique name/),
     );
   });
 
-  it('one class in two modules', async () => {
+  it('rejects a class that two modules provide', async () => {
     @Module({ providers: [Reports] })
     class One {}
     @Module({ providers: [Reports] })
@@ -266,14 +277,14 @@ describe('adoptCron refuses', () => {
     await expect(boot({ imports: [One, Two] })).rejects.toMatchObject({ code: 'DUPLICATE_SCHEDULE' });
   });
 
-  it('no object that is seen under two tokens', async () => {
+  it('accepts one instance that is provided under two tokens', async () => {
     const app = await boot({
       providers: [Reports, { provide: 'handed on', useFactory: (one: Reports) => one, inject: [Reports] }],
     });
     expect(specsOf(app)).toHaveLength(2);
   });
 
-  it('a method with both decorators', async () => {
+  it('rejects a method that has both @Cron and @Recurring', async () => {
     @Injectable()
     class Both {
       @Cron('0 7 * * *')
@@ -281,7 +292,7 @@ describe('adoptCron refuses', () => {
       run(): void {}
     }
     await expect(boot([Both])).rejects.toEqual(
-      refusal('JOB_DECORATOR_MISPLACED', /Both\.run: @Cron stands beside @Recurring/),
+      refusal('JOB_DECORATOR_MISPLACED', /Both\.run: @Cron cannot be combined with @Recurring/),
     );
   });
 });

@@ -54,7 +54,7 @@ describe('durable providers', () => {
     (ContextIdFactory as unknown as { strategy: undefined }).strategy = undefined;
   });
 
-  it('are made once for each tenant, from what the strategy says', async () => {
+  it('are created once for each tenant that the ContextIdStrategy returns', async () => {
     ContextIdFactory.apply(new PerTenant());
     const app = await Test.createTestingModule({
       imports: [DiscoveryModule],

@@ -102,7 +102,7 @@ afterEach(() => apps.closeAll());
 afterAll(() => database.drop());
 
 describe('a guard, a pipe, an interceptor and a catch-all filter of the app', () => {
-  it('change no outcome of a job', async () => {
+  it('do not run for jobs by default', async () => {
     const app = await apps.boot({
       imports: [RatchetModule.forRoot({ connection: database.url })],
       providers: [
@@ -240,7 +240,7 @@ describe('with the option enhancers', () => {
     return ended(app, id);
   }
 
-  it('global, class and method ones come before the handler, in the order of Nest; pipes and filters do not', async () => {
+  it('global, class and method guards and interceptors run in the order of Nest, and pipes and filters do not run', async () => {
     const app = await boot([
       GuardedJobs,
       { provide: APP_GUARD, useClass: guard('global guard') },
@@ -275,7 +275,7 @@ describe('with the option enhancers', () => {
     expect(calls).toEqual([]);
   });
 
-  it('each of the two is on for itself', async () => {
+  it('guards and interceptors can be enabled separately', async () => {
     const guards = await boot([GuardedJobs], { guards: true });
     expect(await run(guards)).toMatchObject({ result: { n: 1 } });
     expect(seen.map(({ by }) => by)).toEqual(['class guard!', 'method guard!']);
@@ -286,25 +286,25 @@ describe('with the option enhancers', () => {
     expect(seen.map(({ by }) => by)).toEqual(['class interceptor!', 'method interceptor!']);
   });
 
-  it('a guard that refuses is a failure of the execution, and names the handler', async () => {
+  it('a guard that returns false fails the execution with an error that names the handler', async () => {
     allow = (by) => by !== 'method guard';
     const app = await boot([GuardedJobs]);
     const job = await run(app);
     expect(job).toMatchObject({ status: 'failed' });
     expect(job?.error).toContain(
-      'GUARD_REFUSED: GuardedJobs.run: a guard refused the execution: Forbidden resource',
+      'GUARD_REFUSED: GuardedJobs.run: A guard rejected the job (Forbidden resource)',
     );
     expect(job?.error).toContain('ForbiddenException');
     expect(seen.some(({ by }) => by.includes('interceptor'))).toBe(false);
   });
 
-  it('what a guard throws stays as it is', async () => {
+  it('an error that a guard throws becomes the error of the job', async () => {
     const app = await boot([Jobs]);
     const { id } = await app.get(JobScheduler).enqueueNamed('fails', {});
     expect(await ended(app, id)).toMatchObject({ error: expect.stringContaining('UnauthorizedException') });
   });
 
-  it('they come before @OnJobFailure methods too', async () => {
+  it('guards also run before @OnJobFailure methods', async () => {
     const app = await boot([GuardedJobs, GuardedFailures], { guards: true });
     const failed = app
       .get(EngineEvents, { strict: false })
@@ -323,7 +323,7 @@ describe('with the option enhancers', () => {
     ['request-scoped', { scope: Scope.REQUEST }],
     ['transient', { scope: Scope.TRANSIENT }],
     ['durable', { scope: Scope.REQUEST, durable: true }],
-  ])('%s ones of every level are made before they are asked', async (_name, options) => {
+  ])('%s guards and interceptors get their dependencies at every level', async (_name, options) => {
     const ScopedOfClass = guard('class guard', options);
     const Around = interceptor('interceptor', options);
     @Injectable()
@@ -357,7 +357,7 @@ describe('with the option enhancers', () => {
     });
   });
 
-  it('a global request-scoped guard comes before a handler that is a singleton, with the context as REQUEST', async () => {
+  it('a global request-scoped guard runs before a singleton handler, with the job context as REQUEST', async () => {
     const app = await boot([GuardedJobs, { provide: APP_GUARD, useClass: RequestGuard }]);
     const handler = app.get(GuardedJobs);
     expect(await run(app)).toMatchObject({ status: 'succeeded' });
@@ -365,7 +365,7 @@ describe('with the option enhancers', () => {
     expect(app.get(GuardedJobs)).toBe(handler);
   });
 
-  it('they work with handlers that are request-scoped themselves', async () => {
+  it('guards work with a request-scoped handler', async () => {
     @Injectable({ scope: Scope.REQUEST })
     @UseGuards(OfClass)
     class ScopedJobs {
@@ -380,7 +380,7 @@ describe('with the option enhancers', () => {
     expect(seen.map(({ by }) => by)).toEqual(['class guard!']);
   });
 
-  it('a guard that Nest would skip is refused at boot', async () => {
+  it('a guard that Nest would skip is rejected at boot', async () => {
     @Controller()
     @UseGuards(OfClass)
     class Desk {
@@ -396,17 +396,17 @@ describe('with the option enhancers', () => {
     const unreachable = (message: RegExp): unknown =>
       expect.objectContaining({ code: 'ENHANCER_UNREACHABLE', message: expect.stringMatching(message) });
     await expect(boot([], { guards: true }, { controllers: [Desk] })).rejects.toEqual(
-      unreachable(/Desk\.run: @UseGuards\(Guard\) would be skipped/),
+      unreachable(/Desk\.run: Nest would skip @UseGuards\(Guard\)/),
     );
     await expect(boot([{ provide: 'MADE', useFactory: () => new Made() }], { guards: true })).rejects.toEqual(
-      unreachable(/Made\.run: .*list Made itself/),
+      unreachable(/Made\.run: .*List Made there directly/),
     );
     // Interceptors alone do not ask for guards.
     const app = await boot([{ provide: 'MADE', useFactory: () => new Made() }], { interceptors: true });
     expect(await run(app)).toMatchObject({ status: 'succeeded' });
   });
 
-  it('an instance of a guard works wherever the handler is', async () => {
+  it('a guard that is passed as an instance also works on a controller', async () => {
     const instance: CanActivate = {
       canActivate(context) {
         note('instance', context);
@@ -427,7 +427,7 @@ describe('with the option enhancers', () => {
     });
   });
 
-  it('the test kit has them too', async () => {
+  it('RatchetTestingModule also runs guards', async () => {
     const app = await apps.boot({
       imports: [RatchetTestingModule.forRoot({ enhancers: { guards: true } })],
       providers: [Config, GuardedJobs],
@@ -440,10 +440,10 @@ describe('with the option enhancers', () => {
     });
   });
 
-  it('an option that is none is named', async () => {
+  it('a misspelt key is rejected with a suggestion', async () => {
     await expect(boot([], { guard: true } as never)).rejects.toMatchObject({
       code: 'INVALID_OPTION',
-      message: expect.stringContaining('enhancers.guard: there is no such option; did you mean guards?'),
+      message: expect.stringContaining('enhancers.guard is not a known option. Did you mean guards?'),
     });
   });
 });

@@ -8,7 +8,7 @@ import { failureDefinition } from '../../lib/jobs/job-failure.js';
 const SendInvoice = defineJob<{ orderId: string }>('invoice.send', { maxRetries: 5 });
 
 describe('@Job', () => {
-  it('marks the function and the place', () => {
+  it('stores its metadata on both the function and the prototype property', () => {
     class InvoiceJobs {
       @Job(SendInvoice)
       send(): void {}
@@ -20,7 +20,7 @@ describe('@Job', () => {
     expect(JOB_MARK).toBe(Symbol.for('nestjs-ratchet:job'));
   });
 
-  it('defines in place', () => {
+  it('creates a definition from a name and a policy', () => {
     class Jobs {
       @Job('clean.up', { maxRetries: 1, backoff: { type: 'none' }, timeout: '2m' })
       cleanUp(): void {}
@@ -29,7 +29,7 @@ describe('@Job', () => {
     expect(found?.mark?.definition).toMatchObject({ name: 'clean.up', maxRetries: 1, timeoutMs: 120_000 });
   });
 
-  it('refuses a policy that cannot be right, where it stands', () => {
+  it('rejects an invalid policy when the decorator is created', () => {
     expect(() => Job('x', { timeout: 'soon' as '1s' })).toThrow(
       expect.objectContaining({ code: 'INVALID_JOB_DEFINITION' }),
     );
@@ -41,27 +41,31 @@ describe('@Job', () => {
     Job('x')(target, key, descriptor as never);
   };
 
-  it('refuses static methods, properties and accessors', () => {
+  it('rejects static methods, properties and accessors', () => {
     class Jobs {
       static run(): void {}
     }
     const method = Object.getOwnPropertyDescriptor(Jobs, 'run');
     expect(decorate(Jobs, 'run', method)).toThrow(misplaced(/Jobs\.run: .*static method/));
-    expect(decorate(Jobs.prototype, 'value')).toThrow(misplaced(/Jobs\.value: .*belongs on a method/));
-    expect(decorate(Jobs.prototype, 'size', { get: () => 1 })).toThrow(misplaced(/belongs on a method/));
+    expect(decorate(Jobs.prototype, 'value')).toThrow(
+      misplaced(/Jobs\.value: .*can only be used on a method/),
+    );
+    expect(decorate(Jobs.prototype, 'size', { get: () => 1 })).toThrow(
+      misplaced(/can only be used on a method/),
+    );
   });
 
-  it('refuses a definition that is not there (a circular import)', () => {
+  it('rejects an undefined definition, which a circular import causes', () => {
     expect(() => {
       class Jobs {
         @Job(undefined as unknown as typeof SendInvoice)
         run(): void {}
       }
       return Jobs;
-    }).toThrow(misplaced(/Jobs\.run: .*neither a definition/));
+    }).toThrow(misplaced(/Jobs\.run: .*must be given a definition from defineJob, or a job name/));
   });
 
-  it('refuses two jobs for one method', () => {
+  it('rejects two jobs on one method', () => {
     expect(() => {
       class Jobs {
         @Job('b')
@@ -74,7 +78,7 @@ describe('@Job', () => {
 });
 
 describe('@OnJobFailure', () => {
-  it('marks the function and the place, with a definition of its own', () => {
+  it('marks the method with a separate definition named <job>#failed', () => {
     class Failures {
       @OnJobFailure(SendInvoice, { maxRetries: 1, timeout: '2s', backoff: { type: 'none' } })
       failed(): void {}
@@ -93,7 +97,7 @@ describe('@OnJobFailure', () => {
     expect(Object.isFrozen(found?.mark?.definition)).toBe(true);
   });
 
-  it("takes the definition's lane, and none of its retries", () => {
+  it('inherits the lane of the job, but not its retries, timeout, history or version', () => {
     const Mail = defineJob('mail', {
       lane: 'mail',
       maxRetries: 7,
@@ -119,19 +123,19 @@ describe('@OnJobFailure', () => {
       throw new Error('a getter');
     },
   });
-  it('refuses a policy that cannot be right, where it stands', () => {
+  it('rejects an invalid policy when the decorator is applied', () => {
     const wrong: readonly (readonly [unknown, RegExp])[] = [
       [null, /policy/],
       [[], /policy/],
       ['soon', /policy/],
       [
         { priority: 'high' },
-        /"invoice\.send#failed"\.priority: there is no such key; allowed: lane, maxRetries, backoff, retry, timeout/,
+        /"invoice\.send#failed": priority is not a known key\. The known keys are lane, maxRetries, backoff, retry(,| and) timeout/,
       ],
       [{ maxRetries: NaN }, /maxRetries/],
       [{ lane: '' }, /lane/],
       [{ timeout: '2 months' }, /timeout/],
-      [throwing, /reading it threw: a getter/],
+      [throwing, /reading it threw an error: a getter/],
     ];
     class Failures {
       failed(): void {}
@@ -149,7 +153,7 @@ describe('@OnJobFailure', () => {
   const misplaced = (problem: RegExp) =>
     expect.objectContaining({ code: 'JOB_DECORATOR_MISPLACED', message: expect.stringMatching(problem) });
 
-  it('refuses a method that handles a job already, and the other way round', () => {
+  it('cannot be combined with @Job on one method, in either order', () => {
     expect(() => {
       class Both {
         @OnJobFailure(SendInvoice)
@@ -158,7 +162,9 @@ describe('@OnJobFailure', () => {
       }
       return Both;
     }).toThrow(
-      misplaced(/Both\.run: @OnJobFailure \("invoice\.send"\) stands beside @Job\("invoice\.send"\)/),
+      misplaced(
+        /Both\.run: @OnJobFailure for "invoice\.send" cannot be combined with @Job\("invoice\.send"\)/,
+      ),
     );
     expect(() => {
       class Both {
@@ -167,10 +173,12 @@ describe('@OnJobFailure', () => {
         run(): void {}
       }
       return Both;
-    }).toThrow(misplaced(/Both\.run: @Job \("other"\) stands beside @OnJobFailure\("invoice\.send"\)/));
+    }).toThrow(
+      misplaced(/Both\.run: @Job for "other" cannot be combined with @OnJobFailure\("invoice\.send"\)/),
+    );
   });
 
-  it('refuses static methods, properties, and what is no definition', () => {
+  it('rejects static methods, properties, and an argument that is not a definition', () => {
     class Failures {
       static run(): void {}
       run(): void {}
@@ -179,12 +187,14 @@ describe('@OnJobFailure', () => {
       OnJobFailure(definition as typeof SendInvoice)(target, 'run', descriptor as never);
     const method = Object.getOwnPropertyDescriptor(Failures.prototype, 'run');
     expect(decorate(SendInvoice, Failures, Object.getOwnPropertyDescriptor(Failures, 'run'))).toThrow(
-      misplaced(/@OnJobFailure is on a static method/),
+      misplaced(/@OnJobFailure cannot be used on a static method/),
     );
-    expect(decorate(SendInvoice, Failures.prototype)).toThrow(misplaced(/@OnJobFailure belongs on a method/));
+    expect(decorate(SendInvoice, Failures.prototype)).toThrow(
+      misplaced(/@OnJobFailure can only be used on a method/),
+    );
     for (const definition of [undefined, null, 'invoice.send', 7, {}]) {
       expect(decorate(definition, Failures.prototype, method)).toThrow(
-        misplaced(/@OnJobFailure was given no definition/),
+        misplaced(/@OnJobFailure must be given a definition from defineJob\./),
       );
     }
   });

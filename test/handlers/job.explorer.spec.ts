@@ -66,8 +66,8 @@ class MailJobs {
   }
 }
 
-describe('discovery', () => {
-  it('tells the handlers to a module that is initialised before it', async () => {
+describe('handler discovery', () => {
+  it('makes handlers available to a module that is initialised earlier', async () => {
     let found: unknown;
     @Injectable()
     class Early {
@@ -178,7 +178,7 @@ describe('discovery', () => {
     expect(handlers.find('inherited')?.owner).toBe('Derived.run');
   });
 
-  it('is not upset by values of any kind', async () => {
+  it('ignores value providers of any type', async () => {
     const { proxy, revoke } = Proxy.revocable({}, {});
     revoke();
     const values: unknown[] = [
@@ -202,7 +202,7 @@ describe('discovery', () => {
     expect(handlers.all()).toHaveLength(1);
   });
 
-  it('skips aliases, and takes one object under two tokens once', async () => {
+  it('skips aliases, and registers an instance with two tokens only once', async () => {
     const handlers = await discover({
       providers: [
         Mailer,
@@ -214,7 +214,7 @@ describe('discovery', () => {
     expect(handlers.all()).toHaveLength(1);
   });
 
-  it('finds a decorated override under its own name, and not its base', async () => {
+  it('registers the job of a decorated override, and not the job of the base method', async () => {
     class Base {
       @Job('base')
       run(): string {
@@ -232,7 +232,7 @@ describe('discovery', () => {
     expect(handlers.all().map((handler) => handler.definition.name)).toEqual(['override']);
   });
 
-  it('finds a method that was mixed in together with its mark', async () => {
+  it('finds a decorated method that was copied from a mixin', async () => {
     class Mixin {
       @Job('mixed.in')
       run(): string {
@@ -245,8 +245,8 @@ describe('discovery', () => {
     expect(await run(await discover({ providers: [Host] }), 'mixed.in')).toBe('mixed in');
   });
 
-  describe('refuses at boot', () => {
-    it('an override without @Job, and names both', async () => {
+  describe('rejects at boot', () => {
+    it('an override without @Job, and names both methods', async () => {
       class Base {
         @Job('hidden')
         run(): void {}
@@ -256,11 +256,14 @@ describe('discovery', () => {
         override run(): void {}
       }
       await expect(discover({ providers: [Silent] })).rejects.toEqual(
-        refusal('HANDLER_HIDDEN', /Silent\.run: overrides Base\.run without its @Job\("hidden"\)/),
+        refusal(
+          'HANDLER_HIDDEN',
+          /Silent\.run overrides Base\.run, but does not have its decorator @Job\("hidden"\)/,
+        ),
       );
     });
 
-    it('a decorator above that replaces the method, but not one that copies the metadata', async () => {
+    it('a decorator above @Job that replaces the method, unless it copies the metadata', async () => {
       const wrap =
         (copy: boolean) =>
         (_target: object, _key: string | symbol, descriptor: PropertyDescriptor): void => {
@@ -288,22 +291,22 @@ describe('discovery', () => {
       expect(await run(await discover({ providers: [Copied] }), 'copied')).toEqual(['wrapped', 'it']);
       await app?.close();
       await expect(discover({ providers: [Replaced] })).rejects.toEqual(
-        refusal('HANDLER_HIDDEN', /Replaced\.run: a decorator above @Job\("replaced"\)/),
+        refusal('HANDLER_HIDDEN', /Replaced\.run: A decorator above @Job\("replaced"\)/),
       );
     });
 
-    it('two handlers of one job, both classes named', async () => {
+    it('two handlers for one job, and names both classes', async () => {
       @Injectable()
       class Other {
         @Job('mail.send', { lane: 'slow' })
         post(): void {}
       }
       await expect(discover({ providers: [Mailer, MailJobs, Other] })).rejects.toEqual(
-        refusal('DUPLICATE_HANDLER', /Other\.post: "mail\.send" .*MailJobs\.send.*differ in lane/),
+        refusal('DUPLICATE_HANDLER', /Other\.post: Job "mail\.send" .*MailJobs\.send.*differ in lane/),
       );
     });
 
-    it('a base and its subclass when both are providers', async () => {
+    it('a base class and its subclass when both are providers', async () => {
       @Injectable()
       class Special extends MailJobs {}
       await expect(discover({ providers: [Mailer, MailJobs, Special] })).rejects.toEqual(
@@ -311,7 +314,7 @@ describe('discovery', () => {
       );
     });
 
-    it('one class in two modules, both modules named', async () => {
+    it('a class that two modules provide, and names both modules', async () => {
       @Module({ providers: [Mailer, MailJobs] })
       class Orders {}
       @Module({ providers: [Mailer, MailJobs] })
@@ -321,7 +324,7 @@ describe('discovery', () => {
       );
     });
 
-    it('two methods for the failure of one job, both classes named, and a job beside them is none of them', async () => {
+    it('two failure handlers for one job, but accepts a failure handler next to the job handler', async () => {
       @Injectable()
       class First {
         @OnJobFailure(Send)
@@ -345,7 +348,7 @@ describe('discovery', () => {
       await expect(discover({ providers: [First, Second] })).rejects.toEqual(
         refusal(
           'DUPLICATE_HANDLER',
-          /Second\.tell: the failure of "send" .*by First\.tell; a job has one failure handler.*differ in version/,
+          /Second\.tell: The failure of job "send" .*by First\.tell, .*differ in version\. A job can have only one failure handler/,
         ),
       );
     });
@@ -362,14 +365,17 @@ describe('discovery', () => {
       @Injectable({ scope: Scope.TRANSIENT })
       class Fleeting extends Base {}
       await expect(discover({ providers: [Silent] })).rejects.toEqual(
-        refusal('HANDLER_HIDDEN', /Silent\.tell: overrides Base\.tell without its @OnJobFailure\("send"\)/),
+        refusal(
+          'HANDLER_HIDDEN',
+          /Silent\.tell overrides Base\.tell, but does not have its decorator @OnJobFailure\("send"\)/,
+        ),
       );
       await expect(discover({ providers: [Fleeting] })).rejects.toEqual(
         refusal('TRANSIENT_HANDLER', /Fleeting\.tell: @OnJobFailure\("send"\)/),
       );
     });
 
-    it('a transient provider', async () => {
+    it('a handler in a transient provider', async () => {
       @Injectable({ scope: Scope.TRANSIENT })
       class Fleeting {
         @Job('fleeting')
@@ -443,7 +449,7 @@ describe('discovery', () => {
       expect([await run(handlers, 'first'), await run(handlers, 'second')]).toEqual(['first', 'second']);
     });
 
-    it('fail the execution, not the process, when their instance cannot be made', async () => {
+    it('fail the execution, not the process, when their constructor throws', async () => {
       @Injectable({ scope: Scope.REQUEST })
       class Broken {
         constructor() {
@@ -456,7 +462,7 @@ describe('discovery', () => {
       await expect(run(handlers, 'broken')).rejects.toThrow('no instance today');
     });
 
-    it('work on controllers', async () => {
+    it('can be controllers', async () => {
       @Controller({ scope: Scope.REQUEST })
       class Desk {
         constructor(@Inject(REQUEST) private readonly context: JobContext) {}

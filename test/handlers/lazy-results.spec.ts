@@ -82,7 +82,7 @@ describe.each<[string, RatchetSettings, Scope]>([
     expect(await run(() => EMPTY)).toEqual({ result: undefined });
   });
 
-  it('fails without a retry when it returns work that cannot be started', async () => {
+  it('fails without a retry when it returns lazy work that Ratchet cannot start', async () => {
     const run = await bootWork();
     const cases: [string, () => unknown][] = [
       [
@@ -118,7 +118,7 @@ describe.each<[string, RatchetSettings, Scope]>([
   });
 });
 
-it('the Observables of failure handlers, schedules and adopted @Cron methods are subscribed to', async () => {
+it('Ratchet subscribes to Observables from failure handlers, schedules and adopted @Cron methods', async () => {
   const ran = new Set<string>();
   const running = (name: string) => defer(() => of(ran.add(name).size));
   @Injectable()

@@ -22,7 +22,7 @@ const decorated =
   };
 
 describe('@Recurring', () => {
-  it('marks the function and the place with what was said', () => {
+  it('stores its options on both the function and the prototype property', () => {
     class ReportJobs {
       @Recurring('0 6 * * *', { id: 'digest', misfire: { catchUp: 3 }, jitter: '1m', timeout: '10m' })
       daily(): void {}
@@ -45,7 +45,7 @@ describe('@Recurring', () => {
     expect(RECURRING_MARK).toBe(Symbol.for('nestjs-ratchet:recurring'));
   });
 
-  it('may stand several times, and beside a @Job above or below', () => {
+  it('can be used several times on a method, above or below @Job', () => {
     const Send = defineJob<{ list: string }>('send');
     class MailJobs {
       @Recurring('0 6 * * *', { id: 'a', payload: { list: 'a' } })
@@ -70,53 +70,89 @@ describe('@Recurring', () => {
     [CronExpression.MONDAY_TO_FRIDAY_AT_09_30AM],
     [{ every: '15s' }],
     [{ every: 2_000 }],
-  ])('takes %j', (expression) => {
+  ])('accepts the expression %j', (expression) => {
     expect(decorated(expression, { id: 'x' })).not.toThrow();
   });
 
   it.each([
     ['a field too few', '0 6 * *', {}, 'RECURRING_BAD_EXPRESSION'],
     ['two fields', '0 6', {}, 'RECURRING_BAD_EXPRESSION'],
-    ['an empty text', '', {}, 'RECURRING_BAD_EXPRESSION'],
-    ['no text', undefined, {}, 'RECURRING_BAD_EXPRESSION'],
+    ['an empty string', '', {}, 'RECURRING_BAD_EXPRESSION'],
+    ['an undefined expression', undefined, {}, 'RECURRING_BAD_EXPRESSION'],
     ['the 31st of February', '0 0 31 2 *', {}, 'RECURRING_BAD_EXPRESSION'],
     ['an hour that no clock has', '0 25 * * *', {}, 'RECURRING_BAD_EXPRESSION'],
-    ['an interval that is none', { every: '15 months' }, {}, 'RECURRING_BAD_EXPRESSION'],
-    ['no interval', { every: 0 }, {}, 'RECURRING_BAD_EXPRESSION'],
+    ['an invalid interval', { every: '15 months' }, {}, 'RECURRING_BAD_EXPRESSION'],
+    ['an interval of 0', { every: 0 }, {}, 'RECURRING_BAD_EXPRESSION'],
     ['a misspelt zone', '0 6 * * *', { timeZone: 'Europe/Lisbom' }, 'RECURRING_BAD_TIME_ZONE'],
     ['a jitter of a whole interval', { every: '1m' }, { jitter: '1m' }, 'INVALID_RECURRING_OPTION'],
     ['an empty zone', '0 6 * * *', { timeZone: '' }, 'RECURRING_BAD_TIME_ZONE'],
-  ])('refuses %s, by class and method', (_, expression, options, code) => {
+  ])('rejects %s, and names the class and method', (_, expression, options, code) => {
     expect(decorated(expression, options)).toThrow(refusal(code, /: ReportJobs\.daily: /));
   });
 
   it.each<[string, unknown, RegExp]>([
-    ['an unknown key', { misfir: 'skip' }, /misfir: there is no such key; did you mean misfire\?/],
-    ['the word of @nestjs/schedule', { timezone: 'UTC' }, /timezone: .*did you mean timeZone\?/],
-    ['what is no object', 'daily', /options: "daily" is wrong; allowed: an object/],
-    ['an empty id', { id: '' }, /id: "" is wrong; allowed: a text of 1 to 200/],
-    ['a long id', { id: 'x'.repeat(201) }, /id: "xxx/],
-    ['an id that looks like a job', { id: 'x#failed' }, /does not end in "#failed"/],
-    ['a name', { name: 5 }, /name: 5 is wrong/],
-    ['enabled', { enabled: 'no' }, /enabled: "no" is wrong; allowed: true, false/],
-    ['a priority', { priority: 'urgent' }, /priority: "urgent" is wrong; allowed: lowest, low/],
-    ['a lane', { lane: '' }, /lane: "" is wrong/],
-    ['retries', { maxRetries: -1 }, /maxRetries: -1 is wrong/],
-    ['a backoff', { backoff: { delay: 'soon' } }, /backoff\.delay: "soon" is wrong/],
-    ['a timeout', { timeout: 0 }, /timeout: 0 is wrong; .*above 0/],
-    ['tags', { tags: 'a' }, /tags: "a" is wrong/],
-    ['a tag', { tags: ['a', ''] }, /tags\[1\]: "" is wrong/],
-    ['misfire', { misfire: 'all' }, /misfire: "all" is wrong; allowed: 'skip', 'once', or \{ catchUp \}/],
-    ['a catchUp of none', { misfire: { catchUp: 0 } }, /misfire\.catchUp: 0 is wrong; .*from 1 to 1000/],
-    ['a catchUp of many', { misfire: { catchUp: 1_001 } }, /misfire\.catchUp: 1001 is wrong/],
-    ['a misspelt catchUp', { misfire: { catchup: 3 } }, /misfire\.catchup: .*did you mean catchUp\?/],
-    ['overlap', { overlap: 'wait' }, /overlap: "wait" is wrong; allowed: skip, queue, allow/],
-    ['a jitter', { jitter: '2d' }, /jitter: "2d" is wrong; allowed: a duration of at most 1d/],
-    ['a scope', { scope: 'nodes' }, /scope: "nodes" is wrong; allowed: cluster, node; did you mean node\?/],
-    ['retries in memory', { scope: 'node', maxRetries: 3 }, /maxRetries: 3 is wrong; .*scope 'node'/],
-    ['a zone that is no text', { timeZone: 2 }, /timeZone: 2 is wrong/],
+    ['an unknown key', { misfir: 'skip' }, /misfir is not a known key\. Did you mean misfire\?/],
+    ['timezone in lower case', { timezone: 'UTC' }, /timezone .*Did you mean timeZone\?/],
+    ['options that are not an object', 'daily', /options must be an object.*, but it is the string "daily"/],
+    ['an empty id', { id: '' }, /id must be a string of 1 to 200 characters, but it is an empty string/],
+    ['an id that is too long', { id: 'x'.repeat(201) }, /id must be .*, but it is the string "xxx/],
+    ['an id with a reserved suffix', { id: 'x#failed' }, /cannot end in "#failed"/],
+    ['a name that is not a string', { name: 5 }, /name must be .*, but it is the number 5/],
+    ['a string for enabled', { enabled: 'no' }, /enabled must be true or false, but it is the string "no"/],
     [
-      'a trap',
+      'an unknown priority',
+      { priority: 'urgent' },
+      /priority must be 'lowest', 'low'.*, but it is the string "urgent"/,
+    ],
+    ['an empty lane', { lane: '' }, /lane must be .*, but it is an empty string/],
+    ['a negative maxRetries', { maxRetries: -1 }, /maxRetries must be .*, but it is the number -1/],
+    [
+      'an invalid backoff delay',
+      { backoff: { delay: 'soon' } },
+      /backoff\.delay must be .*, but it is the string "soon"/,
+    ],
+    ['a timeout of 0', { timeout: 0 }, /timeout 0 must be longer than 0 ms/],
+    ['tags that are not an array', { tags: 'a' }, /tags must be .*, but it is the string "a"/],
+    ['an empty tag', { tags: ['a', ''] }, /tags\[1\] must be .*, but it is an empty string/],
+    [
+      'an unknown misfire policy',
+      { misfire: 'all' },
+      /misfire must be 'skip', 'once' or \{ catchUp: n \}.*, but it is the string "all"/,
+    ],
+    [
+      'a catchUp of 0',
+      { misfire: { catchUp: 0 } },
+      /misfire\.catchUp must be .*from 1 to 1000, but it is the number 0/,
+    ],
+    [
+      'a catchUp above 1000',
+      { misfire: { catchUp: 1_001 } },
+      /misfire\.catchUp must be .*, but it is the number 1001/,
+    ],
+    ['a misspelt catchUp', { misfire: { catchup: 3 } }, /misfire\.catchup .*Did you mean catchUp\?/],
+    [
+      'an unknown overlap policy',
+      { overlap: 'wait' },
+      /overlap must be 'skip', 'queue' or 'allow', but it is the string "wait"/,
+    ],
+    [
+      'a jitter above one day',
+      { jitter: '2d' },
+      /jitter must be a duration of at most 1 day, but it is the string "2d"/,
+    ],
+    [
+      'a misspelt scope',
+      { scope: 'nodes' },
+      /scope must be 'cluster' or 'node', but it is the string "nodes"\. Did you mean 'node'\?/,
+    ],
+    [
+      "maxRetries with the scope 'node'",
+      { scope: 'node', maxRetries: 3 },
+      /maxRetries 3 cannot be combined with scope 'node'/,
+    ],
+    ['a time zone that is not a string', { timeZone: 2 }, /timeZone must be .*, but it is the number 2/],
+    [
+      'options that throw when they are read',
       new Proxy(
         {},
         {
@@ -125,16 +161,16 @@ describe('@Recurring', () => {
           },
         },
       ),
-      /options: .*reading it threw: trap/,
+      /options .*reading it threw an error: trap/,
     ],
-  ])('refuses %s', (_, options, message) => {
+  ])('rejects %s', (_, options, message) => {
     expect(decorated('0 6 * * *', options)).toThrow(refusal('INVALID_RECURRING_OPTION', message));
     expect(decorated('0 6 * * *', options)).toThrow(
       refusal('INVALID_RECURRING_OPTION', /: ReportJobs\.daily: /),
     );
   });
 
-  it('refuses to stand anywhere but on a method of an instance', () => {
+  it('rejects static methods and properties', () => {
     class Jobs {
       static run(): void {}
     }
@@ -145,11 +181,15 @@ describe('@Recurring', () => {
       };
     const misplaced = (message: RegExp) => refusal('JOB_DECORATOR_MISPLACED', message);
     const method = Object.getOwnPropertyDescriptor(Jobs, 'run');
-    expect(place(Jobs, 'run', method)).toThrow(misplaced(/Jobs\.run: @Recurring is on a static method/));
-    expect(place(Jobs.prototype, 'value')).toThrow(misplaced(/Jobs\.value: @Recurring belongs on a method/));
+    expect(place(Jobs, 'run', method)).toThrow(
+      misplaced(/Jobs\.run: @Recurring cannot be used on a static method/),
+    );
+    expect(place(Jobs.prototype, 'value')).toThrow(
+      misplaced(/Jobs\.value: @Recurring can only be used on a method/),
+    );
   });
 
-  it('refuses a second one without an id', () => {
+  it('rejects two uses on one method without an id', () => {
     expect(() => {
       class Jobs {
         @Recurring('0 7 * * *')
@@ -157,7 +197,9 @@ describe('@Recurring', () => {
         run(): void {}
       }
       return Jobs;
-    }).toThrow(refusal('JOB_DECORATOR_MISPLACED', /Jobs\.run: @Recurring stands beside another/));
+    }).toThrow(
+      refusal('JOB_DECORATOR_MISPLACED', /Jobs\.run: @Recurring is used twice on this method without an id/),
+    );
   });
 });
 
@@ -178,30 +220,30 @@ function Copied(target: object, key: string, descriptor: PropertyDescriptor): vo
   }
 }
 
-describe('a @Recurring that is hidden', () => {
+describe('a @Recurring on a method that was replaced', () => {
   const marked = (prototype: object) => () => new JobMetadataAccessor().markedMethods(prototype);
   const hidden = (message: RegExp) => refusal('HANDLER_HIDDEN', message);
 
-  it('by a decorator above it is named', () => {
+  it('is reported as hidden when a decorator above it replaces the method', () => {
     class Jobs {
       @Wrapped
       @Recurring('0 6 * * *', { id: 'digest' })
       run(): void {}
     }
-    expect(marked(Jobs.prototype)).toThrow(hidden(/Jobs\.run: a decorator above @Recurring\("digest"\)/));
+    expect(marked(Jobs.prototype)).toThrow(hidden(/Jobs\.run: A decorator above @Recurring\("digest"\)/));
   });
 
-  it('by a decorator between two of them is named', () => {
+  it('is reported as hidden when the replacing decorator is between two @Recurring', () => {
     class Jobs {
       @Recurring('0 7 * * *', { id: 'above' })
       @Wrapped
       @Recurring('0 6 * * *', { id: 'below' })
       run(): void {}
     }
-    expect(marked(Jobs.prototype)).toThrow(hidden(/a decorator above @Recurring\("below"\)/));
+    expect(marked(Jobs.prototype)).toThrow(hidden(/A decorator above @Recurring\("below"\)/));
   });
 
-  it('is found through one that copies the metadata', () => {
+  it('is found when the replacing decorator copies the metadata', () => {
     class Jobs {
       @Recurring('0 7 * * *', { id: 'above' })
       @Copied
@@ -212,7 +254,7 @@ describe('a @Recurring that is hidden', () => {
     expect(found?.recurring?.declarations.map(({ id }) => id)).toEqual(['below', 'above']);
   });
 
-  it('by an override is named; a decorated override counts alone', () => {
+  it('is reported as hidden by an override, unless the override has its own @Recurring', () => {
     class Base {
       @Recurring('0 6 * * *', { id: 'digest' })
       run(): void {}
@@ -228,7 +270,7 @@ describe('a @Recurring that is hidden', () => {
       @Recurring('0 7 * * *', { id: 'anew' })
       override run(): void {}
     }
-    const message = /run: overrides Base\.run without its @Recurring\("digest"\)/;
+    const message = /run overrides Base\.run, but does not have its decorator @Recurring\("digest"\)/;
     expect(marked(Bare.prototype)).toThrow(hidden(message));
     expect(marked(WithJob.prototype)).toThrow(hidden(message));
     expect(marked(Anew.prototype)()[0]?.recurring?.declarations.map(({ id }) => id)).toEqual(['anew']);

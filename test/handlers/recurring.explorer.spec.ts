@@ -63,7 +63,7 @@ const Send = defineJob<{ list: string }>('send', { lane: 'mail', priority: 'high
 const Sized = defineJob('sized', { schema: z.object({ width: z.string().transform(Number) }) });
 
 describe('a @Recurring method', () => {
-  it('is a schedule with every default, and the handler of its jobs', async () => {
+  it('becomes a schedule with default settings, and the handler of its jobs', async () => {
     @Injectable()
     class ReportJobs {
       @Recurring('0 6 * * *', { id: 'digest' })
@@ -111,7 +111,7 @@ describe('a @Recurring method', () => {
     expect(await call(handlers, 'digest#recurring')).toEqual([CONTEXT]);
   });
 
-  it('says of its jobs what it was told, in the definition and in the schedule', async () => {
+  it('applies its options to the job definition and to the schedule', async () => {
     @Injectable()
     class ReportJobs {
       @Recurring('@daily', {
@@ -164,7 +164,7 @@ describe('a @Recurring method', () => {
     expect(await call(handlers, 'digest#recurring', { kind: 'short' })).toEqual([{ kind: 'short' }, CONTEXT]);
   });
 
-  it("has the module's time zone unless it says one", async () => {
+  it('uses the time zone of the module unless it sets timeZone', async () => {
     @Injectable()
     class ReportJobs {
       @Recurring('0 6 * * *', { id: 'here' })
@@ -178,7 +178,7 @@ describe('a @Recurring method', () => {
     ]);
   });
 
-  it('is called Class.method by default, by the class of the instance', async () => {
+  it('has the default id Class.method, with the class of the instance', async () => {
     abstract class Base {
       @Recurring('0 6 * * *')
       run(): string {
@@ -197,18 +197,18 @@ describe('a @Recurring method', () => {
     expect(await call(handlers, 'South.run#recurring')).toBe('South');
   });
 
-  it('must give an id where the default could be none', async () => {
+  it('needs an id when its class is anonymous', async () => {
     class Anonymous {
       @Recurring('0 6 * * *')
       run(): void {}
     }
     Object.defineProperty(Anonymous, 'name', { value: '' });
     await expect(discover([{ provide: 'x', useClass: Anonymous }])).rejects.toEqual(
-      refusal('INVALID_RECURRING_OPTION', /an anonymous class\.run: id: .*give the @Recurring an id/),
+      refusal('INVALID_RECURRING_OPTION', /an anonymous class\.run: id .*Set the option id in @Recurring/),
     );
   });
 
-  it('may be request-scoped, and is an instance per execution then', async () => {
+  it('gets a new instance for each execution when its provider is request-scoped', async () => {
     let made = 0;
     @Injectable({ scope: Scope.REQUEST })
     class ScopedJobs {
@@ -225,18 +225,18 @@ describe('a @Recurring method', () => {
     expect(await call(handlers, 'scoped#recurring')).toEqual([2, 'j']);
   });
 
-  it('is refused on a transient provider', async () => {
+  it('is rejected on a transient provider', async () => {
     @Injectable({ scope: Scope.TRANSIENT })
     class Transients {
       @Recurring('0 6 * * *', { id: 'digest' })
       run(): void {}
     }
     await expect(discover([Transients])).rejects.toEqual(
-      refusal('TRANSIENT_HANDLER', /Transients\.run: @Recurring\("digest"\) is on a method of a transient/),
+      refusal('TRANSIENT_HANDLER', /Transients\.run: @Recurring\("digest"\) cannot be used in a transient/),
     );
   });
 
-  it('with scope node is found, and no job may be for it', async () => {
+  it("with the scope 'node' is a schedule, but adds no job handler and no lane", async () => {
     @Injectable()
     class Caches {
       @Recurring({ every: '1m' }, { id: 'cache', scope: 'node', overlap: 'queue' })
@@ -252,9 +252,9 @@ describe('a @Recurring method', () => {
   });
 
   it.each([
-    ['that is none', { at: new Date(0) }, /payload\.at/],
+    ['that is not JSON', { at: new Date(0) }, /payload\.at/],
     ['that is too large', { text: 'x'.repeat(1_000) }, /1000 bytes/],
-  ])('is refused with a payload %s', async (_, payload, message) => {
+  ])('is rejected at boot with a payload %s', async (_, payload, message) => {
     @Injectable()
     class ReportJobs {
       @Recurring('0 6 * * *', { id: 'digest', payload: payload as never })
@@ -268,8 +268,8 @@ describe('a @Recurring method', () => {
   });
 });
 
-describe('a @Recurring beside a @Job', () => {
-  it("makes jobs of that definition, with the definition's settings and the payload", async () => {
+describe('@Recurring together with @Job', () => {
+  it("creates jobs of that definition, with the definition's settings and the payload", async () => {
     @Injectable()
     class MailJobs {
       @Recurring('0 6 * * *', { id: 'mornings', payload: { list: 'a' } })
@@ -307,7 +307,7 @@ describe('a @Recurring beside a @Job', () => {
     expect(await call(handlers, 'send', { list: 'a' })).toEqual([{ list: 'a' }, CONTEXT]);
   });
 
-  it('leaves retries to a definition that says them itself', async () => {
+  it('uses the retries of the definition when the definition sets maxRetries', async () => {
     const Stubborn = defineJob('stubborn', { maxRetries: 7 });
     @Injectable()
     class Jobs {
@@ -319,7 +319,7 @@ describe('a @Recurring beside a @Job', () => {
     expect(spec?.template).toMatchObject({ maxRetries: undefined, payload: 'null' });
   });
 
-  it('stores what its schema takes, and refuses at boot what it does not', async () => {
+  it('stores a payload that the schema accepts, and rejects an invalid payload at boot', async () => {
     @Injectable()
     class Right {
       @Job(Sized)
@@ -339,11 +339,14 @@ describe('a @Recurring beside a @Job', () => {
     const [spec] = schedulesOf(await discover([Right]));
     expect(spec?.template.payload).toBe('{"width":"3"}');
     await expect(discover([Wrong])).rejects.toEqual(
-      refusal('RECURRING_BAD_PAYLOAD', /Wrong\.run: the payload of @Recurring "resize": .*payload\.width/),
+      refusal(
+        'RECURRING_BAD_PAYLOAD',
+        /Wrong\.run: The payload of @Recurring "resize" was rejected\. .*payload\.width/,
+      ),
     );
   });
 
-  it('waits for a schema that takes its time', async () => {
+  it('awaits an asynchronous schema at boot', async () => {
     const Slow = defineJob('slow', {
       schema: z.object({ n: z.number() }).refine(async ({ n }) => Promise.resolve(n > 0)),
     });
@@ -358,7 +361,7 @@ describe('a @Recurring beside a @Job', () => {
     await expect(discover([Wrong])).rejects.toMatchObject({ code: 'RECURRING_BAD_PAYLOAD' });
   });
 
-  it('needs the scope cluster, and a handler of jobs rather than of failures', async () => {
+  it("is rejected with the scope 'node', and with @OnJobFailure instead of @Job", async () => {
     @Injectable()
     class Caches {
       @Job(Send)
@@ -368,7 +371,7 @@ describe('a @Recurring beside a @Job', () => {
       }
     }
     await expect(discover([Caches])).rejects.toEqual(
-      refusal('INVALID_RECURRING_OPTION', /Caches\.run: scope: "node" is wrong; .*@Job\("send"\)/),
+      refusal('INVALID_RECURRING_OPTION', /Caches\.run: scope "node" cannot be combined with @Job\("send"\)/),
     );
     @Injectable()
     class Failures {
@@ -379,11 +382,14 @@ describe('a @Recurring beside a @Job', () => {
       }
     }
     await expect(discover([Failures])).rejects.toEqual(
-      refusal('JOB_DECORATOR_MISPLACED', /Failures\.run: @Recurring stands beside @OnJobFailure\("send"\)/),
+      refusal(
+        'JOB_DECORATOR_MISPLACED',
+        /Failures\.run: @Recurring cannot be combined with @OnJobFailure\("send"\)/,
+      ),
     );
   });
 
-  it('may be transactional, which is the @Job to say', async () => {
+  it('is transactional when @Job sets transactional', async () => {
     @Injectable()
     class Jobs {
       @Job(Send, { transactional: true })
@@ -396,8 +402,8 @@ describe('a @Recurring beside a @Job', () => {
   });
 });
 
-describe('an id that two @Recurring have', () => {
-  it('is refused, with both by name', async () => {
+describe('the same id in two @Recurring decorators', () => {
+  it('is rejected with an error that names both methods', async () => {
     @Injectable()
     class One {
       @Recurring('0 6 * * *', { id: 'digest' })
@@ -409,11 +415,11 @@ describe('an id that two @Recurring have', () => {
       run(): void {}
     }
     await expect(discover([One, Other])).rejects.toEqual(
-      refusal('DUPLICATE_SCHEDULE', /Other\.run: the schedule "digest" is already that of One\.run/),
+      refusal('DUPLICATE_SCHEDULE', /Other\.run: The schedule id "digest" is already used by One\.run/),
     );
   });
 
-  it('is refused on one method', async () => {
+  it('is rejected when both decorators are on one method', async () => {
     @Injectable()
     class Jobs {
       @Recurring('0 6 * * *', { id: 'digest' })
@@ -423,7 +429,7 @@ describe('an id that two @Recurring have', () => {
     await expect(discover([Jobs])).rejects.toMatchObject({ code: 'DUPLICATE_SCHEDULE' });
   });
 
-  it('is refused when one class is provided by two modules, which are named', async () => {
+  it('is rejected when two modules provide the class, and the error names both modules', async () => {
     @Injectable()
     class Jobs {
       @Recurring('0 6 * * *', { id: 'digest' })
@@ -436,12 +442,12 @@ describe('an id that two @Recurring have', () => {
     await expect(discover({ imports: [OneModule, OtherModule] })).rejects.toEqual(
       refusal(
         'DUPLICATE_SCHEDULE',
-        /Jobs\.run \(in O\w+Module\): the schedule "digest" is already that of Jobs\.run \(in O\w+Module\)/,
+        /Jobs\.run \(in O\w+Module\): The schedule id "digest" is already used by Jobs\.run \(in O\w+Module\)/,
       ),
     );
   });
 
-  it('is one schedule when it is one object under two tokens', async () => {
+  it('gives one schedule when one instance is provided under several tokens', async () => {
     @Injectable()
     class Jobs {
       @Recurring('0 6 * * *', { id: 'digest' })

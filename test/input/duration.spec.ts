@@ -28,7 +28,7 @@ describe('durationMs', () => {
     ['1 hour and 30 minutes', 5_400_000],
     ['1 day, 2 hours, 3 seconds', 93_603_000],
     ['1m30s500ms', 90_500],
-  ])('reads %p', (value, ms) => {
+  ])('converts %p to milliseconds', (value, ms) => {
     expect(durationMs(value)).toBe(ms);
   });
 
@@ -61,11 +61,11 @@ describe('durationMs', () => {
     [5],
     true,
     '99999999d',
-  ])('refuses %p', (value) => {
+  ])('returns undefined for %p', (value) => {
     expect(durationMs(value)).toBeUndefined();
   });
 
-  it('answers with whole milliseconds within a hundred years, or not at all', () => {
+  it('returns whole milliseconds of at most 100 years, or undefined, for any input', () => {
     fc.assert(
       fc.property(fc.oneof(fc.anything(), fc.double(), fc.string()), (value) => {
         const ms = durationMs(value);

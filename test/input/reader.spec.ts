@@ -16,28 +16,28 @@ const read = (options: unknown) =>
   );
 
 describe('readInput', () => {
-  it('gives what each rule makes of its value, and no key for what is left out', () => {
+  it('returns the result of each rule, and omits keys that are undefined', () => {
     const given = { limit: undefined, tags: ['a', 'b', 'a'], window: { length: '2s' } };
     expect(read(given)).toStrictEqual({ tags: ['a', 'b'], window: { length: 2_000 } });
   });
 
   it.each([
-    [[], /options.*an object with limit, tags, window/],
-    [{ limit: 11 }, /limit.*11.*an integer from 1 to 10/],
-    [{ limt: 1 }, /limt.*did you mean.*limit/],
-    [{ tags: ['a', 'long'] }, /tags\[1\].*long.*1 to 3 characters/],
+    [[], /options.*an object with the keys limit, tags and window/],
+    [{ limit: 11 }, /limit.*an integer from 1 to 10.*11/],
+    [{ limt: 1 }, /limt.*Did you mean.*limit/],
+    [{ tags: ['a', 'long'] }, /tags\[1\].*1 to 3 characters.*long/],
     [{ window: {} }, /window\.length/],
-  ])('names the place of what is wrong with %j', (options, words) => {
+  ])('names the path of the invalid value in %j', (options, words) => {
     expect(() => read(options)).toThrow(words);
   });
 
-  it('makes a refusal of what a getter throws', () => {
+  it('rejects the input when a getter throws', () => {
     const options = {
       get limit(): number {
         throw new Error('not loaded');
       },
     };
     expect(() => read(options)).toThrow(InvalidEnqueueOptionError);
-    expect(() => read(options)).toThrow('reading it threw: not loaded');
+    expect(() => read(options)).toThrow('reading it threw an error: not loaded');
   });
 });

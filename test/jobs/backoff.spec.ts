@@ -21,7 +21,7 @@ const failures = fc.integer({ min: 1, max: 1_000_000 });
 const random = fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true });
 
 describe('nextBackoffMs', () => {
-  it('is a whole number between nothing and the cap', () => {
+  it('is a whole number between 0 and maxDelay', () => {
     fc.assert(
       fc.property(backoffs, failures, random, (backoff, count, chance) => {
         const ms = nextBackoffMs(backoff, count, chance);
@@ -32,7 +32,7 @@ describe('nextBackoffMs', () => {
     );
   });
 
-  it('never falls with more failures when there is no jitter', () => {
+  it('never decreases with more failures when there is no jitter', () => {
     fc.assert(
       fc.property(backoffs, failures, (backoff, count) => {
         const still = { ...backoff, jitter: 0 };
@@ -41,7 +41,7 @@ describe('nextBackoffMs', () => {
     );
   });
 
-  it('strays from the wait by no more than the jitter', () => {
+  it('differs from the base delay by no more than the jitter', () => {
     fc.assert(
       fc.property(backoffs, failures, random, (backoff, count, chance) => {
         const wait = nextBackoffMs({ ...backoff, jitter: 0 }, count);
@@ -51,7 +51,7 @@ describe('nextBackoffMs', () => {
     );
   });
 
-  it('doubles, repeats, or does not wait', () => {
+  it("doubles for 'exponential', is constant for 'fixed', and is 0 for 'none'", () => {
     const backoff = { delayMs: 1_000, maxDelayMs: 5_000, jitter: 0 };
     const waits = (type: ResolvedBackoff['type']): number[] =>
       [1, 2, 3, 4, 5].map((n) => nextBackoffMs({ ...backoff, type }, n));
@@ -92,7 +92,7 @@ describe('readBackoff', () => {
     [{ jitter: Number.NaN }, 'backoff.jitter'],
     [{ factor: 0 }, 'backoff.factor'],
     [{ growth: 2 }, 'backoff.growth'],
-  ])('refuses %j and says where', (value, key) => {
-    expect(() => read(value)).toThrow(`: ${key}: `);
+  ])('rejects %j and names the key', (value, key) => {
+    expect(() => read(value)).toThrow(`: ${key} `);
   });
 });

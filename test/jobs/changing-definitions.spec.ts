@@ -17,12 +17,12 @@ async function settled(node: Node, work: () => Promise<unknown>): Promise<void> 
   await done;
 }
 
-describe('a definition that changes', () => {
+describe('when a job definition changes', () => {
   const fixture = engineFixture();
 
   const untouched = { status: 'pending', executions: 0, claimSeq: '0' };
 
-  it('leaves its newer jobs to nodes that know the version, and the others say so', async () => {
+  it('an old node logs a warning and leaves jobs of a newer version to newer nodes', async () => {
     const ranOld: unknown[] = [];
     const ranNew: unknown[] = [];
     const old = await fixture.node({ handlers: work({}, (payload) => ranOld.push(payload)) });
@@ -32,7 +32,7 @@ describe('a definition that changes', () => {
     await settled(old, () => old.enqueue({ payload: '"o1"' }));
     expect(await passed).toMatchObject({ names: ['work'] });
     expect(await old.store.get(newer!)).toMatchObject(untouched);
-    expect(fixture.logs.filter(({ line }) => /only an older version of it.*work/.test(line))).toHaveLength(1);
+    expect(fixture.logs.filter(({ line }) => /older version.*work/.test(line))).toHaveLength(1);
 
     const next = await fixture.node({
       handlers: work({ version: 2, upcast: (stored: unknown) => ({ orderId: stored }) }, (payload) =>
@@ -47,7 +47,7 @@ describe('a definition that changes', () => {
     expect(ranNew).toEqual([{ orderId: 'o2' }, { orderId: 'o3' }]);
   });
 
-  it('leaves a newer job that an old node redrives', async () => {
+  it('an old node does not run a job of a newer version after redriving it', async () => {
     const next = await fixture.node({
       handlers: work({ version: 2, maxRetries: 0 }, () => {
         throw new Error('not today');
@@ -68,7 +68,7 @@ describe('a definition that changes', () => {
     expect(await old.store.get(dead!.id)).toMatchObject({ status: 'pending', version: 2, executions: 1 });
   });
 
-  it('runs a retry of an older job as the definition says today', async () => {
+  it('the retry of an older job runs with the current definition and its upcast', async () => {
     const seen: unknown[] = [];
     const old = await fixture.node({
       handlers: work({ backoff: { type: 'fixed', delay: '1h', jitter: 0 } }, () => {
@@ -89,7 +89,7 @@ describe('a definition that changes', () => {
     expect(seen).toEqual([['o1', 1], 2]);
   });
 
-  it('fails, retries and ends in the dead letter when upcast throws, and the error names both versions', async () => {
+  it('a job whose upcast throws is retried and dead-lettered, and the error names both versions', async () => {
     let calls = 0;
     const node = await fixture.node({
       handlers: work(
@@ -118,11 +118,11 @@ describe('a definition that changes', () => {
       version: 2,
     });
     expect(job?.error).toContain(
-      'PAYLOAD_UPCAST_FAILED: "work": upcast from version 2 to 4 threw: no such customer',
+      'PAYLOAD_UPCAST_FAILED: Job "work": upcast from version 2 to 4 threw an error: no such customer',
     );
   });
 
-  it('fails by its schema when a version was raised without upcast, and the error names both versions', async () => {
+  it('an older payload fails the schema if there is no upcast, and the error names both versions', async () => {
     const node = await fixture.node({
       handlers: work({ version: 2, maxRetries: 0, schema: z.object({ orderId: z.string() }) }, () => {}),
     });
@@ -130,7 +130,7 @@ describe('a definition that changes', () => {
     await settled(node, () => node.enqueue({ payload: '{"id":"o1"}' }));
     const [row] = await fixture.database.query<{ error: string }>('select error from ratchet.dead_letter');
     expect(row?.error).toMatch(
-      /payload\.orderId: .*\(stored by version 1, read by version 2, there is no upcast\)/,
+      /payload\.orderId: .*\(The payload was stored with version 1, and the current version is 2\. The definition has no upcast function\.\)/,
     );
   });
 
@@ -142,7 +142,7 @@ describe('a definition that changes', () => {
         schema: { '~standard': { version: 1 as const, vendor: 'test', validate: hang } },
       }),
     ],
-  ])('does not begin its handler when its %s outlives the timeout', async (_part, policy) => {
+  ])('the handler does not start when the %s takes longer than the timeout', async (_part, policy) => {
     const hold = deferred<unknown>();
     let ran = false;
     const node = await fixture.node({
@@ -164,7 +164,7 @@ describe('a definition that changes', () => {
     expect(ran).toBe(false);
   });
 
-  it('counts lane and priority from the row, retries and backoff from the node that runs it', async () => {
+  it('lane and priority come from the stored job, and retries and backoff from the node that runs it', async () => {
     const old = await fixture.node({});
     const [plain, own] = await old.enqueue(
       { lane: 'before', priority: 4 },
@@ -183,7 +183,7 @@ describe('a definition that changes', () => {
     expect(await node.store.get(own!)).toMatchObject({ lane: 'before', executions: 1 });
   });
 
-  it('may not be said twice with two versions', async () => {
+  it('two handlers with different versions of the job are rejected at boot', async () => {
     @Injectable()
     class OneJobs {
       @Job('same', { version: 1 })

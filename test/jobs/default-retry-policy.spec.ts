@@ -32,7 +32,7 @@ describe('DefaultRetryPolicy', () => {
     );
   });
 
-  it('never retries what is unrecoverable', () => {
+  it('never retries an unrecoverable error', () => {
     class AccountClosed extends UnrecoverableError {}
     for (const error of [new UnrecoverableError('x'), new AccountClosed('x'), { code: 'UNRECOVERABLE' }]) {
       expect(policy.nextDelayMs(failure(error, 1, 100))).toBeUndefined();

@@ -19,7 +19,7 @@ describe('defineJob', () => {
     });
   });
 
-  it('resolves what it is given', () => {
+  it('keeps the given options, and converts durations to milliseconds', () => {
     const job = defineJob('x', {
       lane: 'mail',
       priority: 'high',
@@ -38,41 +38,41 @@ describe('defineJob', () => {
     expect(job.backoff).toMatchObject({ type: 'none' });
   });
 
-  it('returns something that nobody can change', () => {
+  it('returns a frozen definition', () => {
     const job = defineJob('x', { backoff: {} });
     expect(Object.isFrozen(job)).toBe(true);
     expect(Object.isFrozen(job.backoff)).toBe(true);
   });
 
-  it('suggests the key that was meant', () => {
+  it('suggests the right key for a misspelt key', () => {
     for (const key of ['maxRetires', 'MaxRetries', 'maxRetrys', 'maxRerties']) {
       expect(() => makeDefinition('x', { [key]: 3 })).toThrow(
-        `INVALID_JOB_DEFINITION: "x".${key}: there is no such key; did you mean maxRetries?`,
+        `INVALID_JOB_DEFINITION: Job "x": ${key} is not a known key. Did you mean maxRetries?`,
       );
     }
     expect(() => makeDefinition('x', { backoff: { dealy: 3 } })).toThrow(
-      'backoff.dealy: there is no such key; did you mean delay?',
+      'backoff.dealy is not a known key. Did you mean delay?',
     );
   });
 
-  it('takes the type of a result, which is nothing when it runs', () => {
+  it('accepts resultType(), which has no effect at runtime', () => {
     expect(makeDefinition('x', { result: resultType<string>() })).toEqual(makeDefinition('x'));
   });
 
-  it('says why an upcast without a version could never be called', () => {
+  it('rejects an upcast without a version, and explains why', () => {
     expect(() => defineJob('x', { upcast: (stored) => stored })).toThrow(
-      'allowed: only with a version above 1: no version is older, so it would never be called',
+      'upcast needs a version above 1. Version 1 has no older payloads, so upcast would never be called.',
     );
   });
 
-  it('takes schemas that are functions', () => {
+  it('accepts a schema that is a function', () => {
     const schema = Object.assign(() => undefined, {
       '~standard': { version: 1, vendor: 'x', validate: () => ({ value: 1 }) },
     });
     expect(makeDefinition('x', { schema }).schema).toBe(schema);
   });
 
-  it('names the job whose policy cannot be read', () => {
+  it('names the job when reading its policy throws', () => {
     const policy = {
       get lane(): string {
         throw new Error('trap');
@@ -83,7 +83,7 @@ describe('defineJob', () => {
         code: 'INVALID_JOB_DEFINITION',
         key: 'policy',
         message: expect.stringContaining(
-          '"x".policy: { lane: [Getter] } is wrong; allowed: what can be read, but',
+          'Job "x": policy cannot be read, because reading it threw an error: trap',
         ),
       }),
     );
@@ -124,12 +124,14 @@ describe('defineJob', () => {
     ['x', { result: z.string() }, 'result'],
     ['x', { result: 'string' }, 'result'],
     ['x', { retries: 3 }, 'retries'],
-  ])('refuses (%j, %j), naming the key', (name, policy, key) => {
+  ])('rejects (%j, %j) and names the key', (name, policy, key) => {
     expect(() => makeDefinition(name, policy)).toThrow(
       expect.objectContaining({
         code: 'INVALID_JOB_DEFINITION',
         key,
-        message: expect.stringMatching(/ is wrong; allowed: |: there is no such key; allowed: /),
+        message: expect.stringMatching(
+          / must be .+, but it is | cannot end in | needs a version above 1| is not a known key\. The known keys are /,
+        ),
       }),
     );
   });
@@ -138,7 +140,7 @@ describe('defineJob', () => {
 describe('differingKey', () => {
   const policy = { lane: 'mail', backoff: { delay: 5 }, timeout: 10 } as const;
 
-  it('compares what is said, not the object', () => {
+  it('compares definitions by their values, not by identity', () => {
     expect(
       differingKey(defineJob('x', policy), defineJob('x', { ...policy, timeout: '10ms' })),
     ).toBeUndefined();
@@ -151,7 +153,7 @@ describe('differingKey', () => {
     [{ timeout: 11 }, 'timeoutMs'],
     [{ schema: z.unknown() }, 'schema'],
     [{ version: 2 }, 'version'],
-  ])('finds what differs: %j', (other, key) => {
+  ])('returns the key that differs: %j', (other, key) => {
     const [one, two] = [defineJob('x', policy), makeDefinition('x', { ...policy, ...other })];
     expect(differingKey(one, two)).toBe(key);
   });

@@ -45,7 +45,7 @@ describe('the transition table', () => {
     expect([...reached].sort()).toEqual([...statuses].sort());
   });
 
-  it('lets only a redrive of a failed job leave an end', () => {
+  it('has no transition out of a final status, except the redrive of a failed job', () => {
     for (const status of TERMINAL_STATUSES) {
       const ways = transitions.filter((step) => statusAfter(status, step) !== undefined);
       expect(ways).toEqual(status === 'failed' ? ['redrive'] : []);
@@ -56,7 +56,7 @@ describe('the transition table', () => {
     for (const status of LIVE_STATUSES) expect(statusAfter(status, 'cancel')).toBe('canceled');
   });
 
-  it('runs a job only by a claim, each with a higher claim_seq than any before', () => {
+  it('starts a job only through a claim, and each claim has a higher claim_seq', () => {
     fc.assert(
       fc.property(walks, (steps) => {
         let highest = 0;
@@ -70,7 +70,7 @@ describe('the transition table', () => {
     );
   });
 
-  it('leaves the claim of a running job standing only when the execution itself ended it', () => {
+  it('raises claim_seq whenever a running job is changed by anything but its own execution', () => {
     const own: readonly JobTransition[] = ['succeed', 'fail', 'retry', 'snooze'];
     fc.assert(
       fc.property(walks, (steps) => {
@@ -82,7 +82,7 @@ describe('the transition table', () => {
     );
   });
 
-  it('charges failures to failures and crashes to crashes, and nothing else to anybody', () => {
+  it('counts only fail and retry as failures, and only rescue and exhaust as crashes', () => {
     const charged = (charge: string): string[] =>
       transitions.filter((step) => TRANSITIONS[step].charge === charge);
     expect(charged('failure')).toEqual(['fail', 'retry']);

@@ -33,7 +33,7 @@ async function stored(text: string): Promise<unknown> {
 }
 
 describe('the codec against PostgreSQL', () => {
-  it('returns every payload that it accepts equal, and refuses the others by name', async () => {
+  it('returns every accepted payload unchanged, and rejects the others with a payload error', async () => {
     let accepted = 0;
     await fc.assert(
       fc.asyncProperty(fc.oneof(anything, json), async (value) => {
@@ -54,7 +54,7 @@ describe('the codec against PostgreSQL', () => {
     expect(accepted).toBeGreaterThan(100);
   });
 
-  it('keeps some form of every result', async () => {
+  it('encodes every result as JSON that fits the limit and can be stored', async () => {
     await fc.assert(
       fc.asyncProperty(fc.oneof(anything, fc.string({ unit: 'binary' })), async (value) => {
         const result = encodeResult(value, 2_000);
@@ -66,7 +66,7 @@ describe('the codec against PostgreSQL', () => {
     );
   });
 
-  it('accepts a payload as deep as it allows', async () => {
+  it('stores a payload of the maximum depth', async () => {
     let value: unknown = 'x';
     for (let level = 0; level < 1_000; level++) value = level % 2 ? [value] : { a: value };
     expect(await stored(await encodePayload(Any, value, 1_000_000))).toEqual(value);

@@ -47,15 +47,15 @@ describe('a payload without a schema', () => {
     [Number.MAX_SAFE_INTEGER],
     [5e-324],
     [1.7976931348623157e308],
-  ])('comes back equal: %j', async (value) => {
+  ])('is unchanged after encoding and decoding: %j', async (value) => {
     expect(await trip(value)).toEqual(value);
   });
 
-  it('is null in the store when there is none', async () => {
+  it('is stored as null when it is undefined', async () => {
     expect(await encode(undefined)).toBe('null');
   });
 
-  it('leaves out properties that are undefined, as optional ones are', async () => {
+  it('is stored without its undefined properties', async () => {
     expect(await encode({ a: undefined, b: 1 })).toBe('{"b":1}');
   });
 
@@ -63,19 +63,19 @@ describe('a payload without a schema', () => {
     expect(await encode([-0])).toBe('[0]');
   });
 
-  it('keeps a property called __proto__ a property', async () => {
+  it('keeps __proto__ as an ordinary property', async () => {
     const value: unknown = JSON.parse('{"__proto__":{"admin":true}}');
     const back = (await trip(value)) as object;
     expect(Object.keys(back)).toEqual(['__proto__']);
     expect((back as { admin?: boolean }).admin).toBeUndefined();
   });
 
-  it('takes plain objects of another realm and without a prototype', async () => {
+  it('may be a plain object from another realm or without a prototype', async () => {
     expect(await trip(runInNewContext('({ a: [1] })'))).toEqual({ a: [1] });
     expect(await trip(Object.assign(Object.create(null) as object, { a: 1 }))).toEqual({ a: 1 });
   });
 
-  it('reads a getter once', async () => {
+  it('has each getter read only once', async () => {
     let reads = 0;
     const value = {
       get once() {
@@ -85,12 +85,12 @@ describe('a payload without a schema', () => {
     expect(await encode(value)).toBe('{"once":1}');
   });
 
-  it('may carry a symbol that is not enumerable: a mark of some library, no data', async () => {
+  it('may have a non-enumerable symbol key, which is not stored', async () => {
     const value = Object.defineProperty({ a: 1 }, Symbol('mark'), { value: 1 });
     expect(await encode(value)).toBe('{"a":1}');
   });
 
-  it('may hold one object twice', async () => {
+  it('may contain the same object twice', async () => {
     const shared = { a: 1 };
     expect(await trip([shared, shared])).toEqual([shared, shared]);
   });
@@ -100,7 +100,7 @@ describe('a payload without a schema', () => {
     ['NUL in a key', { a: { 'x\0': 1 } }, 'payload.a["x\\u0000"]', 'NUL'],
     ['half a surrogate pair', { a: 'x\ud800' }, 'payload.a', 'surrogate'],
     ['a bigint', { a: 1n }, 'payload.a', 'bigint'],
-    ['a cycle', cyclic(), 'payload.list[0].back', 'refers back to payload,'],
+    ['a cycle', cyclic(), 'payload.list[0].back', 'circular reference to payload,'],
     ['NaN', { a: { b: Number.NaN } }, 'payload.a.b', 'NaN'],
     ['Infinity', [-Infinity], 'payload[0]', '-Infinity'],
     ['undefined in an array', [1, undefined], 'payload[1]', 'undefined'],
@@ -108,14 +108,24 @@ describe('a payload without a schema', () => {
     ['a function', { a: () => 1 }, 'payload.a', 'function'],
     ['a symbol', { a: Symbol('x') }, 'payload.a', 'symbol'],
     ['a symbol as key', { a: { [Symbol('x')]: 1 } }, 'payload.a', 'symbol'],
-    ['an array with a property', { a: 'xy'.match(/y/) }, 'payload.a', '.index that is no index'],
+    [
+      'an array with a property',
+      { a: 'xy'.match(/y/) },
+      'payload.a',
+      '.index, which JSON would leave out because it is not an array index',
+    ],
     [
       'an array with a symbol',
       Object.assign([], { [Symbol('x')]: 1 }),
       'payload',
-      '[Symbol(x)] that is a symbol',
+      '[Symbol(x)], which JSON would leave out because it has a symbol as its key',
     ],
-    ['a hidden property', { a: hidden({ b: 1 }) }, 'payload.a', '.secret that is not enumerable'],
+    [
+      'a hidden property',
+      { a: hidden({ b: 1 }) },
+      'payload.a',
+      '.secret, which JSON would leave out because it is not enumerable',
+    ],
     ['the arguments of a function', { a: argumentsOf(1, 2) }, 'payload.a', '[...arguments]'],
     ['a Map', { a: new Map() }, 'payload.a', 'Object.fromEntries'],
     ['a Set', { a: new Set() }, 'payload.a', 'Set'],
@@ -127,7 +137,7 @@ describe('a payload without a schema', () => {
     ['an Error', { a: new Error('x') }, 'payload.a', 'Error'],
     ['a promise', { a: Promise.resolve(1) }, 'payload.a', 'Promise'],
     ['an instance of a class', { a: new Money(1) }, 'payload.a', 'Money'],
-    ['a boxed text', { a: Object('x') as unknown }, 'payload.a', 'String'],
+    ['a boxed string', { a: Object('x') as unknown }, 'payload.a', 'String'],
     ['a toJSON of its own', { a: { toJSON: () => 1 } }, 'payload.a', 'toJSON'],
     [
       'a getter that throws',
@@ -142,13 +152,13 @@ describe('a payload without a schema', () => {
     ['a function as payload', () => 1, 'payload', 'function'],
   ];
 
-  it.each(refused)('is refused with %s', async (_what, value, path, words) => {
+  it.each(refused)('is rejected with %s', async (_what, value, path, words) => {
     const error: unknown = await encode(value).catch((reason: unknown) => reason);
     expect(error).toMatchObject({ code: 'PAYLOAD_NOT_JSON', jobName: 'any.job', path });
     expect((error as Error).message).toContain(words);
   });
 
-  it('may be a thousand levels deep, no more, and never costs the stack', async () => {
+  it('is rejected beyond 1000 levels of nesting, without a stack overflow', async () => {
     expect(await trip(nested(1_000))).toEqual(nested(1_000));
     for (const levels of [1_001, 100_000]) {
       const error: unknown = await encode(nested(levels)).catch((reason: unknown) => reason);
@@ -158,7 +168,7 @@ describe('a payload without a schema', () => {
     }
   });
 
-  it('is measured in bytes', async () => {
+  it('is measured in bytes for the size limit', async () => {
     expect(await encode('é'.repeat(10), Any, 22)).toHaveLength(12);
     await expect(encode('é'.repeat(10), Any, 21)).rejects.toMatchObject({
       code: 'PAYLOAD_TOO_LARGE',
@@ -166,7 +176,7 @@ describe('a payload without a schema', () => {
     });
   });
 
-  it('cannot hold the process by naming one object over and over', async () => {
+  it('is rejected as too large, without blocking the process, when shared references make it huge', async () => {
     let value: unknown = 'x';
     for (let level = 0; level < 60; level++) value = [value, value];
     await expect(encode(value)).rejects.toMatchObject({ code: 'PAYLOAD_TOO_LARGE' });
@@ -178,12 +188,12 @@ describe('a payload with a schema', () => {
     schema: z.object({ width: z.string().transform(Number), tags: z.array(z.string()).default([]) }),
   });
 
-  it('stores the input and hands over the output', async () => {
+  it('is stored as the input of the schema, and decoded to its output', async () => {
     expect(await encode({ width: '7' }, Resize)).toBe('{"width":"7"}');
     expect(await trip({ width: '7' }, Resize)).toEqual({ width: 7, tags: [] });
   });
 
-  it('is refused with the path of every issue', async () => {
+  it('is rejected with the path of every issue', async () => {
     const error: unknown = await encode({ width: 7, tags: ['a', 1] }, Resize).catch(
       (reason: unknown) => reason,
     );
@@ -193,7 +203,7 @@ describe('a payload with a schema', () => {
     });
   });
 
-  it('fails at the run when a newer schema refuses what was stored', async () => {
+  it('fails to decode when the current schema rejects the stored value', async () => {
     await expect(decodePayload(Resize, { width: 7 }, 1)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
   });
 
@@ -206,14 +216,14 @@ describe('a payload with a schema', () => {
     await expect(encode({ id: 'taken' }, Async)).rejects.toThrow('payload.id: is taken');
   });
 
-  it('may hold a Date that the schema takes back from its text', async () => {
+  it('may contain a Date that the schema restores from its string', async () => {
     const Dated: JobDefinition = defineJob('dated', { schema: z.object({ due: z.coerce.date() }) });
     const due = new Date('2030-01-02T03:04:05.678Z');
     expect(await encode({ due }, Dated)).toBe('{"due":"2030-01-02T03:04:05.678Z"}');
     expect(await trip({ due }, Dated)).toEqual({ due });
   });
 
-  it('is refused at enqueue when only its original form would pass', async () => {
+  it('is rejected at enqueue when the schema does not accept its JSON form', async () => {
     const Strict: JobDefinition = defineJob('strict', { schema: z.object({ due: z.date() }) });
     await expect(encode({ due: new Date(0) }, Strict)).rejects.toThrow('z.coerce.date()');
   });
@@ -222,7 +232,9 @@ describe('a payload with a schema', () => {
     const schema = z.any().refine((value: object) => 'secret' in value, 'has no secret');
     const Telling: JobDefinition = defineJob('telling', { schema });
     for (const value of [hidden({ a: 1 }), Object.assign([1], { secret: 1 })]) {
-      await expect(encode(value, Telling)).rejects.toThrow('has no secret (in the JSON form');
+      await expect(encode(value, Telling)).rejects.toThrow(
+        'has no secret (The schema accepts the payload as you passed it, but rejects the JSON form',
+      );
     }
   });
 
@@ -232,7 +244,7 @@ describe('a payload with a schema', () => {
   });
 
   it.each([[new Map()], [new Set()], [1n], [Number.NaN], [new Uint8Array(2)], ['\0']])(
-    'still holds nothing without a JSON form: %p',
+    'is still rejected when a value has no JSON form: %p',
     async (value) => {
       const Loose: JobDefinition = defineJob('loose', { schema: z.any() });
       await expect(encode({ value }, Loose)).rejects.toMatchObject({
@@ -252,7 +264,7 @@ describe('a payload with a schema', () => {
     await expect(encode(undefined, Resize)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
   });
 
-  it('is refused when the schema itself throws', async () => {
+  it('is rejected when the schema itself throws', async () => {
     const schema = {
       '~standard': {
         version: 1 as const,
@@ -263,7 +275,7 @@ describe('a payload with a schema', () => {
       },
     };
     const Broken: JobDefinition = defineJob('broken', { schema });
-    await expect(encode({}, Broken)).rejects.toThrow('the schema threw: broken schema');
+    await expect(encode({}, Broken)).rejects.toThrow('The schema threw an error: broken schema');
     await expect(decodePayload(Broken, {}, 1)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
   });
 });
@@ -275,16 +287,16 @@ describe('upcast', () => {
     upcast: async (stored, fromVersion) => Promise.resolve(fromVersion === 1 ? { orderId: stored } : stored),
   });
 
-  it('fits what an older version stored', async () => {
+  it('converts a payload that an older version stored', async () => {
     expect(await decodePayload(Renamed, 'o1', 1)).toEqual({ orderId: 'o1' });
     expect(await decodePayload(Renamed, { orderId: 'o2' }, 2)).toEqual({ orderId: 'o2' });
   });
 
-  it('leaves alone what this version stored', async () => {
+  it('is not called for a payload of the current version', async () => {
     await expect(decodePayload(Renamed, 'o1', 3)).rejects.toMatchObject({ code: 'PAYLOAD_INVALID' });
   });
 
-  it('says so when it fails', async () => {
+  it('causes PAYLOAD_UPCAST_FAILED with both versions when it throws', async () => {
     const Failing: JobDefinition = defineJob('failing', {
       version: 2,
       upcast: () => {
@@ -296,11 +308,11 @@ describe('upcast', () => {
       jobName: 'failing',
       fromVersion: 1,
       toVersion: 2,
-      message: expect.stringMatching(/: upcast from version 1 to 2 threw: .+; mend upcast/),
+      message: expect.stringMatching(/: upcast from version 1 to 2 threw an error: .+\. Fix upcast/),
     });
   });
 
-  it('may return what is no JSON: the schema decides, or the handler gets it as it is', async () => {
+  it('may return a value that is not JSON, which goes to the schema or the handler unchanged', async () => {
     const upcast = (stored: unknown): unknown => (stored === 'none' ? undefined : new Date(stored as string));
     const policy = { version: 2, upcast };
     const Checked: JobDefinition = defineJob('checked', { ...policy, schema: z.date() });
@@ -312,21 +324,21 @@ describe('upcast', () => {
     expect(await decodePayload(Free, 'none', 1)).toBeUndefined();
   });
 
-  it('is not needed: the schema then gets what was stored, and its refusal names both versions', async () => {
+  it('is optional, and a schema error for an older payload names both versions', async () => {
     const schema = z.object({ orderId: z.string() });
     const Bare: JobDefinition = defineJob('bare', { version: 2, schema });
     expect(await decodePayload(Bare, { orderId: 'o1' }, 1)).toEqual({ orderId: 'o1' });
     await expect(decodePayload(Bare, 'o1', 1)).rejects.toThrow(
-      '(stored by version 1, read by version 2, there is no upcast)',
+      '(The payload was stored with version 1, and the current version is 2. The definition has no upcast function.)',
     );
-    await expect(decodePayload(Bare, 'o1', 2)).rejects.not.toThrow('stored by version');
+    await expect(decodePayload(Bare, 'o1', 2)).rejects.not.toThrow('stored with version');
     await expect(decodePayload(Renamed, { id: 'o1' }, 2)).rejects.toThrow(
-      '(stored by version 2, read by version 3, after upcast)',
+      '(The payload was stored with version 2, and the current version is 3. It was validated after upcast.)',
     );
   });
 });
 
-describe('a result', () => {
+describe('a job result', () => {
   it.each([
     [{ x: '\0a' }, '{"x":"a"}'],
     ['\ud800', '"\uFFFD"'],
@@ -343,15 +355,15 @@ describe('a result', () => {
     [Object.assign([1], { toJSON: () => 'own' }), '"own"'],
     [hidden({ a: 1 }), '{"a":1}'],
     [null, 'null'],
-  ])('is cleaned, not refused: %p', (value, text) => {
+  ])('is converted to JSON instead of being rejected: %p', (value, text) => {
     expect(encodeResult(value, MB)).toEqual({ text });
   });
 
-  it('is nothing when there is none', () => {
+  it('is not stored when it is undefined', () => {
     expect(encodeResult(undefined, MB)).toBeUndefined();
   });
 
-  it('keeps what can be read of an object with traps', () => {
+  it('keeps its readable properties when a getter throws', () => {
     const value = {
       ok: 1,
       get bad() {
@@ -374,18 +386,18 @@ describe('a result', () => {
     expect(encodeResult(proxy, MB)?.replaced).toContain('not readable');
   });
 
-  it('is cut off where it is too deep', () => {
+  it('is cut off where it is nested too deeply', () => {
     expect(encodeResult(nested(100_000), MB)?.text).toContain('[too deep]');
   });
 });
 
 describe('progress and metadata', () => {
-  it('cleans progress', () => {
+  it('converts progress to JSON, and replaces progress that is too large', () => {
     expect(encodeProgress({ at: 1n })).toEqual({ text: '{"at":"1"}' });
     expect(encodeProgress('x'.repeat(20_000)).replaced).toBe('larger than 16000 bytes');
   });
 
-  it('refuses metadata that is not JSON, or too large, naming the option', () => {
+  it('rejects metadata that is not JSON or is too large, and names the option', () => {
     expect(encodeMetadata('x', undefined)).toBeUndefined();
     expect(encodeMetadata('x', { trace: 'a' })).toBe('{"trace":"a"}');
     const refusal = { code: 'INVALID_ENQUEUE_OPTION', option: 'metadata' };

@@ -16,7 +16,7 @@ import {
 import { manualRatchet, RatchetTester } from 'nestjs-ratchet/testing';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 
-describe('retry in a definition', () => {
+describe('the retry option of a definition', () => {
   it.each<[JobPolicy, JobPolicy]>([
     [{ retry: { attempts: 5, backoff: { delay: '1w' } } }, { maxRetries: 4, backoff: { delay: '7d' } }],
     [{ retry: 1 }, { maxRetries: 0 }],
@@ -30,26 +30,26 @@ describe('retry in a definition', () => {
       { retry: { backoff: { factor: 2 } }, maxRetries: 7 },
       { maxRetries: 7, backoff: {} },
     ],
-  ])('%j is %j', (short, long) => {
+  ])('%j means the same as %j', (short, long) => {
     expect(defineJob('job', short)).toStrictEqual(defineJob('job', long));
   });
 
   it.each<[object, RegExp]>([
-    [{ retry: { attempts: 0 } }, /retry\.attempts.*0.*the first attempt counts/],
-    [{ retry: 1.5 }, /retry.*1\.5.*an integer/],
-    [{ retry: true }, /a number of attempts, or false/],
-    [{ retry: { atempts: 3 } }, /did you mean attempts/],
-    [{ retry: 3, maxRetries: 0 }, /retry or maxRetries, not both/],
-    [{ retry: { backoff: {} }, backoff: {} }, /retry or backoff, not both/],
+    [{ retry: { attempts: 0 } }, /retry\.attempts.*the number 0\. The number includes the first attempt/],
+    [{ retry: 1.5 }, /retry.*an integer.*1\.5/],
+    [{ retry: true }, /a number of attempts, false, or an object/],
+    [{ retry: { atempts: 3 } }, /Did you mean attempts/],
+    [{ retry: 3, maxRetries: 0 }, /retry 3 cannot be combined with maxRetries/],
+    [{ retry: { backoff: {} }, backoff: {} }, /retry cannot be combined with backoff/],
     [{ retry: { retryIf: () => true } }, /retry\.retryIf.*UnrecoverableError/],
     [{ retry: { backoff: { factor: 0.5 } } }, /retry\.backoff\.factor.*from 1 to 100/],
-    [{ backoff: { type: 'fixed', factor: 3 } }, /only with type 'exponential'/],
-  ])('refuses %j', (policy, message) => {
+    [{ backoff: { type: 'fixed', factor: 3 } }, /Only type 'exponential' uses a factor/],
+  ])('rejects %j', (policy, message) => {
     expect(() => defineJob('job', policy)).toThrow(message);
   });
 });
 
-describe('retry in an app', () => {
+describe('the retry option in an app', () => {
   const Plain = defineJob('plain');
   const Thrice = defineJob('thrice', { retry: 3 });
   const down = (): Promise<void> => Promise.reject(new Error('down'));
@@ -97,7 +97,7 @@ describe('retry in an app', () => {
     };
   }
 
-  it('attempts a job as often as the enqueue, else the definition, else the module says', async () => {
+  it('takes the number of attempts from the enqueue, then the definition, then the module', async () => {
     const { scheduler, tester } = await boot({ retry: { attempts: 2, backoff: { type: 'none' } } });
     await scheduler.enqueue(Plain);
     await scheduler.enqueue(Plain, undefined, { retry: { attempts: 5 } });
@@ -112,11 +112,13 @@ describe('retry in an app', () => {
     ]);
   });
 
-  it('refuses both spellings in the options of the module', async () => {
-    await expect(boot({ retry: 2, maxRetries: 2 })).rejects.toThrow('retry or maxRetries, not both');
+  it('is rejected together with maxRetries in the module options', async () => {
+    await expect(boot({ retry: 2, maxRetries: 2 })).rejects.toThrow(
+      'retry 2 cannot be combined with maxRetries',
+    );
   });
 
-  it('multiplies the wait by the factor', async () => {
+  it('multiplies the backoff delay by the factor after each attempt', async () => {
     const { scheduler, tester } = await boot();
     const backoff = { delay: '1h', factor: 3, maxDelay: '5h', jitter: 0 } as const;
     const { id } = await scheduler.enqueue(Plain, undefined, { retry: { attempts: 4, backoff } });
@@ -126,7 +128,7 @@ describe('retry in an app', () => {
   });
 
   it.each([{ retry: { attempts: 9, backoff: { delay: 5 } } }, { maxRetries: 8, backoff: { delay: 5 } }])(
-    'lets an item of enqueueMany override %j in either spelling',
+    'lets an item of enqueueMany override %j with either retry or maxRetries',
     async (shared) => {
       const { scheduler } = await boot();
       const items = [{ retry: 2 }, { maxRetries: 3 }, { retry: { backoff: { delay: 7 } } }, { tags: ['a'] }];
@@ -148,7 +150,7 @@ describe('retry in an app', () => {
     },
   );
 
-  it('is taken by @Recurring, create and update', async () => {
+  it('is accepted by @Recurring, and by create and update of RecurringScheduler', async () => {
     const { schedules, tester } = await boot();
     await tester.fire('yearly');
     expect(await tester.drain({ within: '1h' })).toHaveLength(6);

@@ -7,7 +7,7 @@ describe('a guarded logger', () => {
   afterEach(() => void Logger.overrideLogger(false));
 
   it.each(['debug', 'log', 'warn', 'error'] as const)(
-    'survives a logger whose %s throws, or is missing',
+    'does not throw when the %s method of the logger throws or is missing',
     (level) => {
       const broken = jest.fn<(message: string) => void>(() => {
         throw new Error('no disk');
@@ -18,7 +18,7 @@ describe('a guarded logger', () => {
     },
   );
 
-  it('reaches the logger that the application sets later, with context and stack', () => {
+  it('writes to a logger that the application sets later, with context and stack', () => {
     const logger = loggerOf('RatchetStore');
     const own = { log: jest.fn(), warn: jest.fn(), error: jest.fn() };
     Logger.overrideLogger(own);
@@ -45,7 +45,7 @@ describe('the lines that Ratchet logs', () => {
     'secret:rotate (0193b2f1-08aa-7c03-8e41-27d100000000): failed',
     'held by session-token:renew (2), mail (1)',
     'Sent signal "auth:done" for key "token:7"',
-  ])('keep the names in %j', (line) => {
+  ])('do not redact the names in %j', (line) => {
     expect(logged(line)[0]).toBe(line);
   });
 
@@ -56,12 +56,12 @@ describe('the lines that Ratchet logs', () => {
     'cannot run job "{\\"password\\":\\"§\\"}"',
     'step "postgres://app:§@db" failed',
     'failed: Error: token: §',
-  ])('hide the secret in the error %j, although it stands where a name could', (line) => {
+  ])('redact the secret in the error %j, although it is in the position of a name', (line) => {
     const error = new Error(line.replace('§', 'hunter2'));
     expect(logged(`(${redactedMessage(error)}); ours`)[0]).toBe(`(${line.replace('§', '[redacted]')}); ours`);
   });
 
-  it('keep the frames of a stack on their lines, and join the lines of its message', () => {
+  it('keep each stack frame on its own line, and join a multi-line error message', () => {
     const stack = 'Error: pwd=hunter2\nforged\n    at run (/app/a.js:1:2)\ncaused by Error: \u001b[2J';
     expect(logged('failed', stack)[1]).toBe(
       'Error: pwd=[redacted] forged\n    at run (/app/a.js:1:2)\ncaused by Error: \\u001b[2J',

@@ -10,7 +10,7 @@ describe('a throttle', () => {
     expect([once.allows('a'), once.allows('b')]).toEqual([true, false]);
   });
 
-  it('allows a line in each gap, and counts the others', () => {
+  it('allows one log line in each interval, and counts the suppressed lines', () => {
     const clock = new FakeClock();
     const lines = new Throttle({ clock, gapMs: 10 });
     const allowed = [0, 9, 1, 9].map((ms) => {
@@ -21,7 +21,7 @@ describe('a throttle', () => {
     expect([lines.takeHeldBack(), lines.takeHeldBack()]).toEqual([2, 0]);
   });
 
-  it('does not keep keys without end', () => {
+  it('forgets old keys, so that its memory is bounded', () => {
     const once = new Throttle();
     for (let id = 0; id < 20_000; id += 1) once.allows(String(id));
     expect([once.allows('19999'), once.allows('0')]).toEqual([false, true]);

@@ -19,8 +19,8 @@ const settings = {
   ]),
 };
 
-describe('the plan of a node', () => {
-  it('has the default lane, the configured ones, and those that definitions name, each with its buckets', () => {
+describe('the lanes of a node', () => {
+  it('are the default lane, the configured lanes and the lanes of its definitions, each with its buckets', () => {
     expect(lanesOfNode(settings, ['default', 'report'])).toEqual([
       { lane: 'default', ...lane(), planned: [{ lane: 'default' }] },
       {
@@ -42,43 +42,44 @@ describe('the plan of a node', () => {
     ]);
   });
 
-  it('is empty without handlers', () => {
+  it('are empty when the node has no handlers', () => {
     expect(lanesOfNode(settings, [])).toEqual([]);
   });
 
-  it('says which priorities are switched off', () => {
+  it('report the priorities that have no bucket', () => {
     expect(disabledPriorities(lanesOfNode(settings, ['default']))).toEqual({ video: [0, 1] });
   });
 });
 
-describe('doubtedLanes', () => {
-  it('doubts a configured lane that no handler names, with the nearest name', () => {
+describe('laneNameWarnings', () => {
+  it('warns about a configured lane that no handler uses, and suggests the nearest name', () => {
     const configured = {
       concurrency: 10,
       lanes: new Map(['default', 'mial', 'zzz', 'video'].map((name) => [name, lane()])),
     };
     expect(laneNameWarnings(configured, ['mail', 'video'])).toEqual([
-      'lanes.mial: no handler of this node names the lane "mial"; misspelt? did you mean "mail"? It is served all the same, for jobs whose ' +
-        'enqueue names it',
-      'lanes.zzz: no handler of this node names the lane "zzz"; misspelt? It is served all the same, for jobs whose enqueue names it',
+      'lanes.mial: No handler of this node uses the lane "mial", so the name may be misspelled. Did you mean "mail"? ' +
+        'The node still runs jobs that are enqueued with the lane "mial".',
+      'lanes.zzz: No handler of this node uses the lane "zzz", so the name may be misspelled. ' +
+        'The node still runs jobs that are enqueued with the lane "zzz".',
     ]);
   });
 
-  it('doubts the lane of a handler that is nearly one that is configured', () => {
+  it("warns about a handler's lane whose name is similar to a configured lane", () => {
     const configured = { concurrency: 10, lanes: new Map([['mail', lane()]]) };
     expect(laneNameWarnings(configured, ['mail', 'mial', 'report', 'default'])).toEqual([
-      'a handler of this node names the lane "mial", which the option lanes does not; misspelt? did you mean "mail"? It is served all ' +
-        'the same, with what lanes have by default',
+      'A handler of this node uses the lane "mial", which is not in the option lanes. Did you mean "mail"? ' +
+        'The node still serves "mial", with the default lane settings.',
     ]);
   });
 
-  it('says nothing on a node without handlers, which serves none', () => {
+  it('returns no warning for a node without handlers', () => {
     expect(laneNameWarnings(settings, [])).toEqual([]);
   });
 });
 
-describe('a node that allows no run after a crash', () => {
-  it('claims ahead only in lanes that ask for it', () => {
+describe('a node with maxCrashRedeliveries: 0', () => {
+  it('claims ahead only in lanes that set bufferSize', () => {
     const lanes = { mail: { concurrency: 2 }, bulk: { bufferSize: 50 } };
     const { engine } = resolveOptions({
       connection: 'postgres://localhost/shop',

@@ -23,7 +23,7 @@ function problems(options: unknown): string[] {
     resolveOptions(options as RatchetOptions);
   } catch (error) {
     expect(error).toMatchObject({ code: 'INVALID_OPTION' });
-    return (error as InvalidOptionError).problems.map(({ option, problem }) => `${option}: ${problem}`);
+    return (error as InvalidOptionError).problems.map(({ option, problem }) => `${option} ${problem}`);
   }
   return [];
 }
@@ -56,27 +56,32 @@ describe('RatchetModule.forRoot', () => {
       })),
     });
 
-  it.each([[undefined], [null], ['postgres://me:secret@db/shop'], [[]]])('refuses %j at once', (options) => {
-    expect(() => forRoot(options)).toThrow(refusal('options: there are none'));
-    expect(() => forRootAsync(options)).toThrow(refusal('options: nothing makes them'));
-  });
+  it.each([[undefined], [null], ['postgres://me:secret@db/shop'], [[]]])(
+    'throws immediately for the options %j',
+    (options) => {
+      expect(() => forRoot(options)).toThrow(
+        refusal('options: must be an object that sets at least a database'),
+      );
+      expect(() => forRootAsync(options)).toThrow(refusal('options: must come from a factory'));
+    },
+  );
 
-  it('refuses what the module graph cannot be made of, all at once', () => {
+  it('reports all invalid module-level options in one error', () => {
     const wrong = { isGlobal: 'yes', imports: 5, extraProviders: {}, clock: 5 };
     const problems = refusal(
       'isGlobal: "yes"',
-      'imports: 5 is wrong',
+      'imports: but it is the number 5',
       'extraProviders: {}',
-      'clock: 5 is wrong',
+      'clock: but it is the number 5',
     );
     expect(() => forRoot({ ...DATABASE, ...wrong })).toThrow(problems);
     expect(() => forRootAsync({ useFactory: () => DATABASE, ...wrong })).toThrow(problems);
-    expect(() => forRootAsync({ useFactory: 5 })).toThrow(refusal('options: nothing makes them'));
+    expect(() => forRootAsync({ useFactory: 5 })).toThrow(refusal('options: must come from a factory'));
   });
 
-  it('names options that cannot be read', () => {
-    expect(() => forRoot(trap())).toThrow(refusal('options: what can be read, but reading it threw'));
-    expect(problems(trap())).toEqual([expect.stringContaining('reading it threw: trap')]);
+  it('reports options that throw when they are read', () => {
+    expect(() => forRoot(trap())).toThrow(refusal('options: cannot be read, because reading it threw'));
+    expect(problems(trap())).toEqual([expect.stringContaining('reading it threw an error: trap')]);
     expect(problemsWith({ lanes: new Proxy({}, { ownKeys: () => ['a', 'a'] }) })).toHaveLength(1);
   });
 });
@@ -136,7 +141,7 @@ describe('resolveOptions', () => {
     });
   });
 
-  it('takes what is given, and treats undefined as not given', () => {
+  it('uses the given values, and treats undefined as not given', () => {
     const transaction = () => undefined;
     const resolved = resolve({
       worker: false,
@@ -184,13 +189,13 @@ describe('resolveOptions', () => {
     ]);
   });
 
-  it.each([true, false, 'drain'] as const)('knows worker: %j', (worker) => {
+  it.each([true, false, 'drain'] as const)('accepts worker: %j', (worker) => {
     const resolved = resolve({ worker });
     expect(resolved.engine.worker).toBe(worker);
     expect(resolved.pool.client).toBe(worker === false ? 2 : 4);
   });
 
-  it('says everything that is wrong at once, with key, value and what is allowed', () => {
+  it('reports all problems at once, each with its key, value and what is allowed', () => {
     const found = problemsWith({
       concurrency: -1,
       poll: { min: '2 secnds', max: '400ms' },
@@ -204,43 +209,46 @@ describe('resolveOptions', () => {
       transaction: {},
     });
     expect(found).toEqual([
-      'worker: "no" is wrong; allowed: true, \'drain\' or false',
-      'concurrency: -1 is wrong; allowed: a whole number from 1 to 10000',
-      'backoff.jitter: 2 is wrong; allowed: a number from 0 to 1',
+      `worker must be true, 'drain' or false, but it is the string "no".`,
+      'concurrency must be a whole number from 1 to 10000, but it is the number -1.',
+      'backoff.jitter must be a number from 0 to 1, but it is the number 2.',
       expect.stringMatching(
-        /^poll.min: "2 secnds" is wrong; allowed: milliseconds or a string with a unit, like .*at least 20ms, at most 1h$/,
+        /^poll.min must be a duration of at least 20ms and at most 1h \(a number of milliseconds, or a string such as .*\), but it is the string "2 secnds"\.$/,
       ),
-      'poll.max: 400 ms are less than poll.min (2000 ms); allowed: at least that',
-      'limits.payloadBytes: 1.5 is wrong; allowed: a whole number from 100 to 100000000',
-      expect.stringMatching(/^nodeId: "x{65}" is wrong; allowed: a text of 1 to 64 characters/),
-      expect.stringMatching(/^schema: "Ratchet; drop table x" is wrong/),
-      "migrations: \"yes\" is wrong; allowed: 'auto', 'check', 'off'",
-      'pool.exchange: 0 is wrong; allowed: a whole number from 1 to 50',
-      expect.stringMatching(/^transaction: \{\} is wrong/),
+      'poll.max must be at least as long as poll.min (2000 ms), but it is 400 ms.',
+      'limits.payloadBytes must be a whole number from 100 to 100000000, but it is the number 1.5.',
+      expect.stringMatching(/^nodeId must be a string of 1 to 64 characters.*, but it is the string "x{65}"/),
+      expect.stringMatching(/^schema must be .*, but it is the string "Ratchet; drop table x"/),
+      `migrations must be 'auto', 'check' or 'off', but it is the string "yes".`,
+      'pool.exchange must be a whole number from 1 to 50, but it is the number 0.',
+      expect.stringMatching(/^transaction must be .*, but it is \{\}/),
     ]);
   });
 
   it('puts every problem into the message', () => {
-    expect(() => resolve({ concurrency: 0, maxRetries: -1 })).toThrow(/concurrency: 0 .*\n.*maxRetries: -1/);
+    expect(() => resolve({ concurrency: 0, maxRetries: -1 })).toThrow(
+      /concurrency .* the number 0\.\n.*maxRetries .* the number -1/,
+    );
   });
 
   it.each([
-    [{ concurency: 5 }, 'concurency: there is no such option; did you mean concurrency?'],
-    [{ retention: { histori: '1d' } }, 'retention.histori: there is no such option; did you mean history?'],
+    [{ concurency: 5 }, 'concurency is not a known option. Did you mean concurrency?'],
+    [{ retention: { histori: '1d' } }, 'retention.histori is not a known option. Did you mean history?'],
     [
       { lanes: { mail: { concurrencyy: 1 } } },
-      'lanes.mail.concurrencyy: there is no such option; did you mean concurrency?',
+      'lanes.mail.concurrencyy is not a known option. Did you mean concurrency?',
     ],
-    [{ pool: { xyz: 1 } }, 'pool.xyz: there is no such option; allowed: client, exchange'],
-    [{ backoff: { dealy: '1s' } }, 'backoff.dealy: there is no such key; did you mean delay?'],
-  ])('refuses the unknown key of %j', (options, problem) => {
+    [{ pool: { xyz: 1 } }, 'pool.xyz is not a known option. The options are client and exchange.'],
+    [{ backoff: { dealy: '1s' } }, 'backoff.dealy is not a known key. Did you mean delay?'],
+  ])('rejects the unknown key in %j', (options, problem) => {
     const [found] = problemsWith(options);
     expect(found?.replace('"1s"', "'1s'")).toBe(problem);
   });
 
-  it('says that ports belong beside the factory', () => {
+  it('rejects a coordinator from the options factory, and says to pass it to forRootAsync', () => {
     expect(problemsWith({ coordinator: class {} })).toEqual([
-      'coordinator: a factory of options comes too late for it; give it beside useFactory, useClass or useExisting',
+      'coordinator cannot be returned by the options factory, because Nest needs it before the factory runs. ' +
+        'Pass it to forRootAsync, next to useFactory, useClass or useExisting.',
     ]);
   });
 
@@ -283,58 +291,66 @@ describe('resolveOptions', () => {
     [{ recurring: { timeZone: '' } }],
     [{ recurring: { convergence: '31d' } }],
     [{ recurring: { timezone: 'UTC' } }],
-  ])('refuses %j', (options) => {
+  ])('rejects %j', (options) => {
     expect(problemsWith(options)).toHaveLength(1);
   });
 
   it.each<[object, string]>([
     [
       { concurrency: 5, lanes: { mail: { concurrency: 6 } } },
-      'lanes.mail.concurrency: 6 is more than the 5 slots of the node; raise concurrency, or lower this',
+      'lanes.mail.concurrency must be at most 5, the concurrency of the node, but it is 6. Lower this value, or raise the top-level concurrency.',
     ],
     [
       { lanes: { mail: { concurrency: 2, reserved: 3 } } },
-      "lanes.mail.reserved: 3 is more than the lane's concurrency (2); lower it, or raise that",
+      'lanes.mail.reserved must be at most 2, the concurrency of the lane, but it is 3. Lower this value, or raise the concurrency of the lane.',
     ],
     [
       { lanes: { mail: { reserved: 6 }, video: { reserved: 5 }, slow: {} } },
-      'lanes: lanes.mail.reserved + lanes.video.reserved are 11, more than the 10 slots of the node; raise concurrency, or lower them',
+      'lanes reserves 11 slots (lanes.mail.reserved + lanes.video.reserved), but the node has only 10 slots. Raise concurrency, or reserve fewer slots.',
     ],
     [
       { lanes: { mail: { reserved: 6 }, video: { reserved: 4 } } },
-      'lanes: all 10 slots of the node are reserved, so that other lanes and fallback buckets would never run a job; raise concurrency, or lower what is reserved',
+      'lanes reserves every slot of the node (concurrency is 10), so other lanes and fallback buckets could never run a job. Raise concurrency, or reserve fewer slots.',
     ],
     [
       { lanes: { mail: { buckets: { lowest: 0, low: 0, normal: 0, high: 0, critical: 0 } } } },
-      'lanes.mail.buckets: switches every priority off; leave at least one, or leave the lane out',
+      'lanes.mail.buckets cannot be 0 for every priority. Give at least one priority a bucket, or remove the lane.',
     ],
     [
       { lanes: { mail: { buckets: { critcal: 1 } } } },
-      'lanes.mail.buckets.critcal: there is no such option; did you mean critical?',
+      'lanes.mail.buckets.critcal is not a known option. Did you mean critical?',
     ],
-    [{ buckets: { hgh: 1 } }, 'buckets.hgh: there is no such option; did you mean high?'],
+    [{ buckets: { hgh: 1 } }, 'buckets.hgh is not a known option. Did you mean high?'],
     [
       { buckets: 2, lanes: { default: { buckets: 3 } } },
-      'lanes.default.buckets: is given twice, here and as the top-level buckets; give one of them',
+      'lanes.default.buckets cannot be combined with the top-level option buckets. Set only one of them.',
     ],
-  ])('refuses %j and says what mends it', (options, problem) => {
+  ])('rejects %j and says how to fix it', (options, problem) => {
     expect(problemsWith(options)).toEqual([problem]);
   });
 
-  describe('the way to the database', () => {
+  describe('the database options', () => {
     it.each([
-      [{}, 'none of them is given'],
-      [{ dataSource: 'default', database: 'embedded' }, 'dataSource and database are given'],
-      [{ dataSource: 'default', connection: 'postgres://x/y' }, 'dataSource and connection are given'],
-    ])('must be exactly one: %j', (options, found) => {
-      expect(problems(options)).toEqual([`dataSource, connection, database: ${found}; give exactly one`]);
+      [{}, 'are all missing'],
+      [
+        { dataSource: 'default', database: 'embedded' },
+        'cannot be combined, but dataSource and database are set',
+      ],
+      [
+        { dataSource: 'default', connection: 'postgres://x/y' },
+        'cannot be combined, but dataSource and connection are set',
+      ],
+    ])('need exactly one of dataSource, connection and database: %j', (options, found) => {
+      expect(problems(options)).toEqual([
+        `dataSource, connection, database ${found}. Set exactly one of these options.`,
+      ]);
     });
 
-    it.each([[undefined], [null], ['x'], [[]]])('refuses %j as options', (options) => {
+    it.each([[undefined], [null], ['x'], [[]]])('are rejected when the options are %j', (options) => {
       expect(problems(options)).toHaveLength(1);
     });
 
-    it('takes a name, a token or an instance as DataSource', () => {
+    it('accept a name, a token or an instance as dataSource', () => {
       const token = Symbol('orders');
       const instance = new DataSource({ type: 'postgres' });
       for (const dataSource of ['default', 'orders', token, DataSource, instance]) {
@@ -344,7 +360,7 @@ describe('resolveOptions', () => {
       expect(problems({ dataSource: { type: 'postgres' } })).toHaveLength(1);
     });
 
-    it('takes a URL or its parts as connection', () => {
+    it('accept a URL or its parts as connection', () => {
       const password = () => 'secret';
       const url = 'postgres://me@db:5433/shop';
       const database = (connection: object | string) => databaseOf({ connection });
@@ -375,13 +391,15 @@ describe('resolveOptions', () => {
       });
     });
 
-    it('asks for the variable behind a url without a value, unless those of pg say where to go', async () => {
+    it('point to DATABASE_URL when the url is undefined, unless PGHOST is set', async () => {
       const env = jest.replaceProperty(process, 'env', {});
       try {
         const { store } = resolveOptions({ connection: { url: undefined } });
         await expect(store?.connect(standaloneContext())).rejects.toMatchObject({
           code: 'INVALID_OPTION',
-          message: expect.stringMatching(/connection\.url.*is DATABASE_URL set\?/),
+          message: expect.stringMatching(
+            /connection\.url.*Check that the environment variable DATABASE_URL is set/,
+          ),
         });
         env.replaceValue({ PGHOST: 'db' });
         expect(databaseOf({ connection: { url: undefined } })).toEqual({ kind: 'connection', settings: {} });
@@ -390,7 +408,7 @@ describe('resolveOptions', () => {
       }
     });
 
-    it('never shows a password', () => {
+    it('never show a password in an error', () => {
       const secret = 'hunter2';
       const found = [
         ...problems({ connection: `mysql://me:${secret}@db/shop` }),
@@ -402,7 +420,7 @@ describe('resolveOptions', () => {
       expect(found.join()).not.toContain(secret);
     });
 
-    it('takes embedded with a folder and a port', () => {
+    it("accept 'embedded', with an optional folder and port", () => {
       expect(databaseOf({ database: 'embedded' })).toEqual({
         kind: 'embedded',
         dataDir: '.ratchet/postgres',
@@ -414,7 +432,7 @@ describe('resolveOptions', () => {
         port: 5499,
       });
       expect(problems({ database: 'sqlite' })).toEqual([
-        'database: "sqlite" is wrong; allowed: \'embedded\', or { embedded: { dataDir, port } }',
+        `database must be 'embedded' or an object such as { embedded: { dataDir, port } }, but it is the string "sqlite".`,
       ]);
       expect(problems({ database: { embedded: { dataDir: '' } } })).toHaveLength(1);
       expect(problems({ database: { embeded: {} } })).toHaveLength(1);

@@ -59,7 +59,7 @@ describe('module options that are strings', () => {
   it.each([...OPTIONS.map(([path]) => path), 'timeout', 'nodeId', 'migrations', 'poll', 'connection.host'])(
     'an empty %s is rejected by name',
     (path) => {
-      expect(() => resolve(withValue(path, ''))).toThrow(new RegExp(`: ${path}: .*empty string`));
+      expect(() => resolve(withValue(path, ''))).toThrow(new RegExp(`: ${path} .*empty string`));
     },
   );
 
@@ -83,23 +83,27 @@ describe('module options that are strings', () => {
     ['serveLanes', 'mail'],
     ['drainTimeout', '5000'],
   ])('the error for %s: %j says that the value is a string', (path, value) => {
-    expect(() => resolve(withValue(path, value))).toThrow(new RegExp(`: ${path}: .*the value is a string`));
+    expect(() => resolve(withValue(path, value))).toThrow(
+      new RegExp(`: ${path} .*but it is the string "${value}"`),
+    );
   });
 
   it.each(['permitGrace', 'priorityBoost', 'drainTimeout', 'startup.timeout'])(
     "%s: '0' needs no unit",
     (path) => {
       expect(resolve(withValue(path, '0'))).toEqual(resolve(withValue(path, 0)));
-      expect(() => resolve(withValue(path, '10'))).toThrow('without a unit');
+      expect(() => resolve(withValue(path, '10'))).toThrow('Add a unit to the string');
     },
   );
 
   it('the error for a duration names one maximum', () => {
-    expect(() => resolve({ permitGrace: '2d' })).toThrow("or '7d', at most 1d");
+    expect(() => resolve({ permitGrace: '2d' })).toThrow(
+      'permitGrace must be a duration of at most 1d (a number of milliseconds',
+    );
   });
 
   it('a job definition rejects a count in a string, and says that it is a string', () => {
-    expect(() => defineJob('mail', { maxRetries: '3' as never })).toThrow('the value is a string');
+    expect(() => defineJob('mail', { maxRetries: '3' as never })).toThrow('but it is the string "3"');
   });
 
   it.each([

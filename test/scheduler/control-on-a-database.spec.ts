@@ -57,8 +57,8 @@ const boot = (settings: RatchetSettings = {}, worker = true) =>
     providers: worker ? [Handlers] : [],
   });
 
-describe('JobScheduler beside an engine that runs', () => {
-  it('cancels 3 000 jobs: those that run here hear of it, and what they return is discarded and logged', async () => {
+describe('JobScheduler with a running worker', () => {
+  it('cancels 3 000 jobs, aborts the running handlers, and logs and discards their late results', async () => {
     const app = await boot({ concurrency: 5 });
     const logs = captureLogs();
     const scheduler = app.get(JobScheduler);
@@ -107,13 +107,14 @@ describe('JobScheduler beside an engine that runs', () => {
         { outcome: 'canceled', lateOutcome: 'succeeded' },
       ]);
       expect(logs.map(({ line }) => line)).toContain(
-        `job ${jobId}: the handler ended (succeeded) after the job was canceled: discarded, its execution keeps a note of it`,
+        `The handler of job ${jobId} ended with the outcome "succeeded" after the job was canceled. ` +
+          'This outcome does not change the job, and is only noted on the execution.',
       );
     }
     expect(contexts).toHaveLength(5);
   });
 
-  it('pauses a running job that then retries, and runs it on when it is resumed', async () => {
+  it('pauses a running job at its retry, and runs the job again after resume', async () => {
     const app = await boot();
     const scheduler = app.get(JobScheduler);
     const events = app.get(EngineEvents, { strict: false });
@@ -143,7 +144,7 @@ describe('JobScheduler beside an engine that runs', () => {
     expect(await ended(app, id)).toMatchObject({ status: 'succeeded', executions: 2 });
   });
 
-  it('wakes the engine for what it redrives, resumes, or reschedules to now', async () => {
+  it('wakes the worker for jobs that it redrives, resumes, or reschedules to now', async () => {
     // No poll comes in time: only the wakeup can.
     const app = await boot({ poll: pollOption('1h') });
     const scheduler = app.get(JobScheduler);
@@ -166,7 +167,7 @@ describe('JobScheduler beside an engine that runs', () => {
 });
 
 describe('JobScheduler in a process with worker: false', () => {
-  it('finds and acts as any other', async () => {
+  it('can find, pause, reschedule, resume, redrive and cancel jobs', async () => {
     const app = await boot({}, false);
     const scheduler = app.get(JobScheduler);
     const items = Array.from({ length: 600 }, (_, n) => ({ payload: { n } }));
@@ -183,7 +184,7 @@ describe('JobScheduler in a process with worker: false', () => {
     await expect(scheduler.count({ status: 'canceled' })).resolves.toBe(600);
   });
 
-  it('turns pages over live jobs, history and dead letter while a worker empties them', async () => {
+  it('pages through every job exactly once while a worker moves jobs to the history and the dead letter', async () => {
     const worker = await boot({ concurrency: 5 });
     const scheduler = (await boot({}, false)).get(JobScheduler);
     script = {
@@ -204,7 +205,7 @@ describe('JobScheduler in a process with worker: false', () => {
     for (const id of ids.slice(-5)) await ended(worker, id);
   });
 
-  it('previews exactly what it changes, while nothing else happens', async () => {
+  it('previews exactly the number of jobs that it then changes', async () => {
     const scheduler = (await boot({}, false)).get(JobScheduler);
     const items = Array.from({ length: 1_100 }, (_, n) => ({
       payload: { n },
@@ -219,7 +220,7 @@ describe('JobScheduler in a process with worker: false', () => {
     }
   });
 
-  it('stops between two steps when it is told to', async () => {
+  it('stops a bulk action between two steps when its signal is aborted', async () => {
     const scheduler = (await boot({}, false)).get(JobScheduler);
     const items = Array.from({ length: 1_100 }, (_, n) => ({ payload: { n } }));
     await scheduler.enqueueMany(Held, items, { delay: '1h' });

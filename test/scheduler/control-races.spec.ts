@@ -21,7 +21,7 @@ const BURY = `with gone as (delete from ratchet.job where id = $1 returning *)
   select id, name, version, lane, priority, 'failed', scheduled_at, created_at, payload, claim_seq,
          now(), executions, failures, crashes, tags from gone`;
 
-describe('an action that meets a change under way', () => {
+describe('an action that races with another transaction', () => {
   let app: RatchetDatabase;
   beforeAll(async () => {
     app = await createRatchetDatabase();
@@ -44,7 +44,7 @@ describe('an action that meets a change under way', () => {
     return acting;
   }
 
-  it('pause after a claim marks the running job', async () => {
+  it('pause after a claim sets pauseRequested on the running job', async () => {
     const { id } = await app.scheduler.enqueue(Note);
     await expect(after(id, CLAIM, (scheduler) => scheduler.pause(id))).resolves.toBe(true);
     expect(await app.scheduler.get(id)).toMatchObject({ status: 'running', pauseRequested: true });
@@ -57,15 +57,18 @@ describe('an action that meets a change under way', () => {
     expect(await app.scheduler.get(id)).toMatchObject({ status: 'paused' });
   });
 
-  it.each(['pause', 'resume', 'cancel'] as const)('%s after the end comes too late', async (action) => {
-    const { id } = await app.scheduler.enqueue(Note);
-    await app.scheduler.pause(action === 'resume' ? id : uuidv7());
-    await expect(after(id, END, (scheduler) => scheduler[action](id))).resolves.toBe(false);
-    expect(await app.scheduler.get(id)).toMatchObject({ status: 'succeeded' });
-  });
+  it.each(['pause', 'resume', 'cancel'] as const)(
+    '%s returns false when the job has just ended',
+    async (action) => {
+      const { id } = await app.scheduler.enqueue(Note);
+      await app.scheduler.pause(action === 'resume' ? id : uuidv7());
+      await expect(after(id, END, (scheduler) => scheduler[action](id))).resolves.toBe(false);
+      expect(await app.scheduler.get(id)).toMatchObject({ status: 'succeeded' });
+    },
+  );
 
   it.each(['cancel', 'redrive'] as const)(
-    '%s of a row that somebody keeps: named, and worth another try, with the session to look for',
+    '%s of a locked row throws a retryable JOB_ROW_HELD that names the locking session',
     async (action) => {
       const { id } = await app.scheduler.enqueue(Note);
       if (action === 'redrive') await app.database.query(BURY, [id]);
@@ -74,6 +77,7 @@ describe('an action that meets a change under way', () => {
       const { rows } = await other.query<{ pid: number }>('select pg_backend_pid() as pid');
       await other.query(`begin; select 1 from ratchet.${table} where id = '${id}' for update`);
       const pid = rows[0]!.pid;
+      const locked = action === 'redrive' ? 'the row or the business key' : 'the row';
       await expect(app.scheduler[action](id)).rejects.toMatchObject({
         code: 'JOB_ROW_HELD',
         retryable: true,
@@ -86,8 +90,8 @@ describe('an action that meets a change under way', () => {
           openForMs: expect.any(Number),
         },
         message: expect.stringMatching(
-          `held by another transaction \\(session ${String(pid)} of "ratchet-test", idle in transaction, open for \\d+ s\\); ` +
-            'nothing was changed, try again when it ends',
+          `Another transaction has locked ${locked} of job ${id} \\(session ${String(pid)} of "ratchet-test", idle in transaction, open for \\d+ s\\)\\. ` +
+            'Nothing was changed\\. Try again when that transaction has ended',
         ),
         cause: expect.objectContaining({ code: 'STORE_FAULT', sourceCode: '55P03' }),
       });
@@ -99,14 +103,14 @@ describe('an action that meets a change under way', () => {
     },
   );
 
-  it('reschedule after a claim comes too late', async () => {
+  it('reschedule returns false when the job has just been claimed', async () => {
     const { id } = await app.scheduler.enqueue(Note);
     const acting = after(id, CLAIM, (scheduler) => scheduler.reschedule(id, { delay: '1h' }));
     await expect(acting).resolves.toBe(false);
     expect(await app.scheduler.get(id)).toMatchObject({ status: 'running' });
   });
 
-  it('resume after a marked job was paused resumes it', async () => {
+  it('resume resumes a job whose pause request has just taken effect', async () => {
     const { id } = await app.scheduler.enqueue(Note);
     await app.database.query(CLAIM, [id]);
     await app.scheduler.pause(id);
@@ -115,7 +119,7 @@ describe('an action that meets a change under way', () => {
     expect(await app.scheduler.get(id)).toMatchObject({ status: 'pending', pauseRequested: false });
   });
 
-  it('cancel of many waits for the one that is being claimed, and tells its node', async () => {
+  it('a bulk cancel waits for a job that is being claimed, and signals its node', async () => {
     const { id } = await app.scheduler.enqueue(Note, undefined, { tags: ['raced'] });
     await app.scheduler.enqueue(Note, undefined, { tags: ['raced'] });
     const signals: unknown[] = [];
@@ -126,7 +130,7 @@ describe('an action that meets a change under way', () => {
     expect(signals).toContainEqual({ kind: 'cancel', jobId: id, claimSeq: '1', source: 'test' });
   });
 
-  it('two redrives of one job: one', async () => {
+  it('only one of two concurrent redrives changes the job', async () => {
     const { id } = await app.scheduler.enqueue(Note);
     await app.database.query(
       `with gone as (delete from ratchet.job where id = $1 returning *)

@@ -27,7 +27,7 @@ function asked() {
   return { scheduler, queries, pages };
 }
 
-describe('a filter', () => {
+describe('a job filter', () => {
   it.each<[string, JobFilter, JobQuery]>([
     ['nothing', {}, {}],
     ['one id, in any case', { id: ID.toUpperCase() }, { ids: [ID] }],
@@ -48,14 +48,14 @@ describe('a filter', () => {
       { created: { from: DAY }, scheduled: { until: DAY }, ended: { from: DAY, until: NEXT } },
     ],
     ['undefined', { status: undefined, created: { from: undefined }, ended: undefined }, {}],
-  ])('says to the store: %s', async (_, filter, query) => {
+  ])('is converted to a store query: %s', async (_, filter, query) => {
     const { scheduler, queries } = asked();
     await scheduler.find(filter);
     await expect(scheduler.count(filter)).resolves.toBe(7);
     expect(queries).toEqual([query, query]);
   });
 
-  it('takes dates of another realm, as they are in the call', async () => {
+  it('accepts a Date from another realm, and copies it at the call', async () => {
     const { scheduler, queries } = asked();
     const from = runInNewContext('new Date(5000)') as Date;
     const counting = scheduler.count({ created: { from } });
@@ -70,71 +70,103 @@ describe('a filter', () => {
       throw new Error('trap');
     },
   });
-  it.each<[string, unknown, string, string]>([
-    ['a misspelt key', { stauts: 'failed' }, 'stauts', 'there is no such key; did you mean status?'],
+  it.each<[string, unknown, string, string | RegExp]>([
+    ['a misspelt key', { stauts: 'failed' }, 'stauts', 'is not a known key. Did you mean status?'],
     [
-      'a strange key',
+      'an unknown key',
       { payload: 7 },
       'payload',
-      'there is no such key; allowed: id, status, name, lane, priority, tag, ',
+      'is not a known key. The known keys are id, status, name, lane, priority, tag, ',
     ],
-    ['null', null, 'filter', 'null is wrong; allowed: an object with id, status,'],
-    ['a list', [], 'filter', '[] is wrong; allowed: an object'],
-    ['a text', 'failed', 'filter', '"failed" is wrong; allowed: an object'],
+    ['null', null, 'filter', /must be an object with the keys id, status,.*, but it is null/],
+    ['an array', [], 'filter', /must be an object.*, but it is \[\]/],
+    ['a string', 'failed', 'filter', /must be an object.*, but it is the string "failed"/],
     [
       'a wrong status',
       { status: 'faild' },
       'status',
-      '"faild" is wrong; allowed: pending, running, paused, waiting, succeeded, failed, canceled; did you mean failed?',
+      `must be 'pending', 'running', 'paused', 'waiting', 'succeeded', 'failed' or 'canceled', but it is the string "faild". Did you mean 'failed'?`,
     ],
-    ['a wrong status in a list', { status: ['failed', 'done'] }, 'status[1]', '"done" is wrong'],
-    ['null for a status', { status: null }, 'status', 'null is wrong'],
-    ['a rank', { priority: 3 }, 'priority', '3 is wrong; allowed: lowest, low, normal, high, critical'],
+    ['a wrong status in a list', { status: ['failed', 'done'] }, 'status[1]', 'but it is the string "done"'],
+    ['null for a status', { status: null }, 'status', 'but it is null'],
+    [
+      'a number for a priority',
+      { priority: 3 },
+      'priority',
+      "must be 'lowest', 'low', 'normal', 'high' or 'critical', but it is the number 3",
+    ],
     [
       'an empty list',
       { status: [] },
       'status',
-      '[] is wrong; allowed: at least one value; leave the key out for any',
+      'cannot be an empty array. To match any value, leave the key out.',
     ],
-    ['an empty list of tags', { tag: [] }, 'tag', '[] is wrong'],
-    ['a list without end', { id: Array(10_001).fill(ID) }, 'id', 'allowed: at most 10000 values'],
-    ['a hole', { tag: new Array(2) }, 'tag[0]', 'undefined is wrong'],
-    ['undefined in a list', { lane: ['a', undefined] }, 'lane[1]', 'undefined is wrong'],
-    ['no id', { id: '42' }, 'id', '"42" is wrong; allowed: the id of a job, a UUID'],
-    ['no id in a list', { id: [ID, 42] }, 'id[1]', '42 is wrong'],
-    ['no parent', { parentId: [ID] }, 'parentId', 'is wrong; allowed: the id of a job'],
-    ['no name', { name: '' }, 'name', '"" is wrong; allowed: a text of 1 to 210 characters'],
-    ['a class for a name', { name: class Note {} }, 'name', '[class Note] is wrong'],
-    ['a definition without a name', { name: [{ name: 7, version: 1 }] }, 'name[0].name', '7 is wrong'],
-    ['NUL in a tag', { tag: 'a\0' }, 'tag', 'without NUL'],
-    ['a long key', { businessKey: 'x'.repeat(201) }, 'businessKey', 'a text of 1 to 200'],
+    ['an empty list of tags', { tag: [] }, 'tag', 'cannot be an empty array'],
+    ['a list that is too long', { id: Array(10_001).fill(ID) }, 'id', 'must have at most 10000 values'],
+    ['a hole in a list', { tag: new Array(2) }, 'tag[0]', 'but it is undefined'],
+    ['undefined in a list', { lane: ['a', undefined] }, 'lane[1]', 'but it is undefined'],
+    ['an invalid id', { id: '42' }, 'id', 'must be a job id (a UUID), but it is the string "42"'],
+    ['an invalid id in a list', { id: [ID, 42] }, 'id[1]', 'but it is the number 42'],
+    ['a list for parentId', { parentId: [ID] }, 'parentId', 'must be a job id (a UUID), but it is ['],
     [
-      'a text for a time',
+      'an empty name',
+      { name: '' },
+      'name',
+      'must be a string of 1 to 210 characters, but it is an empty string',
+    ],
+    ['a class for a name', { name: class Note {} }, 'name', 'but it is [class Note]'],
+    [
+      'a definition without a name',
+      { name: [{ name: 7, version: 1 }] },
+      'name[0].name',
+      'but it is the number 7',
+    ],
+    ['NUL in a tag', { tag: 'a\0' }, 'tag', 'without NUL'],
+    ['a long key', { businessKey: 'x'.repeat(201) }, 'businessKey', 'a string of 1 to 200'],
+    [
+      'a string for a time range',
       { created: '2026' },
       'created',
-      '"2026" is wrong; allowed: an object with from, until',
+      'must be an object with the keys from and until, but it is the string "2026"',
     ],
     [
-      'a Date for a window',
+      'a Date for a time range',
       { created: DAY },
       'created',
-      'is wrong; allowed: one of its ends: { from, until }',
+      /must be a time range \{ from, until \}, but it is .*Pass the Date as from or as until/,
     ],
     [
-      'a text for an end',
+      'a string for the start of a time range',
       { ended: { from: '2026-01-01' } },
       'ended.from',
-      '"2026-01-01" is wrong; allowed: a valid Date',
+      /must be a valid Date.*, but it is the string "2026-01-01"/,
     ],
-    ['an invalid Date', { ended: { until: new Date('x') } }, 'ended.until', 'Invalid Date is wrong'],
-    ['a Date beyond PostgreSQL', { ended: { until: new Date(8.64e15) } }, 'ended.until', 'from 1970 to 9999'],
-    ['a window backwards', { created: { from: NEXT, until: DAY } }, 'created', 'allowed: from before until'],
-    ['an empty window', { created: { from: DAY, until: DAY } }, 'created', 'allowed: from before until'],
-    ['a misspelt end', { created: { frm: DAY } }, 'created.frm', 'did you mean from?'],
-    ['a trap', trap, 'filter', 'what can be read, but reading it threw: trap'],
-  ])('is refused with path, value and what is allowed: %s', async (_, filter, path, message) => {
+    ['an invalid Date', { ended: { until: new Date('x') } }, 'ended.until', 'but it is Invalid Date'],
+    [
+      'a Date beyond PostgreSQL',
+      { ended: { until: new Date(8.64e15) } },
+      'ended.until',
+      'between the years 1970 and 9999',
+    ],
+    [
+      'a reversed time range',
+      { created: { from: NEXT, until: DAY } },
+      'created',
+      'whose from is before its until',
+    ],
+    [
+      'an empty time range',
+      { created: { from: DAY, until: DAY } },
+      'created',
+      'whose from is before its until',
+    ],
+    ['a misspelt key of a time range', { created: { frm: DAY } }, 'created.frm', 'Did you mean from?'],
+    ['a getter that throws', trap, 'filter', 'cannot be read, because reading it threw an error: trap'],
+  ])('is rejected with its path and the reason: %s', async (_, filter, path, message) => {
     const { scheduler, queries } = asked();
-    const refusal = { code: 'INVALID_JOB_FILTER', path, message: expect.stringContaining(message) };
+    const expected =
+      typeof message === 'string' ? expect.stringContaining(message) : expect.stringMatching(message);
+    const refusal = { code: 'INVALID_JOB_FILTER', path, message: expected };
     await expect(scheduler.find(filter as JobFilter)).rejects.toMatchObject({ ...refusal, call: 'find' });
     await expect(scheduler.count(filter as JobFilter)).rejects.toMatchObject({ ...refusal, call: 'count' });
     expect(() => scheduler.findAll(filter as JobFilter)).toThrow(
@@ -144,8 +176,8 @@ describe('a filter', () => {
   });
 });
 
-describe('a page', () => {
-  it('has 50 jobs', async () => {
+describe('the page options of find', () => {
+  it('have a default limit of 50 jobs', async () => {
     const { scheduler, pages } = asked();
     await expect(scheduler.find()).resolves.toEqual({ jobs: [], cursor: undefined });
     await scheduler.find(undefined, { limit: 1_000, cursor: undefined });
@@ -153,22 +185,30 @@ describe('a page', () => {
   });
 
   it.each<[string, unknown, string]>([
-    ['limit 0', { limit: 0 }, 'options.limit: 0 is wrong; allowed: an integer from 1 to 1000'],
-    ['limit 1001', { limit: 1_001 }, 'options.limit: 1001'],
-    ['limit NaN', { limit: Number.NaN }, 'options.limit: NaN'],
-    ['limit as text', { limit: '20' }, 'options.limit: "20"'],
-    ['a misspelt option', { curser: 'x' }, 'options.curser: there is no such key; did you mean cursor?'],
-    ['null', null, 'options: null is wrong'],
-    ['an empty cursor', { cursor: '' }, 'options.cursor: "" is wrong; allowed: the cursor of a page'],
-    ['an id', { cursor: ID }, `options.cursor: "${ID}" is wrong`],
-    ['a cut cursor', { cursor: 'AQGZ8fAAAHAAgAAAAAAAAA' }, 'options.cursor: '],
-    ['a cursor of another form', { cursor: Buffer.alloc(17, 2).toString('base64url') }, 'options.cursor: '],
-    ['no text', { cursor: 7 }, 'options.cursor: 7'],
-  ])('is refused: %s', async (_, options, message) => {
+    ['limit 0', { limit: 0 }, 'options.limit must be an integer from 1 to 1000, but it is the number 0'],
+    ['limit 1001', { limit: 1_001 }, 'options.limit must be .*, but it is the number 1001'],
+    ['limit NaN', { limit: Number.NaN }, 'options.limit must be .*, but it is the number NaN'],
+    ['a string as limit', { limit: '20' }, 'options.limit must be .*, but it is the string "20"'],
+    ['a misspelt option', { curser: 'x' }, 'options.curser is not a known key. Did you mean cursor'],
+    ['null as options', null, 'options must be .*, but it is null'],
+    [
+      'an empty cursor',
+      { cursor: '' },
+      'options.cursor must be a cursor that find.. returned, but it is an empty string',
+    ],
+    ['an id as cursor', { cursor: ID }, `options.cursor must be .*, but it is the string "${ID}"`],
+    ['a truncated cursor', { cursor: 'AQGZ8fAAAHAAgAAAAAAAAA' }, 'options.cursor must be '],
+    [
+      'a cursor of another format',
+      { cursor: Buffer.alloc(17, 2).toString('base64url') },
+      'options.cursor must be ',
+    ],
+    ['a number as cursor', { cursor: 7 }, 'options.cursor must be .*, but it is the number 7'],
+  ])('are rejected: %s', async (_, options, message) => {
     const { scheduler, pages } = asked();
     await expect(scheduler.find({}, options as FindOptions)).rejects.toMatchObject({
       code: 'INVALID_JOB_FILTER',
-      message: expect.stringContaining(`INVALID_JOB_FILTER: find: ${message}`),
+      message: expect.stringMatching(`INVALID_JOB_FILTER: find: ${message}`),
     });
     expect(pages).toEqual([]);
   });
@@ -191,28 +231,38 @@ describe.each(ACTIONS)('%s by a filter', (action) => {
     reschedule: "'pending', 'waiting', 'paused'",
   };
 
-  it('is not every job by accident', async () => {
+  it('rejects an empty filter, and says how to select every job', async () => {
     await expect(act({})).rejects.toMatchObject({
       code: 'INVALID_JOB_FILTER',
       call: action,
       path: 'filter',
-      allowed: `at least one condition; to ${action} every job say it: { status: [${acted[action]}] }`,
+      allowed: `needs at least one condition. To ${action} every job, pass { status: [${acted[action]}] }.`,
     });
   });
 
   it.each<[string, unknown, string, string]>([
-    ['undefined', { lane: 'mail', tag: undefined }, 'tag', 'leave the key out'],
-    ['undefined only', { status: undefined }, 'status', 'leave the key out'],
-    ['a misspelt undefined', { lane: 'mail', tga: undefined }, 'tga', 'did you mean tag?'],
-    ['an end that is undefined', { lane: 'mail', created: { until: undefined } }, 'created.until', 'leave'],
     [
-      'one of two ends',
+      'an undefined condition beside a defined one',
+      { lane: 'mail', tag: undefined },
+      'tag',
+      'leave the key out',
+    ],
+    ['only an undefined condition', { status: undefined }, 'status', 'leave the key out'],
+    ['a misspelt key whose value is undefined', { lane: 'mail', tga: undefined }, 'tga', 'Did you mean tag?'],
+    [
+      'a time range whose only end is undefined',
+      { lane: 'mail', created: { until: undefined } },
+      'created.until',
+      'leave',
+    ],
+    [
+      'a time range with one undefined end',
       { lane: 'mail', scheduled: { from: DAY, until: undefined } },
       'scheduled.until',
       'leave the key out',
     ],
-    ['a window without ends', { lane: 'mail', created: {} }, 'created', 'from, until, or both'],
-  ])('is not more than was meant: %s', async (_, filter, path, allowed) => {
+    ['a time range without ends', { lane: 'mail', created: {} }, 'created', 'from, until or both'],
+  ])('rejects a filter that would match more jobs than intended: %s', async (_, filter, path, allowed) => {
     for (const options of [undefined, { preview: true }]) {
       await expect(act(filter, options)).rejects.toMatchObject({
         code: 'INVALID_JOB_FILTER',
@@ -226,7 +276,7 @@ describe.each(ACTIONS)('%s by a filter', (action) => {
     await expect(scheduler.find(filter as JobFilter)).resolves.toMatchObject({ jobs: [] });
   });
 
-  it('takes what it acts on, and refuses the other statuses', async () => {
+  it('accepts the statuses that it applies to, and rejects the others', async () => {
     for (const status of ACTS_ON[action]) {
       await expect(act({ status })).resolves.toEqual({ matched: 0, changed: 0, aborted: false });
     }
@@ -234,53 +284,57 @@ describe.each(ACTIONS)('%s by a filter', (action) => {
       code: 'INVALID_JOB_FILTER',
       path: 'status',
       value: 'succeeded',
-      allowed: `what ${action} acts on: ${ACTS_ON[action].join(', ')}`,
+      allowed: `a status that ${action} applies to (${ACTS_ON[action].join(', ')})`,
     });
   });
 
   it.each<[string, unknown, string]>([
-    ['a text', 'preview', 'options: "preview"'],
-    ['null', null, 'options: null'],
-    ['preview as text', { preview: 'yes' }, 'options.preview: "yes" is wrong; allowed: true, false'],
-    ['a misspelt preview', { prevew: true }, 'options.prevew: there is no such key; did you mean preview?'],
-    ['a controller', { signal: new AbortController() }, 'options.signal: '],
-    ['half a signal', { signal: { aborted: false } }, 'options.signal: '],
-  ])('refuses options: %s', async (_, options, message) => {
+    ['a string', 'preview', 'options must be .*, but it is the string "preview"'],
+    ['null', null, 'options must be .*, but it is null'],
+    [
+      'a string as preview',
+      { preview: 'yes' },
+      'options.preview must be true or false, but it is the string "yes"',
+    ],
+    ['a misspelt preview', { prevew: true }, 'options.prevew is not a known key. Did you mean preview'],
+    ['an AbortController as signal', { signal: new AbortController() }, 'options.signal must be '],
+    ['an incomplete signal', { signal: { aborted: false } }, 'options.signal must be '],
+  ])('rejects invalid options: %s', async (_, options, message) => {
     await expect(act({ tag: 'a' }, options)).rejects.toMatchObject({
       code: 'INVALID_JOB_FILTER',
-      message: expect.stringContaining(`INVALID_JOB_FILTER: ${action}: ${message}`),
+      message: expect.stringMatching(`INVALID_JOB_FILTER: ${action}: ${message}`),
     });
   });
 
-  it('refuses options beside an id, where somebody asked for a preview', async () => {
+  it('rejects a preview with a plain id, and suggests the filter { id }', async () => {
     await expect(act(uuidv7(), { preview: true })).rejects.toMatchObject({
       code: 'INVALID_JOB_FILTER',
       path: 'options',
-      allowed: 'none beside an id; for a preview give { id }',
+      allowed: 'cannot be combined with a job id. For a preview, pass the filter { id } instead of the id.',
     });
   });
 });
 
 describe('an action on live jobs', () => {
-  it('refuses a time of end, which they have not', async () => {
+  it('rejects the filter key ended, which redrive accepts', async () => {
     const { scheduler } = asked();
     await expect(scheduler.cancel({ ended: { from: DAY } })).rejects.toMatchObject({
       path: 'ended',
-      allowed: expect.stringContaining('cancel acts on live jobs'),
+      allowed: expect.stringContaining('cancel, which applies only to jobs that have not ended'),
     });
     await expect(scheduler.redrive({ ended: { from: DAY } })).resolves.toMatchObject({ matched: 0 });
   });
 });
 
 describe('JobScheduler.cancelByTag', () => {
-  it('is a filter of tags', async () => {
+  it('filters by the given tags', async () => {
     const { scheduler, queries } = asked();
     await scheduler.cancelByTag('a');
     await expect(scheduler.cancelByTag(['a', 'b'], { preview: true })).resolves.toEqual({ matched: 8 });
     expect(queries).toEqual([{ tags: ['a'] }, { tags: ['a', 'b'] }]);
   });
 
-  it.each([[undefined], [[]], [''], [7]])('refuses %j', async (tag) => {
+  it.each([[undefined], [[]], [''], [7]])('rejects %j', async (tag) => {
     const { scheduler } = asked();
     await expect(scheduler.cancelByTag(tag as never)).rejects.toMatchObject({
       code: 'INVALID_JOB_FILTER',
@@ -291,21 +345,37 @@ describe('JobScheduler.cancelByTag', () => {
 
 describe('JobScheduler.reschedule', () => {
   it.each<[string, unknown, string]>([
-    ['nothing', undefined, 'when: undefined is wrong; allowed: an object with delay, runAt'],
-    ['neither', {}, 'when: {} is wrong; allowed: one of { delay } and { runAt }'],
-    ['both', { delay: 1, runAt: DAY }, 'when: { delay: 1'],
-    ['a Date', DAY, 'when: 2026-11-30T00:00:00.000Z is wrong; allowed: one of'],
-    ['a misspelt delay', { delay: '5 months' }, 'when.delay: "5 months" is wrong'],
-    ['a negative delay', { delay: -1 }, 'when.delay: -1 is wrong'],
-    ['an invalid date', { runAt: new Date('x') }, 'when.runAt: Invalid Date'],
-    ['a date as text', { runAt: '2026-12-24' }, 'when.runAt: "2026-12-24"'],
-    ['another key', { at: DAY }, 'when.at: '],
-  ])('refuses %s', async (_, when, message) => {
+    [
+      'a missing time',
+      undefined,
+      'when must be an object with the keys delay and runAt, but it is undefined',
+    ],
+    [
+      'neither delay nor runAt',
+      {},
+      'when must be an object with exactly one of delay and runAt, but it is {}',
+    ],
+    ['both delay and runAt', { delay: 1, runAt: DAY }, 'when must be .*, but it is { delay: 1'],
+    ['a bare Date', DAY, 'when must be an object with exactly one of .*, but it is 2026-11-30T00:00:00.000Z'],
+    [
+      'a delay with an unknown unit',
+      { delay: '5 months' },
+      'when.delay must be .*, but it is the string "5 months"',
+    ],
+    ['a negative delay', { delay: -1 }, 'when.delay must be .*, but it is the number -1'],
+    ['an invalid date', { runAt: new Date('x') }, 'when.runAt must be .*, but it is Invalid Date'],
+    [
+      'a string as runAt',
+      { runAt: '2026-12-24' },
+      'when.runAt must be .*, but it is the string "2026-12-24"',
+    ],
+    ['an unknown key', { at: DAY }, 'when.at is not a known key'],
+  ])('rejects %s', async (_, when, message) => {
     const { scheduler } = asked();
     for (const target of [uuidv7(), { tag: 'a' }]) {
       await expect(scheduler.reschedule(target as string, when as never)).rejects.toMatchObject({
         code: 'INVALID_JOB_FILTER',
-        message: expect.stringContaining(`INVALID_JOB_FILTER: reschedule: ${message}`),
+        message: expect.stringMatching(`INVALID_JOB_FILTER: reschedule: ${message}`),
       });
     }
   });

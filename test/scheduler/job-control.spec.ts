@@ -44,8 +44,8 @@ function scripted(steps: readonly (ControlStep | Error)[], views: readonly Parti
   return { ...made, asked, left };
 }
 
-describe('an action on all jobs of a filter', () => {
-  it('goes on from step to step, counts, and lets the process breathe between them', async () => {
+describe('a bulk action', () => {
+  it('continues from step to step, adds up the counts, and yields to the event loop between steps', async () => {
     const { scheduler, asked } = scripted([step(3, [job(), job()], 'a'), step(0, [], 'b'), step(1, [job()])]);
     let turns = 0;
     const acting = scheduler.cancel({ tag: 'a' });
@@ -59,7 +59,7 @@ describe('an action on all jobs of a filter', () => {
     ]);
   });
 
-  it('tells running jobs of their cancel, step by step', async () => {
+  it('cancel signals the running jobs after each step', async () => {
     const runs = job({ claimSeq: '7' });
     const later = job({ claimSeq: '1' });
     const { scheduler, signals, wakeups } = scripted([
@@ -77,7 +77,7 @@ describe('an action on all jobs of a filter', () => {
   it.each<['redrive' | 'resume', string]>([
     ['redrive', 'redriven'],
     ['resume', 'resumed'],
-  ])('%s wakes each stream once, and none for a job that runs', async (action) => {
+  ])('%s sends one wakeup for each lane and priority, and none for a running job', async (action) => {
     const { scheduler, wakeups, signals } = scripted([
       step(5, [
         job(),
@@ -96,7 +96,7 @@ describe('an action on all jobs of a filter', () => {
     expect(signals).toEqual([]);
   });
 
-  it('pause tells only of claimed jobs, which may wait in a buffer', async () => {
+  it('pause sends a wakeup only for claimed jobs, which may be in a buffer', async () => {
     const { scheduler, wakeups, signals } = scripted([
       step(1, [job()]),
       step(2, [job(), job({ claimSeq: '3' })]),
@@ -107,7 +107,7 @@ describe('an action on all jobs of a filter', () => {
     expect([wakeups, signals]).toMatchObject([[{ lane: 'default', behind: true }], []]);
   });
 
-  it('reschedule says when the jobs are due, if its own clock need not be asked', async () => {
+  it('reschedule puts the due time in the wakeup only for a positive delay', async () => {
     const runAt = new Date('2030-01-01T00:00:00Z');
     const { scheduler, wakeups, asked } = scripted([step(1, [job()]), step(1, [job()]), step(1, [job()])]);
     await scheduler.reschedule({ tag: 'a' }, { delay: '5m' });
@@ -125,7 +125,7 @@ describe('an action on all jobs of a filter', () => {
     ]);
   });
 
-  it('ends between two steps when its signal says so, and says how far it came', async () => {
+  it('stops between two steps when its signal is aborted, and returns the counts so far', async () => {
     const controller = new AbortController();
     const { scheduler, asked } = scripted([step(3, [job()], 'a'), step(9, [job()], 'b')]);
     const acting = scheduler.cancel({ tag: 'a' }, { signal: controller.signal });
@@ -140,7 +140,7 @@ describe('an action on all jobs of a filter', () => {
     expect(asked).toHaveLength(1);
   });
 
-  it('ends before the next step when its signal throws as it is asked', async () => {
+  it('stops before the next step when reading signal.aborted throws', async () => {
     let asked = 0;
     const signal = Object.defineProperty(new EventTarget(), 'aborted', {
       get: () => {
@@ -154,7 +154,7 @@ describe('an action on all jobs of a filter', () => {
     await expect(acting).resolves.toMatchObject({ aborted: true });
   });
 
-  it('is not aborted when the abort comes with the last step', async () => {
+  it('does not report an abort that arrives during the last step', async () => {
     const controller = new AbortController();
     const { scheduler } = listScheduler({
       store: { control: async () => (controller.abort(), step(1, [job()])) },
@@ -164,7 +164,7 @@ describe('an action on all jobs of a filter', () => {
     });
   });
 
-  it('says after a failure on the way what it has done, and that it can be repeated', async () => {
+  it('throws a retryable BULK_INTERRUPTED with the counts so far when a later step fails', async () => {
     const cause = new StoreError('unknown', 'the connection was lost', '57P01');
     const { scheduler } = scripted([step(500, [job(), job()], 'a'), cause]);
     await expect(scheduler.redrive({ status: 'failed' })).rejects.toMatchObject({
@@ -175,13 +175,13 @@ describe('an action on all jobs of a filter', () => {
       changed: 2,
       cause,
       message:
-        'BULK_INTERRUPTED: redrive: the database failed after 2 changed jobs, and what is changed stays so; ' +
-        'call it again with the same filter, it goes on with the rest',
+        'BULK_INTERRUPTED: redrive: The database failed after 2 jobs had been changed. All changes so far are kept. ' +
+        'Repeat the call with the same filter to continue with the remaining jobs.',
     });
   });
 
-  it.each([['of several', 'a'] as const, ['which is the last', undefined] as const])(
-    'says so too when a step %s fails half way, after it has told of what it changed',
+  it.each([['that is not the last', 'a'] as const, ['that is the last', undefined] as const])(
+    'sends its wakeups and throws BULK_INTERRUPTED when a step %s fails halfway',
     async (_, after) => {
       const cause = new StoreError('unknown', 'the connection was lost', '57P01');
       const done = { ...step(500, [job(), job({ priority: 3 })], after), failure: { cause } };
@@ -197,12 +197,12 @@ describe('an action on all jobs of a filter', () => {
     },
   );
 
-  it('fails with the error itself when not even the first step was made', async () => {
+  it('throws the original error when the first step fails', async () => {
     const cause = new StoreError('fatal', 'no grant', '42501');
     await expect(scripted([cause]).scheduler.pause({ tag: 'a' })).rejects.toBe(cause);
   });
 
-  it('previews by a count, and changes nothing', async () => {
+  it('only counts the jobs in a preview', async () => {
     const asked: unknown[] = [];
     const { scheduler } = listScheduler({
       store: { countControllable: async (kind, query) => (asked.push([kind, query]), 12) },
@@ -224,15 +224,15 @@ describe('an action on one job', () => {
   const view = (status: JobView['status'], pauseRequested = false) => ({ status, pauseRequested });
 
   it.each<[string, readonly ControlStep[], readonly Partial<JobView>[], boolean]>([
-    ['a waiting job', [step(1, [job()])], [], true],
-    ['a running one', [step(1, [job({ claimSeq: '1' })])], [], true],
-    ['a paused one', [nothing], [view('paused')], true],
-    ['a marked one', [nothing], [view('running', true)], true],
-    ['an ended one', [nothing], [view('succeeded')], false],
-    ['none', [nothing], [], false],
-    ['one that moved meanwhile', [nothing, step(1, [job()])], [view('pending')], true],
-    ['one that ended meanwhile', [step(1, []), nothing], [view('running'), view('failed')], false],
-  ])('pause of %s', async (_, steps, views, answer) => {
+    ['a pending job', [step(1, [job()])], [], true],
+    ['a running job', [step(1, [job({ claimSeq: '1' })])], [], true],
+    ['a paused job', [nothing], [view('paused')], true],
+    ['a running job with a pause request', [nothing], [view('running', true)], true],
+    ['an ended job', [nothing], [view('succeeded')], false],
+    ['an unknown job', [nothing], [], false],
+    ['a job whose status changed during the call', [nothing, step(1, [job()])], [view('pending')], true],
+    ['a job that ended during the call', [step(1, []), nothing], [view('running'), view('failed')], false],
+  ])('pause returns whether the job is now paused or will pause: %s', async (_, steps, views, answer) => {
     const { scheduler, asked, left } = scripted(steps, views);
     const id = uuidv7();
     await expect(scheduler.pause(id.toUpperCase())).resolves.toBe(answer);
@@ -243,28 +243,28 @@ describe('an action on one job', () => {
 
   it.each<[string, readonly ControlStep[], readonly Partial<JobView>[], boolean]>([
     ['a paused job', [step(1, [job()])], [], true],
-    ['a marked one', [step(1, [job({ claimSeq: '1' })])], [], true],
-    ['a waiting one', [nothing], [view('pending')], false],
-    ['a running one', [nothing], [view('running')], false],
-    ['none', [nothing], [], false],
-    ['one that was held', [nothing, step(1, [job()])], [view('paused')], true],
-  ])('resume of %s', async (_, steps, views, answer) => {
+    ['a running job with a pause request', [step(1, [job({ claimSeq: '1' })])], [], true],
+    ['a pending job', [nothing], [view('pending')], false],
+    ['a running job', [nothing], [view('running')], false],
+    ['an unknown job', [nothing], [], false],
+    ['a paused job that the first attempt missed', [nothing, step(1, [job()])], [view('paused')], true],
+  ])('resume returns whether it resumed the job: %s', async (_, steps, views, answer) => {
     const { scheduler, asked } = scripted(steps, views);
     await expect(scheduler.resume(uuidv7())).resolves.toBe(answer);
     expect(asked).toHaveLength(steps.length);
   });
 
   it.each<[string, readonly ControlStep[], readonly Partial<JobView>[], boolean]>([
-    ['a waiting job', [step(1, [job()])], [], true],
-    ['a running one', [nothing], [view('running')], false],
-    ['an ended one', [nothing], [view('canceled')], false],
-    ['one that came back meanwhile', [nothing, step(1, [job()])], [view('paused')], true],
-  ])('reschedule of %s', async (_, steps, views, answer) => {
+    ['a pending job', [step(1, [job()])], [], true],
+    ['a running job', [nothing], [view('running')], false],
+    ['an ended job', [nothing], [view('canceled')], false],
+    ['a job that became paused during the call', [nothing, step(1, [job()])], [view('paused')], true],
+  ])('reschedule returns whether it rescheduled the job: %s', async (_, steps, views, answer) => {
     const { scheduler } = scripted(steps, views);
     await expect(scheduler.reschedule(uuidv7(), { delay: '1h' })).resolves.toBe(answer);
   });
 
-  it('gives up on a row that somebody holds, and says so', async () => {
+  it('throws JOB_ROW_HELD when the row stays locked', async () => {
     const steps = Array.from({ length: 5 }, () => step(1, []));
     const views = Array.from({ length: 5 }, () => view('pending'));
     await expect(scripted(steps, views).scheduler.pause(uuidv7())).rejects.toMatchObject({
@@ -272,22 +272,22 @@ describe('an action on one job', () => {
       action: 'pause',
       retryable: true,
       message: expect.stringMatching(
-        /^JOB_ROW_HELD: pause: the row of job \S+ is held by another transaction; nothing/,
+        /^JOB_ROW_HELD: pause: Another transaction has locked the row of job \S+\. Nothing/,
       ),
     });
   });
 
   it.each(['cancel', 'redrive'] as const)(
-    'says of a %s who has the row, as far as it can be seen',
+    '%s names the session that has locked the row, if that session is visible',
     async (action) => {
       const cause = new StoreError('unavailable', 'canceled', '55P03');
       const holders = [
-        [{ pid: 7, application: 'web' }, /transaction \(session 7 of "web"\); nothing/],
+        [{ pid: 7, application: 'web' }, /job \S+ \(session 7 of "web"\)\. Nothing/],
         [
           { pid: 7, application: 'web', state: 'active', openForMs: 61_400 },
           /\(session 7 of "web", active, open for 61 s\)/,
         ],
-        [undefined, /another transaction; nothing/],
+        [undefined, /Another transaction has locked .* of job [\da-f-]+\. Nothing/],
       ] as const;
       for (const [holder, message] of holders) {
         const { scheduler } = listScheduler({
@@ -308,7 +308,7 @@ describe('an action on one job', () => {
     },
   );
 
-  it('fails with the error that it met while it waited for the row', async () => {
+  it('throws the error that occurred while it waited for the row', async () => {
     const cause = new StoreError('unknown', 'the connection was lost', '57P01');
     const { scheduler } = scripted([{ ...step(1, []), failure: { cause } }]);
     await expect(scheduler.pause(uuidv7())).rejects.toBe(cause);

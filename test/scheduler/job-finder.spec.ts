@@ -22,8 +22,8 @@ function storeOf(count: number, most = Infinity) {
   return { scheduler, ids, limits };
 }
 
-describe('pages', () => {
-  it('have every job once, in order, whatever their size', async () => {
+describe('the pages of find', () => {
+  it('contain every job once and in order, for any page size', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.integer({ min: 0, max: 25 }),
@@ -48,14 +48,14 @@ describe('pages', () => {
     );
   });
 
-  it('speak of jobs in the words of users', async () => {
+  it('show the priority by its name', async () => {
     const { jobs } = await storeOf(1).scheduler.find();
     expect(jobs).toMatchObject([{ priority: 'high' }]);
   });
 });
 
 describe('findAll', () => {
-  it('fetches page by page, and no more than it is asked for', async () => {
+  it('fetches a page only when the caller iterates to it', async () => {
     const { scheduler, ids, limits } = storeOf(250);
     const seen: string[] = [];
     for await (const { id } of scheduler.findAll()) {
@@ -68,7 +68,7 @@ describe('findAll', () => {
     expect(seen.slice(120)).toEqual(ids);
   });
 
-  it('goes on behind pages that are short because their jobs are large', async () => {
+  it('continues after a page that the store has shortened', async () => {
     const { scheduler, ids } = storeOf(7, 3);
     const seen: string[] = [];
     for await (const { id } of scheduler.findAll()) seen.push(id);
@@ -76,8 +76,8 @@ describe('findAll', () => {
   });
 });
 
-describe('a cursor', () => {
-  it('is text for a URL, and comes back as the id', () => {
+describe('a page cursor', () => {
+  it('is URL-safe, and decodes to the job id', () => {
     fc.assert(
       fc.property(fc.uuid(), (id) => {
         const cursor = cursorAfter(id);
@@ -87,7 +87,7 @@ describe('a cursor', () => {
     );
   });
 
-  it('is nothing else', () => {
+  it('is rejected unless it is the exact encoding of an id', () => {
     fc.assert(
       fc.property(fc.string(), (text) => {
         const id = idOfCursor(text);

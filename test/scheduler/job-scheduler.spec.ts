@@ -23,9 +23,11 @@ const trap = (key: string): object =>
     },
   });
 const ID = '0199f1f0-0000-7000-8000-000000000000';
+const matching = (message: string | RegExp): unknown =>
+  typeof message === 'string' ? expect.stringContaining(message) : expect.stringMatching(message);
 
 describe('JobScheduler.enqueue', () => {
-  it('writes lane, priority and version of the definition to the row, and leaves retries, backoff and timeout to it', async () => {
+  it('stores lane, priority and version of the definition, but not its retries, backoff and timeout', async () => {
     const { scheduler, jobs } = listScheduler();
     const handle = await scheduler.enqueue(SendInvoice, { orderId: 'o-1' });
     expect(handle).toEqual({ id: jobs[0]?.id, created: true });
@@ -44,7 +46,7 @@ describe('JobScheduler.enqueue', () => {
     ]);
   });
 
-  it('writes what the options say', async () => {
+  it('stores the given options with the job', async () => {
     const { scheduler, jobs } = listScheduler();
     await scheduler.enqueue(
       SendInvoice,
@@ -78,14 +80,14 @@ describe('JobScheduler.enqueue', () => {
     });
   });
 
-  it('takes a Date, and the expiry of the module for a plain idempotency key', async () => {
+  it('accepts runAt, and uses the expiry of the module for a plain idempotency key', async () => {
     const { scheduler, jobs } = listScheduler({ maker: { idempotencyExpiryMs: 5_000 } });
     const runAt = new Date('2026-12-24T18:00:00Z');
     await scheduler.enqueue(Tick, undefined, { runAt, idempotencyKey: 'k' });
     expect(jobs[0]).toMatchObject({ runAt, delayMs: 0, idempotencyKey: { key: 'k', expiresInMs: 5_000 } });
   });
 
-  it('makes ids in call order, even when a schema takes its time', async () => {
+  it('creates ids in call order, even when a schema is slow', async () => {
     let release = (): void => undefined;
     const gate = new Promise<void>((resolve) => (release = resolve));
     const Slow = defineJob('slow', { schema: z.string().refine(async () => (await gate, true)) });
@@ -96,68 +98,80 @@ describe('JobScheduler.enqueue', () => {
     expect((await slow).id < quick.id).toBe(true);
   });
 
-  it.each<[string, unknown, string]>([
-    ['unknown key', { prioritty: 'high' }, 'prioritty: there is no such key; did you mean priority?'],
+  it.each<[string, unknown, string | RegExp]>([
+    ['an unknown key', { prioritty: 'high' }, 'prioritty is not a known key. Did you mean priority?'],
     [
-      'priority',
+      'an unknown priority',
       { priority: 'urgent' },
-      'priority: "urgent" is wrong; allowed: lowest, low, normal, high, critical',
+      `priority must be 'lowest', 'low', 'normal', 'high' or 'critical', but it is the string "urgent"`,
     ],
-    ['lane', { lane: '' }, 'lane: "" is wrong'],
-    ['delay', { delay: '5 months' }, 'delay: "5 months" is wrong; allowed: milliseconds or a string'],
-    ['negative delay', { delay: -1 }, 'delay: -1 is wrong'],
-    ['delay and runAt', { delay: 1, runAt: new Date() }, 'allowed: delay or runAt, not both'],
-    ['invalid date', { runAt: new Date('x') }, 'runAt: Invalid Date is wrong; allowed: a valid Date'],
-    ['date as text', { runAt: '2026-12-24' }, 'runAt: "2026-12-24" is wrong; allowed: a valid Date'],
-    ['far future', { runAt: new Date(8.64e15) }, '100 years ahead'],
-    ['tags', { tags: 'a' }, 'tags: "a" is wrong'],
-    ['many tags', { tags: Array.from({ length: 21 }, String) }, 'at most 20'],
-    ['a tag', { tags: ['a', 7] }, 'tags[1]: 7 is wrong'],
-    ['a hole in tags', { tags: [undefined] }, 'tags[0]: null is wrong'],
-    ['maxRetries', { maxRetries: 1.5 }, 'maxRetries: 1.5 is wrong'],
-    ['backoff', { backoff: { delay: 'soon' } }, 'backoff.delay: "soon" is wrong'],
-    ['timeout', { timeout: 0 }, 'timeout: 0 is wrong'],
-    ['metadata', { metadata: { at: new Date(0) } }, 'metadata: '],
+    ['an empty lane', { lane: '' }, /lane must be .*, but it is an empty string/],
+    [
+      'a delay with an unknown unit',
+      { delay: '5 months' },
+      /delay must be .*milliseconds, or a string.*, but it is the string "5 months"/,
+    ],
+    ['a negative delay', { delay: -1 }, /delay must be .*, but it is the number -1/],
+    ['delay together with runAt', { delay: 1, runAt: new Date() }, 'runAt cannot be combined with delay'],
+    ['an invalid date', { runAt: new Date('x') }, /runAt must be a valid Date.*, but it is Invalid Date/],
+    [
+      'a string as runAt',
+      { runAt: '2026-12-24' },
+      /runAt must be a valid Date.*, but it is the string "2026-12-24"/,
+    ],
+    ['a runAt in the far future', { runAt: new Date(8.64e15) }, '100 years from now'],
+    ['tags that are not an array', { tags: 'a' }, /tags must be .*, but it is the string "a"/],
+    ['too many tags', { tags: Array.from({ length: 21 }, String) }, 'at most 20'],
+    ['a tag that is not a string', { tags: ['a', 7] }, /tags\[1\] must be .*, but it is the number 7/],
+    ['a hole in tags', { tags: [undefined] }, /tags\[0\] must be .*, but it is null/],
+    ['a fractional maxRetries', { maxRetries: 1.5 }, /maxRetries must be .*, but it is the number 1\.5/],
+    [
+      'an invalid backoff delay',
+      { backoff: { delay: 'soon' } },
+      /backoff\.delay must be .*, but it is the string "soon"/,
+    ],
+    ['a timeout of 0', { timeout: 0 }, 'timeout 0 must be longer than 0 ms'],
+    ['metadata that is not JSON', { metadata: { at: new Date(0) } }, 'metadata must be JSON'],
     [
       'metadata["ratchet:schedule"]',
       { metadata: { tenant: 7, 'ratchet:schedule': 'digest' } },
       'reserved for the jobs of recurring schedules',
     ],
-    ['business key', { businessKey: 'x'.repeat(201) }, 'businessKey: "xxx'],
+    [
+      'a business key that is too long',
+      { businessKey: 'x'.repeat(201) },
+      /businessKey must be .*, but it is the string "xxx/,
+    ],
     ['NUL in a key', { businessKey: 'a\0b' }, 'without NUL'],
-    ['broken surrogate', { idempotencyKey: '\ud800' }, 'idempotencyKey: '],
+    ['an unpaired surrogate in a key', { idempotencyKey: '\ud800' }, 'idempotencyKey must be '],
     [
-      'empty idempotency key',
+      'an empty object as idempotency key',
       { idempotencyKey: {} },
-      'idempotencyKey: {} is wrong; allowed: a text, or { key, expiresIn }',
+      'idempotencyKey must be a string or an object { key, expiresIn }, but it is {}',
     ],
     [
-      'idempotency expiry',
+      'an invalid expiresIn',
       { idempotencyKey: { key: 'k', expiresIn: '1y' } },
-      'idempotencyKey.expiresIn: "1y" is wrong',
+      /idempotencyKey\.expiresIn must be .*, but it is the string "1y"/,
     ],
-    ['idempotency typo', { idempotencyKey: { key: 'k', expires: '1h' } }, 'did you mean expiresIn?'],
-    ['onConflict', { businessKey: 'k', onConflict: 'ignore' }, 'allowed: reject, return, replace'],
-    ['onConflict alone', { onConflict: 'return' }, 'allowed: only together with businessKey'],
-    ['no object', 'high', 'options: "high" is wrong'],
-    ['null', null, 'options: null is wrong; allowed: an object'],
+    ['a misspelt expiresIn', { idempotencyKey: { key: 'k', expires: '1h' } }, 'Did you mean expiresIn?'],
     [
-      'no transaction',
+      'an unknown onConflict',
+      { businessKey: 'k', onConflict: 'ignore' },
+      "must be 'reject', 'return' or 'replace'",
+    ],
+    ['onConflict without businessKey', { onConflict: 'return' }, 'onConflict "return" needs a businessKey'],
+    ['a string as options', 'high', /options must be .*, but it is the string "high"/],
+    ['null as options', null, /options must be an object.*, but it is null/],
+    [
+      'null as transaction',
       { transaction: null },
-      'transaction: null is wrong; allowed: the EntityManager or QueryRunner',
+      /transaction must be the EntityManager or QueryRunner.*, but it is null/,
     ],
+    ['a getter that throws', trap('lane'), 'options cannot be read, because reading it threw an error: trap'],
+    ['a transaction getter that throws', trap('transaction'), 'transaction cannot be read'],
     [
-      'a trap',
-      trap('lane'),
-      'options: { lane: [Getter] } is wrong; allowed: what can be read, but reading it threw: trap',
-    ],
-    [
-      'a trap for the transaction',
-      trap('transaction'),
-      'transaction: undefined is wrong; allowed: what can be read',
-    ],
-    [
-      'a proxy with traps',
+      'a proxy that throws',
       new Proxy(
         {},
         {
@@ -167,21 +181,21 @@ describe('JobScheduler.enqueue', () => {
           },
         },
       ),
-      'threw: trap',
+      'threw an error: trap',
     ],
-    ['a trap within', { backoff: trap('delay') }, 'options: '],
-  ])('refuses %s, naming job, key, value and what is allowed', async (_, options, message) => {
+    ['a nested getter that throws', { backoff: trap('delay') }, 'options cannot be read'],
+  ])('rejects %s with an error that names the job and the problem', async (_, options, message) => {
     const { scheduler, jobs } = listScheduler();
     const refused = scheduler.enqueue(SendInvoice, { orderId: 'o-1' }, options as never);
     await expect(refused).rejects.toMatchObject({
       code: 'INVALID_ENQUEUE_OPTION',
-      message: expect.stringContaining(message),
+      message: matching(message),
     });
     await expect(refused).rejects.toThrow('"invoice.send"');
     expect(jobs).toEqual([]);
   });
 
-  it('lets options that are undefined count as left out', async () => {
+  it('treats undefined options as not given', async () => {
     const { scheduler, jobs } = listScheduler();
     await scheduler.enqueue(
       SendInvoice,
@@ -192,7 +206,7 @@ describe('JobScheduler.enqueue', () => {
     expect(jobs[0]).not.toHaveProperty('maxRetries');
   });
 
-  it('refuses what is no definition, and says what to do with a name', async () => {
+  it('rejects an argument that is not a definition, and suggests enqueueNamed()', async () => {
     const { scheduler } = listScheduler();
     for (const wrong of ['invoice.send', undefined, class Invoice {}]) {
       await expect(scheduler.enqueue(wrong as never, {})).rejects.toMatchObject({
@@ -202,7 +216,7 @@ describe('JobScheduler.enqueue', () => {
     }
   });
 
-  it('refuses a bad payload before anything is sent', async () => {
+  it('rejects an invalid payload before anything is sent', async () => {
     const { scheduler, jobs } = listScheduler();
     await expect(scheduler.enqueue(SendInvoice, { orderId: 'a\0b' })).rejects.toMatchObject({
       code: 'PAYLOAD_NOT_JSON',
@@ -210,7 +224,7 @@ describe('JobScheduler.enqueue', () => {
     expect(jobs).toEqual([]);
   });
 
-  it('hands the transaction on, and only that', async () => {
+  it('passes the transaction separately from the job', async () => {
     const { scheduler, transactions, jobs } = listScheduler();
     const transaction = {} as never;
     await scheduler.enqueue(Tick, undefined, { transaction });
@@ -218,7 +232,7 @@ describe('JobScheduler.enqueue', () => {
     expect(jobs[0]).not.toHaveProperty('transaction');
   });
 
-  it('tells a repeat, a held key, and a running holder', async () => {
+  it('returns created: false for a repeat, and throws BUSINESS_KEY_HELD for a held key', async () => {
     await expect(
       listScheduler({ answer: () => ({ outcome: 'existing', id: ID }) }).scheduler.enqueue(Tick),
     ).resolves.toEqual({ id: ID, created: false });
@@ -238,7 +252,7 @@ describe('JobScheduler.enqueue', () => {
 });
 
 describe('JobScheduler.enqueueMany', () => {
-  it('makes all jobs in one call, ids in order, items over common options', async () => {
+  it('submits all jobs in one call with ordered ids, and item options override common options', async () => {
     const { scheduler, jobs, transactions } = listScheduler();
     const transaction = {} as never;
     const handles = await scheduler.enqueueMany(
@@ -267,12 +281,12 @@ describe('JobScheduler.enqueueMany', () => {
     expect(transactions).toEqual([]);
   });
 
-  it.each<[string, unknown, unknown, string]>([
+  it.each<[string, unknown, unknown, string | RegExp]>([
     [
-      'an option of an item',
+      'an invalid option of an item',
       [{ payload: { orderId: '1' } }, { payload: { orderId: '2' }, options: { delay: 'x' } }],
       {},
-      'items[1].options.delay: "x"',
+      /items\[1\]\.options\.delay must be .*, but it is the string "x"/,
     ],
     [
       'a transaction in an item',
@@ -280,54 +294,74 @@ describe('JobScheduler.enqueueMany', () => {
       {},
       'items[0].options.transaction',
     ],
-    ['payloads without items', ['a'], {}, 'items[0]: "a" is wrong; allowed: { payload, options }'],
+    [
+      'a bare payload as an item',
+      ['a'],
+      {},
+      'items[0] must be an object { payload, options }, but it is the string "a"',
+    ],
     [
       'an option beside the payload',
       [{ payload: { orderId: '1' }, priority: 'high' }],
       {},
-      'items[0].priority: "high" is wrong; allowed: { payload, options }, with',
+      'items[0].priority is not a known key. An item is { payload, options }. Put',
     ],
-    ['no options in an item', [{ payload: { orderId: '1' }, options: null }], {}, 'items[0].options: null'],
     [
-      'metadata of an item',
+      'null as the options of an item',
+      [{ payload: { orderId: '1' }, options: null }],
+      {},
+      /items\[0\]\.options must be .*, but it is null/,
+    ],
+    [
+      'invalid metadata of an item',
       [{ payload: {}, options: { metadata: 1n } }],
       {},
-      'items[0].options.metadata: 1n',
+      /items\[0\]\.options\.metadata must be JSON, but it is the bigint 1n/,
     ],
-    ['no transaction', [], { transaction: null }, 'transaction: null'],
+    ['null as transaction', [], { transaction: null }, /transaction must be .*, but it is null/],
     [
-      'a trap in an item',
+      'a getter that throws in an item',
       [trap('payload')],
       {},
-      'items[0]: { payload: [Getter] } is wrong; allowed: what can be read',
+      'items[0] cannot be read, because reading it threw',
     ],
-    ['a trap in options of an item', [{ payload: {}, options: trap('lane') }], {}, 'items[0]: '],
     [
-      'a trap deep in options of an item',
+      'a getter that throws in the options of an item',
+      [{ payload: {}, options: trap('lane') }],
+      {},
+      'items[0] cannot be read',
+    ],
+    [
+      'a nested getter that throws in the options of an item',
       [{ payload: {}, options: { backoff: trap('delay') } }],
       {},
-      'items[0].options: ',
+      'items[0].options cannot be read',
     ],
-    ['a trap in common options', [], trap('transaction'), 'transaction: undefined'],
-    ['no array', { payload: {} }, {}, 'items: '],
-    ['keys for all', [], { idempotencyKey: 7 }, 'idempotencyKey: 7'],
-  ])('refuses %s, and sends nothing', async (_, items, options, message) => {
+    ['a getter that throws in the common options', [], trap('transaction'), 'transaction cannot be read'],
+    ['items that are not an array', { payload: {} }, {}, 'items must be an array'],
+    [
+      'an invalid common idempotency key',
+      [],
+      { idempotencyKey: 7 },
+      /idempotencyKey must be .*, but it is the number 7/,
+    ],
+  ])('rejects %s, and sends nothing', async (_, items, options, message) => {
     const { scheduler, jobs } = listScheduler();
     const refused = scheduler.enqueueMany(SendInvoice, items as never, options as never);
     await expect(refused).rejects.toMatchObject({
       code: 'INVALID_ENQUEUE_OPTION',
-      message: expect.stringContaining(message),
+      message: matching(message),
     });
     expect(jobs).toEqual([]);
   });
 });
 
-describe('JobScheduler.enqueueMany, a wrong payload', () => {
+describe('JobScheduler.enqueueMany validation', () => {
   const Checked = defineJob('checked', { schema: z.object({ n: z.number() }) });
   const Any = defineJob<unknown>('any');
 
   it.each<[string, JobDefinition, unknown, unknown]>([
-    ['no JSON', Any, { a: 1n }, { code: 'PAYLOAD_NOT_JSON', path: 'items[1].payload.a' }],
+    ['not JSON', Any, { a: 1n }, { code: 'PAYLOAD_NOT_JSON', path: 'items[1].payload.a' }],
     ['invalid', Checked, { n: 'x' }, { code: 'PAYLOAD_INVALID', issues: [{ path: 'items[1].payload.n' }] }],
     [
       'too large',
@@ -335,14 +369,14 @@ describe('JobScheduler.enqueueMany, a wrong payload', () => {
       'x'.repeat(200),
       { code: 'PAYLOAD_TOO_LARGE', message: expect.stringContaining('items[1].payload is') },
     ],
-  ])('is told with its item: %s', async (_, definition, payload, error) => {
+  ])('names the item whose payload is %s', async (_, definition, payload, error) => {
     const { scheduler, jobs } = listScheduler({ maker: { payloadBytes: 100 } });
     const refused = scheduler.enqueueMany(definition, [{ payload: { n: 1 } }, { payload }]);
     await expect(refused).rejects.toMatchObject(error as object);
     expect(jobs).toEqual([]);
   });
 
-  it('names both items that have one business key', async () => {
+  it('names both items that have the same business key', async () => {
     const ids: string[] = [];
     const { scheduler } = listScheduler({
       answer: ({ id }) =>
@@ -356,11 +390,11 @@ describe('JobScheduler.enqueueMany, a wrong payload', () => {
       businessKey: 'b',
       holder: undefined,
       items: [1, 2],
-      message: expect.stringContaining('"b" is the key of items[1] and items[2] of the same call'),
+      message: expect.stringContaining('"b" is used by both items[1] and items[2] of the same call'),
     });
   });
 
-  it('checks the items as they were at the call', async () => {
+  it('uses the items as they were at the call, even if the array changes later', async () => {
     const { scheduler, jobs } = listScheduler();
     const items = [{ payload: { n: 1 } }, { payload: { n: 2 } }];
     const handles = scheduler.enqueueMany(Checked, items);
@@ -371,13 +405,13 @@ describe('JobScheduler.enqueueMany, a wrong payload', () => {
 });
 
 describe('JobScheduler.enqueueNamed', () => {
-  it('goes to the default lane when the definition is elsewhere', async () => {
+  it('uses the default lane when this process has no definition of the job', async () => {
     const { scheduler, jobs } = listScheduler();
     await scheduler.enqueueNamed('report.build', { month: '2026-11' }, { version: 4 });
     expect(jobs[0]).toMatchObject({ name: 'report.build', version: 4, lane: 'default', priority: 2 });
   });
 
-  it('takes the definition of this process when it has one', async () => {
+  it('uses the definition of this process when there is one', async () => {
     const handlers = {
       find: (name: string) => (name === 'invoice.send' ? ({ definition: SendInvoice } as never) : undefined),
     };
@@ -386,34 +420,34 @@ describe('JobScheduler.enqueueNamed', () => {
     expect(jobs[0]).toMatchObject({ lane: 'mail', priority: 3, version: 3 });
   });
 
-  it('refuses a name that no job can have', async () => {
+  it('rejects an invalid job name', async () => {
     const { scheduler } = listScheduler();
     for (const name of ['', undefined, 7, 'x#failed', 'x#recurring']) {
       await expect(scheduler.enqueueNamed(name as string)).rejects.toMatchObject({
         code: 'INVALID_ENQUEUE_OPTION',
-        message: expect.stringContaining('"enqueueNamed": name: '),
+        message: expect.stringContaining('enqueueNamed(): name '),
       });
     }
   });
 
-  it.each<[string, unknown, string]>([
-    ['version', { version: 0 }, '"x": version: 0 is wrong'],
-    ['a trap', trap('version'), '"x": version: undefined is wrong; allowed: what can be read'],
-    ['no transaction', { transaction: null }, '"x": transaction: null'],
-    ['null', null, 'options: null'],
-  ])('refuses %s', async (_, options, message) => {
+  it.each<[string, unknown, string | RegExp]>([
+    ['version 0', { version: 0 }, /"x": version must be .*, but it is the number 0/],
+    ['a getter that throws', trap('version'), '"x": version cannot be read'],
+    ['null as transaction', { transaction: null }, /"x": transaction must be .*, but it is null/],
+    ['null as options', null, /options must be .*, but it is null/],
+  ])('rejects %s', async (_, options, message) => {
     const { scheduler, jobs } = listScheduler();
     await expect(scheduler.enqueueNamed('x', 1, options as never)).rejects.toMatchObject({
       code: 'INVALID_ENQUEUE_OPTION',
-      message: expect.stringContaining(message),
+      message: matching(message),
     });
     expect(jobs).toEqual([]);
   });
 });
 
-describe('JobScheduler, asking and steering', () => {
+describe('JobScheduler queries and actions', () => {
   it.each([['42'], [''], ['junk'], [undefined], [null], [5], [`${ID}'; drop table job`]])(
-    'refuses the id %j in every call, without asking the database',
+    'every call rejects the id %j without querying the database',
     async (given) => {
       const { scheduler } = listScheduler();
       const id = given as string;
@@ -441,7 +475,7 @@ describe('JobScheduler, asking and steering', () => {
     },
   );
 
-  it('refuses a handle where its id is meant, in every call', async () => {
+  it('every call rejects a handle in place of an id', async () => {
     const { scheduler } = listScheduler();
     const handle = scheduler.handle(ID) as never;
     const refused = { code: 'INVALID_JOB_ID', message: expect.stringMatching(/handle\.id/) };
@@ -452,18 +486,18 @@ describe('JobScheduler, asking and steering', () => {
     await expect(scheduler.reschedule(handle, { delay: 0 })).rejects.toMatchObject(refused);
   });
 
-  it('says that actions take part in no transaction', async () => {
+  it('cancel rejects a transaction option, because actions cannot join a transaction', async () => {
     const { scheduler } = listScheduler();
     const refused = {
       code: 'INVALID_JOB_FILTER',
-      message: expect.stringContaining('actions take part in no transaction'),
+      message: expect.stringContaining('An action commits immediately and cannot join a transaction'),
     };
     const options = { transaction: {} } as never;
     await expect(scheduler.cancel(ID as never, options)).rejects.toMatchObject(refused);
     await expect(scheduler.cancel({ name: 'x' }, options)).rejects.toMatchObject(refused);
   });
 
-  it('shows a job with its priority by name', async () => {
+  it('get returns the priority by its name', async () => {
     const { scheduler } = listScheduler({
       store: { get: (id) => Promise.resolve({ id, priority: 4, status: 'pending' } as JobView) },
     });
@@ -479,13 +513,18 @@ describe('JobScheduler, asking and steering', () => {
     [{ outcome: 'canceled_running', lane: 'default', name: 'tick', claimSeq: '7', node: 'n' }, true, 1],
     [{ outcome: 'ended', status: 'succeeded' }, false, 0],
     [{ outcome: 'not_found' }, false, 0],
-  ])('cancels: %j', async (canceled, answer, count) => {
-    const { scheduler, signals } = listScheduler({ store: { cancel: () => Promise.resolve(canceled) } });
-    await expect(scheduler.cancel(ID)).resolves.toBe(answer);
-    expect(signals).toEqual(count ? [{ kind: 'cancel', jobId: ID, claimSeq: '7', source: 'test-node' }] : []);
-  });
+  ])(
+    'cancel returns whether it canceled the job, and signals only a running job: %j',
+    async (canceled, answer, count) => {
+      const { scheduler, signals } = listScheduler({ store: { cancel: () => Promise.resolve(canceled) } });
+      await expect(scheduler.cancel(ID)).resolves.toBe(answer);
+      expect(signals).toEqual(
+        count ? [{ kind: 'cancel', jobId: ID, claimSeq: '7', source: 'test-node' }] : [],
+      );
+    },
+  );
 
-  it('redrives, and wakes with a look behind', async () => {
+  it('redrive sends a wakeup that makes workers scan behind their cursor', async () => {
     const { scheduler, wakeups } = listScheduler({
       store: { redrive: () => Promise.resolve({ outcome: 'redriven', lane: 'mail', priority: 3 }) },
     });
@@ -497,20 +536,20 @@ describe('JobScheduler, asking and steering', () => {
     [{ outcome: 'not_failed', status: 'running' }, 'JOB_NOT_FAILED'],
     [{ outcome: 'held', holder: ID, businessKey: 'k' }, 'BUSINESS_KEY_HELD'],
     [{ outcome: 'not_found' }, 'JOB_NOT_FOUND'],
-  ])('refuses to redrive: %j', async (redriven, code) => {
+  ])('redrive throws and sends no wakeup when the store returns %j', async (redriven, code) => {
     const { scheduler, wakeups } = listScheduler({ store: { redrive: () => Promise.resolve(redriven) } });
     await expect(scheduler.redrive(ID)).rejects.toMatchObject({ code });
     expect(wakeups).toEqual([]);
   });
 
-  it('says what to do about the holder of the key of a job that is redriven', async () => {
+  it('redrive says how to free the business key when another job holds it', async () => {
     const holder = 'aaaaaaaa-0000-7000-8000-000000000000';
     const redrive = (): Promise<Redriven> => Promise.resolve({ outcome: 'held', holder, businessKey: 'k' });
     await expect(listScheduler({ store: { redrive } }).scheduler.redrive(ID)).rejects.toMatchObject({
       redriven: ID,
       message:
-        `BUSINESS_KEY_HELD: businessKey: "k" is held by job ${holder}; job ${ID} stays in the dead letter: ` +
-        `cancel('${holder}'), or wait until it has ended, and redrive again`,
+        `BUSINESS_KEY_HELD: businessKey "k" is held by job ${holder}, so job ${ID} stays in the dead letter. ` +
+        `Call cancel('${holder}') or wait until that job has ended, and then redrive again.`,
     });
   });
 });

@@ -12,7 +12,7 @@ describe('JobScheduler on a database', () => {
   });
   afterAll(() => app.close());
 
-  it('tells what it was given', async () => {
+  it('get returns the payload and options of an enqueued job', async () => {
     const runAt = new Date('2098-05-06T07:08:09.123Z');
     const { id } = await app.scheduler.enqueue(
       Note,
@@ -37,7 +37,7 @@ describe('JobScheduler on a database', () => {
     expect(await app.scheduler.get(uuidv7())).toBeUndefined();
   });
 
-  it('cancels a waiting job, once, and frees its key', async () => {
+  it('cancels a pending job once, and frees its business key', async () => {
     const { id } = await app.scheduler.enqueue(Note, { text: 'x' }, { businessKey: 'c', delay: '1h' });
     await expect(app.scheduler.cancel(id)).resolves.toBe(true);
     await expect(app.scheduler.cancel(id)).resolves.toBe(false);
@@ -48,7 +48,7 @@ describe('JobScheduler on a database', () => {
     });
   });
 
-  it('tells this process of the cancel of a running job', async () => {
+  it('sends a cancel signal when it cancels a running job', async () => {
     const { id } = await app.scheduler.enqueue(Note, { text: 'x' });
     await app.database.query('update ratchet.job set status = 1, claim_seq = 3, bucket = $2 where id = $1', [
       id,
@@ -62,7 +62,7 @@ describe('JobScheduler on a database', () => {
     expect((await app.scheduler.get(id))?.status).toBe('canceled');
   });
 
-  it('saves none of many when two of them have one key', async () => {
+  it('enqueueMany saves no job when two items have the same business key', async () => {
     const items = ['a', 'b', 'b'].map((text) => ({
       payload: { text },
       options: { businessKey: `twice-${text}` },
@@ -80,7 +80,7 @@ describe('JobScheduler on a database', () => {
     ).resolves.toMatchObject({ created: true });
   });
 
-  it('refuses to redrive what is not in the dead letter', async () => {
+  it('rejects the redrive of a job that is not in the dead letter', async () => {
     const { id } = await app.scheduler.enqueue(Note, { text: 'x' });
     await expect(app.scheduler.redrive(id)).rejects.toMatchObject({
       code: 'JOB_NOT_FAILED',
@@ -89,7 +89,7 @@ describe('JobScheduler on a database', () => {
     await expect(app.scheduler.redrive(uuidv7())).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
   });
 
-  it('cancels the superseded holder of a key and tells by whom', async () => {
+  it("onConflict 'replace' cancels a pending holder and records its replacement, but rejects a running holder", async () => {
     const first = await app.scheduler.enqueue(Note, { text: '1' }, { businessKey: 's' });
     const second = await app.scheduler.enqueue(
       Note,

@@ -66,7 +66,7 @@ const node = (
   });
 
 describe('RatchetBuckets', () => {
-  it('pauses and resumes a lane, wakes its nodes, and writes a line of each', async () => {
+  it('pauses and resumes a lane, wakes its nodes, and logs each call', async () => {
     await node(['mail']);
     expect(await buckets.pauseLane('mail')).toBe(true);
     expect(await buckets.pauseLane('mail')).toBe(false);
@@ -77,20 +77,20 @@ describe('RatchetBuckets', () => {
     expect(await buckets.resumeLane('mail')).toBe(false);
     expect(woken).toEqual(Array(4).fill(['mail', true]));
     expect(lines.map(({ level, line }) => `${level}: ${line}`)).toEqual([
-      'log: lane "mail" is paused: no node claims of it',
-      'log: lane "mail" was paused already',
-      'log: lane "mail" goes on',
-      'log: lane "mail" was not paused',
+      'log: Lane "mail" is paused. No node claims its jobs until it is resumed.',
+      'log: Lane "mail" was already paused.',
+      'log: Lane "mail" was resumed. Nodes claim its jobs again.',
+      'log: Lane "mail" was not paused, so nothing changed.',
     ]);
   });
 
-  it('does what it is asked with a lane that nobody serves, and says which was meant', async () => {
+  it('pauses a lane that no node serves, and logs a warning with the nearest name', async () => {
     await node(['mail']);
     expect(await buckets.pauseLane('mial')).toBe(true);
-    expect(lines).toContainEqual({ level: 'warn', line: 'no node serves lane "mial"; did you mean "mail"?' });
+    expect(lines).toContainEqual({ level: 'warn', line: 'No node serves lane "mial". Did you mean "mail"?' });
   });
 
-  it('drains a bucket, with an event, a line and a wakeup', async () => {
+  it('drains a bucket with an event, a log line and a wakeup', async () => {
     const lane = `lane-${uuidv7()}`;
     const owner = await node([lane]);
     const { id } = await jobs.openBucket(owner, lane, 3);
@@ -102,14 +102,14 @@ describe('RatchetBuckets', () => {
     expect(moved).toEqual([{ bucket: id, from: 'active', to: 'completing' }]);
     expect(woken).toEqual([[lane, true]]);
     expect(lines.map(({ line }) => line)).toEqual([
-      `bucket ${id} of lane "${lane}" on node "${owner.id}" claims nothing more and ends`,
+      `Bucket ${id} of lane "${lane}" on node "${owner.id}" is draining. It claims no more jobs, and closes when its running jobs end.`,
     ]);
     expect(await buckets.drainBucket(id)).toBe(false);
-    expect(lines.at(-1)?.line).toBe(`bucket ${id} is on its way out already`);
+    expect(lines.at(-1)?.line).toBe(`Bucket ${id} is already closing.`);
     expect(moved.length).toBe(1);
   });
 
-  it('drains a lane: paused, and every bucket of it ends', async () => {
+  it('drains a lane by pausing it and draining all its buckets', async () => {
     const lane = `lane-${uuidv7()}`;
     const owner = await node([lane]);
     await jobs.openBucket(owner, lane);
@@ -121,11 +121,11 @@ describe('RatchetBuckets', () => {
     ]);
     expect(moved.length).toBe(2);
     expect(lines.map(({ line }) => line)).toEqual([
-      `lane "${lane}" is paused, and 2 active buckets of it end`,
+      `Lane "${lane}" is paused, and 2 active buckets are draining.`,
     ]);
   });
 
-  it('drains a node, and lets it serve again', async () => {
+  it('drains a node, and undrainNode reverses that', async () => {
     const [lane, other] = [`lane-${uuidv7()}`, `lane-${uuidv7()}`];
     const owner = await node([lane, other]);
     const bucket = await jobs.openBucket(owner, lane);
@@ -138,14 +138,14 @@ describe('RatchetBuckets', () => {
     expect(await drainedOf(owner.id)).toBe(undefined);
     expect(await buckets.undrainNode(owner.id)).toBe(false);
     expect(lines.map(({ line }) => line)).toEqual([
-      `node "${owner.id}" is drained: it opens no bucket; 1 active bucket of it ends`,
-      `node "${owner.id}" was drained already; 0 active buckets of it end`,
-      `node "${owner.id}" opens buckets again`,
-      `node "${owner.id}" was not drained`,
+      `Node "${owner.id}" is drained and opens no new buckets. 1 active bucket is draining.`,
+      `Node "${owner.id}" was already drained. 0 active buckets are draining.`,
+      `Node "${owner.id}" is no longer drained and opens buckets again.`,
+      `Node "${owner.id}" was not drained, so nothing changed.`,
     ]);
   });
 
-  it('names the bucket or node that is not there', async () => {
+  it('names the id when a bucket or node does not exist', async () => {
     for (const id of [uuidv7(), 'nothing', '']) {
       await expect(buckets.drainBucket(id)).rejects.toMatchObject({
         code: 'BUCKET_NOT_FOUND',
@@ -153,14 +153,14 @@ describe('RatchetBuckets', () => {
       });
       await expect(buckets.drainNode(id)).rejects.toMatchObject({
         code: 'NODE_NOT_FOUND',
-        message: expect.stringContaining(`drainNode: "${id}"`),
+        message: expect.stringContaining(`drainNode: There is no node with the id "${id}"`),
       });
       await expect(buckets.undrainNode(id)).rejects.toMatchObject({ code: 'NODE_NOT_FOUND', node: id });
     }
     await expect(buckets.drainNode('a\0b')).rejects.toMatchObject({ code: 'NODE_NOT_FOUND' });
   });
 
-  it('moves the jobs of a lane, all of them, and wakes the target', async () => {
+  it('moves all jobs of a lane, and wakes the target lane', async () => {
     const [from, to] = [`lane-${uuidv7()}`, `lane-${uuidv7()}`];
     await node([to]);
     await jobs.insert(Array.from({ length: 2_500 }, () => newJob({ lane: from })));
@@ -170,23 +170,26 @@ describe('RatchetBuckets', () => {
     expect(woken).toEqual(Array(3).fill([to, true]));
     expect(await buckets.moveLane(from, to)).toBe(1);
     expect(lines.map(({ line }) => line)).toEqual([
-      `2500 jobs of priority "normal" moved from lane "${from}" to lane "${to}"`,
-      `1 job moved from lane "${from}" to lane "${to}"`,
+      `Moved 2500 jobs with priority "normal" from lane "${from}" to lane "${to}".`,
+      `Moved 1 job from lane "${from}" to lane "${to}".`,
     ]);
   });
 
-  it('does not move into a priority that is switched off', async () => {
+  it('does not move jobs to a lane in which their priority is turned off', async () => {
     const [from, to] = [`lane-${uuidv7()}`, `lane-${uuidv7()}`];
     const { id } = await node([to], { [to]: [0] });
     await jobs.insert([newJob({ lane: from, priority: 0 })]);
     await expect(buckets.moveLane(from, to)).rejects.toMatchObject({
       code: 'PRIORITY_DISABLED',
-      message: `PRIORITY_DISABLED: "moveLane": priority "lowest" of lane "${to}" is switched off by 1 node, all that serve it (${id}); give the job another priority or lane, or give the priority a bucket (option "buckets" of the lane, not 0) on one of them`,
+      message:
+        `PRIORITY_DISABLED: "moveLane": Priority "lowest" of lane "${to}" is turned off on every node that serves the lane (1 node: ${id}), ` +
+        'so jobs with this priority would never run. Use another priority or lane, ' +
+        'or give this priority at least 1 bucket in the "buckets" option of the lane on one of those nodes.',
     });
     expect(await jobs.count({ lanes: [from] })).toBe(1);
   });
 
-  it('says what is moved when the database fails half-way', async () => {
+  it('reports how many jobs were moved when the database fails halfway', async () => {
     const cause = new StoreError('unavailable', 'STORE_FAULT: gone', '57P01');
     let steps = 0;
     const failing = Object.assign(Object.create(store) as BucketStore, {
@@ -209,26 +212,34 @@ describe('RatchetBuckets', () => {
   });
 
   it.each([
-    ['a name that is none', () => buckets.pauseLane(''), 'pauseLane: lane: "" is wrong'],
+    [
+      'an empty lane name',
+      () => buckets.pauseLane(''),
+      'pauseLane: lane must be a string of 1 to 100 characters, but it is an empty string',
+    ],
     ['a name that cannot be stored', () => buckets.resumeLane('a\0'), 'resumeLane: lane'],
     ['a name that is too long', () => buckets.drainLane('x'.repeat(101)), 'drainLane: lane'],
     [
-      'one lane for two',
+      'a move of a lane to itself',
       () => buckets.moveLane('a', 'a'),
-      'moveLane: to: "a" is wrong; allowed: another lane',
+      'moveLane: to must be a lane other than `from`, but it is the string "a"',
     ],
-    ['a bad source', () => buckets.moveLane(7 as unknown as string, 'b'), 'moveLane: from: 7 is wrong'],
+    [
+      'a source lane that is not a string',
+      () => buckets.moveLane(7 as unknown as string, 'b'),
+      'moveLane: from must be a string of 1 to 100 characters, but it is the number 7',
+    ],
     [
       'a bad priority',
       () => buckets.moveLane('a', 'b', { priority: 'urgent' as 'high' }),
-      'moveLane: options.priority: "urgent" is wrong; allowed: lowest, low, normal, high, critical',
+      'moveLane: options.priority must be one of lowest, low, normal, high, critical, but it is the string "urgent"',
     ],
     [
       'an unknown option',
       () => buckets.moveLane('a', 'b', { priorty: 'low' } as object),
-      'moveLane: options.priorty: there is no such key; did you mean priority?',
+      'moveLane: options.priorty is not a known key. Did you mean priority?',
     ],
-  ])('refuses %s', async (_what, call, message) => {
+  ])('rejects %s', async (_what, call, message) => {
     await expect(call()).rejects.toMatchObject({
       code: 'INVALID_BUCKET_ARGUMENT',
       message: expect.stringContaining(`INVALID_BUCKET_ARGUMENT: ${message}`),

@@ -45,8 +45,8 @@ const text = (diagnostics: readonly ts.Diagnostic[]): string[] =>
 
 const withoutExpectations = (source: string): string => source.replaceAll('@ts-expect-error', 'the mistake:');
 
-describe('the types', () => {
-  it('let the right usages compile', () => {
+describe('the public types', () => {
+  it('let correct usages compile', () => {
     expect(text(compile('must-pass.ts'))).toEqual([]);
   });
 
@@ -58,11 +58,11 @@ describe('the types', () => {
     expect(text(compile('option-strings.ts'))).toEqual([]);
   });
 
-  it('stop every mistake', () => {
+  it('reject every mistake in must-fail.ts', () => {
     expect(text(compile('must-fail.ts'))).toEqual([]);
   });
 
-  it('say what is wrong in words', () => {
+  it('give readable compiler errors for mistakes', () => {
     const lines = text(compile('must-fail.ts', withoutExpectations));
     const messages = lines.join('\n');
     // The actions on jobs, which take an id or a filter, @Job, @Recurring and the modules: their overloads are few, and the mistake is named.

@@ -29,8 +29,8 @@ async function boot(): Promise<{ app: TestingModule; recurring: RecurringSchedul
 
 const SCHEDULE = { id: 'a', every: '1h', job: Count, payload: { n: 1 } } as const;
 
-describe('RecurringScheduler of many processes', () => {
-  it('creates one schedule, whoever is first', async () => {
+describe('RecurringScheduler with several processes', () => {
+  it('creates a schedule only once when many calls race', async () => {
     const [one, other] = [await boot(), await boot()];
     const all = await Promise.allSettled(
       Array.from({ length: 20 }, (_, index) =>
@@ -51,7 +51,7 @@ describe('RecurringScheduler of many processes', () => {
     expect(kept.map(({ job }) => job.payload)).not.toContainEqual({ n: 99 });
   });
 
-  it('loses no change that is made at the same moment', async () => {
+  it('loses none of several concurrent changes', async () => {
     const { recurring } = await boot();
     await recurring.create(SCHEDULE);
     await Promise.all([
@@ -72,7 +72,7 @@ describe('RecurringScheduler of many processes', () => {
     });
   });
 
-  it('gives a business key to one of those who ask at the same moment', async () => {
+  it('gives a business key to only one of several concurrent creates', async () => {
     const { recurring } = await boot();
     const all = await Promise.allSettled(
       ['a', 'b', 'c', 'd'].map((id) => recurring.create({ ...SCHEDULE, id, businessKey: 'key' })),
@@ -88,7 +88,7 @@ describe('RecurringScheduler of many processes', () => {
     ]);
   });
 
-  it('gives up when somebody changes it each time', async () => {
+  it('throws RECURRING_SCHEDULE_CONTENDED when every write conflicts with another change', async () => {
     const { app, recurring } = await boot();
     await recurring.create(SCHEDULE);
     const store = app.get(ScheduleStore);
@@ -103,7 +103,7 @@ describe('RecurringScheduler of many processes', () => {
     });
   });
 
-  it('tells the other nodes when a schedule is due', async () => {
+  it('sends a wakeup with the due time when a schedule is enabled or resumed', async () => {
     const { app, recurring } = await boot();
     const wakeups: Wakeup[] = [];
     app.get(ClusterMessages, { strict: false }).onWakeup((wakeup) => wakeups.push(wakeup));
@@ -121,7 +121,7 @@ describe('RecurringScheduler of many processes', () => {
     expect(wakeups.at(-1)).toMatchObject({ lane: 'default' });
   });
 
-  it('tells the nodes that run a schedule for themselves when it is paused and resumed', async () => {
+  it("sends a wakeup when a schedule with the scope 'node' is paused or resumed", async () => {
     const { app, recurring } = await boot();
     await recurring.create(SCHEDULE);
     await database.query("update ratchet.schedule set scope = 'node', next_at = null where id = 'a'");
@@ -133,7 +133,7 @@ describe('RecurringScheduler of many processes', () => {
     expect(wakeups.map(({ lane }) => lane)).toEqual([RECURRING_LANE, RECURRING_LANE]);
   });
 
-  it('shows what cannot be read with its fault, and mends it by a resume or a change', async () => {
+  it('lists an unreadable schedule with its fault, and update or resume clears the fault', async () => {
     const { recurring } = await boot();
     await recurring.create(SCHEDULE);
     await recurring.create({ ...SCHEDULE, id: 'b' });
@@ -157,7 +157,7 @@ describe('RecurringScheduler of many processes', () => {
     expect(await recurring.get('b')).toMatchObject({ fault: undefined, nextOccurrence: expect.any(Date) });
   });
 
-  it('takes over the id of an annotation that was removed', async () => {
+  it('lets create reuse the id of a @Recurring that was removed', async () => {
     const { recurring } = await boot();
     await recurring.create(SCHEDULE);
     await database.query(

@@ -99,7 +99,7 @@ describe.each<[string, Kit]>([
       expect(await recurring.get('a')).toEqual(made);
     });
 
-    it('takes what is said', async () => {
+    it('stores the given options', async () => {
       await boot();
       const made = await recurring.create({
         id: 'a',
@@ -143,7 +143,7 @@ describe.each<[string, Kit]>([
       });
     });
 
-    it('leaves retries to a definition that says them, and needs no payload where there is none', async () => {
+    it('uses the retries of the definition, and needs no payload for a job without one', async () => {
       await boot();
       const { job } = await recurring.create({ id: 'a', expression: '@daily', job: Stubborn });
       expect(job).toMatchObject({ maxRetries: undefined, timeoutMs: undefined, payload: null });
@@ -160,14 +160,14 @@ describe.each<[string, Kit]>([
       expect(ids((await recurring.list()).schedules)).toEqual(['daily']);
     });
 
-    it('refuses an id that is there; keeps it, or replaces what it says and not its rhythm', async () => {
+    it('rejects, keeps or replaces an existing id by ifExists, and keeps the next occurrence if the interval is the same', async () => {
       await boot();
       const schedule = { id: 'a', every: '1h', job: Send } as const;
       const first = await recurring.create({ ...schedule, payload: { list: 'x' } });
       const create = (ifExists: 'reject' | 'keep' | 'replace', every: '1h' | '2h' = '1h') =>
         recurring.create({ ...schedule, every, payload: { list: 'y' }, ifExists });
       await expect(create('reject')).rejects.toMatchObject(
-        refusal('RECURRING_SCHEDULE_EXISTS', "set ifExists to 'keep' or 'replace'"),
+        refusal('RECURRING_SCHEDULE_EXISTS', "Set ifExists to 'keep' or 'replace'"),
       );
       await tester.advance('30m');
       expect((await create('keep')).job.payload).toEqual({ list: 'x' });
@@ -181,15 +181,15 @@ describe.each<[string, Kit]>([
       expect(slower.nextOccurrence!.getTime() - first.nextOccurrence!.getTime()).toBeGreaterThan(HOUR);
     });
 
-    it('never takes over an annotation', async () => {
+    it('never replaces a @Recurring schedule', async () => {
       await boot();
       const creating = recurring.create({ id: 'daily', every: '1h', job: Ping, ifExists: 'replace' });
       await expect(creating).rejects.toMatchObject(
-        refusal('RECURRING_SCHEDULE_EXISTS', 'by the @Recurring of Annotated.daily'),
+        refusal('RECURRING_SCHEDULE_EXISTS', 'by @Recurring on Annotated.daily'),
       );
     });
 
-    it('gives a business key to one schedule', async () => {
+    it('rejects a business key that another schedule holds', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Ping, businessKey: 'key' });
       await expect(
@@ -197,7 +197,7 @@ describe.each<[string, Kit]>([
       ).rejects.toMatchObject({
         ...refusal(
           'RECURRING_BUSINESS_KEY_HELD',
-          'create("b"): businessKey: "key" is held by the schedule "a"',
+          'create("b"): businessKey "key" is held by the schedule "a"',
         ),
         holder: 'a',
       });
@@ -207,7 +207,7 @@ describe.each<[string, Kit]>([
   });
 
   describe('update', () => {
-    it('changes what is said, and leaves the rest and the rhythm', async () => {
+    it('changes only the given options, and keeps the next occurrence', async () => {
       await boot();
       const first = await recurring.create({
         id: 'a',
@@ -236,7 +236,7 @@ describe.each<[string, Kit]>([
       });
     });
 
-    it('counts new times from now on', async () => {
+    it('computes the next occurrence from now when the expression changes', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Ping });
       await tester.advance('50m');
@@ -250,7 +250,7 @@ describe.each<[string, Kit]>([
       expect((await recurring.update('a', { enabled: true })).nextOccurrence).toBeInstanceOf(Date);
     });
 
-    it('gives it another payload, or another job with its own lane and retries', async () => {
+    it("changes the payload, or switches to another job with that job's lane and retries", async () => {
       await boot();
       await recurring.create({
         id: 'a',
@@ -270,7 +270,7 @@ describe.each<[string, Kit]>([
       });
     });
 
-    it("asks the definition of this process's handler of a payload", async () => {
+    it('validates a new payload with the definition of the handler in this process', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Sized, payload: { width: '3' } });
       await expect(recurring.update('a', { payload: { width: 4 } })).rejects.toMatchObject({
@@ -281,22 +281,25 @@ describe.each<[string, Kit]>([
       });
     });
 
-    it('is not for annotations, nor delete: both say what to do', async () => {
+    it('rejects a @Recurring schedule, as delete does, and says to change the decorator', async () => {
       await boot();
       await expect(recurring.update('daily', { overlap: 'allow' })).rejects.toMatchObject(
         refusal(
           'RECURRING_SCHEDULE_ANNOTATED',
-          /the @Recurring of Annotated\.daily; change it there and deploy/,
+          /by @Recurring on Annotated\.daily, .*Change the decorator and deploy/,
         ),
       );
       await expect(recurring.delete('daily')).rejects.toMatchObject(
-        refusal('RECURRING_SCHEDULE_ANNOTATED', /remove it there and deploy; until then pause\(\)/),
+        refusal(
+          'RECURRING_SCHEDULE_ANNOTATED',
+          /Remove the decorator, .*and deploy\. Until then, call pause\(\)/,
+        ),
       );
     });
   });
 
   describe('pause, resume and trigger', () => {
-    it('work on annotations', async () => {
+    it('work on a @Recurring schedule', async () => {
       await boot();
       expect(await recurring.pause('daily')).toBe(true);
       expect(await recurring.get('daily')).toMatchObject({ paused: true, nextOccurrence: undefined });
@@ -308,7 +311,7 @@ describe.each<[string, Kit]>([
       expect((await recurring.get('daily'))?.nextOccurrence).toBeInstanceOf(Date);
     });
 
-    it('leave a line each, as every change does', async () => {
+    it('log one line for each change, as create, update and delete do', async () => {
       await boot();
       const lines: string[] = [];
       const say =
@@ -332,28 +335,28 @@ describe.each<[string, Kit]>([
         Logger.overrideLogger(false);
       }
       expect(lines).toEqual([
-        'log the recurring schedule "a" was created',
-        'log the recurring schedule "a" was changed',
-        'log the recurring schedule "a" was paused',
-        'log the recurring schedule "a" was resumed',
-        'debug the recurring schedule "a" was triggered: enqueued',
-        'log the recurring schedule "a" was deleted, with 1 job canceled',
+        'log Recurring schedule "a" was created.',
+        'log Recurring schedule "a" was changed.',
+        'log Recurring schedule "a" was paused.',
+        'log Recurring schedule "a" was resumed.',
+        'debug Recurring schedule "a" was triggered, with the outcome "enqueued".',
+        'log Recurring schedule "a" was deleted, and 1 job was canceled.',
       ]);
     });
 
-    it('refuse a jitter that an update makes as long as the interval', async () => {
+    it('an update is rejected when the jitter would be as long as the interval', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Ping, jitter: '30m' });
       const refused = refusal(
         'INVALID_RECURRING_OPTION',
-        'jitter: 1800000 is wrong; allowed: a duration below',
+        /jitter must be a duration shorter than the interval.*, but it is the number 1800000/,
       );
       await expect(recurring.update('a', { every: '30m' })).rejects.toMatchObject(refused);
       await expect(recurring.update('a', { jitter: '1h' })).rejects.toMatchObject({ option: 'jitter' });
       expect(await recurring.update('a', { jitter: '59m' })).toMatchObject({ jitterMs: 3_540_000 });
     });
 
-    it('stay paused when they are changed', async () => {
+    it('a paused schedule stays paused after an update', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Ping });
       await recurring.pause('a');
@@ -364,7 +367,7 @@ describe.each<[string, Kit]>([
       expect(await recurring.resume('a')).toBe(true);
     });
 
-    it('leave a disabled one disabled', async () => {
+    it('a disabled schedule stays disabled after resume', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Ping, enabled: false });
       await recurring.pause('a');
@@ -376,7 +379,7 @@ describe.each<[string, Kit]>([
       });
     });
 
-    it('follow the overlap of the schedule, or of the call', async () => {
+    it('trigger follows the overlap policy of the call, or else of the schedule', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Ping });
       const skipped: unknown[] = [];
@@ -398,16 +401,16 @@ describe.each<[string, Kit]>([
       ]);
     });
 
-    it('give a payload only to what takes one', async () => {
+    it('trigger rejects a payload for a method that takes no payload', async () => {
       await boot();
       await expect(recurring.trigger('daily', { payload: { x: 1 } })).rejects.toMatchObject(
-        refusal('INVALID_RECURRING_OPTION', 'Annotated.daily takes the context alone'),
+        refusal('INVALID_RECURRING_OPTION', 'Annotated.daily takes only the context'),
       );
     });
   });
 
   describe('delete', () => {
-    it('cancels the jobs that wait, and says so', async () => {
+    it('cancels the pending jobs of the schedule, and returns their number', async () => {
       await boot();
       await recurring.create({ id: 'a', every: '1h', job: Ping, overlap: 'allow' });
       const jobs = [await recurring.trigger('a'), await recurring.trigger('a')].map(({ job }) => job!.id);
@@ -419,7 +422,7 @@ describe.each<[string, Kit]>([
       await expect(recurring.delete('a')).rejects.toMatchObject({ code: 'RECURRING_SCHEDULE_NOT_FOUND' });
     });
 
-    it('goes by business key and by tag, and spares annotations', async () => {
+    it('deletes by business key and by tag, but keeps @Recurring schedules', async () => {
       await boot();
       for (const id of ['a', 'b', 'c']) {
         await recurring.create({ id, every: '1h', job: Ping, businessKey: `key:${id}`, tags: ['reports'] });
@@ -433,7 +436,7 @@ describe.each<[string, Kit]>([
   });
 
   describe('list', () => {
-    it('turns pages, and filters', async () => {
+    it('returns pages, and filters by tag and origin', async () => {
       await boot();
       for (const id of ['a', 'b', 'c', 'd'])
         await recurring.create({ id, every: '1h', job: Ping, tags: id < 'c' ? ['early'] : [] });
@@ -449,9 +452,9 @@ describe.each<[string, Kit]>([
     });
   });
 
-  it('names the nearest id of one that there is not', async () => {
+  it('suggests the nearest id when a schedule does not exist', async () => {
     await boot();
-    const near = refusal('RECURRING_SCHEDULE_NOT_FOUND', 'did you mean "daily"?');
+    const near = refusal('RECURRING_SCHEDULE_NOT_FOUND', 'Did you mean "daily"?');
     await expect(recurring.pause('dayly')).rejects.toMatchObject(near);
     await expect(recurring.resume('dayly')).rejects.toMatchObject(near);
     await expect(recurring.trigger('dayly')).rejects.toMatchObject(near);
@@ -460,7 +463,7 @@ describe.each<[string, Kit]>([
     await expect(recurring.occurrences('dayly')).rejects.toMatchObject(near);
     expect(await recurring.occurrences('daily')).toEqual([]);
     await expect(recurring.pause('x')).rejects.toMatchObject(
-      refusal('RECURRING_SCHEDULE_NOT_FOUND', 'it was never created, was deleted'),
+      refusal('RECURRING_SCHEDULE_NOT_FOUND', 'It was never created, it was deleted'),
     );
   });
 

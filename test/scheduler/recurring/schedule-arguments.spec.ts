@@ -33,48 +33,70 @@ function trap(): object {
   );
 }
 
-describe('what create() is given', () => {
+describe('RecurringScheduler.create', () => {
   it.each<[string, unknown, string | RegExp]>([
-    ['nothing', undefined, 'create: schedule: undefined is wrong; allowed: an object with'],
-    ['a text', 'a', 'create: schedule: "a" is wrong'],
-    ['no id', { ...RIGHT, id: undefined }, 'create: id: undefined is wrong'],
-    ['a long id', { ...RIGHT, id: 'x'.repeat(201) }, /create\("x+…?"?\): id: "xxx/],
-    ['an id with NUL', { ...RIGHT, id: 'a\0' }, 'id: "a\\u0000" is wrong'],
+    ['undefined', undefined, /create: schedule must be an object with .*, but it is undefined/],
+    ['a string', 'a', /create: schedule must be .*, but it is the string "a"/],
+    ['a missing id', { ...RIGHT, id: undefined }, /create: id must be .*, but it is undefined/],
+    [
+      'an id that is too long',
+      { ...RIGHT, id: 'x'.repeat(201) },
+      /create\("x+…?"?\): id must be .*, but it is the string "xxx/,
+    ],
+    ['an id with NUL', { ...RIGHT, id: 'a\0' }, /id must be .*, but it is the string "a\\u0000"/],
     [
       'an unknown key',
       { ...RIGHT, misfir: 'skip' },
-      'create("a"): misfir: there is no such key; did you mean misfire?',
+      'create("a"): misfir is not a known key. Did you mean misfire?',
     ],
-    ['a scope', { ...RIGHT, scope: 'node' }, 'create("a"): scope: there is no such key'],
+    ['a scope', { ...RIGHT, scope: 'node' }, 'create("a"): scope is not a known key'],
     [
-      'no times',
+      'a missing expression',
       { ...RIGHT, expression: undefined },
-      'expression: undefined is wrong; allowed: one of { expression } and { every }',
+      'expression is required unless every is given. Pass either expression or every.',
     ],
-    ['two times', { ...RIGHT, every: '1h' }, 'every: "1h" is wrong; allowed: expression or every, not both'],
-    ['no job', { ...RIGHT, job: undefined }, 'job: undefined is wrong; allowed: what defineJob() returned'],
-    ['a name for a job', { ...RIGHT, job: 'ping' }, 'job: "ping" is wrong'],
-    ['a business key', { ...RIGHT, businessKey: '' }, 'businessKey: "" is wrong'],
+    ['both expression and every', { ...RIGHT, every: '1h' }, 'every "1h" cannot be combined with expression'],
     [
-      'ifExists',
-      { ...RIGHT, ifExists: 'update' },
-      'ifExists: "update" is wrong; allowed: reject, keep, replace',
+      'a missing job',
+      { ...RIGHT, job: undefined },
+      'job must be a job definition returned by defineJob(), but it is undefined',
     ],
-    ['misfire', { ...RIGHT, misfire: { catchUp: 0 } }, 'misfire.catchUp: 0 is wrong'],
-    ['a trap', trap(), 'reading it threw: trap'],
-    ['a trap in the options', { ...RIGHT, backoff: trap() }, 'reading it threw: trap'],
-  ])('%s', async (_, given, message) => {
+    [
+      'a job name instead of a definition',
+      { ...RIGHT, job: 'ping' },
+      /job must be .*, but it is the string "ping"/,
+    ],
+    [
+      'an empty business key',
+      { ...RIGHT, businessKey: '' },
+      /businessKey must be .*, but it is an empty string/,
+    ],
+    [
+      'an unknown ifExists',
+      { ...RIGHT, ifExists: 'update' },
+      `ifExists must be 'reject', 'keep' or 'replace', but it is the string "update"`,
+    ],
+    [
+      'a catchUp of 0',
+      { ...RIGHT, misfire: { catchUp: 0 } },
+      /misfire\.catchUp must be .*, but it is the number 0/,
+    ],
+    ['a proxy that throws', trap(), 'reading it threw an error: trap'],
+    ['a proxy that throws as backoff', { ...RIGHT, backoff: trap() }, 'reading it threw an error: trap'],
+  ])('rejects %s', async (_, given, message) => {
     await expect(create(given)).rejects.toMatchObject(refused(message));
   });
 
-  it('a jitter as long as the interval', async () => {
+  it('rejects a jitter that is as long as the interval', async () => {
     const given = { ...RIGHT, expression: undefined, every: '15s' };
     await expect(create({ ...given, jitter: '15s' })).rejects.toMatchObject(
-      refused('create("a"): jitter: 15000 is wrong; allowed: a duration below the interval (15s)'),
+      refused(
+        'create("a"): jitter must be a duration shorter than the interval of 15s (15000 ms), but it is the number 15000',
+      ),
     );
   });
 
-  it('times and zones, by the id', async () => {
+  it('rejects an invalid expression, interval or time zone, and names the schedule id', async () => {
     await expect(create({ ...RIGHT, expression: '0 0 31 2 *' })).rejects.toMatchObject(
       refused('create("a"): "0 0 31 2 *"', 'RECURRING_BAD_EXPRESSION'),
     );
@@ -87,75 +109,103 @@ describe('what create() is given', () => {
   });
 });
 
-describe('what the others are given', () => {
-  it.each<[string, () => Promise<unknown>, string]>([
-    ['update', () => recurring.update('a', { id: 'b' } as never), 'update("a"): id: there is no such key'],
+describe('the arguments of the other RecurringScheduler methods', () => {
+  it.each<[string, () => Promise<unknown>, string | RegExp]>([
+    [
+      'update with a new id',
+      () => recurring.update('a', { id: 'b' } as never),
+      'update("a"): id is not a known key',
+    ],
     [
       'update without a patch',
       () => recurring.update('a', undefined as never),
-      'update("a"): patch: undefined',
+      /update\("a"\): patch must be .*, but it is undefined/,
     ],
     [
-      'update to no expression',
+      'update with null as expression',
       () => recurring.update('a', { expression: null as never }),
-      'update("a"): expression: null is wrong; allowed: a cron text',
+      /update\("a"\): expression must be a cron expression.*, but it is null/,
     ],
-    ['update of no id', () => recurring.update(7 as never, {}), 'update: id: 7 is wrong'],
-    ['pause', () => recurring.pause(undefined as never), 'pause: id: undefined is wrong'],
-    ['resume', () => recurring.resume(''), 'resume: id: "" is wrong'],
     [
-      'trigger',
+      'update with a number as id',
+      () => recurring.update(7 as never, {}),
+      /update: id must be .*, but it is the number 7/,
+    ],
+    [
+      'pause without an id',
+      () => recurring.pause(undefined as never),
+      /pause: id must be .*, but it is undefined/,
+    ],
+    [
+      'resume with an empty id',
+      () => recurring.resume(''),
+      /resume: id must be .*, but it is an empty string/,
+    ],
+    [
+      'trigger with an unknown overlap policy',
       () => recurring.trigger('a', { overlap: 'run' as never }),
-      'trigger("a"): overlap: "run" is wrong; allowed: skip, queue, allow',
+      `trigger("a"): overlap must be 'skip', 'queue' or 'allow', but it is the string "run"`,
     ],
     [
-      'trigger with a typo',
+      'trigger with a misspelt option',
       () => recurring.trigger('a', { paylod: 1 } as never),
-      'paylod: there is no such key; did you mean payload?',
+      'paylod is not a known key. Did you mean payload?',
     ],
-    ['delete', () => recurring.delete({} as never), 'delete: id: {} is wrong'],
     [
-      'by key',
+      'delete with an object as id',
+      () => recurring.delete({} as never),
+      /delete: id must be .*, but it is \{\}/,
+    ],
+    [
+      'cancelRecurringJobByBusinessKey without a key',
       () => recurring.cancelRecurringJobByBusinessKey(undefined as never),
-      'cancelRecurringJobByBusinessKey: businessKey: undefined',
+      /cancelRecurringJobByBusinessKey: businessKey must be .*, but it is undefined/,
     ],
-    ['by tag', () => recurring.cancelRecurringJobsByTag('x'.repeat(101)), 'tag: "xxx'],
-    ['get', () => recurring.get(null as never), 'get: id: null is wrong'],
     [
-      'list',
+      'cancelRecurringJobsByTag with a tag that is too long',
+      () => recurring.cancelRecurringJobsByTag('x'.repeat(101)),
+      /tag must be .*, but it is the string "xxx/,
+    ],
+    ['get with null as id', () => recurring.get(null as never), /get: id must be .*, but it is null/],
+    [
+      'list with limit 0',
       () => recurring.list({ limit: 0 }),
-      'list: limit: 0 is wrong; allowed: an integer from 1 to 1000',
+      'list: limit must be an integer from 1 to 1000, but it is the number 0',
     ],
     [
-      'list with a typo',
+      'list with a misspelt option',
       () => recurring.list({ origins: 'api' } as never),
-      'origins: there is no such key; did you mean origin?',
+      'origins is not a known key. Did you mean origin?',
     ],
     [
-      'list by origin',
+      'list with an unknown origin',
       () => recurring.list({ origin: 'code' as never }),
-      'origin: "code" is wrong; allowed: annotation, api',
+      `origin must be 'annotation' or 'api', but it is the string "code"`,
     ],
-    ['preview', () => recurring.preview('@daily', { count: 1_001 }), 'preview: count: 1001 is wrong'],
     [
-      'preview from no date',
+      'preview with a count above 1000',
+      () => recurring.preview('@daily', { count: 1_001 }),
+      /preview: count must be .*, but it is the number 1001/,
+    ],
+    [
+      'preview from an invalid Date',
       () => recurring.preview('@daily', { from: new Date('x') }),
-      'preview: from: Invalid Date is wrong',
+      /preview: from must be .*, but it is Invalid Date/,
     ],
     [
-      'occurrences',
+      'occurrences with a string as since',
       () => recurring.occurrences('a', { since: '2026' as never }),
-      'occurrences("a"): since: "2026" is wrong',
+      /occurrences\("a"\): since must be .*, but it is the string "2026"/,
     ],
-  ])('%s', async (_, call, message) => {
+  ])('%s is rejected', async (_, call, message) => {
     await expect(call()).rejects.toMatchObject(refused(message));
   });
 
-  it('listAll refuses in the call itself', () => {
+  it('listAll throws at the call, before the iteration starts', () => {
     expect(() => recurring.listAll({ limit: 5 } as never)).toThrow(expect.objectContaining(refused('limit')));
   });
 
-  it('preview names itself', async () => {
+  it('preview names itself in the error for an invalid expression', async () => {
     await expect(recurring.preview('nonsense')).rejects.toMatchObject(
       refused('preview: "nonsense"', 'RECURRING_BAD_EXPRESSION'),
     );

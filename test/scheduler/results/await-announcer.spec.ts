@@ -14,8 +14,8 @@ function setUp() {
   return { clock, told, announcer, add };
 }
 
-describe('telling the cluster what is awaited', () => {
-  it('comes once for each job, after 200 ms', () => {
+describe('AwaitAnnouncer', () => {
+  it('announces each awaited job to the cluster once, after 200 ms', () => {
     const { clock, told, announcer } = setUp();
     announcer.add('a');
     clock.advance(100);
@@ -32,7 +32,7 @@ describe('telling the cluster what is awaited', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('does not come for what ends sooner', () => {
+  it('does not announce a job that ends within 200 ms', () => {
     const { clock, told, announcer } = setUp();
     announcer.add('a');
     announcer.remove('a');
@@ -43,7 +43,7 @@ describe('telling the cluster what is awaited', () => {
     expect(told).toEqual([]);
   });
 
-  it('does not come while more than a hundred are awaited, and then for those that are left', () => {
+  it('announces nothing while more than 100 jobs are awaited, and then announces the remaining jobs', () => {
     const { clock, told, announcer, add } = setUp();
     add(10_000);
     expect(clock.pending).toBe(0);

@@ -81,38 +81,41 @@ describe('a job that is awaited in another process', () => {
       },
       'JOB_FAILED',
     ],
-  ])('is known there some ms after it %s, not at the next round', async (_, finish, expected) => {
-    const end = deferred();
-    const { node, web, next } = await setUp(async () => {
-      await end.promise;
-      return finish();
-    });
-    const begun = node.events.next('job_started');
-    const [id] = await node.enqueue({});
-    node.messages.newWork('default', 2);
-    await begun;
-    const result = web.results.result({ id: id as string }, undefined).catch((error: unknown) => error);
-    const awaited = next('awaited');
-    // The rounds are a second apart by now.
-    for (let n = 0; n < 40; n += 1) await web.pass(100);
-    expect(await awaited).toMatchObject({ kind: 'awaited', jobId: id, source: 'web' });
-    await web.pass(60);
-    const ended = next('ended');
-    const heard = new Promise<void>((resolve) =>
-      web.messages.onSignal(({ kind }) => {
-        if (kind === 'ended') resolve();
-      }),
-    );
-    end.resolve();
-    expect(await ended).toMatchObject({ kind: 'ended', jobId: id, source: 'worker' });
-    await heard;
-    await web.pass(50);
-    const answer = await Promise.race([result, settled().then(() => 'nothing is known')]);
-    expect((answer as { code?: string }).code ?? answer).toBe(expected);
-    await web.results.close();
-  });
+  ])(
+    'is reported there within milliseconds after it %s, without waiting for the next poll',
+    async (_, finish, expected) => {
+      const end = deferred();
+      const { node, web, next } = await setUp(async () => {
+        await end.promise;
+        return finish();
+      });
+      const begun = node.events.next('job_started');
+      const [id] = await node.enqueue({});
+      node.messages.newWork('default', 2);
+      await begun;
+      const result = web.results.result({ id: id as string }, undefined).catch((error: unknown) => error);
+      const awaited = next('awaited');
+      // The rounds are a second apart by now.
+      for (let n = 0; n < 40; n += 1) await web.pass(100);
+      expect(await awaited).toMatchObject({ kind: 'awaited', jobId: id, source: 'web' });
+      await web.pass(60);
+      const ended = next('ended');
+      const heard = new Promise<void>((resolve) =>
+        web.messages.onSignal(({ kind }) => {
+          if (kind === 'ended') resolve();
+        }),
+      );
+      end.resolve();
+      expect(await ended).toMatchObject({ kind: 'ended', jobId: id, source: 'worker' });
+      await heard;
+      await web.pass(50);
+      const answer = await Promise.race([result, settled().then(() => 'nothing is known')]);
+      expect((answer as { code?: string }).code ?? answer).toBe(expected);
+      await web.results.close();
+    },
+  );
 
-  it('is not told to the cluster when it ends unless somebody has awaited it', async () => {
+  it("sends no 'ended' signal unless a process has announced that it awaits the job", async () => {
     const { node, next } = await setUp(() => 'done');
     let told = false;
     void next('ended').then(() => (told = true));
@@ -125,7 +128,7 @@ describe('a job that is awaited in another process', () => {
     expect(node.events.heard('settled')).toBe(false);
   });
 
-  it('is known at once where it is canceled while it waits', async () => {
+  it('is reported immediately when that process cancels the pending job', async () => {
     const { node, web } = await setUp(() => 'done');
     const [id] = await node.enqueue({ delayMs: 3_600_000 });
     const result = web.results.result({ id: id as string }, undefined).catch((error: unknown) => error);

@@ -23,13 +23,14 @@ class Subject {
 }
 
 describe('handlers that await jobs of another lane', () => {
-  it('are an error when they hold all slots of the node, once a minute', () => {
+  it('cause an error log, with a pause between repeats, when they hold every slot of the node', () => {
     const subject = new Subject(0);
     const leave = [subject.book(), subject.book(), subject.book()];
     expect(subject.lines).toEqual([
-      'error: all 3 slots of this node are held by handlers that await jobs that have no slots of their own (the last: book, which awaits page): ' +
-        "on this node nothing is left to run them; keep slots for them: lanes: { 'pages': { reserved: 1 } }, and meanwhile start a further node or " +
-        'cancel a waiting job',
+      'error: Every slot of this node (concurrency 3) is held by a handler that is waiting for jobs that have no reserved slots, ' +
+        'so this node cannot run those jobs. The latest is job "book", which is waiting for job "page". ' +
+        'For now, start another node or cancel one of the waiting jobs. ' +
+        "To prevent this, reserve slots for the awaited jobs with lanes: { 'pages': { reserved: 1 } }.",
     ]);
     for (const end of leave) end?.();
     subject.nowMs = 120_000;
@@ -40,7 +41,7 @@ describe('handlers that await jobs of another lane', () => {
     expect(subject.lines).toHaveLength(2);
   });
 
-  it('are in no danger when that lane has slots reserved', () => {
+  it('cause no log line when that lane has reserved slots', () => {
     const subject = new Subject(1);
     for (let n = 0; n < 5; n += 1) subject.book();
     expect(subject.lines).toEqual([]);

@@ -56,8 +56,8 @@ const fail = (): never => {
   throw new Error('broken signal');
 };
 
-describe('a signal of the caller that throws', () => {
-  it('when it is listened to is refused, and leaves nothing behind', async () => {
+describe('result() with an AbortSignal that throws', () => {
+  it('rejects the signal and leaves no timer when addEventListener throws', async () => {
     const { result, clock } = setUp();
     const refused = result(uuidv7(), { timeout: '1m', signal: signal({ addEventListener: fail }) });
     await expect(refused).rejects.toMatchObject({
@@ -68,7 +68,7 @@ describe('a signal of the caller that throws', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('when it is no longer listened to does no harm, to its own call or to others of the same answer', async () => {
+  it('resolves this call and other calls normally when removeEventListener throws', async () => {
     const { result, results, clock, pass } = setUp();
     const ids = Array.from({ length: 5 }, () => uuidv7());
     const all = ids.map((id) => result(id, { timeout: '1m', signal: signal({ removeEventListener: fail }) }));
@@ -79,7 +79,7 @@ describe('a signal of the caller that throws', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('when it is asked whether, or why, it is aborted ends its own call', async () => {
+  it('rejects the call when reading aborted or reason throws', async () => {
     const { result, clock } = setUp();
     let asked = 0;
     const aborted = {
@@ -111,7 +111,7 @@ describe('a signal of the caller that throws', () => {
 });
 
 describe('a result that was not kept', () => {
-  it('rejects: what it is has not the type of the result', async () => {
+  it('makes result() reject with RESULT_NOT_KEPT instead of returning the marker', async () => {
     const { result, results, pass } = setUp();
     const [large, unreadable, alike] = [uuidv7(), uuidv7(), uuidv7()];
     const stored = (value: unknown): unknown => JSON.parse(encodeResult(value, 1_000)!.text) as unknown;

@@ -80,7 +80,7 @@ class Jobs {
   }
 }
 
-describe('results in applications', () => {
+describe('job results in an application', () => {
   const apps = new Apps();
   let database: TestDatabase;
   beforeAll(async () => {
@@ -96,7 +96,7 @@ describe('results in applications', () => {
     });
   }
 
-  it('are the handler’s return value, also for a process that runs nothing, and by the id alone', async () => {
+  it('are the return value of the handler, also with worker: false and for a handle made from an id', async () => {
     const desk = (await boot({ worker: false })).get(JobScheduler);
     const handles = await desk.enqueueMany(
       Double,
@@ -111,7 +111,7 @@ describe('results in applications', () => {
     expect(desk.handle(one!.id)).toMatchObject({ id: one!.id, created: false });
   });
 
-  it('reject by how the job ended', async () => {
+  it('reject with the matching error when the job fails, is canceled or is not kept, or the wait times out', async () => {
     const gate = new Gate();
     const scheduler = (await boot({}, gate)).get(JobScheduler);
     const failed = await scheduler.enqueue(Fail);
@@ -136,7 +136,7 @@ describe('results in applications', () => {
     await expect(dropped.result()).rejects.toMatchObject({
       code: 'JOB_NOT_FOUND',
       message: expect.stringMatching(
-        /never committed, retention has removed it, or it succeeded .*history: 'drop'/,
+        /never committed, was deleted after its retention period, or succeeded .*history: 'drop'/,
       ),
     });
     const held = deferred();
@@ -148,7 +148,7 @@ describe('results in applications', () => {
     expect(await Promise.all([again.result(), repeat.result()])).toEqual([{ doubled: 8 }, { doubled: 8 }]);
   });
 
-  it('wait on through a redrive that comes before the answer', async () => {
+  it('come from the new execution when the job was redriven before result() was called', async () => {
     const app = await boot({ worker: false });
     const scheduler = app.get(JobScheduler);
     const { id } = await scheduler.enqueue(Double, { n: 3 });
@@ -166,7 +166,7 @@ describe('results in applications', () => {
     await expect(result).resolves.toEqual({ doubled: 6 });
   });
 
-  it('of a job that is purged while it is awaited are one of two things', async () => {
+  it('resolve if they were read before the job was purged, and reject with JOB_NOT_FOUND afterwards', async () => {
     const app = await boot();
     const scheduler = app.get(JobScheduler);
     const store = app.get(JobStore);
@@ -194,7 +194,7 @@ describe('results in applications', () => {
     await ahead.close();
   });
 
-  describe('of a transaction', () => {
+  describe('for a job that is enqueued in a transaction', () => {
     it('wait for the commit, and are not found after a rollback', async () => {
       const app = await boot();
       const scheduler = app.get(JobScheduler);
@@ -227,7 +227,7 @@ describe('results in applications', () => {
       ]);
     });
 
-    it('whose connection is lost are not found', async () => {
+    it('reject with JOB_NOT_FOUND when the connection of the transaction is lost', async () => {
       const app = await boot({ worker: false });
       const scheduler = app.get(JobScheduler);
       const runner = app.get(DataSource).createQueryRunner();
@@ -241,7 +241,7 @@ describe('results in applications', () => {
       await result;
     });
 
-    it('are told apart from those of the next one on the same connection', async () => {
+    it('depend on their own transaction, not on the next one on the same connection', async () => {
       const app = await boot({ worker: false });
       const scheduler = app.get(JobScheduler);
       const runner = app.get(DataSource).createQueryRunner();
@@ -260,7 +260,7 @@ describe('results in applications', () => {
   });
 
   describe('awaited by a handler', () => {
-    it('in its own lane are warned of, louder when every slot waits', async () => {
+    it("cause a warning when the job is in the handler's lane, and an error when every slot is waiting", async () => {
       const gate = new Gate();
       const scheduler = (await boot({ lanes: { family: { concurrency: 3 } } }, gate)).get(JobScheduler);
       const lines = captureLogs();
@@ -277,7 +277,9 @@ describe('results in applications', () => {
           .filter((entry) => entry.level === level && entry.line.includes('"family"'))
           .map(({ line }) => line);
       expect(told('warn')).toEqual([
-        expect.stringMatching(/parent awaits the result of child .*concurrency 3.*defineJob\('child'/),
+        expect.stringMatching(
+          /job "parent" is waiting for the result of job "child" .*concurrency 3.*defineJob\('child'/,
+        ),
       ]);
       expect(told('error')).toEqual([]);
       // Three parents hold the three slots, then wait: only a cancel makes room.
@@ -299,7 +301,7 @@ describe('results in applications', () => {
       await expect(three[0]!.result({ timeout: 500 })).rejects.toMatchObject({ code: 'RESULT_TIMEOUT' });
       expect(told('warn')).toHaveLength(1);
       expect(told('error')).toEqual([
-        expect.stringMatching(/all 3 slots of lane "family" .*defineJob\('child'/),
+        expect.stringMatching(/Every slot of lane "family" \(concurrency 3\) .*defineJob\('child'/),
       ]);
       await scheduler.cancel(three[0]!.id);
       expect(await results).toMatchObject([
@@ -309,13 +311,13 @@ describe('results in applications', () => {
       ]);
     });
 
-    it('are refused when they are its own', async () => {
+    it('reject with RESULT_OF_ITSELF when the handler awaits its own job', async () => {
       const scheduler = (await boot()).get(JobScheduler);
       await expect((await scheduler.enqueue(Narcissus)).result()).resolves.toBe('RESULT_OF_ITSELF');
     });
   });
 
-  it('leave nobody waiting when the application closes', async () => {
+  it('reject with RESULT_ABANDONED when the application closes', async () => {
     const app = await boot({ worker: false });
     const handle = await app.get(JobScheduler).enqueue(Double, { n: 1 }, { delay: '1h' });
     const result = expect(handle.result()).rejects.toMatchObject({
@@ -329,14 +331,19 @@ describe('results in applications', () => {
     await expect(handle.result()).rejects.toMatchObject({ code: 'RESULT_ABANDONED' });
   });
 
-  it.each([['nope'], [null], [undefined], [7], ['']])('have no handle to %j', async (id) => {
-    const scheduler = (await boot({ worker: false })).get(JobScheduler);
-    expect(() => scheduler.handle(id as string)).toThrow(expect.objectContaining({ code: 'INVALID_JOB_ID' }));
-    expect(() => scheduler.handle(Double, id as string)).toThrow(
-      expect.objectContaining({ code: 'INVALID_JOB_ID' }),
-    );
-    expect(() => scheduler.handle(null as never, id as string)).toThrow(
-      expect.objectContaining({ code: 'INVALID_ENQUEUE_OPTION' }),
-    );
-  });
+  it.each([['nope'], [null], [undefined], [7], ['']])(
+    'cannot be awaited for the invalid id %j, because handle() throws',
+    async (id) => {
+      const scheduler = (await boot({ worker: false })).get(JobScheduler);
+      expect(() => scheduler.handle(id as string)).toThrow(
+        expect.objectContaining({ code: 'INVALID_JOB_ID' }),
+      );
+      expect(() => scheduler.handle(Double, id as string)).toThrow(
+        expect.objectContaining({ code: 'INVALID_JOB_ID' }),
+      );
+      expect(() => scheduler.handle(null as never, id as string)).toThrow(
+        expect.objectContaining({ code: 'INVALID_ENQUEUE_OPTION' }),
+      );
+    },
+  );
 });

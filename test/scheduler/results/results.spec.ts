@@ -97,7 +97,7 @@ function mostPerSecond(times: readonly number[]): number {
 }
 
 describe('awaited results', () => {
-  it('resolve, or reject by how the job ended', async () => {
+  it('resolve for a succeeded job, and reject for a failed, canceled or unknown job', async () => {
     const { results, shelf, pass, enqueued } = setUp();
     const [good, none, bad, off] = enqueued(4) as [string, string, string, string];
     shelf.end(good, { n: 1 });
@@ -125,7 +125,7 @@ describe('awaited results', () => {
     ]);
   });
 
-  it('are refused when the job is one of another definition, however it ended', async () => {
+  it('reject when the job belongs to another definition, however the job ended', async () => {
     const { results, shelf, pass, enqueued } = setUp();
     const [good, off] = enqueued(2) as [string, string];
     shelf.end(good, { n: 1 });
@@ -147,7 +147,7 @@ describe('awaited results', () => {
     ]);
   });
 
-  it('says how a job failed in the right forms', () => {
+  it('use the right singular and plural forms in the message of JobFailedError', () => {
     const facts = { jobId: 'i', jobName: 'n', error: 'Error: no' };
     expect(new JobFailedError({ ...facts, executions: 1, failures: 1, crashes: 0 }).message).toContain(
       'after 1 execution (1 failure, 0 crashes): ',
@@ -157,7 +157,7 @@ describe('awaited results', () => {
     );
   });
 
-  it('give two who wait for one job an object each', async () => {
+  it('give each of two callers for one job its own copy of the result', async () => {
     const { results, shelf, pass, enqueued } = setUp();
     const [id] = enqueued() as [string];
     shelf.end(id, { list: [] });
@@ -170,7 +170,7 @@ describe('awaited results', () => {
     expect(shelf.questions).toHaveLength(1);
   });
 
-  it('are asked for ever less often, up to once a second, until something changes', async () => {
+  it('are polled less and less often, down to once a second, until a new job is awaited', async () => {
     const { results, shelf, pass, enqueued } = setUp();
     const [id, other] = enqueued(2) as [string, string];
     void results.result({ id }, undefined);
@@ -184,7 +184,7 @@ describe('awaited results', () => {
     expect(shelf.questions.length - before).toBeGreaterThanOrEqual(3);
   });
 
-  it('leave no timer when nobody waits', async () => {
+  it('leave no timer or listener when no caller is waiting', async () => {
     const { results, shelf, clock, events, pass, enqueued } = setUp();
     const [id] = enqueued() as [string];
     expect(clock.pending).toBe(0);
@@ -200,7 +200,7 @@ describe('awaited results', () => {
     expect(shelf.questions.length).toBeLessThan(4);
   });
 
-  it('are asked for at once when the job ends in this process, or a signal says so', async () => {
+  it("are polled immediately when the job ends in this process or an 'ended' signal arrives", async () => {
     const { results, shelf, events, messages, pass, enqueued } = setUp();
     const [one, two, three] = enqueued(3) as [string, string, string];
     const told: unknown[] = [];
@@ -224,7 +224,7 @@ describe('awaited results', () => {
     expect(shelf.questions.length - before).toBe(2);
   });
 
-  it('time out while the job goes on, and are given up by their signal with its reason', async () => {
+  it('reject with RESULT_TIMEOUT after the timeout, and with the reason of an aborted signal', async () => {
     const { results, clock, pass, enqueued } = setUp();
     const [id] = enqueued() as [string];
     const controller = new AbortController();
@@ -243,7 +243,7 @@ describe('awaited results', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('given up by one signal, however many, have one listener on it', async () => {
+  it('add only one listener to an AbortSignal that many calls share', async () => {
     const { results, clock, pass, enqueued } = setUp();
     const { signal, ...controller } = listened();
     const all = enqueued(500).map((id) => results.result({ id }, { signal }));
@@ -267,7 +267,7 @@ describe('awaited results', () => {
     [{ signal: {} }],
     [{ signal: null }],
     [{ timeoutMs: 5 }],
-  ])('refuse %j by name', async (options) => {
+  ])('reject the options %j with INVALID_RESULT_OPTION', async (options) => {
     const { results, clock } = setUp();
     await expect(results.result({ id: uuidv7() }, options)).rejects.toMatchObject({
       code: 'INVALID_RESULT_OPTION',
@@ -275,7 +275,7 @@ describe('awaited results', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('of a job in an open transaction wait for its end, and say so once when that takes long', async () => {
+  it('wait for the open transaction that enqueued the job, and log once when that takes long', async () => {
     const lines = captureLogs();
     const { results, shelf, pass } = setUp();
     const runner = { isTransactionActive: true, isReleased: false };
@@ -299,7 +299,7 @@ describe('awaited results', () => {
     await pass(6_000, 50);
     expect(ends).toEqual([]);
     expect(
-      lines.filter(({ line }) => line.includes('while the transaction that enqueued it is open')),
+      lines.filter(({ line }) => line.includes('while the transaction that enqueued it is still open')),
     ).toHaveLength(1);
     shelf.end(committed, committed);
     runner.isTransactionActive = false;
@@ -309,7 +309,7 @@ describe('awaited results', () => {
     expect(ends.filter((end) => (end as { code?: string }).code === 'JOB_NOT_FOUND')).toHaveLength(2);
   });
 
-  it('take a transaction that ends while the question is on its way for one that may have brought the job', async () => {
+  it('do not report a missing job when its transaction ends during the poll', async () => {
     const { results, shelf, clock, pass } = setUp();
     const transaction = { isOver: false };
     const id = uuidv7();
@@ -329,7 +329,7 @@ describe('awaited results', () => {
     await expect(result).resolves.toBe('there');
   });
 
-  it('do not tell of a job that is not there, who waits for its transaction, while another is told', async () => {
+  it('report a missing job only to the caller that is not waiting for its transaction', async () => {
     const { results, shelf, clock, pass } = setUp();
     const transaction = { isOver: false };
     const id = uuidv7();
@@ -351,7 +351,7 @@ describe('awaited results', () => {
     await expect(patient).resolves.toBe('there');
   });
 
-  it('are looked for everywhere before anybody is told that there is no job', async () => {
+  it('search all stored jobs before they reject with JOB_NOT_FOUND', async () => {
     const { results, shelf, pass } = setUp();
     const ids = [uuidv7(), uuidv7()] as const;
     shelf.end(ids[0], 'old');
@@ -362,7 +362,7 @@ describe('awaited results', () => {
     expect(shelf.questions.map(({ everywhere }) => everywhere)).toEqual([false, true]);
   });
 
-  it('wait on while the database is away, with a line a second at most', async () => {
+  it('keep waiting while the database is unavailable, and log at most one line a second', async () => {
     const lines = captureLogs();
     const { results, shelf, pass, enqueued } = setUp();
     const [id] = enqueued() as [string];
@@ -378,7 +378,7 @@ describe('awaited results', () => {
     await expect(result).resolves.toBe(id);
   });
 
-  it('are given up by name when the application closes, whoever looks at them', async () => {
+  it('reject with RESULT_ABANDONED at close, without an unhandled rejection', async () => {
     const { results, clock, pass, enqueued } = setUp();
     const [id, other] = enqueued(2) as [string, string];
     const result = results.result({ id }, { timeout: '1h' });
@@ -392,7 +392,7 @@ describe('awaited results', () => {
   });
 
   describe('ten thousand at once', () => {
-    it('cost 20 statements a second at most, none of more than 5 000 ids, when they end here', async () => {
+    it('cost at most 20 statements a second, each with at most 5 000 ids, when the jobs end in this process', async () => {
       const { results, shelf, events, pass, enqueued } = setUp();
       const ids = enqueued(10_000);
       const all = Promise.all(ids.map((id) => results.result({ id }, undefined)));
@@ -411,7 +411,7 @@ describe('awaited results', () => {
       expect(asked).toBeLessThan(80_000);
     });
 
-    it('cost no more when they end elsewhere', async () => {
+    it('cost at most 20 statements a second when the jobs end in another process', async () => {
       const { results, shelf, pass, enqueued } = setUp();
       const ids = enqueued(10_000);
       const all = Promise.all(ids.map((id) => results.result({ id }, undefined)));
@@ -425,7 +425,7 @@ describe('awaited results', () => {
     });
   });
 
-  it('tell each who waits once and rightly, at 20 statements a second, in any order of events', async () => {
+  it('give each caller exactly one correct outcome, with at most 20 statements a second, in any order of events', async () => {
     type Step =
       | { kind: 'wait'; job: number; timeout: number | undefined; open: boolean }
       | { kind: 'end' | 'cancel' | 'commit' | 'tell'; job: number }

@@ -54,7 +54,7 @@ async function serve(...[handlers, options]: Parameters<PostgresApps['module']>)
 }
 
 describe('an @Sse route', () => {
-  it('streams a job of another process, whose own subscribers throw', async () => {
+  it('streams a job that runs in another process, even when the subscribers of that process throw', async () => {
     const { scheduler, open } = await serve({}, { worker: false });
     const { id } = await scheduler.enqueue(Report, undefined, { delay: '1h' });
     const stream = await open(`jobs/${id}`);
@@ -91,10 +91,10 @@ describe('an @Sse route', () => {
       { ...job, status: 'succeeded', ended: true, progress: { page: 2 }, result: { pages: 2 } },
     ]);
     expect(worker.events.filter(({ event }) => event === 'failed')).toHaveLength(1);
-    expect(worker.log.join()).toContain("a listener of 'events$' failed");
+    expect(worker.log.join()).toContain("A listener of the event 'events$' failed");
   }, 120_000);
 
-  it('tells what the drain did, and does not hold app.close()', async () => {
+  it('streams the events of the drain, and does not block app.close()', async () => {
     const end = deferred();
     const { app, scheduler, open } = await serve({ report: () => end.promise });
     const later = await scheduler.enqueue(Report, undefined, { delay: '1h' });
@@ -116,7 +116,7 @@ describe('an @Sse route', () => {
 });
 
 describe('scheduler.watch', () => {
-  it('asks for a thousand jobs and a result in one question, and is sent only what changed', async () => {
+  it('polls 1000 watched jobs and one awaited result in one query, and receives only changes', async () => {
     const { app, scheduler } = await web();
     const [awaited, ...jobs] = await scheduler.enqueueMany(
       Report,
@@ -141,7 +141,7 @@ describe('scheduler.watch', () => {
     expect(ended.mock.calls[0]![0]).toEqual([awaited!.id]);
   });
 
-  it('works with for await, and for one who subscribes again at the end', async () => {
+  it('works with for await, and when a subscriber subscribes again after the end', async () => {
     const { scheduler } = await web();
     const { id } = await scheduler.enqueue(Report);
     const seen: string[] = [];
@@ -153,7 +153,7 @@ describe('scheduler.watch', () => {
     expect(await lastValueFrom(scheduler.watch(id).pipe(repeat(2), toArray()))).toHaveLength(2);
   });
 
-  it('fails for unknown ids, by its timeout and by its signal, and logs an error that nobody takes', async () => {
+  it('fails for an unknown id, at its timeout and on abort, and logs an error that no subscriber handles', async () => {
     const { scheduler } = await web();
     for (const id of [randomUUID(), 'no id']) {
       const iterator = scheduler.watch(id, { appearWithin: 10 })[Symbol.asyncIterator]();
@@ -174,7 +174,7 @@ describe('scheduler.watch', () => {
   });
 
   it.each<Parameters<PostgresApps['boot']>[0]>([{}, { report() {} }])(
-    'takes no deleted job for a success, with the handlers %p',
+    'does not report a deleted job as succeeded, with the handlers %p',
     async (handlers) => {
       const { scheduler } = await apps.boot(handlers, { worker: false });
       const { id } = await scheduler.enqueue(Report);
@@ -185,7 +185,7 @@ describe('scheduler.watch', () => {
     },
   );
 
-  it('works on a store that has no question of its own for it', async () => {
+  it('works with a store that does not override watched()', async () => {
     const { app, scheduler } = await web();
     const store = app.get(JobStore);
     store.watched = JobStore.prototype.watched.bind(store);
@@ -211,7 +211,7 @@ describe('scheduler.watch', () => {
     expect((await first).data.status).toBe('pending');
   });
 
-  it('waits through an outage, and closes during one', async () => {
+  it('keeps watching through a database outage, and completes when the app closes during an outage', async () => {
     const proxy = await createTcpProxy(apps.database.url);
     const { scheduler: direct } = await web();
     const { app, scheduler } = await apps.boot({}, { worker: false, connection: proxy.url });
