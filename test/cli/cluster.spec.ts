@@ -84,8 +84,8 @@ afterAll(async () => {
   await database.drop();
 });
 
-describe('the command line beside a node', () => {
-  it('previews a change of many jobs, makes it with --yes, and keeps who did', async () => {
+describe('the command line with a running node', () => {
+  it('previews a bulk change, applies it with --yes, and records the user', async () => {
     const [id] = await delayed(3, 'bulk');
     await delayed(1, 'spared');
     const preview = await ratchet('cancel --tag bulk');
@@ -105,7 +105,7 @@ describe('the command line beside a node', () => {
     expect(await ratchet(['redrive', id!])).toMatchObject({ code: 4, err: saying('JOB_NOT_FAILED') });
   });
 
-  it('stops a change of many jobs at Ctrl-C, and says how far it came', async () => {
+  it('stops a bulk change at Ctrl-C, and reports how many jobs it changed', async () => {
     const ids = await delayed(2, 'stopped');
     const ran = await cli(database.url, ['cancel', ...ids, '-y'], {
       interruption: () => AbortSignal.abort(),
@@ -113,7 +113,7 @@ describe('the command line beside a node', () => {
     expect(ran).toMatchObject({ code: 130, out: expect.stringMatching(/Canceled 0 jobs.*interrupted/) });
   });
 
-  it('turns pages', async () => {
+  it('lists the next page of jobs with --cursor', async () => {
     const [oldest] = await delayed(3, 'paged');
     const [cursor] = /--cursor\S+/.exec((await ratchet('jobs --tag paged --limit 2')).err)!;
     expect(JSON.parse((await ratchet(`jobs --tag paged --json ${cursor}`)).out).jobs).toMatchObject([
@@ -130,7 +130,7 @@ describe('the command line beside a node', () => {
     expect(await ended(app, id)).toMatchObject({ status: 'succeeded' });
   });
 
-  it('aborts a running handler', async () => {
+  it('aborts a running handler when its job is canceled', async () => {
     const { id } = await scheduler.enqueue(Send, { hangs: true });
     await until(() => seen.has(id));
     expect(await ratchet(['cancel', ` ${id.toUpperCase()}\r`])).toMatchObject({ code: 0 });
@@ -138,7 +138,7 @@ describe('the command line beside a node', () => {
   });
 
   it.each(['pause lane Mail', 'drain lane mail', 'drain node web-1'])(
-    'holds jobs back by "%s", until the command that it suggests',
+    'stops jobs from starting after "%s", until the suggested resume command is run',
     async (line) => {
       const [undo] = /resume.*/.exec((await ratchet(line)).err)!;
       const { id } = await scheduler.enqueue(Send, {});
@@ -152,7 +152,7 @@ describe('the command line beside a node', () => {
     },
   );
 
-  it('suggests commands that mean the name, whatever it holds', async () => {
+  it('suggests commands that work for names with a comma or a leading dash', async () => {
     const { id } = await scheduler.enqueueNamed('send,fax', {}, { lane: '-x' });
     const follow = async (): Promise<string> => {
       const [, line] = /`npx nestjs-ratchet (.*)`/.exec((await ratchet(['explain', id])).out)!;
@@ -164,7 +164,7 @@ describe('the command line beside a node', () => {
     await scheduler.cancel(id);
   });
 
-  it('judges a heartbeat by the grace of its node', async () => {
+  it("shows a node as alive while its heartbeat is within the node's own grace period", async () => {
     await database.query(`update ratchet.node set heartbeat_at = now() - interval '5 minutes'`);
     expect((await ratchet('status')).out).toMatch(/web-1 +alive/);
   });
@@ -179,12 +179,12 @@ describe('the command line beside a node', () => {
   it.each([
     ['pause lane mial', 4, 'Did you mean "mail"?'],
     ['jobs --lane mial', 0, 'Did you mean "mail"?'],
-    ['pause --lane mail', 5, 'For the lane itself: npx nestjs-ratchet pause lane mail'],
+    ['pause --lane mail', 5, 'To pause the lane itself, run: npx nestjs-ratchet pause lane mail'],
     ['drain node web1', 4, 'Did you mean "web-1"?'],
     ['schedules nightly', 4, 'nightly'],
     ['cancel 0193b2f0-0000-7000-8000-00000000000a', 4, 'JOB_NOT_FOUND'],
     ['jobs --cursor x', 2, 'cursor'],
-  ])('helps with "%s"', async (line, code, words) => {
+  ])('prints a hint for the mistake in "%s"', async (line, code, words) => {
     expect(await ratchet(line)).toMatchObject({ code, err: saying(words) });
   });
 
@@ -200,7 +200,7 @@ describe('the command line beside a node', () => {
       expect((await ratchet(line)).out).not.toContain('ann@');
   });
 
-  it('lets no payload, secret or control character reach the terminal', async () => {
+  it('prints no payload, secret or control character', async () => {
     const odd = 'x\u001b[2J\u009b\u202e\u2066\r\u0007y';
     const id = await failed({ to: 'ann@example.com', error: `postgres://app:hunter2@db/shop ${odd}` }, [odd]);
     for (const line of [`explain ${id}`, `jobs --id ${id}`, 'jobs --errors', `redrive --tag ${odd}`]) {
@@ -212,7 +212,7 @@ describe('the command line beside a node', () => {
     expect(JSON.parse((await ratchet(`explain ${id} --json`)).out).job.tags).toEqual([odd]);
   });
 
-  it('quotes no error in a sentence that the hook hides as an error', async () => {
+  it('hides an error inside an explanation when the redact hook hides errors', async () => {
     const id = await failed({ error: 'no account for ann@example.com' });
     const module = RatchetModule.forRoot({
       connection: database.url,
@@ -224,7 +224,7 @@ describe('the command line beside a node', () => {
     expect(JSON.stringify(details)).not.toContain('ann@');
   });
 
-  it('shows no part of a password, wherever a list or a sentence cuts its error', async () => {
+  it('shows no part of a password when a long error is truncated', async () => {
     const id = await failed({ error: `postgres://app:${'hunter2'.repeat(100)}@db/shop` });
     for (const line of [`explain ${id}`, `jobs --id ${id}`, 'jobs --errors']) {
       expect((await ratchet(`${line} --json`)).out).not.toContain('hunter2');
@@ -232,8 +232,8 @@ describe('the command line beside a node', () => {
   });
 });
 
-describe('the record of actions', () => {
-  it('is an event too, and forgets after 90 days', async () => {
+describe('the log of operator actions', () => {
+  it('emits operator.acted for an action, and deletes entries older than 90 days', async () => {
     const [id] = await delayed(1, 'now');
     await database.query(
       `insert into ratchet.operator_action select now() - days * interval '1 day', gen_random_uuid(), days, 'cli', 'old', '' from unnest('{89,91}'::int[]) days`,
@@ -248,7 +248,7 @@ describe('the record of actions', () => {
     ]);
   });
 
-  it('names who began a change of many jobs that never ends, and keeps one row of one that does', async () => {
+  it('records who started a bulk change that never finished, and keeps one entry for a finished change', async () => {
     await delayed(1, 'auth:login');
     const operator = app.get(Operator);
     const kept = async () => (await operator.actions()).filter(({ actor }) => actor === 'bob');
@@ -261,16 +261,16 @@ describe('the record of actions', () => {
     await act();
     expect(await kept()).toMatchObject([
       { sentence: 'Canceled 1 job (tag "auth:login").' },
-      { sentence: saying('Began to cancel jobs') },
+      { sentence: saying('Started to cancel jobs') },
     ]);
   });
 
-  it('does not fail an action that it cannot keep, and says so', async () => {
+  it('applies an action and warns when the log entry cannot be written', async () => {
     const [id] = await delayed(1, 'unkept');
     await database.query('alter table ratchet.operator_action add constraint never check (false) not valid');
     const ran = await ratchet(['cancel', id!]);
     await database.query('alter table ratchet.operator_action drop constraint never');
-    expect(ran).toEqual({ code: 0, out: saying('Canceled'), err: saying('no record of it') });
+    expect(ran).toEqual({ code: 0, out: saying('Canceled'), err: saying('could not be recorded') });
   });
 });
 
@@ -305,7 +305,7 @@ describe('the command line as a process', () => {
     return start(`${line} --config ${file}`).end;
   }
 
-  it('fills a pipe with JSON alone and ends, whatever an ES module of --config prints or leaves open', async () => {
+  it('prints only JSON and exits when the --config module logs and leaves a timer running', async () => {
     const source = `export { redactSecrets as redact } from './index.js'; console.log('loaded'); setInterval(() => {}, 1000);`;
     const { code, out } = await configured('jobs --tag many --limit 1000 --json', 'config.mjs', source);
     expect(code).toBe(0);
@@ -315,7 +315,7 @@ describe('the command line as a process', () => {
     });
   });
 
-  it('takes redact and coordinator from CommonJS', async () => {
+  it('loads redact and coordinator from a CommonJS --config file', async () => {
     const source = `const { NoCoordinator } = require('./index.js');
       class Broker extends NoCoordinator { notifyNewWork(priority, source, lane) { console.log('woke', lane); } }
       module.exports = { redact: (value) => value, coordinator: Broker };`;
@@ -325,14 +325,14 @@ describe('the command line as a process', () => {
     });
   });
 
-  it('says what to do with TypeScript that Node cannot load', async () => {
+  it('asks for the compiled file when Node cannot load a TypeScript --config file', async () => {
     expect(await configured('jobs', 'config.ts', '@Module({}) export class App {}')).toMatchObject({
       code: 2,
-      err: saying('Name the compiled one'),
+      err: saying('Pass the compiled file'),
     });
   });
 
-  it('does not exit 1 when it crashes', async () => {
+  it('exits with code 70 and a redacted error when it crashes', async () => {
     const source = `export const redact = String; Promise.reject(new Error('password=hunter2'));`;
     expect(await configured('status', 'crash.mjs', source)).toMatchObject({
       code: 70,
@@ -340,7 +340,7 @@ describe('the command line as a process', () => {
     });
   });
 
-  it('ends quietly when its reader has had enough', async () => {
+  it('exits without an error when the reader of its output closes the pipe', async () => {
     const { child, end } = start('jobs --tag many --limit 1000 --json');
     child.stdout.once('data', () => child.stdout.destroy());
     expect(await end).toMatchObject({ code: 0, err: expect.not.stringContaining('EPIPE') });

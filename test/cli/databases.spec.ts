@@ -23,10 +23,10 @@ afterAll(async () => {
 });
 
 describe('the command line on an empty database', () => {
-  it('changes the schema by migrate alone', async () => {
+  it('creates the schema only when migrate is run', async () => {
     expect(await ratchet('status')).toMatchObject({
       code: 1,
-      out: saying('Run: npx nestjs-ratchet migrate'),
+      out: saying('run: npx nestjs-ratchet migrate'),
     });
     expect(await ratchet('diagnose')).toMatchObject({ code: 6, out: saying('migrate') });
     for (const line of ['jobs', 'schedules', 'dashboard', 'cancel --lane a --yes', 'drain lane a']) {
@@ -41,7 +41,7 @@ describe('the command line on an empty database', () => {
       out: saying('up to date'),
       err: '',
     });
-    expect(await ratchet('jobs')).toEqual({ code: 0, out: 'No jobs.\n', err: '' });
+    expect(await ratchet('jobs')).toEqual({ code: 0, out: 'No jobs found.\n', err: '' });
     expect(await ratchet('status --schema rachet')).toMatchObject({
       code: 1,
       out: saying('did you mean --schema ratchet?'),
@@ -66,7 +66,7 @@ describe('the command line on an empty database', () => {
 });
 
 describe('the command line on a full database', () => {
-  it('fills a page with rare jobs that one search does not reach', async () => {
+  it('finds rare jobs that lie beyond the range of a single search', async () => {
     await ratchet('migrate --schema many');
     const module = RatchetModule.forRoot({ connection: database.url, schema: 'many', worker: false });
     const app = await apps.boot({ imports: [module] });
@@ -86,10 +86,13 @@ describe('the command line on a full database', () => {
 });
 
 describe('the command line on a broken database', () => {
-  it('does not take a newer or a damaged schema for one that is behind', async () => {
+  it('does not report a newer or damaged schema as outdated', async () => {
     await ratchet('migrate --schema odd');
     await database.query(`insert into odd.migration values (99, 'later', 1)`);
-    expect(await ratchet('status --schema odd')).toMatchObject({ code: 0, out: saying('ahead') });
+    expect(await ratchet('status --schema odd')).toMatchObject({
+      code: 0,
+      out: saying('newer than this version'),
+    });
     await database.query('drop table odd.node cascade');
     expect(await ratchet('status --schema odd')).toMatchObject({ code: 3, err: saying('odd.node') });
     expect(await ratchet('diagnose --schema odd')).toMatchObject({ out: saying('odd.node') });
@@ -97,7 +100,7 @@ describe('the command line on a broken database', () => {
     expect(await ratchet('status --schema odd')).toMatchObject({ code: 3, err: saying('SCHEMA_NEWER') });
   });
 
-  it('exits 3 when the server is silent, hangs up or refuses, and shows no password', async () => {
+  it('exits with code 3 and shows no password when the server times out, disconnects or rejects the login', async () => {
     const proxy = await createTcpProxy(database.url);
     const url = Object.assign(new URL(proxy.url), { username: 'nobody', password: 'hunter2' }).href;
     const refused = await cli(url, 'status --json');
@@ -108,13 +111,13 @@ describe('the command line on a broken database', () => {
     await proxy.close();
     expect([refused, silent, cut]).toMatchObject([
       { code: 3, err: saying('refused the connection') },
-      { code: 3, err: saying('did not answer within 0.2 s') },
+      { code: 3, err: saying('did not respond within 0.2 s') },
       { code: 3, err: saying('cannot be reached') },
     ]);
     expect(JSON.stringify([refused, silent, cut])).not.toContain('hunter2');
   });
 
-  it('lets a read-only role read and preview, and says why it may not act', async () => {
+  it('lets a read-only role read and preview, and explains why its changes are rejected', async () => {
     const role = database.name;
     const url = Object.assign(new URL(database.url), { username: role, password: 'hunter2' }).href;
     const reader = (line: string) => cli(url, `${line} --schema kept`);
@@ -130,7 +133,7 @@ describe('the command line on a broken database', () => {
       'cancel --lane a --yes',
       'cancel 0193b2f0-0000-7000-8000-00000000000a',
     ]) {
-      expect(await reader(line)).toEqual({ code: 3, out: '', err: saying('role may not do that') });
+      expect(await reader(line)).toEqual({ code: 3, out: '', err: saying('role lacks the privileges') });
     }
     await database.query(`alter role ${role} set default_transaction_read_only = on`);
     for (const line of ['status', 'jobs', 'jobs --errors', 'schedules', 'diagnose']) {

@@ -45,7 +45,7 @@ describe('--env-file', () => {
     expect(await load([content])).toMatchObject({ env: { DATABASE_URL: URL }, err: '' });
   });
 
-  it('leaves the # and $ of a password alone', async () => {
+  it('keeps # and $ in a password unchanged', async () => {
     const { env } = await load(["A=a#$b\nB='${A} # c'"]);
     expect(env).toEqual({ A: 'a#$b', B: '${A} # c' });
   });
@@ -57,15 +57,15 @@ describe('--env-file', () => {
   it('prefers the URL of the environment, and warns without showing a URL', async () => {
     const { env, err } = await load([`DATABASE_URL=${URL}`], { DATABASE_URL: 'postgres://other/shop' });
     expect(env['DATABASE_URL']).toBe('postgres://other/shop');
-    expect(err).toMatch(/^Warning: DATABASE_URL is set in the environment[^@]*$/);
+    expect(err).toMatch(/^Warning: DATABASE_URL is already set in the environment[^@]*$/);
   });
 
   it.each(['$DB', '${DB}', '${DB:-shop}'])(
-    'warns that %s in the URL was not replaced, without showing it',
+    'warns that %s in the URL was not replaced, without printing the value',
     async (name) => {
       const content = `DATABASE_URL=postgres://db/${name}`;
       const { err } = await load([content]);
-      expect(err).toMatch(/^Warning: DATABASE_URL in --env-file .*not replaced/);
+      expect(err).toMatch(/^Warning: The DATABASE_URL from --env-file .*not replaced/);
       expect(err).not.toContain(name);
       expect((await load([content], { DATABASE_URL: URL })).err).not.toContain('not replaced');
       expect((await load(['A=1'], { DATABASE_URL: `postgres://db/${name}` })).err).toBe('');

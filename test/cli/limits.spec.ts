@@ -63,7 +63,7 @@ afterAll(async () => {
 });
 
 describe('the command line and limits', () => {
-  it('says who waits for what, and behind whom', async () => {
+  it('shows which jobs wait for which limit, and behind which jobs', async () => {
     const first = await charge('ann', 'hang');
     const second = await charge('ann');
     await charge('bob', 'hang');
@@ -76,7 +76,7 @@ describe('the command line and limits', () => {
     expect(await out('jobs --status waiting')).toMatch(
       new RegExp(`${second} .* limit "charge", key "ann": .* ${first}`),
     );
-    expect(await out(`explain ${second}`)).toMatch(new RegExp(`behind +${first}`));
+    expect(await out(`explain ${second}`)).toMatch(new RegExp(`behind jobs +${first}`));
     expect(await json('status')).toMatchObject({ backlog: [{ waiting: 1 }], limits: [] });
     expect(await out('status')).toMatch(/DUE +WAITING +HELD BY A LIMIT/);
     expect(await out('cancel --under charge --limit-key ann')).toContain(
@@ -84,7 +84,7 @@ describe('the command line and limits', () => {
     );
   });
 
-  it('pauses and resumes a limit, wakes the node, and keeps who did', async () => {
+  it('pauses and resumes a limit, wakes the node, and records the actions', async () => {
     expect(await ratchet('pause-limit STRIPE')).toMatchObject({
       code: 0,
       out: saying('Paused limit "stripe"'),
@@ -101,41 +101,41 @@ describe('the command line and limits', () => {
     });
   });
 
-  it('asks before it ends the order of a limit of 1', async () => {
+  it('asks for confirmation before raising an ordered limit above 1', async () => {
     expect((await ratchet('set-limit charge --concurrency 2')).err).toContain('no longer run in order');
     expect(await out('limits charge')).toContain('1 per key');
   });
 
-  it('sets numbers, and clears them', async () => {
+  it('overrides the concurrency and rate of a limit, and clears the override', async () => {
     expect(await out('set-limit stripe --concurrency 5 --rate 100 / min')).toContain(
       'Set limit "stripe" to concurrency 5 and rate 100/1m',
     );
     expect(await out('limits stripe')).toMatch(
-      /changed +5 +100\/1m.*the code says +concurrency 20 and rate 25\/1s/s,
+      /changed +5 +100\/1m.*declared in code +concurrency 20 and rate 25\/1s/s,
     );
     await ratchet('clear-limit stripe');
     expect(await json('limits stripe')).toMatchObject({ limit: { concurrency: 20 } });
     expect(await out('clear-limit stripe')).toContain('Nothing to clear');
   });
 
-  it('holds one key, whatever its text, and no other', async () => {
+  it('puts only the given key on hold, even if the key contains special characters', async () => {
     const key = "-d'an\u001b[2J";
     expect((await ratchet(['hold-limit', 'charge', '1', 'hour', `--key=${key}`])).out).toContain('for 1h');
     const held = await charge(key);
     await ended(app, await charge('eve'));
     const shown = (await out('jobs --status waiting')) + (await out('limits charge'));
-    expect(shown).toMatch(new RegExp(`${held} .*: held.*HELD UNTIL`, 's'));
+    expect(shown).toMatch(new RegExp(`${held} .*: on hold.*HELD UNTIL`, 's'));
     expect(shown).not.toContain('\u001b');
     await ratchet('resume-limit charge');
     await ended(app, held);
   });
 
-  it('ends the hold of one key, and of no other', async () => {
+  it('ends the hold of only the given key', async () => {
     expect((await ratchet('hold-limit charge 1h --key gil')).err).toContain('resume-limit --key=gil charge');
     await ratchet('hold-limit charge 1h --key hal');
     const [freed, held] = [await charge('gil'), await charge('hal')];
     expect(await out('resume-limit charge --key gil')).toContain(
-      'Resumed key "gil" of limit "charge": its own hold ends',
+      'Resumed key "gil" of limit "charge". This ends only the hold of that key.',
     );
     await ended(app, freed);
     expect(await out(`explain ${held}`)).toMatch(/on hold.*resume-limit charge --key.hal/s);
@@ -144,22 +144,22 @@ describe('the command line and limits', () => {
     await ended(app, held);
   });
 
-  it('unblocks a line that a failed job holds', async () => {
+  it('unblocks a key queue that a failed job blocks', async () => {
     const failed = await charge('fay', 'fail');
     await ended(app, failed);
     const next = await charge('fay');
     expect(await out('limits charge')).toMatch(new RegExp(`BLOCKED BY\n +fay .* ${failed}`));
-    expect(await out('unblock-limit charge')).toContain('has no line without a key');
-    const [, mend] = /nestjs-ratchet (unblock-limit [^`]+)`/.exec(await out(`explain ${next}`))!;
-    expect(await out(mend!)).toContain('Unblocked key "fay" of limit "charge"');
+    expect(await out('unblock-limit charge')).toContain('has no blocked queue for jobs without a key');
+    const [, fix] = /nestjs-ratchet (unblock-limit [^`]+)`/.exec(await out(`explain ${next}`))!;
+    expect(await out(fix!)).toContain('Unblocked key "fay" of limit "charge"');
     await ended(app, next);
   });
 
-  it('refuses what would stop nothing', async () => {
+  it('rejects an unknown limit, and --key for a limit without keys', async () => {
     expect(await ratchet('pause-limit strpie')).toMatchObject({ code: 4, err: saying('mean "stripe"') });
     expect(await ratchet('hold-limit stripe 1m --key ann')).toMatchObject({
       code: 2,
-      err: saying('has no such keys'),
+      err: saying('has no keys for its rate or its concurrency'),
     });
   });
 });

@@ -16,7 +16,7 @@ function fail(): never {
 }
 
 describe('the command line and steps', () => {
-  it('says what a job waits for, and sends that signal without logging its payload', async () => {
+  it('shows which signal a job waits for, and sends the signal without logging its payload', async () => {
     const { scheduler, start } = await bootFlow(
       apps,
       async (ctx) => {
@@ -31,32 +31,34 @@ describe('the command line and steps', () => {
     const [listed, explained] = [await out('jobs'), await out(`explain ${job.id}`)];
     expect(listed).toMatch(/waiting .* signal "answered" \(key "007"\)/);
     expect(explained).toMatch(/Steps:\n.*\n.* step +ask +succeeded .*hidden without --config/);
-    expect(explained).toMatch(/wait +answer +waiting +- +for signal "answered"/);
+    expect(explained).toMatch(/wait +answer +waiting +- +waits for signal "answered"/);
     expect(listed + explained).not.toMatch(/9999-\d\d-\d\dT|private/);
 
-    expect(await out(`run-now ${job.id}`)).toContain('does not end its wait "answer"');
+    expect(await out(`run-now ${job.id}`)).toContain('will still wait at step "answer"');
     await hasLeft(scheduler, job, 2);
-    expect(await out('signal answered --key 7')).toContain('It has no payload. No job waits for it now');
+    expect(await out('signal answered --key 7')).toContain(
+      'The signal has no payload. No job is waiting for this signal now',
+    );
     const sent = await out('signal answered --key 007 --id e1 --payload {"by":"annabel"}');
     expect(sent).toContain('Sent signal "answered" for key "007", id "e1"');
-    expect(sent).not.toContain('No job waits');
+    expect(sent).not.toContain('No job is waiting');
     expect(await job.result()).toEqual({ by: 'annabel' });
     const record = await out('status --json');
     expect(record).toContain('Sent signal');
     expect(record + (await out(`steps ${job.id} --json`))).not.toContain('annabel');
     expect(await out(`steps ${job.id} --limit 1`)).toMatch(
-      /^\(after 1 earlier step\)\n.*\n.*ended by signal/,
+      /^\(1 earlier step not shown\)\n.*\n.*ended by signal/,
     );
   });
 
-  it('says that a canceled job is undone first, and how that goes', async () => {
+  it('reports that a canceled job is undone first, and shows the progress of the undo', async () => {
     const { scheduler, start } = await bootFlow(apps, async (ctx) => {
       await ctx.step('charge', () => 1, { compensate: fail, backoff: IN_AN_HOUR, maxRetries: 3 });
       await ctx.sleep('cool off', '3d');
     });
     const job = await start();
     await hasLeft(scheduler, job);
-    expect(await out(`cancel ${job.id}`)).toContain('Its steps are undone first');
+    expect(await out(`cancel ${job.id}`)).toContain('steps will be undone first');
     await hasLeft(scheduler, job, 2);
 
     expect(await out('jobs')).toMatch(
@@ -71,11 +73,13 @@ describe('the command line and steps', () => {
     expect(await out('abandon --name flow --yes')).toContain('Abandoned 1 job');
     expect(await out(`steps ${job.id}`)).toMatch(/undo +- +unfinished/);
     expect(steps).toMatch(/undo +- +running +- +the job was canceled/);
-    expect(steps).toMatch(/compensation +charge +retrying +- +2 failed attempts; for a retry .*cannot reach/);
+    expect(steps).toMatch(
+      /compensation +charge +retrying +- +2 failed attempts; waits for a retry .*cannot reach/,
+    );
     expect(steps).not.toMatch(/hunter2|@retry|@undo/);
   });
 
-  it('shows an undone step, and says what a redrive or cancel means for workflows', async () => {
+  it('shows an undone step, and previews the effect of a redrive or cancel on workflows', async () => {
     const Part = defineJob<number>('part', { maxRetries: 0 });
     let isBroken = true;
     const { app, scheduler, start } = await bootFlow(
@@ -110,7 +114,7 @@ describe('the command line and steps', () => {
     expect(await out('cancel --name flow')).toContain('1 workflow would be undone');
   });
 
-  it('shows how far a batch is, and lists its jobs', async () => {
+  it('shows the progress of a batch, and lists its jobs', async () => {
     const Part = defineJob<number>('part');
     const part = (number: number, ctx: JobContext) => {
       if (number === 1) throw new UnrecoverableError('torn');
@@ -125,7 +129,7 @@ describe('the command line and steps', () => {
     const { items } = await scheduler.batch(id).page();
     await Promise.allSettled(items.slice(0, 2).map((item) => scheduler.handle(item.id).result()));
 
-    const counts = '1 of 3 succeeded, 1 failed, 1 to go';
+    const counts = '1 of 3 succeeded, 1 failed, 1 remaining';
     expect(await out(`batch ${id}`)).toContain(counts);
     expect(await out(`steps ${job.id}`)).toMatch(new RegExp(`batch +parts +running +${id}: ${counts}\n$`));
     expect(JSON.parse(await out(`jobs --batch ${id} --status failed --json`))).toMatchObject({
@@ -134,7 +138,7 @@ describe('the command line and steps', () => {
     expect(await out(`cancel --batch ${id}`)).toContain('Would cancel 1 job');
   });
 
-  it("gives the app's redact the name of the job, and cuts what is long", async () => {
+  it("passes the job name to the app's redact hook, and truncates long step results", async () => {
     const redact = (value: unknown, { name, field }: { name?: string | undefined; field: string }) =>
       name === 'flow' && field === 'error' ? '[private]' : value;
     const { app, scheduler, start } = await bootFlow(
@@ -161,16 +165,16 @@ describe('the command line and steps', () => {
     expect(JSON.stringify([steps, rest])).not.toContain('bank');
   });
 
-  it('refuses what it cannot take, and says why', async () => {
+  it('rejects invalid signal, batch and step arguments with the reason', async () => {
     const unknown = '0193b2f1-08aa-7c03-8e41-27d100000000';
     for (const [line, code, words] of [
-      ['signal', 2, 'Name a signal'],
-      ['signal @batch', 2, 'does not begin with "@"'],
-      ['signal answered --payload {by', 2, 'allowed: JSON'],
-      ['signal answered --id a --id b', 2, '--id is given twice'],
+      ['signal', 2, 'Specify the name of the signal'],
+      ['signal @batch', 2, 'cannot start with "@"'],
+      ['signal answered --payload {by', 2, 'must be valid JSON'],
+      ['signal answered --id a --id b', 2, '--id can be passed only once'],
       ['signal answered --key', 2, '--key needs a value'],
       ['jobs --batch 7', 2, 'the id of a batch'],
-      [`batch ${unknown}`, 4, 'there is no batch'],
+      [`batch ${unknown}`, 4, 'There is no batch'],
       [`steps ${unknown}`, 4, 'JOB_NOT_FOUND'],
     ] as const) {
       expect(await ratchet(line)).toMatchObject({ code, err: expect.stringContaining(words) });

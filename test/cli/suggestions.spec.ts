@@ -38,7 +38,7 @@ describe('a suggested command that is pasted into a shell', () => {
       await hasLeft(scheduler, job);
       const words = pasted((await ratchet(['explain', job.id])).out);
       const sent = await ratchet(words.map((word) => (word === 'JSON' ? '-7' : word)));
-      expect(sent).toMatchObject({ code: 0, out: expect.not.stringContaining('No job waits') });
+      expect(sent).toMatchObject({ code: 0, out: expect.not.stringContaining('No job is waiting') });
       expect(await job.result()).toBe(-7);
     }
   });
@@ -64,7 +64,7 @@ describe('a suggested command that is pasted into a shell', () => {
     expect(JSON.parse(resumed.out)).toMatchObject({ changed: 1, sentence: expect.stringContaining('"a "') });
   });
 
-  it('reads the same --env-file', async () => {
+  it('reads the same --env-file as the command that suggested it', async () => {
     const { app } = await apps.boot({ other: () => undefined });
     const { id } = await app.get(JobScheduler).enqueue(defineJob('orphan'), undefined);
     const folder = mkdtempSync(join(tmpdir(), "ratchet $' "));

@@ -6,7 +6,7 @@ export interface Ran {
   err: string;
 }
 
-/** Runs a command in this process. A text is split at its spaces. */
+/** Runs a command in this process. A string is split into arguments at its spaces. */
 export async function cli(
   url: string | undefined,
   line: string | readonly string[],

@@ -5,6 +5,7 @@ import { type FlagName, FLAGS, formatFlag } from '../../lib/cli/flags.js';
 import { COMMANDS } from '../../lib/cli/run.js';
 import { safeLines } from '../../lib/cli/text.js';
 import { shellWord } from '../../lib/errors/wording.js';
+import { SCHEMA_VERSION } from '../../lib/stores/postgres/migrations/index.js';
 import { readPage } from '../docs/markdown.js';
 import { cli } from './terminal.js';
 
@@ -29,54 +30,60 @@ describe('the command line without a database', () => {
     ['stauts', 'Did you mean "status"?'],
     ['constructor', 'There is no command'],
     ['jobs --lnae mail', 'Did you mean "--lane"?'],
-    ['jobs --status faild', 'did you mean failed?'],
-    ['jobs --limit 0', '--limit: 0 is wrong'],
-    ['jobs failed', 'one word too many'],
+    ['jobs --status faild', "Did you mean 'failed'?"],
+    ['jobs --limit 0', '--limit must be an integer from 1 to 1000, but it is the number 0'],
+    ['jobs failed', 'Unexpected argument "failed"'],
     ['status', 'Set DATABASE_URL'],
     ['status --url=', '--url needs a value'],
-    ['status postgres://app:hunter2@127.0.0.1/shop', 'after --url'],
-    ['status --url mysql://app:hunter2@127.0.0.1/shop', '--url is no PostgreSQL URL'],
-    ['sql --schema a;b', '--schema "a;b" is wrong'],
-    ['sql --schema a --schema b', 'given twice'],
-    ['sql --from 99', '--from: 99 is wrong'],
-    ['explain 7', 'no id of a job'],
+    ['status postgres://app:hunter2@127.0.0.1/shop', 'Pass it with --url'],
+    ['status --url mysql://app:hunter2@127.0.0.1/shop', '--url is not a PostgreSQL URL'],
+    [
+      'sql --schema a;b',
+      '--schema must be a PostgreSQL schema name of up to 48 characters (a-z, 0-9 and _) that does not start with a digit or pg_, but it is the string "a;b"',
+    ],
+    ['sql --schema a --schema b', '--schema can be passed only once'],
+    ['sql --from 99', `--from must be an integer from 0 to ${SCHEMA_VERSION}, but it is the number 99`],
+    ['explain 7', 'is not a valid job id'],
     ['jobs --config absent.js', 'does not exist'],
     ['drain', 'drain node ID'],
-    ['pause lane mail --priority low', 'and no filter'],
-    ['redrive --status pending', 'what redrive acts on'],
+    ['pause lane mail --priority low', 'without any filter flags'],
+    ['redrive --status pending', 'a status that redrive applies to'],
     ['jobs --limit stripe', '--under NAME'],
-    ['jobs --limit-key ann', 'beside "under"'],
-    ['limits --key ann', 'Name the limit'],
+    ['jobs --limit-key ann', 'must be combined with "under"'],
+    ['limits --key ann', 'Specify the name of the limit'],
     ['pause limit stripe', 'pause-limit NAME'],
-    ['pause-limit', 'Name a limit'],
-    ['pause-limit stripe --key ann', 'takes no --key'],
-    ['hold-limit stripe', 'for how long'],
-    ['hold-limit stripe 30', 'with its unit'],
+    ['pause-limit', 'Specify the name of a limit'],
+    ['pause-limit stripe --key ann', 'does not accept --key'],
+    ['hold-limit stripe', 'and a duration'],
+    ['hold-limit stripe 30', 'with a unit'],
     ['set-limit stripe', '--concurrency, --rate or both'],
-    ['set-limit stripe --concurrency 0', 'concurrency: 0 is wrong'],
-    ['set-limit stripe --rate 100', 'like 100/1m'],
+    [
+      'set-limit stripe --concurrency 0',
+      'concurrency must be an integer from 1 to 1000000000, but it is the number 0',
+    ],
+    ['set-limit stripe --rate 100', 'such as 100/1m'],
     ['status --env-file absent.env', 'absent.env does not exist'],
     ['signal paid --payload {"id":1234567890123456789}', 'would become 1234567890123456800'],
     // None of these may print the help, or the version, and succeed.
     ['redrive --ended-from -2h --yes', 'Set DATABASE_URL'],
-    ['signal paid --key -h', 'must follow the "="'],
-    ['signal paid --key --help', 'must follow the "="'],
-    ['cancel --tag -high --yes', 'must follow the "="'],
-    ['--schema -v', 'must follow the "="'],
+    ['signal paid --key -h', 'attach it with "="'],
+    ['signal paid --key --help', 'attach it with "="'],
+    ['cancel --tag -high --yes', 'attach it with "="'],
+    ['--schema -v', 'attach it with "="'],
     ['hold-limit stripe -2h', 'above 0'],
     ['pause lane -high', 'There is no flag "-high"'],
     // Each of these would cancel more than was meant.
-    ['cancel --yes', 'Say which jobs'],
+    ['cancel --yes', 'Specify which jobs'],
     ['cancel --lane mail --tag= --yes', '--tag needs a value'],
     ['cancel --lane mail --tag  --yes', '--tag needs a value'],
     ['cancel --lane mail --tag -y', '--tag needs a value'],
     ['cancel --lane mail --tag --yes', '--tag needs a value'],
-    ['cancel --lane mail --tag a, --yes', 'not empty'],
-    ['cancel  --lane mail --yes', 'no id of a job'],
-    ['cancel --lane mail --limit 1 --yes', 'takes no --limit'],
-    ['cancel --lane mail --yes=false', 'takes no value'],
-    ['cancel --lane mail --yes false', 'no id of a job'],
-  ])('refuses "%s" with 2', async (line, words) => {
+    ['cancel --lane mail --tag a, --yes', 'must be a non-empty string'],
+    ['cancel  --lane mail --yes', 'is not a valid job id'],
+    ['cancel --lane mail --limit 1 --yes', 'does not accept --limit'],
+    ['cancel --lane mail --yes=false', 'does not take a value'],
+    ['cancel --lane mail --yes false', 'is not a valid job id'],
+  ])('rejects "%s" with exit code 2', async (line, words) => {
     const ran = await cli(undefined, line);
     expect(ran).toEqual({ code: 2, out: '', err: expect.stringContaining(words) });
     expect(ran.err).not.toContain('hunter2');
@@ -85,7 +92,7 @@ describe('the command line without a database', () => {
   });
 
   it.each(['a b', "it's", '$(echo x) `echo y` *', 'a\n\u001b[2J\u202eb\\'])(
-    'prints %j so that a shell reads it back',
+    'quotes %j so that a shell reads the same string',
     (word) => {
       const line = safeLines([`printf %s ${shellWord(word)}`]);
       expect(execFileSync('bash', ['-c', line], { encoding: 'utf8' })).toBe(word);

@@ -21,7 +21,7 @@ describe('a dashboard on its own server', () => {
   });
   afterEach(() => served.close());
 
-  it('needs its token and a local Host, and names a port that is taken', async () => {
+  it('requires its token and a local Host header, and fails to start on a port that is in use', async () => {
     const { origin, port } = new URL(served.url);
     expect(served.url).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/[0-9a-f]{32}\/$/);
     for (const path of ['/', '/api/jobs', `/${'0'.repeat(32)}/api/jobs`])
@@ -33,14 +33,14 @@ describe('a dashboard on its own server', () => {
     });
   });
 
-  it('sends a page of at most 150 kB, once, with the licences of what is in it', async () => {
+  it('serves a cacheable page of at most 150 kB that includes the licences of its libraries', async () => {
     const { bytes, headers } = await ask(served.url, { 'accept-encoding': 'gzip, br' });
     expect(bytes.length).toBeLessThanOrEqual(150_000);
     expect(gunzipSync(bytes).toString()).toMatch(/preact\s+The MIT License.*uplot\s+The MIT License/s);
     expect((await ask(served.url, { 'if-none-match': headers.etag })).status).toBe(304);
   });
 
-  it('hides secrets, previews without a change, and shows an action at once', async () => {
+  it('redacts secrets, changes nothing in a preview, and shows the effect of an action immediately', async () => {
     const { id } = await app.get(JobScheduler).enqueue(Send, { to: 'shop', password: 'hunter2' });
     const cancel = { kind: 'cancel', filter: { lane: 'mail' } };
     expect((await api('preview', cancel)).json).toMatchObject({ matched: 1 });
@@ -57,7 +57,7 @@ describe('a dashboard on its own server', () => {
     });
   });
 
-  it('takes the payload of a signal as JSON or as its text, and keeps it out of the record', async () => {
+  it('accepts a signal payload as a value or a JSON string, and keeps it out of the action log', async () => {
     const signal = { kind: 'signal', signal: 'paid', key: 42 };
     for (const payload of [{ by: 'annabel' }, '{"by":"annabel"}', undefined])
       expect((await api('actions', { ...signal, payload })).json).toMatchObject({ changed: 1 });
@@ -69,7 +69,7 @@ describe('a dashboard on its own server', () => {
     expect((await api('batch?id=0193b2f1-08aa-7c03-8e41-27d100000000')).status).toBe(404);
   });
 
-  it('cancels what its preview said, though a sample misses the job and another comes', async () => {
+  it('cancels only the previewed job when the estimate misses it and another job is enqueued later', async () => {
     const enqueue = () => app.get(JobScheduler).enqueue(Send, {}, { lane: 'busy' });
     const cancel = { kind: 'cancel', filter: { lane: 'busy' } };
     await enqueue();
@@ -81,7 +81,7 @@ describe('a dashboard on its own server', () => {
     expect((await api('actions', { ...cancel, asOf })).json).toMatchObject({ changed: 1 });
   });
 
-  it('stops counting the live jobs of a schedule', async () => {
+  it('counts at most 1000 live jobs of a schedule', async () => {
     await app.get(RecurringScheduler).create({ id: 'piled', every: '1h', job: Send, payload: {} });
     await apps.database.query(`
       insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, metadata)
@@ -89,21 +89,21 @@ describe('a dashboard on its own server', () => {
     expect((await api('schedules')).json).toMatchObject({ schedules: [{ liveJobs: 1_000 }] });
   });
 
-  it('says what is wrong with a request', async () => {
+  it('answers an invalid request with its status code and the reason', async () => {
     const cases: [string, number, RegExp, object?][] = [
       ['jobs?limit=100000', 400, /1 to 200/],
-      ['jobs?statu=failed', 400, /did you mean status/],
+      ['jobs?statu=failed', 400, /Did you mean status/],
       ['jobs?name=%00', 400, /NUL/],
       ['jobs?cursor=x', 400, /cursor/],
       ['jobs?__proto__=x', 400, /__proto__/],
       [`jobs?name=${'x'.repeat(9_000)}`, 414, /shorter/],
       ['series?window=30d', 400, /24h/],
-      ['series?windo=5m', 400, /did you mean window/],
+      ['series?windo=5m', 400, /Did you mean window/],
       ['schedules?after=%00', 400, /after/],
       ['limit?name=stripe', 404, /LIMIT_NOT_FOUND/],
       ['actions', 404, /LIMIT_NOT_FOUND/, { kind: 'pause_limit', limit: 'stripe' }],
       ['preview', 400, /100\/1m/, { kind: 'set_limit', limit: 'stripe', rate: 'fast' }],
-      ['constructor', 404, /No such route/],
+      ['constructor', 404, /route does not exist/],
       ['jobs', 405, /GET/, PAUSE],
       ['actions', 400, /filter/, { kind: 'cancel', filter: {} }],
       ['actions', 404, /NODE_NOT_FOUND/, { kind: 'drain_node', id: 'nobody' }],
@@ -116,7 +116,7 @@ describe('a dashboard on its own server', () => {
     }
   });
 
-  it('lets viewers share one diagnosis, and refuses more of them while the database hangs', async () => {
+  it('shares one diagnosis between viewers, and rejects the 65th request while the database hangs', async () => {
     let answer = (): void => {};
     const hanging = new Promise<[]>((resolve) => (answer = () => resolve([])));
     const findings = jest.spyOn(app.get(Operator), 'findings').mockReturnValue(hanging);

@@ -19,7 +19,7 @@ afterEach(() => {
 });
 
 describe('the guard of the dashboard', () => {
-  it('asks for Basic auth, tells readers from those who act, and logs who acted', async () => {
+  it('requires Basic auth, rejects actions of read-only users, and logs who acted', async () => {
     const url = await guardedBy(
       basicAuthGuard({ ops: { password: 'ä:b\n' }, support: { password: 'c', readOnly: true } }),
     );
@@ -41,8 +41,8 @@ describe('the guard of the dashboard', () => {
     ]);
   });
 
-  it('takes no user without a password, and shows no password', () => {
-    expect(() => basicAuthGuard({ ops: { password: undefined } })).toThrow(/ops.password: it is missing/);
+  it('rejects a user without a password, and shows no password in the error', () => {
+    expect(() => basicAuthGuard({ ops: { password: undefined } })).toThrow(/ops.password is missing/);
     expect(() => basicAuthGuard({})).toThrow(/at least one/);
     expect(() => basicAuthGuard({ ops: 'hunter2' } as never)).toThrow(/^(?!.*hunter2).*\{ password/);
   });
@@ -57,7 +57,9 @@ describe('the guard of the dashboard', () => {
     '$OPS_PASSWORD',
     '""',
   ])('rejects the password %j, which is what a missing value turns into', (password) => {
-    expect(() => basicAuthGuard({ ops: { password } })).toThrow(/ops.password: .*environment variable/);
+    expect(() => basicAuthGuard({ ops: { password } })).toThrow(
+      /ops.password is a placeholder.*environment variable/,
+    );
     expect(() => basicAuthGuard({ ops: { password: `x7${password}` } })).not.toThrow();
   });
 
@@ -78,13 +80,13 @@ describe('the guard of the dashboard', () => {
   );
 
   it.each(['undefined', 'null', 'undefined undefined'])(
-    'refuses the name %j, which a template string makes of a missing user',
+    'rejects the user name %j, which a template string produces for a missing user',
     async (name) => {
       expect((await ask(await guardedBy(() => name))).status).toBe(403);
     },
   );
 
-  it('warns at boot about a guard that takes no argument, and about no other', async () => {
+  it('warns at boot only about guards that take no argument', async () => {
     class Blind {
       authorize(): string {
         return 'admin';
@@ -105,7 +107,7 @@ describe('the guard of the dashboard', () => {
     expect(warned.sort()).toEqual(['arrow', 'class', 'object']);
   });
 
-  it('refuses on everything but a name, and says once what is wrong with it', async () => {
+  it('denies access unless the guard returns a name, and logs each kind of mistake once', async () => {
     let verdict: () => unknown;
     const url = await guardedBy(() => verdict() as string);
     for (verdict of [
@@ -122,9 +124,9 @@ describe('the guard of the dashboard', () => {
       ];
       expect(answers.map(({ status }) => status)).toEqual([403, 403, 403]);
     }
-    expect(apps.logs.flatMap(({ line }) => /the guard (.*?),/.exec(line)?.[1] ?? [])).toEqual([
+    expect(apps.logs.flatMap(({ line }) => /The dashboard guard (.*?),/.exec(line)?.[1] ?? [])).toEqual([
       'returned true',
-      'returned a nameless object',
+      'returned a value of type object that is not a name',
       'threw TypeError',
     ]);
     expect(JSON.stringify(apps.logs)).not.toContain('hunter2');
@@ -174,7 +176,7 @@ describe('the guard of the dashboard', () => {
     },
   );
 
-  it('may be left out elsewhere, for this machine only', async () => {
+  it('is optional outside production, where only local requests are then allowed', async () => {
     const url = await guardedBy();
     expect((await ask(url)).status).toBe(200);
     expect((await ask(url, { host: 'shop.test' })).status).toBe(403);

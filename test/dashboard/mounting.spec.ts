@@ -81,7 +81,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
       },
     });
 
-  it('works below a prefix, beside versions, helmet, CORS, an interceptor, a session and a route for everything', async () => {
+  it('works with a global prefix, versioning, helmet, CORS, an interceptor, a session and a wildcard route', async () => {
     const { app, url } = await inFullApp();
     const base = `${url}/api/admin/jobs`;
     for (const end of ['', '/', '?from=chat']) {
@@ -98,10 +98,10 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
     expect(acted.headers).not.toHaveProperty('access-control-allow-origin');
     expect(await app.get(RatchetBuckets).resumeLane('mail')).toBe(true);
     expect((await ask(`${base}-of-the-app`)).json).toEqual({ data: 'the app' });
-    expect(apps.logs.map(({ line }) => line).join()).toContain('the dashboard is at /api/admin/jobs');
+    expect(apps.logs.map(({ line }) => line).join()).toContain('The dashboard is at /api/admin/jobs');
   });
 
-  it('refuses what another site makes a browser send, although the app allows every origin', async () => {
+  it('rejects cross-site requests even if the app allows every origin', async () => {
     const { app, url } = await inFullApp();
     const actions = `${url}/api/admin/jobs/api/actions`;
     for (const headers of [
@@ -127,7 +127,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
   });
 
   it.each([{}, { bodyParser: false }, { rawBody: true }])(
-    'reads and bounds bodies with %j',
+    'parses request bodies and limits their size with the app options %j',
     async (options) => {
       const { url } = await apps.listen({ platform, options, imports: [RatchetDashboardModule.forRoot()] });
       const preview = `${url}/ratchet/api/preview`;
@@ -142,7 +142,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
   );
 
   it.each([{}, { bodyParser: false }, { rawBody: true }])(
-    'rejects a number that JavaScript would change, with %j',
+    'rejects a number that would lose precision, with the app options %j',
     async (options) => {
       const { url } = await apps.listen({ platform, options, imports: [RatchetDashboardModule.forRoot()] });
       const send = async (field: string) =>
@@ -159,12 +159,12 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
   it.each<[string, (app: INestApplication) => unknown]>([
     ['/ratchet', (app) => app.setGlobalPrefix('api', { exclude: ['ratchet'] })],
     ['/shop/api/ratchet', (app) => app.setGlobalPrefix('/:tenant/api/')],
-  ])('follows the prefix to %s', async (path, prepare) => {
+  ])('is served at %s according to the global prefix', async (path, prepare) => {
     const { url } = await apps.listen({ platform, prepare, imports: [RatchetDashboardModule.forRoot()] });
     expect((await ask(`${url}${path}/api/session`)).status).toBe(200);
   });
 
-  it('answers no other spelling of its path or of the prefix, which a rule of a proxy would miss', async () => {
+  it('returns 404 for other spellings of its path or prefix, which could bypass a proxy rule', async () => {
     const { app, url } = await apps.listen({
       platform,
       fastifyOptions: { routerOptions: { caseSensitive: false, ignoreDuplicateSlashes: true } },
@@ -213,7 +213,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
     [['jobs'], platform === 'fastify' ? 403 : 200],
     [['elsewhere'], 403],
   ])(
-    "lets the manual's guard admit only those whom a login on the routes %j has seen",
+    'admits only logged-in users with the documented guard and a login middleware on the routes %j',
     async (routes, status) => {
       @Module({})
       class LoginModule {
@@ -238,7 +238,7 @@ describe.each(['express', 'fastify'])('the dashboard on %s', (platform) => {
   );
 });
 
-describe('the module', () => {
+describe('RatchetDashboardModule', () => {
   it('does nothing in a process without HTTP', async () => {
     await (
       await NestFactory.createApplicationContext(RatchetDashboardModule.forRoot(), { abortOnError: false })
@@ -246,7 +246,7 @@ describe('the module', () => {
     expect(apps.logs.filter(({ line }) => line.includes('dashboard is at'))).toEqual([]);
   });
 
-  it('boots with the test kit, and says what that cannot show', async () => {
+  it('boots with RatchetTestingModule, and returns 503 for data that needs a database', async () => {
     @Module({ imports: [RatchetTestingModule.forRoot(), RatchetDashboardModule.forRoot()] })
     class App {}
     const app = await NestFactory.create(App, { abortOnError: false });
@@ -259,16 +259,16 @@ describe('the module', () => {
     ]);
   });
 
-  it('names the engine that is missing', async () => {
+  it('fails the boot when RatchetModule is not imported', async () => {
     const app = await NestFactory.create(RatchetDashboardModule.forRoot(), { abortOnError: false });
     await expect(app.init()).rejects.toMatchObject({ code: 'DASHBOARD_WITHOUT_ENGINE' });
   });
 
   it.each([
-    [{ gaurd: () => 'ops' }, /RatchetDashboardModule: gaurd: .*guard/],
-    [{ path: '/jobs/*' }, /path: .*letters/],
-    [{ path: '/' }, /path: /],
-    [{ guard: null }, /guard: give a function/],
+    [{ gaurd: () => 'ops' }, /RatchetDashboardModule: gaurd is not a known option\. Did you mean guard/],
+    [{ path: '/jobs/*' }, /path must be .*letters/],
+    [{ path: '/' }, /path must be /],
+    [{ guard: null }, /guard must be a function/],
     [
       {
         guard: class {
@@ -277,7 +277,7 @@ describe('the module', () => {
       },
       /authorize\(\)/,
     ],
-  ])('refuses the options %p', async (options, message) => {
+  ])('rejects the options %p', async (options, message) => {
     await expect(
       apps.listen({ imports: [RatchetDashboardModule.forRoot(options as never)] }),
     ).rejects.toThrow(message);

@@ -40,7 +40,7 @@ class StallingClock extends SystemClock {
 }
 
 describe('health over HTTP', () => {
-  it('is live and ready while it works, and says how it is', async () => {
+  it('reports a running node as live and ready, with details', async () => {
     const app = await fixture.boot({ connection: fixture.database.url, nodeId: 'pod-1' });
     await app.events.next('beat');
     const ready = await app.until(
@@ -56,7 +56,7 @@ describe('health over HTTP', () => {
     expect(JSON.stringify(ready)).not.toContain(new URL(fixture.database.url).port);
   });
 
-  it('is live but not ready until it has begun, and ready when the database is there', async () => {
+  it('is live but not ready until the node has registered with the database', async () => {
     const proxy = await proxied();
     const app = await fixture.boot({ connection: proxy.url, nodeId: 'pod-1' }, () => {
       proxy.refuse(true);
@@ -66,7 +66,7 @@ describe('health over HTTP', () => {
       code: 503,
       details: {
         status: 'down',
-        reason: 'not started yet: registration fails and is tried again',
+        reason: 'Ratchet has not started yet. This operation is failing and will be retried: registration.',
         state: 'starting',
         nodeId: 'pod-1',
         lastFault: { where: 'registration', kind: 'unavailable' },
@@ -80,7 +80,7 @@ describe('health over HTTP', () => {
     );
   });
 
-  it('without a worker it is ready as soon as it has booted, whatever becomes of the database', async () => {
+  it('is ready after boot with worker: false, even if the database is unreachable', async () => {
     const proxy = await proxied();
     const app = await fixture.boot({ connection: proxy.url, worker: false });
     proxy.refuse(true);
@@ -93,7 +93,7 @@ describe('health over HTTP', () => {
     expect(await app.ready()).toMatchObject({ code: 503, details: { state: 'drained' } });
   });
 
-  it('turns not ready when it is cut off for longer than the grace, stays live, and comes back', async () => {
+  it('is live but not ready while the database is unreachable for longer than the grace period', async () => {
     const proxy = await proxied();
     const app = await fixture.boot({ connection: proxy.url, heartbeat });
     await app.events.next('beat');
@@ -104,7 +104,9 @@ describe('health over HTTP', () => {
     );
     expect(down.details).toMatchObject({
       status: 'down',
-      reason: expect.stringMatching(/no heartbeat was acknowledged within 1000 ms \(the last \d+ ms ago\)/),
+      reason: expect.stringMatching(
+        /No heartbeat has succeeded within 1000 ms\. The last successful one was \d+ ms ago/,
+      ),
     });
     expect(await app.live()).toMatchObject({ code: 200, details: { status: 'up' } });
     proxy.cut();
@@ -116,7 +118,7 @@ describe('health over HTTP', () => {
     expect(await app.live()).toMatchObject({ code: 200 });
   });
 
-  it('is live but not ready from the first word of a shutdown on, while jobs hold the drain', async () => {
+  it('is live but not ready as soon as a drain starts, while jobs are still running', async () => {
     const app = await fixture.boot({ connection: fixture.database.url });
     const begun = app.events.next('job_started');
     await app.app.get(JobScheduler).enqueueNamed('held', {});
@@ -125,7 +127,11 @@ describe('health over HTTP', () => {
     const drained = app.app.get(RatchetRuntime).drain();
     expect(await app.ready()).toMatchObject({
       code: 503,
-      details: { status: 'down', reason: 'not running any more: draining', running: 1 },
+      details: {
+        status: 'down',
+        reason: 'Ratchet is no longer running. Its state is "draining".',
+        running: 1,
+      },
     });
     expect(await app.live()).toMatchObject({ code: 200, details: { state: 'draining' } });
     app.go.resolve();
@@ -149,7 +155,10 @@ describe('health over HTTP', () => {
     );
     expect(degraded).toMatchObject({
       code: 200,
-      details: { status: 'up', degraded: [expect.stringContaining('messages of other nodes do not arrive')] },
+      details: {
+        status: 'up',
+        degraded: [expect.stringContaining('does not receive wakeups from other nodes')],
+      },
     });
     expect(await app.live()).toMatchObject({ code: 200 });
     proxy.refuse(false);
@@ -160,7 +169,7 @@ describe('health over HTTP', () => {
     expect(well.details).not.toHaveProperty('degraded');
   });
 
-  it('is not live while its timers stand still beyond the stall limit', async () => {
+  it('is not live while its timers are overdue by more than the stall limit', async () => {
     const clock = new StallingClock();
     const app = await fixture.boot({
       connection: fixture.database.url,
@@ -175,7 +184,7 @@ describe('health over HTTP', () => {
       details: {
         status: 'down',
         reason: expect.stringMatching(
-          /^the engine's timer is \d+ ms overdue \(heartbeat.stallLimit is 5000 ms\)$/,
+          /^The event loop is stalled\. A timer is \d+ ms overdue, and heartbeat.stallLimit is 5000 ms\.$/,
         ),
       },
     });
@@ -186,7 +195,7 @@ describe('health over HTTP', () => {
     );
   });
 
-  it('says for a minute that a handler kept the event loop busy', async () => {
+  it('is ready but degraded after a handler has blocked the event loop', async () => {
     const app = await fixture.boot({ connection: fixture.database.url, heartbeat });
     await app.events.next('beat');
     const told = app.events.next('loop_lag');
@@ -194,10 +203,10 @@ describe('health over HTTP', () => {
     await told;
     const { code, details } = await app.ready();
     expect(code).toBe(200);
-    expect(details['degraded']).toEqual([expect.stringMatching(/^the event loop stood still for \d+ ms/)]);
+    expect(details['degraded']).toEqual([expect.stringMatching(/^The event loop was blocked for \d+ ms/)]);
   });
 
-  it('lists the nodes with what they are doing', async () => {
+  it('lists the nodes with their status, lanes and handlers', async () => {
     const app = await fixture.boot({ connection: fixture.database.url, nodeId: 'pod-1' });
     await app.events.next('beat');
     const monitor = app.app.get(RatchetMonitor);

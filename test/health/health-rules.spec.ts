@@ -27,7 +27,7 @@ async function check(change: Partial<RatchetSnapshot>) {
 }
 
 describe('health rules', () => {
-  it('a well node is live and ready, without complaints', async () => {
+  it('a healthy node is live, ready and not degraded', async () => {
     const { live, ready } = await check({});
     expect([live.status, ready.status]).toEqual(['up', 'up']);
     expect(ready).toMatchObject({ running: 3, concurrency: 10, heartbeatAgeMs: 200, nodes: 2 });
@@ -43,44 +43,47 @@ describe('health rules', () => {
     ['drained', 'up', 'down'],
     ['closed', 'down', 'down'],
     ['asleep' as 'idle', 'down', 'down'],
-  ] as const)('%s: live %s, ready %s', async (state, live, ready) => {
+  ] as const)('a node in the state %s has liveness %s and readiness %s', async (state, live, ready) => {
     const found = await check({ state });
     expect([found.live.status, found.ready.status]).toEqual([live, ready]);
     if (live === 'down') expect(found.live.reason).toContain(state);
   });
 
-  it('a node that will never begin is neither', async () => {
+  it('a node that failed to start is neither live nor ready', async () => {
     const found = await check({ state: 'starting', startFault: 'no thread' });
     for (const { status, reason } of [found.live, found.ready])
-      expect([status, reason]).toEqual(['down', 'the node will never begin: no thread']);
+      expect([status, reason]).toEqual(['down', 'The node cannot start: no thread']);
   });
 
   it.each<[string, Partial<RatchetSnapshot>]>([
-    ['messages of other nodes do not arrive (cut)', { coordinator: { state: 'down', detail: 'cut' } }],
     [
-      'messages to other nodes are not sent (cut)',
+      'The coordinator is down (cut). This node does not receive wakeups',
+      { coordinator: { state: 'down', detail: 'cut' } },
+    ],
+    [
+      'The coordinator is down (cut). This process cannot send wakeups',
       { worker: false, coordinator: { state: 'down', detail: 'cut' } },
     ],
-    ['fails and is tried again: exchange', { faults: { standing: ['exchange'] } }],
-    ['history partitions exist for 2 more days only', { partitions: { daysAhead: 2, ageMs: 0 } }],
+    ['This operation is failing and will be retried: exchange', { faults: { standing: ['exchange'] } }],
+    ['History partitions exist for only 2 more days', { partitions: { daysAhead: 2, ageMs: 0 } }],
     [
-      'the last acknowledged heartbeat is 16000 ms old',
+      'The last successful heartbeat was 16000 ms ago',
       { heartbeat: { ...WELL.heartbeat!, acknowledgedAgeMs: 16_000 } },
     ],
-    ['the event loop stood still for 31000 ms', { eventLoop: { ...WELL.eventLoop!, worstMs: 31_000 } }],
-    ['lane "mail" has no bucket', { lanes: [{ lane: 'mail', slots: 1, running: 0, waiting: 0 }] }],
-  ])('degraded: %s', async (words, change) => {
+    ['The event loop was blocked for 31000 ms', { eventLoop: { ...WELL.eventLoop!, worstMs: 31_000 } }],
+    ['Lane "mail" has no bucket', { lanes: [{ lane: 'mail', slots: 1, running: 0, waiting: 0 }] }],
+  ])('a node is ready but degraded with the reason: %s', async (words, change) => {
     const { live, ready } = await check(change);
     expect([live.status, ready.status]).toEqual(['up', 'up']);
     expect(ready.degraded).toEqual([expect.stringContaining(words)]);
   });
 
-  it('names the package that is not installed, or does not load', async () => {
+  it('the error names @nestjs/terminus when it is not installed or fails to load', async () => {
     const missing = Object.assign(new Error('no such package'), { code: 'ERR_MODULE_NOT_FOUND' });
     await expect(loadTerminus(() => Promise.reject(missing))).rejects.toMatchObject({
       code: 'HEALTH_PACKAGE_MISSING',
       message:
-        'HEALTH_PACKAGE_MISSING: RatchetHealthModule: the package @nestjs/terminus is not installed; npm install @nestjs/terminus',
+        'HEALTH_PACKAGE_MISSING: RatchetHealthModule needs @nestjs/terminus, but the package is not installed. Run `npm install @nestjs/terminus`.',
       cause: missing,
     });
     await expect(loadTerminus(() => Promise.resolve({} as never))).rejects.toMatchObject({

@@ -1,4 +1,4 @@
-/** The page of one worked node as Prometheus gets it by each way. */
+/** Returns the metrics page of a node that has run jobs, from prom-client, the PrometheusExporter and a collector. */
 import { createRequire } from 'node:module';
 import { metrics } from '@opentelemetry/api';
 import { MeterProvider, type MetricReader, type ResourceMetrics } from '@opentelemetry/sdk-metrics';

@@ -30,8 +30,8 @@ const withoutDatabase = async (...imports: ReturnType<typeof measured>['imports'
     await Test.createTestingModule({ imports: [RatchetTestingModule.forRoot(), ...imports] }).compile()
   ).init();
 
-describe('what is measured', () => {
-  it('leaves out a job whose savepoint was rolled back, also with a client that does not tell', async () => {
+describe('the Prometheus metrics', () => {
+  it('do not count a job whose savepoint was rolled back on a plain pg client', async () => {
     const { app, scheduler } = await web();
     const transaction = await apps.database.connect();
     await transaction.query('begin; savepoint s');
@@ -43,7 +43,7 @@ describe('what is measured', () => {
     expect(await scrape(app)).not.toContain('undone');
   });
 
-  it('counts jobs, under the names that the manual uses', async () => {
+  it('count jobs under the metric names that the manual lists', async () => {
     const page = await scrape(await workedApp(apps));
     const values = valuesOf(page);
     expect(values).toMatchObject({
@@ -74,7 +74,7 @@ describe('what is measured', () => {
     );
   });
 
-  it('shows a running job and its loss, and counts no repeated enqueue', async () => {
+  it('show a running job, count it as lost after a cancel, and ignore a duplicate enqueue', async () => {
     const { app, scheduler } = await apps.boot(
       { hang: (_, ctx) => new Promise((end) => ctx.signal.addEventListener('abort', end)) },
       {},
@@ -91,7 +91,7 @@ describe('what is measured', () => {
     });
   });
 
-  it('counts crashes and rescues', async () => {
+  it('count crashes and rescues', async () => {
     await apps.database.query(
       `insert into ratchet.job (id, name, version, lane, priority, scheduled_at, created_at, status, claim_seq, bucket, begun_at, crashes)
        select gen_random_uuid(), 'left', 1, 'default', 2, now(), now(), 1, 1, gen_random_uuid(), now(), unnest('{0,0,99}'::int[])`,
@@ -103,7 +103,7 @@ describe('what is measured', () => {
     });
   });
 
-  it('counts errors of the database, and jobs that they cost', async () => {
+  it('count database errors and the buffered jobs that were not saved', async () => {
     const { app, scheduler } = await web({ backlogLease: false });
     await apps.database.query('alter table ratchet.job rename to away');
     const { saved } = await scheduler.enqueueNamed('any', null, { durability: 'buffered' });
@@ -114,7 +114,7 @@ describe('what is measured', () => {
     });
   });
 
-  it('bounds names and lanes, loses no count, and says so once', async () => {
+  it('count names and lanes above the maximum as "_other", and warn once for each maximum', async () => {
     const { app, scheduler } = await web({ maxLanes: 1, maxNames: 1 });
     await Promise.all(
       Array.from({ length: 50 }, (_, n) => scheduler.enqueueNamed(`job${n}`, null, { lane: `lane${n}` })),
@@ -124,15 +124,15 @@ describe('what is measured', () => {
       ['jobs_enqueued_total{name="job0",lane="lane0"}', 1],
       ['jobs_enqueued_total{name="_other",lane="_other"}', 49],
     ]);
-    expect(apps.lines(/counted as "_other"/)).toHaveLength(2);
+    expect(apps.lines(/The metrics count .* as "_other"/)).toHaveLength(2);
   });
 });
 
-describe('the backlog', () => {
+describe('the backlog metric', () => {
   const DUE = 'backlog_jobs{lane="mail",priority="low",state="due"}';
   const OLDEST = 'backlog_oldest_age_seconds{lane="mail",priority="low"}';
 
-  it('is reported by one process, follows the lease, and goes to 0', async () => {
+  it('is reported only by the process that holds the lease, and returns to 0', async () => {
     const [first, second] = [await web(), await web()];
     const { id } = await first.scheduler.enqueueNamed('any', null, {
       lane: 'mail',
@@ -154,7 +154,7 @@ describe('the backlog', () => {
     expect((await reaches(first.app, DUE, 0))[OLDEST]).toBe(0);
   });
 
-  it('does not hold up the page while the database does not answer', async () => {
+  it('does not delay the metrics page while the database does not reply', async () => {
     const { app } = await web();
     const holder = await apps.database.connect();
     await holder.query('begin; lock table ratchet.lease');
@@ -165,7 +165,7 @@ describe('the backlog', () => {
   });
 });
 
-describe('the page', () => {
+describe('the metrics page', () => {
   it.each(['express', 'fastify'])('is served by %s, outside of the global prefix', async (platform) => {
     const imports = [
       RatchetMetricsModule.forRootAsync({ useFactory: () => ({ prometheus: { path: ' ops/metrics/' } }) }),
@@ -184,7 +184,7 @@ describe('the page', () => {
     }
   });
 
-  it("joins the app's registry, survives its collectors, and leaves it as it was", async () => {
+  it("uses the app's registry, returns 500 when a collector fails, and unregisters at shutdown", async () => {
     const registry = new Registry<OpenMetricsContentType>();
     registry.setContentType(Registry.OPENMETRICS_CONTENT_TYPE);
     registry.setDefaultLabels({ app: 'shop' });
@@ -200,18 +200,18 @@ describe('the page', () => {
       collect: () => Promise.reject(new Error('broken')),
     });
     expect((await fetch(`${url}/?a=b`)).status).toBe(500);
-    expect(apps.lines(/cannot be served: broken/)).toHaveLength(1);
+    expect(apps.lines(/could not be served: broken/)).toHaveLength(1);
     await expect(withoutDatabase(RatchetMetricsModule.forRoot({ prometheus: { registry } }))).rejects.toThrow(
-      /registry: it has ratchet_/,
+      /registry already contains the metric ratchet_/,
     );
     await expect(
       withoutDatabase(RatchetMetricsModule.forRoot({ prometheus: { port: Number(new URL(url).port) } })),
-    ).rejects.toThrow(/prometheus.port: .*EADDRINUSE/);
+    ).rejects.toThrow(/prometheus.port \d+ cannot be opened.*EADDRINUSE/);
     await app.close();
     expect(registry.getMetricsAsArray().map(({ name }) => name)).toEqual(['own']);
   });
 
-  it('counts in the test kit', async () => {
+  it('counts jobs with RatchetTestingModule', async () => {
     const app = await withoutDatabase(RatchetMetricsModule.forRoot({ prometheus: { path: false } }));
     await app.get(JobScheduler).enqueueNamed('any');
     expect(valuesOf((await app.get(RatchetMetrics).page()).text)).toMatchObject({
@@ -228,7 +228,7 @@ describe('OpenTelemetry metrics', () => {
   }
   afterEach(() => metrics.disable());
 
-  it('hand histograms to a producer, in the shape that the SDK makes, and only there', async () => {
+  it('export histograms only through the producer when one is given, in the format of the SDK', async () => {
     const producer = new RatchetMetricProducer();
     const reader = new Reader({ metricProducers: [producer] });
     metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
@@ -251,7 +251,7 @@ describe('OpenTelemetry metrics', () => {
     expect(counts).toEqual([...boundaries.map((bound) => Number(bound === 300)), 0]);
   });
 
-  it('are the same, by the conventions for messaging, and leave no stale backlog', async () => {
+  it('match the Prometheus metrics, follow the messaging conventions, and leave no stale backlog', async () => {
     const reader = new Reader();
     metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
     const collect = async () => (await reader.collect()).resourceMetrics.scopeMetrics[0]!.metrics;
@@ -278,27 +278,29 @@ describe('OpenTelemetry metrics', () => {
   });
 });
 
-describe('the options', () => {
-  it('plug nothing in when all is off', async () => {
+describe('the options of RatchetMetricsModule', () => {
+  it('install no meter or tracer when everything is turned off', async () => {
     const { app } = await web({ prometheus: false });
     expect(app.get(EngineEvents)).toMatchObject({ meter: undefined, tracer: undefined });
-    await expect(app.get(RatchetMetrics).page()).rejects.toThrow(/prometheus: is not set/);
+    await expect(app.get(RatchetMetrics).page()).rejects.toThrow(/prometheus is not set/);
   });
 
-  it('warn of receivers that are not there', async () => {
+  it('cause a warning when the HTTP server, MeterProvider or context manager is missing', async () => {
     const { scheduler } = await web({ prometheus: true, openTelemetry: true });
     await scheduler.enqueueNamed('any');
-    expect(apps.lines(/no HTTP server|no MeterProvider|no context manager/)).toHaveLength(3);
+    expect(
+      apps.lines(/no HTTP server|No OpenTelemetry MeterProvider|No OpenTelemetry context manager/),
+    ).toHaveLength(3);
     expect(await apps.database.query('select trace from ratchet.job')).toEqual([{ trace: null }]);
   });
 
-  it('are refused with their mend', async () => {
+  it('are rejected with the fix when they are invalid', async () => {
     for (const [options, message] of [
-      [undefined, /RatchetMetricsModule: options: they name no receiver/],
-      [{ opentelemetry: true }, /did you mean openTelemetry/],
+      [undefined, /RatchetMetricsModule: options must set prometheus or openTelemetry/],
+      [{ opentelemetry: true }, /Did you mean openTelemetry/],
       [{ prometheus: 'yes' }, /true, false or an object/],
       [{ prometheus: { registry: {}, port: -1, path: '/:id' } }, /\.registry.*\.port.*\.path/s],
-      [{ prometheus: { host: '::' } }, /only together with port/],
+      [{ prometheus: { host: '::' } }, /must be combined with prometheus.port/],
     ] as const)
       expect(() => RatchetMetricsModule.forRoot(options as never)).toThrow(message);
     const twice = [{ prometheus: true }, { openTelemetry: true }].map((options) =>
@@ -306,7 +308,7 @@ describe('the options', () => {
     );
     await expect(withoutDatabase(...twice)).rejects.toThrow(/called twice/);
     await expect((await Test.createTestingModule(measured()).compile()).init()).rejects.toThrow(
-      /import RatchetModule/,
+      /Import RatchetModule/,
     );
   });
 });

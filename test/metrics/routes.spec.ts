@@ -70,8 +70,8 @@ async function serve(platform: string, { controllers = [Pages], configure, prepa
   return async (path: string) => (await fetch(`${await app.getUrl()}${path}`)).text();
 }
 
-describe.each(['express', 'fastify'])('on %s', (platform) => {
-  it("an app's parameter and wildcard routes swallow neither the metrics nor the dashboard", async () => {
+describe.each(['express', 'fastify'])('the metrics route on %s', (platform) => {
+  it("is not shadowed by the app's parameter and wildcard routes, and neither is the dashboard", async () => {
     const get = await serve(platform);
     expect(await get('/metrics')).toContain('ratchet_crashes_total 0');
     expect(await get('/ratchet/')).toMatch(/<!doctype html>/i);
@@ -79,7 +79,7 @@ describe.each(['express', 'fastify'])('on %s', (platform) => {
     expect([await get('/about'), await get('/metrics/more')]).toEqual(['page', 'anything']);
   });
 
-  it("the app's middleware still guards the metrics, and its global guards still do not", async () => {
+  it("runs the app's middleware, but not its global guards", async () => {
     let isOpen = false;
     const login = (_: unknown, response: ServerResponse, next: () => void): unknown =>
       isOpen ? next() : response.end('log in');
@@ -92,7 +92,7 @@ describe.each(['express', 'fastify'])('on %s', (platform) => {
     expect(await get('/metrics')).toContain('ratchet_crashes_total 0');
   });
 
-  it('a route that is excluded from the global prefix does not swallow the metrics', async () => {
+  it('is not shadowed by a route that is excluded from the global prefix', async () => {
     const get = await serve(platform, {
       prepare: (made) => made.setGlobalPrefix('api', { exclude: [':slug'] }),
     });

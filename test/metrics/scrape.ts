@@ -1,4 +1,4 @@
-/** Reads pages as Prometheus would, and the files that the package ships for it. */
+/** Helpers that scrape a metrics page as Prometheus does, and read the alert rules and the Grafana dashboard. */
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { type INestApplicationContext } from '@nestjs/common';

@@ -158,8 +158,8 @@ const named = (spans: Span[], name: string) => spans.find((span) => span.name ==
 const attributesOf = ({ attributes }: Span) =>
   Object.fromEntries(attributes.map(({ key, value }) => [key, Object.values(value)[0]]));
 
-describe('to a worker in another process', () => {
-  it('a trace goes over retries, to children and to the failure handler, and on after a redrive', async () => {
+describe('tracing with a worker in another process', () => {
+  it('a trace continues through retries, child jobs, the failure handler and a redrive', async () => {
     const [traceId, { id }] = await request(() => scheduler.enqueueNamed('doomed'), { tracestate: 'shop=1' });
     const spans = await spansOf(traceId, 7);
     expect(treeOf(spans)).toBe(
@@ -189,7 +189,7 @@ describe('to a worker in another process', () => {
     await spansOf(traceId, 10);
   });
 
-  it('each of many concurrent enqueues keeps its own context, and its metadata as given', async () => {
+  it('each of many concurrent enqueues keeps its own trace context and its unchanged metadata', async () => {
     const ways = [
       (options: object) => scheduler.enqueue(Look, null, options),
       (options: object) => scheduler.enqueue(Look, null, { ...options, durability: 'buffered' }),
@@ -219,7 +219,7 @@ describe('to a worker in another process', () => {
     );
   });
 
-  it('an unsampled trace keeps its id and makes no span; too much baggage stays behind', async () => {
+  it('an unsampled trace keeps its id without spans, and oversized baggage is dropped', async () => {
     const [unsampled, first] = await request(() => scheduler.enqueue(Look, null), { flags: '00' });
     expect(await first.result()).toEqual({ traceId: unsampled });
     const [traceId, second] = await request(() => scheduler.enqueue(Look, null), {
@@ -228,12 +228,12 @@ describe('to a worker in another process', () => {
     expect(await second.result()).toEqual({ traceId });
     await spansOf(traceId, 3);
     expect(await spansOf(unsampled, 0)).toEqual([]);
-    expect(logs.filter(({ line }) => line.includes('are not carried'))).toHaveLength(1);
+    expect(logs.filter(({ line }) => line.includes('continues the trace, but without them'))).toHaveLength(1);
   });
 });
 
-describe('within one process', () => {
-  it("no statement of the loops runs in anybody's trace", async () => {
+describe('tracing within one process', () => {
+  it("the engine's own queries do not run in the trace of a request or job", async () => {
     const query = Reflect.get(pg.Client.prototype, 'query') as (...given: unknown[]) => never;
     const seen = new Set<string | undefined>();
     jest.spyOn(pg.Client.prototype, 'query').mockImplementation(function (
@@ -260,7 +260,7 @@ describe('within one process', () => {
   });
 
   it.each([null, 'garbage'])(
-    'a job that carries %p begins a trace, whoever wakes the node',
+    'a job with the stored trace context %p starts a new trace, even if a traced request wakes the node',
     async (carried) => {
       const job = await scheduler.enqueue(Local, null, { delay: '1h' });
       await database.query('update ratchet.job set trace = $2 where id = $1', [job.id, carried]);
@@ -270,7 +270,7 @@ describe('within one process', () => {
     },
   );
 
-  it('spans end with a timeout, a cancel, a refusal, and the job that a key answers with', async () => {
+  it('spans record a timeout, a cancel, a rejected enqueue and the existing job of a business key', async () => {
     const told = async (traceId: string, count: number, name: string) =>
       attributesOf(named(await spansOf(traceId, count), name));
     const [late] = await request(() => scheduler.enqueue(Hang, null, { timeout: 10 }));
@@ -290,7 +290,7 @@ describe('within one process', () => {
     expect(await told(canceled, 2, 'process hang')).toMatchObject({ 'ratchet.outcome': 'aborted' });
   });
 
-  it('a wait and the undo of a cancel are no snooze and no failure', async () => {
+  it('spans record a wait as "waited" and the undo of a cancel as "undone", without an error', async () => {
     const [traceId, { id }] = await request(() => scheduler.enqueue(Sleep, null));
     await until(async () => (await scheduler.executions(id)).some(({ outcome }) => outcome === 'waited'));
     await scheduler.cancel(id);
@@ -299,15 +299,18 @@ describe('within one process', () => {
     expect(spans.filter(({ status }) => status.code === 2)).toEqual([]);
   });
 
-  it.each(['onStart', 'onEnd'] as const)('a processor that throws in %s costs no job', async (hook) => {
-    jest.spyOn(processor, hook).mockImplementation(() => {
-      throw new Error('broken');
-    });
-    await (await scheduler.enqueue(Local, null)).result();
-    expect(logs.filter(({ line }) => line.includes('SDK threw'))).toHaveLength(1);
-  });
+  it.each(['onStart', 'onEnd'] as const)(
+    'a span processor that throws in %s does not fail the job',
+    async (hook) => {
+      jest.spyOn(processor, hook).mockImplementation(() => {
+        throw new Error('broken');
+      });
+      await (await scheduler.enqueue(Local, null)).result();
+      expect(logs.filter(({ line }) => line.includes('SDK threw'))).toHaveLength(1);
+    },
+  );
 
-  it("with traces: 'link' an execution begins its own trace", async () => {
+  it("with traces: 'link' an execution starts its own trace, linked to the enqueue", async () => {
     await app.close();
     await boot('link');
     const [traceId, job] = await request(() => scheduler.enqueue(Local, null));

@@ -2,12 +2,12 @@ import { defineJob, RecurringScheduler } from 'nestjs-ratchet';
 import { Scene } from '../reasons/scene.js';
 import { measured, reaches } from './scrape.js';
 
-describe('the metrics that alerts wait for', () => {
+describe('the metrics that the alerts use', () => {
   const scene = new Scene();
   const work = (): void => {};
   beforeEach(() => scene.observe());
 
-  it('tell a lane that a slow handler blocks from a handler that hangs, and go back to 0', async () => {
+  it('distinguish a blocked lane from a hung handler, and return to 0', async () => {
     const BLOCKED = 'lane_blocked{lane="default"}';
     const HUNG = 'executions_hung{lane="default"}';
     const { app, clock } = await scene.worker({ hang: scene.hang, work }, { concurrency: 1 }, measured());

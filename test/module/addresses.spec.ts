@@ -42,59 +42,62 @@ describe('the option connection', () => {
         database: `${database.name}\r`,
       }),
     ],
-  ])('may have %s', async (_, spell) => {
+  ])('connects when the address has %s', async (_, spell) => {
     const app = await boot(spell(new URL(database.url)));
     const { id } = await app.get(JobScheduler).enqueue(Mail);
     expect(await database.query('select from ratchet.job where id = $1', [id])).toHaveLength(1);
   });
 
-  it('leads to the folder of a socket, whatever the password has in it', async () => {
+  it('uses a socket folder as the host when the password has special characters', async () => {
     const config = await clientConfigOf('postgres://me:100% sure@/shop?host=/cloudsql/a:b:c')();
     expect(new pg.Client(config).host).toBe('/cloudsql/a:b:c');
   });
 
   it.each([undefined, '', ' \r', 'undefined', { url: '' }])(
-    'asks for the variable when it is %j',
+    'suggests checking DATABASE_URL when the value is %j',
     async (connection) => {
-      await expect(boot(connection)).rejects.toThrow('is DATABASE_URL set?');
+      await expect(boot(connection)).rejects.toThrow('DATABASE_URL is set');
     },
   );
 
   it.each([
-    ['"postgres://db/shop"', 'take the quotes off'],
-    ['prisma+postgres://db/?api_key=1', 'give the direct URL'],
+    ['"postgres://db/shop"', 'Remove the quotes'],
+    ['prisma+postgres://db/?api_key=1', 'pass the direct URL'],
     ['postgres://me:a#b@db/shop', '# as %23'],
-  ])('names the slip in %s', async (connection, mend) => {
-    await expect(boot(connection)).rejects.toThrow(mend);
+  ])('explains how to fix the URL %s', async (connection, fix) => {
+    await expect(boot(connection)).rejects.toThrow(fix);
   });
 });
 
-describe('an address at which nobody answers any more', () => {
-  it.each(['connection', 'dataSource'])('leaves no enqueue in doubt that was never sent: %s', async (way) => {
-    const proxy = await createTcpProxy(database.url);
-    const settings = { url: proxy.url, extra: { connectionTimeoutMillis: 1_600 } };
-    const quiet = { worker: false, migrations: 'off' } as const;
-    const imports =
-      way === 'connection'
-        ? [RatchetModule.forRoot({ ...quiet, connection: settings })]
-        : [
-            TypeOrmModule.forRoot({ type: 'postgres', ...settings }),
-            RatchetModule.forRoot({ ...quiet, dataSource: 'default' }),
-          ];
-    const scheduler = (await apps.boot({ imports })).get(JobScheduler);
-    try {
-      // So that no connection is open when the enqueue comes.
-      proxy.refuse(true);
-      proxy.cut();
-      await expect(scheduler.count({})).rejects.toThrow();
-      proxy.refuse(false);
-      proxy.freeze();
-      await expect(scheduler.enqueue(Mail)).rejects.toMatchObject({
-        code: 'STORE_FAULT',
-        kind: 'unavailable',
-      });
-    } finally {
-      await proxy.close();
-    }
-  });
+describe('a database that has stopped replying', () => {
+  it.each(['connection', 'dataSource'])(
+    'fails an enqueue that was never sent as unavailable, with the option %s',
+    async (way) => {
+      const proxy = await createTcpProxy(database.url);
+      const settings = { url: proxy.url, extra: { connectionTimeoutMillis: 1_600 } };
+      const quiet = { worker: false, migrations: 'off' } as const;
+      const imports =
+        way === 'connection'
+          ? [RatchetModule.forRoot({ ...quiet, connection: settings })]
+          : [
+              TypeOrmModule.forRoot({ type: 'postgres', ...settings }),
+              RatchetModule.forRoot({ ...quiet, dataSource: 'default' }),
+            ];
+      const scheduler = (await apps.boot({ imports })).get(JobScheduler);
+      try {
+        // So that no connection is open when the enqueue comes.
+        proxy.refuse(true);
+        proxy.cut();
+        await expect(scheduler.count({})).rejects.toThrow();
+        proxy.refuse(false);
+        proxy.freeze();
+        await expect(scheduler.enqueue(Mail)).rejects.toMatchObject({
+          code: 'STORE_FAULT',
+          kind: 'unavailable',
+        });
+      } finally {
+        await proxy.close();
+      }
+    },
+  );
 });

@@ -63,7 +63,7 @@ describe('the boot of an app', () => {
     expect(app.get(RatchetRuntime).state).toBe('running');
   });
 
-  it('that never comes is told, with the mend', async () => {
+  it('logs a hint to call app.init() when the app is never initialized', async () => {
     const app = await apps.create(apps.module({ work: () => 'done' }));
     const handle = await app.get(JobScheduler).enqueueNamed('work', {});
     expect(await until(async () => apps.lines(/not initialized/)[0])).toContain('app.init()');
@@ -72,7 +72,7 @@ describe('the boot of an app', () => {
   });
 });
 
-describe('the close of an app', () => {
+describe('the shutdown of an app', () => {
   async function closeWith(
     count: number,
     work: (payload: never, context: JobContext) => unknown,
@@ -93,24 +93,24 @@ describe('the close of an app', () => {
     ).toHaveLength(count);
   }
 
-  it('gives 800 jobs back without a false alarm', async () => {
+  it('releases 800 running jobs without a false warning', async () => {
     await closeWith(800, (_, { signal }) => once(signal, 'abort'));
-    expect(apps.lines(/charged as after|goes on|aborted \(0 running/)).toEqual([]);
+    expect(apps.lines(/counts as a crash|is still running|Aborted the handlers.* \(0 running/)).toEqual([]);
     expect(await apps.database.query('select from ratchet.node')).toEqual([]);
   });
 
-  it('has one line for all handlers that ignore their signal', async () => {
+  it('logs one line for all handlers that ignore their signal', async () => {
     await closeWith(50, never);
     expect(apps.lines(/ctx\.signal/)).toEqual([expect.stringContaining('Jobs.work (50)')]);
   });
 
-  it('speaks of no rest where there is none', async () => {
+  it('logs no release or abort when no job is running', async () => {
     const { app } = await apps.boot({ work: () => {} });
     await app.close();
-    expect(apps.lines(/the rest/)).toEqual([]);
+    expect(apps.lines(/Released the unfinished jobs|Aborted the handlers/)).toEqual([]);
   });
 
-  it('takes the timeout of a drain that a later hook asks for', async () => {
+  it('uses the shorter timeout of a drain that a later shutdown hook requests', async () => {
     const hurry = hook('beforeApplicationShutdown', (_, runtime) => runtime.drain({ timeout: 0 }));
     const { app, scheduler } = await apps.boot(
       { work: never },
@@ -138,7 +138,7 @@ describe('the close of an app', () => {
   });
 
   it.each([true, false])(
-    'ends within drainTimeout and 2 s while the database is silent and an enqueue waits (worker: %s)',
+    'ends within drainTimeout plus 2 s while an enqueue waits for an unresponsive database (worker: %s)',
     async (worker) => {
       const network = await createFlakyNetwork(apps.database.url);
       const { app, scheduler } = await apps.boot(
@@ -179,7 +179,7 @@ describe('the close of an app', () => {
     expect(closeMs).toBeLessThanOrEqual(2_000);
   });
 
-  it('ends as soon while the node still registers', async () => {
+  it('ends within drainTimeout plus 2 s while the node is still registering', async () => {
     const network = await createFlakyNetwork(apps.database.url);
     const root = apps.module({ work: never }, { connection: network.url, drainTimeout: 500 });
     const app = await Test.createTestingModule({ imports: [root] }).compile();

@@ -35,24 +35,26 @@ async function bootLine(options: object): Promise<string | undefined> {
   return lines.find((line) => line.startsWith('RatchetModule: nestjs-ratchet'));
 }
 
-describe('the boot line', () => {
-  it('says node, handlers, schema and connections', async () => {
+describe('the log line at boot', () => {
+  it('names the node, handlers, schema and connections', async () => {
     expect(await bootLine({ nodeId: 'pod-1' })).toMatch(
-      /^RatchetModule: nestjs-ratchet \d+\.\d+\.\d+\S*: node pod-1, 2 handlers \(mail\.send, report\.build\), schema ratchet, PostgresCoordinator, 4 connections of its own \(max_connections \d+\), up to 1 more under load$/,
+      /^RatchetModule: nestjs-ratchet \d+\.\d+\.\d+\S*: Node pod-1 has 2 handlers \(mail\.send, report\.build\)\. It uses the schema ratchet and the coordinator PostgresCoordinator\. It opens 4 dedicated connections, and up to 1 more under load \(max_connections is \d+\)\.$/,
     );
   });
 
   it('says that a process only enqueues', async () => {
-    expect(await bootLine({ worker: false })).toMatch(/: enqueues only \(worker: false\), .* 0 connections/);
+    expect(await bootLine({ worker: false })).toMatch(
+      /: This process only enqueues jobs \(worker: false\)\. .* 0 dedicated connections/,
+    );
   });
 
   it('says that a process only drains', async () => {
     expect(await bootLine({ worker: 'drain', nodeId: 'pod-2' })).toMatch(
-      /: node pod-2, takes back the work of nodes that stopped and runs nothing \(worker: 'drain'\), .* 4 connections/,
+      /: Node pod-2 runs no jobs, but recovers the jobs of stopped nodes \(worker: 'drain'\)\. .* 4 dedicated connections/,
     );
   });
 
-  it('never shows where the database is', async () => {
+  it('does not contain the database name', async () => {
     await bootLine({});
     expect(lines.join()).not.toContain(database.name);
   });

@@ -59,8 +59,8 @@ async function enqueuer(providers: (typeof Mails | typeof Misspelt)[] = []): Pro
   return apps.boot({ imports: [ratchet], providers }, (builder) => builder.setLogger(collector));
 }
 
-describe('RatchetBuckets of a process that only enqueues', () => {
-  it('ends a bucket of another process, whose node opens a new one at once', async () => {
+describe('RatchetBuckets in a process that only enqueues', () => {
+  it('drains a bucket of another node, which then opens a new bucket', async () => {
     const node = await worker({ nodeId: 'w1' });
     const buckets = (await enqueuer()).get(RatchetBuckets);
     const [bucket] = (await buckets.list()).filter(({ lane }) => lane === 'mail');
@@ -77,7 +77,7 @@ describe('RatchetBuckets of a process that only enqueues', () => {
     expect(left[0]!.id).not.toBe(bucket!.id);
   });
 
-  it('pauses a lane for all nodes, and lets it go on', async () => {
+  it('pauses and resumes a lane for all nodes', async () => {
     const node = await worker();
     const app = await enqueuer();
     const buckets = app.get(RatchetBuckets);
@@ -92,7 +92,7 @@ describe('RatchetBuckets of a process that only enqueues', () => {
 });
 
 describe('an enqueue', () => {
-  it('is refused in a priority that the only node of the lane has switched off', async () => {
+  it('is rejected for a priority that the only node of the lane has disabled', async () => {
     await worker({ nodeId: 'w2', lanes: { mail: { buckets: { lowest: 0 } } } });
     const app = await enqueuer();
     await expect(
@@ -108,29 +108,31 @@ describe('an enqueue', () => {
     });
   });
 
-  it('into a lane that no node serves is done, and said to be so', async () => {
+  it('into a lane that no node serves succeeds with a warning', async () => {
     await worker();
     const app = await enqueuer();
     await app.get(JobScheduler).enqueue(Mail);
     await app.get(JobScheduler).enqueue(Mail, undefined, { lane: 'mial' });
     await app.get(LaneWatch, { strict: false }).settled();
-    const warned = lines.filter((line) => line.includes('which no live node serves'));
+    const warned = lines.filter((line) => line.includes('no live node serves this lane'));
     expect(warned).toEqual([
       expect.stringContaining(
-        'a job was enqueued into lane "mial", which no live node serves; did you mean "mail"?',
+        'A job was enqueued into lane "mial", but no live node serves this lane. Did you mean "mail"?',
       ),
     ]);
   });
 });
 
 describe('the boot of a process that runs no jobs', () => {
-  it('says that a definition of it names a lane that no node serves', async () => {
+  it('warns when a job definition names a lane that no node serves', async () => {
     await worker();
     const app = await enqueuer([Mails, Misspelt]);
     await app.get(LaneWatch, { strict: false }).settled();
-    const warned = lines.filter((line) => line.includes('which no live node serves'));
+    const warned = lines.filter((line) => line.includes('no live node serves this lane'));
     expect(warned).toEqual([
-      expect.stringContaining('the definition of Misspelt.send names lane "mial", which no live node serves'),
+      expect.stringContaining(
+        'Lane "mial" is set in the job definition of Misspelt.send, but no live node serves this lane',
+      ),
     ]);
   });
 });

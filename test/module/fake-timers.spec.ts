@@ -49,7 +49,7 @@ describe('under the fake timers of a test runner', () => {
     await apps.closeAll();
   });
 
-  it('a node keeps its lease when they begin after its boot, and leap', async () => {
+  it('a node keeps its lease when fake timers are installed after boot and jump ahead', async () => {
     const app = await boot();
     jest.useFakeTimers({ doNotFake: ['nextTick'] });
     jest.advanceTimersByTime(3_600_000);

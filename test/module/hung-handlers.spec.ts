@@ -40,7 +40,7 @@ class LeapingClock extends SystemClock {
 describe('handlers that hang', () => {
   const apps = new HandlerApps();
   const degraded = (app: INestApplicationContext): string[] =>
-    degradations(app.get(RatchetMonitor).snapshot()).filter((reason) => reason.includes('blocked'));
+    degradations(app.get(RatchetMonitor).snapshot()).filter((reason) => reason.includes('is blocked'));
 
   it.each([
     ['the node', { concurrency: 3 }],
@@ -76,7 +76,7 @@ describe('handlers that hang', () => {
 
     await app.get(RatchetBuckets).resumeLane('default');
     expect(await until(async () => degraded(app)[0])).toMatch(
-      /lane "default".*5 minutes by hang \(1 of them canceled/,
+      /Lane "default".*5 minutes by hang\. Of the running jobs, 1 was canceled/,
     );
     await clock.someLooks();
     expect(events).toMatchObject([{ lane: 'default', handlers: ['hang'], running: 3, aborted: 1 }]);
@@ -87,7 +87,7 @@ describe('handlers that hang', () => {
     expect(degraded(app)).toEqual([]);
   });
 
-  it('degrade health when a job with limits lacks only a slot, behind many that their limit holds', async () => {
+  it('degrade health when a job with limits waits only for a slot, among many jobs that their limit blocks', async () => {
     const clock = new LeapingClock();
     const end = deferred();
     const Call = defineJob<Work>('call', { concurrency: { limit: 1, key: byKey } });
@@ -107,7 +107,7 @@ describe('handlers that hang', () => {
     expect(degraded(app)).toEqual([]);
 
     await scheduler.enqueueMany(Call, [...work('b', 1), ...work('a', 150)]);
-    expect(await until(async () => degraded(app)[0])).toMatch(/lane "default"/);
+    expect(await until(async () => degraded(app)[0])).toMatch(/Lane "default"/);
     await scheduler.cancel({ status: 'waiting' });
     end.resolve();
   });
@@ -119,10 +119,10 @@ describe('handlers that hang', () => {
     await expect((await scheduler.enqueueNamed('hang', {}, { timeout: 80 })).result()).rejects.toThrow(
       / 80 ms/,
     );
-    await expect(apps.boot({}, { timeout: 0 })).rejects.toThrow(/timeout: 0 is wrong/);
+    await expect(apps.boot({}, { timeout: 0 })).rejects.toThrow(/timeout must be .*, but it is the number 0/);
   });
 
-  it('may hand their signal to any number of calls without a warning of a leak', async () => {
+  it('can add any number of listeners to their signal without a leak warning', async () => {
     const { scheduler } = await apps.boot({ work: (_, { signal }) => String(getMaxListeners(signal)) });
     expect(await (await scheduler.enqueueNamed('work', {})).result()).toBe('Infinity');
   });

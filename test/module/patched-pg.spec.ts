@@ -61,10 +61,10 @@ afterAll(() => database.drop());
 describe.each([
   ['columns', renameColumns],
   ['keys at every depth', renameAllKeys],
-])('a pg that the app has patched to answer %s in camelCase', (businessKey, patch) => {
+])('a pg driver that the app has patched to return %s in camelCase', (businessKey, patch) => {
   const payload = { order_id: 7 };
 
-  it('changes neither what a handler is given nor what is recorded', async () => {
+  it('changes neither the payload nor the stored result of a job', async () => {
     patch();
     const app = await apps.boot({
       imports: [RatchetModule.forRoot({ connection: database.url })],
@@ -75,7 +75,7 @@ describe.each([
     expect(await database.query('select 1 as still_patched')).toEqual([{ stillPatched: 1 }]);
   });
 
-  it('hides no holder of a key on the DataSource, nor in its transactions', async () => {
+  it('still finds the job that holds a business key, inside and outside a DataSource transaction', async () => {
     patch();
     const app = await apps.boot({
       imports: [typeOrm(database), RatchetModule.forRoot({ dataSource: 'default', worker: false })],

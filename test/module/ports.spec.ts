@@ -89,7 +89,7 @@ describe('ports', () => {
     }
   });
 
-  it('inject what extraProviders offer', async () => {
+  it('can inject providers from extraProviders, and are closed at shutdown', async () => {
     const ratchet = RatchetModule.forRoot({
       ...connection(),
       coordinator: RedisCoordinator,
@@ -101,7 +101,7 @@ describe('ports', () => {
     expect(coordinator.closed).toBe(1);
   });
 
-  it('are not closed when they are the app’s own objects', async () => {
+  it('are not closed at shutdown when they are passed with useValue', async () => {
     const coordinator = new RedisCoordinator(new Redis());
     await apps.boot({
       imports: [RatchetModule.forRoot({ ...connection(), coordinator: { useValue: coordinator } })],
@@ -110,7 +110,7 @@ describe('ports', () => {
     expect(coordinator.closed).toBe(0);
   });
 
-  it('decide: a retry policy of the app’s own', async () => {
+  it('let a custom retry policy decide whether a job is retried', async () => {
     const ratchet = RatchetModule.forRoot({ ...connection(), retryPolicy: NoMercy });
     const app = await apps.boot({ imports: [ratchet], providers: [FailingJobs] });
     const { id } = await app.get(JobScheduler).enqueueNamed('fails');
@@ -145,23 +145,25 @@ describe('ports', () => {
     ['jobStore', { useClass: undefined }],
     ['lockStore', { useFactory: 'x' }],
     ['lockStore', { useValue: {}, useClass: Redis }],
-  ])('say that %s cannot be %p', (port, value) => {
+  ])('reject the option %s with the value %p', (port, value) => {
     const wrong = refusal(
       'INVALID_OPTION',
-      new RegExp(`^INVALID_OPTION: RatchetModule: ${port}: .*useFactory`),
+      new RegExp(`^INVALID_OPTION: RatchetModule: ${port} must be .*useFactory`),
     );
     expect(() => RatchetModule.forRoot({ ...connection(), [port]: value })).toThrow(wrong);
     expect(() => RatchetModule.forRootAsync({ useFactory: connection, [port]: value })).toThrow(wrong);
   });
 
-  it('say which id of a node cannot be', async () => {
+  it('reject a node id that is longer than 64 characters', async () => {
     const long = { useValue: { nodeId: () => 'x'.repeat(65) } };
     await expect(
       apps.boot({ imports: [RatchetModule.forRoot({ ...connection(), nodeIdentity: long })] }),
-    ).rejects.toEqual(refusal('INVALID_OPTION', /nodeIdentity: nodeId\(\) returned "x+.*1 to 64 characters/));
+    ).rejects.toEqual(
+      refusal('INVALID_OPTION', /nodeIdentity returned an invalid id.*1 to 64 characters.*"x+/),
+    );
   });
 
-  it('ask for a lockStore beside a jobStore of the app’s own', async () => {
+  it('require a lockStore together with a custom jobStore', async () => {
     const jobStore = {
       useValue: { open: async () => undefined, close: async () => undefined } as unknown as JobStore,
     };
@@ -179,25 +181,23 @@ describe('ports', () => {
     [NodeIdentityProvider, 'nodeIdentity'],
     [RetryPolicy, 'retryPolicy'],
     [Clock, 'clock'],
-  ])('refuse %p in a module of the app, and name the option', async (provide, option) => {
+  ])('reject %p as a provider in an app module, and name the option to use', async (provide, option) => {
     @Module({ providers: [{ provide, useValue: {} }] })
     class Elsewhere {}
     await expect(apps.boot({ imports: [RatchetModule.forRoot(connection()), Elsewhere] })).rejects.toEqual(
       refusal(
         'PORT_OUTSIDE_MODULE',
-        new RegExp(`Elsewhere: provides ${provide.name}.*forRoot\\(\\{ ${option}: `),
+        new RegExp(`Elsewhere provides ${provide.name}.*forRoot\\(\\{ ${option}: `),
       ),
     );
   });
 
-  it('refuse a JobScheduler of the app’s own', async () => {
+  it('reject a JobScheduler that the app provides itself', async () => {
     await expect(
       apps.boot({
         imports: [RatchetModule.forRoot(connection())],
         providers: [{ provide: JobScheduler, useValue: {} }],
       }),
-    ).rejects.toEqual(
-      refusal('PORT_OUTSIDE_MODULE', /RootTestModule: provides JobScheduler.*remove it there/),
-    );
+    ).rejects.toEqual(refusal('PORT_OUTSIDE_MODULE', /RootTestModule provides JobScheduler.*Remove/));
   });
 });

@@ -54,7 +54,7 @@ describe('RatchetModule', () => {
       expect(await ended(app, id)).toMatchObject({ status: 'succeeded', result: 'hello Ada, execution 1' });
     });
 
-    it('has the database alive while it drains', async () => {
+    it('keeps the DataSource open while it drains', async () => {
       const Slow = defineJob('slow');
       const order: string[] = [];
       let begun: () => void = () => {};
@@ -117,7 +117,7 @@ describe('RatchetModule', () => {
     await cold.close();
   });
 
-  it('takes its options from a factory, and the DataSource of a name whose module comes later', async () => {
+  it('takes its options from a factory, and finds a named DataSource whose module is imported later', async () => {
     @Module({
       providers: [{ provide: 'CONFIG', useValue: { dataSource: 'jobs', nodeId: 'from-config' } }],
       exports: ['CONFIG'],
@@ -190,7 +190,7 @@ describe('RatchetModule', () => {
     expect(await ended(app, id)).toMatchObject({ status: 'succeeded' });
   });
 
-  it('takes a DataSource as it is, and never closes it', async () => {
+  it('accepts a DataSource instance, and does not close it', async () => {
     const dataSource = await new DataSource({ type: 'postgres', url: database.url }).initialize();
     const app = await apps.boot({ imports: [RatchetModule.forRoot({ dataSource })], providers: [GreetJobs] });
     const { id } = await app.get(JobScheduler).enqueue(Greet, { name: 'instance' });
@@ -203,7 +203,7 @@ describe('RatchetModule', () => {
   it.each([
     ['a URL', () => database.url],
     ['settings', () => ({ url: database.url, ssl: false })],
-  ])('takes a connection of its own as %s', async (_how, connection) => {
+  ])('opens its own connection from %s', async (_how, connection) => {
     const app = await apps.boot({
       imports: [RatchetModule.forRoot({ connection: connection() })],
       providers: [GreetJobs],
@@ -212,7 +212,7 @@ describe('RatchetModule', () => {
     expect(await ended(app, id)).toMatchObject({ status: 'succeeded' });
   });
 
-  it('with worker: false enqueues and runs nothing', async () => {
+  it('enqueues jobs but runs none with worker: false', async () => {
     const web = await apps.boot({
       imports: [RatchetModule.forRoot({ connection: database.url, worker: false, nodeId: 'web-only' })],
       providers: [GreetJobs],
@@ -233,7 +233,7 @@ describe('RatchetModule', () => {
     expect(await ended(worker, id)).toMatchObject({ status: 'succeeded' });
   });
 
-  it('leaves no connection behind', async () => {
+  it('closes all of its connections at shutdown', async () => {
     await apps.boot({ imports: orders['before TypeOrmModule'](), providers: [GreetJobs] });
     await apps.closeAll();
     // A backend is gone a moment after its client is: what was left open would stay, and the test time out.
@@ -246,7 +246,7 @@ describe('RatchetModule', () => {
     while ((await open()).length > 0);
   });
 
-  it('is one engine when one module object is imported twice', async () => {
+  it('starts one engine when the same module object is imported twice', async () => {
     const shared = RatchetModule.forRoot({ connection: database.url });
     @Module({ imports: [shared] })
     class Feature {}
@@ -254,10 +254,10 @@ describe('RatchetModule', () => {
     expect(app.get(RatchetRuntime).state).toBe('running');
   });
 
-  describe('refuses to boot', () => {
+  describe('fails the boot', () => {
     const boot = (metadata: Parameters<Apps['boot']>[0]): Promise<unknown> => apps.boot(metadata);
 
-    it('two engines', async () => {
+    it('when forRoot is called twice', async () => {
       @Module({ imports: [RatchetModule.forRoot({ connection: database.url })] })
       class Feature {}
       await expect(
@@ -265,24 +265,24 @@ describe('RatchetModule', () => {
       ).rejects.toEqual(refusal('MODULE_IMPORTED_TWICE', /called 2 times/));
     });
 
-    it('options that are wrong, of forRoot and of a factory', async () => {
+    it('when forRoot or an options factory has an invalid option', async () => {
       const wrong = { connection: database.url, concurrency: -5 };
       await expect(boot({ imports: [RatchetModule.forRoot(wrong)] })).rejects.toEqual(
-        refusal('INVALID_OPTION', /concurrency: -5 is wrong/),
+        refusal('INVALID_OPTION', /concurrency must be .*, but it is the number -5/),
       );
       await expect(
         boot({ imports: [RatchetModule.forRootAsync({ useFactory: () => wrong })] }),
-      ).rejects.toEqual(refusal('INVALID_OPTION', /concurrency: -5 is wrong/));
+      ).rejects.toEqual(refusal('INVALID_OPTION', /concurrency must be .*, but it is the number -5/));
     });
 
-    it('a port that a factory of options returns', async () => {
+    it('when an options factory returns a port', async () => {
       const late = { connection: database.url, clock: class {} };
       await expect(
         boot({ imports: [RatchetModule.forRootAsync({ useFactory: () => late })] }),
-      ).rejects.toEqual(refusal('INVALID_OPTION', /clock: .*beside useFactory/));
+      ).rejects.toEqual(refusal('INVALID_OPTION', /clock cannot be returned .*next to useFactory/));
     });
 
-    it('a DataSource that nobody provides, and names those that are there', async () => {
+    it('when the DataSource is not provided, and lists the available ones', async () => {
       const others = [
         { provide: DataSource, useValue: {} },
         { provide: 'billingDataSource', useValue: {} },
@@ -291,19 +291,19 @@ describe('RatchetModule', () => {
       await expect(boot(named)).rejects.toEqual(
         refusal(
           'DATA_SOURCE_NOT_FOUND',
-          /"orders" .*ordersDataSource.*the app provides DataSource, billingDataSource/,
+          /"orders" .*ordersDataSource.*The app provides DataSource, billingDataSource/,
         ),
       );
       await expect(boot({ imports: [RatchetModule.forRoot({ dataSource: 'default' })] })).rejects.toEqual(
-        refusal('DATA_SOURCE_NOT_FOUND', /the app provides none.*TypeOrmModule\.forRoot/),
+        refusal('DATA_SOURCE_NOT_FOUND', /The app provides no DataSource.*TypeOrmModule\.forRoot/),
       );
     });
 
-    it('a DataSource that is none, is not ready, or is no PostgreSQL', async () => {
+    it('when the value is not a DataSource, is not initialized, or is not PostgreSQL', async () => {
       const NOT_ONE = { provide: 'NOT_ONE', useValue: {} };
       await expect(
         boot({ imports: [RatchetModule.forRoot({ dataSource: 'NOT_ONE' })], providers: [NOT_ONE] }),
-      ).rejects.toEqual(refusal('DATA_SOURCE_UNFIT', /"NOT_ONE" is no TypeORM DataSource/));
+      ).rejects.toEqual(refusal('DATA_SOURCE_UNFIT', /"NOT_ONE" is not a TypeORM DataSource/));
       const cold = new DataSource({ type: 'postgres', url: database.url });
       await expect(boot({ imports: [RatchetModule.forRoot({ dataSource: cold })] })).rejects.toEqual(
         refusal('DATA_SOURCE_UNFIT', /not initialized/),
@@ -314,7 +314,7 @@ describe('RatchetModule', () => {
       ).rejects.toEqual(refusal('DATA_SOURCE_UNSUPPORTED', /sqlite/));
     });
 
-    it('with the error of TypeOrmModule when the database is not there', async () => {
+    it('with the error of TypeOrmModule when the database is unreachable', async () => {
       const away = TypeOrmModule.forRoot({ type: 'postgres', host: '127.0.0.1', port: 1, retryAttempts: 0 });
       await expect(
         boot({ imports: [RatchetModule.forRoot({ dataSource: 'default' }), away] }),

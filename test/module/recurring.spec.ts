@@ -86,7 +86,7 @@ function next<Name extends keyof RatchetEventMap>(
 }
 
 describe('an app with @Recurring', () => {
-  it('runs each occurrence once, on time, and tells the method which it is', async () => {
+  it('runs each occurrence once, and passes its scheduled time to the method', async () => {
     const app = await boot();
     await seenSoFar(3);
     const recurring = app.get(RecurringScheduler);
@@ -108,7 +108,7 @@ describe('an app with @Recurring', () => {
     expect(jobs.jobs.length).toBeGreaterThanOrEqual(3);
   });
 
-  it('lists what is annotated, with next and last occurrence', async () => {
+  it('lists the decorated schedules with their next and last occurrence', async () => {
     const app = await boot();
     const recurring = app.get(RecurringScheduler);
     const { schedules, after } = await recurring.list();
@@ -135,7 +135,7 @@ describe('an app with @Recurring', () => {
     expect((await recurring.get('pulse'))?.lastOccurrence).toEqual(seen[0]?.scheduledFor);
   });
 
-  it("has the module's time zone", async () => {
+  it("uses the module's time zone by default", async () => {
     const app = await boot({ recurring: { timeZone: 'America/New_York' } });
     expect((await app.get(RecurringScheduler).get('digest'))?.timeZone).toBe('America/New_York');
   });
@@ -150,7 +150,7 @@ describe('an app with @Recurring', () => {
     expect(await other.job?.result({ timeout: '10s' })).toBe('b letter');
   });
 
-  it('runs what was made in code, and in another process, at once', async () => {
+  it('runs a schedule that another process has created in code', async () => {
     await boot();
     const maker = await boot({ worker: false }, {});
     const recurring = maker.get(RecurringScheduler);
@@ -163,7 +163,7 @@ describe('an app with @Recurring', () => {
     await recurring.delete('code');
   });
 
-  it('refuses at boot what is wrong, by class and method', async () => {
+  it('fails the boot for an invalid payload, and names the class and method', async () => {
     @Injectable()
     class Wrong {
       @Job(Send)
@@ -178,7 +178,7 @@ describe('an app with @Recurring', () => {
     });
   });
 
-  it('may be transactional by the @Job beside it', async () => {
+  it('runs a schedule in a transaction when its @Job is transactional', async () => {
     @Injectable()
     class Closing {
       @Job(Send, { transactional: true })

@@ -4,7 +4,7 @@ import { until } from '../chaos/chaos-fixture.js';
 import { deferred } from '../support/engine-node.js';
 import { PostgresApps } from '../support/postgres-apps.js';
 
-describe('a row that the database refuses', () => {
+describe('a row that the database rejects', () => {
   const apps = new PostgresApps();
   const raise = (code: string): string => `raise exception 'not this one' using errcode = '${code}'`;
 
@@ -23,7 +23,7 @@ describe('a row that the database refuses', () => {
   it.each([
     ...['P0001', 'XX000', '42501', '40001', '55P03', '23514'].map((code) => [code, raise(code)]),
     ['57P01', 'perform pg_terminate_backend(pg_backend_pid()), pg_sleep(1)'],
-  ])('with %s fails its own job, with the reason, and no other', async (code, action) => {
+  ])('with %s fails only its own job, with the reason', async (code, action) => {
     let runs = 0;
     const { scheduler } = await apps.boot({ good: () => (runs += 1), bad: () => (runs += 1) });
     await refuse('insert on ratchet.job_history', `new.name = 'bad'`, action);
@@ -42,17 +42,20 @@ describe('a row that the database refuses', () => {
   it.each([
     ['a full disk', raise('53100')],
     ['a missing table', 'insert into audit values (1)'],
-  ])('is not blamed for %s, which meets every outcome and passes', async (_, action) => {
-    const { scheduler } = await apps.boot({ good: () => 'done' });
-    await refuse('insert on ratchet.job_history', 'true', action);
-    const handle = await scheduler.enqueueNamed('good', {});
-    await refused(9);
-    await apps.database.query('drop function refuse cascade');
-    expect(await handle.result()).toBe('done');
-  });
+  ])(
+    'does not fail its job when the cause is %s, which affects every outcome until it is fixed',
+    async (_, action) => {
+      const { scheduler } = await apps.boot({ good: () => 'done' });
+      await refuse('insert on ratchet.job_history', 'true', action);
+      const handle = await scheduler.enqueueNamed('good', {});
+      await refused(9);
+      await apps.database.query('drop function refuse cascade');
+      expect(await handle.result()).toBe('done');
+    },
+  );
 
   it.each(['53100', '53200', '58030', '58P01', '25006'])(
-    'is not blamed for %s, although the smaller outcomes of other jobs are recorded meanwhile',
+    'does not fail its job for %s, even while the outcomes of other jobs are recorded',
     async (code) => {
       const { scheduler } = await apps.boot({ large: () => 'done', small: () => 1 });
       await refuse('insert on ratchet.job_history', `new.name = 'large'`, raise(code));
@@ -79,21 +82,21 @@ describe('a row that the database refuses', () => {
       return found?.executions === 1 && found.status !== 'running' ? found : undefined;
     });
     expect(job).toMatchObject({ status: 'pending', failures: 0 });
-    expect(apps.lines(/Jobs wait at their steps.*53100/)).toHaveLength(1);
+    expect(apps.lines(/jobs with steps wait until.*53100/)).toHaveLength(1);
   });
 
-  it('even as a failure holds up no other job, is named, and is given back at the close', async () => {
+  it('even as a failure blocks no other job, is logged, and has its job released at shutdown', async () => {
     const { app, scheduler } = await apps.boot({ good: () => 'done', bad: () => {} });
     await refuse('delete on ratchet.job', `old.name = 'bad'`, raise('P0001'));
     await Promise.all(Array.from({ length: 40 }, () => scheduler.enqueueNamed('bad', {})));
     expect(await (await scheduler.enqueueNamed('good', {})).result()).toBe('done');
-    await until(async () => apps.lines(/job \S+ has ended, but stays running.*not this one/)[0]);
+    await until(async () => apps.lines(/Job \S+ has ended, but its status stays "running".*not this one/)[0]);
     expect(app.get(RatchetMonitor).snapshot().faults.standing).toContain('recording of an outcome');
     await app.close();
     expect(await apps.database.query('select from ratchet.job where status = 0')).toHaveLength(40);
   });
 
-  it('in a claim does not cost the outcome that travels with it', async () => {
+  it('in a claim does not lose the outcome that is sent in the same request', async () => {
     const [begun, end] = [deferred(), deferred<string>()];
     const good = (): Promise<string> => {
       begun.resolve();
@@ -108,7 +111,7 @@ describe('a row that the database refuses', () => {
     expect(await handle.result()).toBe('done');
   });
 
-  it('in an insert fails no enqueue that was gathered with it', async () => {
+  it('in an insert fails no other enqueue of the same insert batch', async () => {
     const { scheduler } = await apps.boot({}, { worker: false });
     await refuse('insert on ratchet.job', `new.name = 'bad'`, raise('P0001'));
     const ends = await Promise.allSettled(
@@ -129,7 +132,7 @@ describe('a row that the database refuses', () => {
     expect(await good.result()).toBe('done');
   });
 
-  it('in a firing keeps no other schedule from firing', async () => {
+  it('in one schedule does not stop other schedules from firing', async () => {
     const { app } = await apps.boot({ good: () => {}, bad: () => {} });
     await refuse('insert on ratchet.job', `new.name = 'bad'`, raise('P0001'));
     const succeeded = new Promise((resolve) => app.get(RatchetEvents).on('job.succeeded', resolve));

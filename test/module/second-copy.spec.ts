@@ -8,17 +8,19 @@ describe('a second copy of the package in the process', () => {
     copies.delete('/srv/app/node_modules/billing/node_modules/nestjs-ratchet/');
   });
 
-  it('is named, with the folders of both', () => {
+  it('is rejected with an error that lists the folders of the copies', () => {
     copies.add('/srv/app/node_modules/billing/node_modules/nestjs-ratchet/');
     expect(() => RatchetModule.forRoot({ dataSource: 'default' })).toThrow(
       expect.objectContaining({
         code: 'PACKAGE_LOADED_TWICE',
-        message: expect.stringMatching(/2 copies \(.*billing\/node_modules\/nestjs-ratchet\//),
+        message: expect.stringMatching(
+          /2 copies of nestjs-ratchet \(.*billing\/node_modules\/nestjs-ratchet\//,
+        ),
       }),
     );
   });
 
-  it('is not what one copy is taken for', () => {
+  it('is not reported when only one copy is loaded', () => {
     expect(copies.size).toBe(1);
     expect(RatchetModule.forRoot({ dataSource: 'default' })).toMatchObject({
       module: RatchetModule,

@@ -61,7 +61,7 @@ async function boot(settings: RatchetSettings) {
 const overdue = () => ({ runAt: new Date(Date.now() - 60_000) });
 
 describe('serveLanes', () => {
-  it('are the only lanes of a node, for fallback buckets too', async () => {
+  it('restricts a node to the listed lanes, including its fallback buckets', async () => {
     const lanes = { mail: { buckets: { normal: 0 } }, sms: { concurrency: 1 } };
     const { app, scheduler, lines } = await boot({ serveLanes: [' mail', 'mail'], lanes });
     const report = await scheduler.enqueue(Report, undefined, overdue());
@@ -73,22 +73,24 @@ describe('serveLanes', () => {
     expect(await app.get(RatchetMonitor).nodes()).toMatchObject([{ lanes: ['mail'] }]);
     expect(await scheduler.get(report.id)).toMatchObject({ status: 'pending' });
     expect(lines).toContain(
-      'serveLanes: this node serves "mail" only; it leaves "default", "sms" to other nodes',
+      'serveLanes limits this node to "mail". Other nodes must run the jobs of "default", "sms".',
     );
   });
 
-  it('that no handler names are doubted', async () => {
+  it('warns about a lane that no handler uses', async () => {
     const { lines } = await boot({ serveLanes: ['mial'] });
     expect(lines).toContainEqual(
-      expect.stringMatching(/^warning: serveLanes: .*"mial".*did you mean "mail"/),
+      expect.stringMatching(/^warning: serveLanes: .*"mial".*Did you mean "mail"/),
     );
   });
 
-  it.each([[[]], ['mail'], [['']], [['mail', 7]], [null]])('%j is refused', async (serveLanes) => {
-    await expect(boot({ serveLanes: serveLanes as never })).rejects.toThrow(/serveLanes: .*allowed: a list/);
+  it.each([[[]], ['mail'], [['']], [['mail', 7]], [null]])('rejects the value %j', async (serveLanes) => {
+    await expect(boot({ serveLanes: serveLanes as never })).rejects.toThrow(
+      /serveLanes must be a non-empty array/,
+    );
   });
 
-  it('count without a database too, and what other lanes reserve does not', async () => {
+  it('applies in RatchetTestingModule, and ignores the reserved slots of other lanes', async () => {
     const lanes = { mail: { reserved: 2 }, sms: { reserved: 5, concurrency: 5 } };
     const ratchet = RatchetTestingModule.forRoot({ serveLanes: ['mail'], concurrency: 2, lanes });
     const app = await apps.boot({ imports: [ratchet], providers: [Handlers] });
@@ -102,7 +104,7 @@ describe('serveLanes', () => {
 });
 
 describe('buckets: { normal: 0 } on every node', () => {
-  it('refuses no job: a fallback bucket runs it, which events and health tell', async () => {
+  it('runs a normal job in a fallback bucket, and reports that in events and health', async () => {
     const { app, scheduler } = await boot({ buckets: { normal: 0, low: 0 } });
     const degraded = () => degradations(app.get(RatchetMonitor).snapshot());
     const next = (name: 'fallback.opened' | 'fallback.retired') =>
@@ -115,7 +117,7 @@ describe('buckets: { normal: 0 } on every node', () => {
     const later = await scheduler.enqueue(Report, undefined, { delay: '1h' });
     await (await scheduler.enqueue(Report, undefined, overdue())).result();
     expect(await opened).toMatchObject({ lane: 'default' });
-    expect(degraded()).toEqual([expect.stringMatching(/lane "default".*fallback bucket/)]);
+    expect(degraded()).toEqual([expect.stringMatching(/Jobs of lane "default".*fallback bucket/)]);
     await scheduler.cancel(later.id);
     expect(await retired).toEqual(await opened);
     while (degraded().length > 0) await app.get(RatchetBuckets).list();
@@ -124,12 +126,18 @@ describe('buckets: { normal: 0 } on every node', () => {
 
 describe('heartbeat.interval', () => {
   it.each([
-    [{ interval: '1s' }, [/^warning: .*1000 ms is not kept.* every 5000 ms.*grace to 3000 ms/]],
-    [{ interval: '1m' }, [/^warning: .*60000 ms is not kept.* every 10000 ms.*grace to 180000 ms/]],
-    [{ interval: '6s' }, [/^heartbeat.interval: .* every 5000 to 10000 ms/]],
+    [
+      { interval: '1s' },
+      [/^warning: .*\(1000 ms\) is outside the usable range.* every 5000 ms.*grace to 3000 ms/],
+    ],
+    [
+      { interval: '1m' },
+      [/^warning: .*\(60000 ms\) is outside the usable range.* every 10000 ms.*grace to 180000 ms/],
+    ],
+    [{ interval: '6s' }, [/^heartbeat.interval \(6000 ms\) is adjusted.* every 5000 to 10000 ms/]],
     [{ interval: '1s', grace: '3s' }, []],
     [{ grace: '3s' }, []],
-  ] as const)('says what becomes of %j', async (heartbeat, said) => {
+  ] as const)('logs the effective interval only if %j differs from it', async (heartbeat, said) => {
     const { lines } = await boot({ heartbeat });
     expect(lines.filter((line) => line.includes('heartbeat.interval'))).toEqual(
       said.map((line) => expect.stringMatching(line)),

@@ -45,7 +45,7 @@ const unsupported = (text: string) => ({ code: 'STORE_UNSUPPORTED', message: exp
 describe('a store without transactions', () => {
   const store = storeWith(() => ({ transactions: undefined }));
 
-  it('rejects each call that names a transaction, and writes nothing', async () => {
+  it('rejects each call that passes a transaction, and writes nothing', async () => {
     const { app, scheduler } = await apps.boot({}, { store, worker: false });
     const recurring = app.get(RecurringScheduler);
     const calls = [
@@ -88,7 +88,7 @@ describe('a store without transactions', () => {
   });
 });
 
-describe('a store with transactions of its own kind', () => {
+describe('a store with non-SQL transactions', () => {
   /** A transaction is the number of its attempt. */
   const transactions: Transactions<number> = {
     isOpen: (handle) => handle !== undefined,

@@ -91,15 +91,15 @@ describe('the option store', () => {
     [{ store: 'postgres://me:secret@db/shop' }, 'it is a string. Pass a URL as the option connection'],
     [{ store: { connect() {}, query() {} } }, 'must be a Store'],
     [{ store: memoryStore(), connection: 'postgres://db/shop' }, 'cannot be combined with connection'],
-  ])('is rejected with the fix: %#', (options, text) => {
+  ])('rejects an invalid value with the fix (case %#)', (options, text) => {
     const resolve = () => resolveOptions(options as never);
     expect(resolve).toThrow(text);
     expect(resolve).not.toThrow('secret');
   });
 
   it.each([
-    [{ connection: undefined }, 'is DATABASE_URL set?'],
-    [{ connection: 'mysql://db/shop' }, 'is no PostgreSQL URL'],
+    [{ connection: undefined }, 'DATABASE_URL is set'],
+    [{ connection: 'mysql://db/shop' }, 'is not a PostgreSQL URL'],
     [{ connection: 'postgres://db/shop', schema: 'a' }, 'schema'],
   ])('fails the boot, and not the import, when postgresStore gets %j', async (options, text) => {
     const store = postgresStore(options);
@@ -108,7 +108,7 @@ describe('the option store', () => {
 
   it('fails the boot when connect leaves out a required part', async () => {
     await expect(apps.boot({}, { store: without('queue') })).rejects.toMatchObject(
-      failure('INVALID_OPTION', 'connect() must return an object with queue'),
+      failure('INVALID_OPTION', 'connect() must also have queue'),
     );
   });
 });
@@ -147,7 +147,7 @@ describe('a store that lacks a part', () => {
     await expect(app.get(RatchetLimits).list()).rejects.toMatchObject({ code: 'LIMITS_UNSUPPORTED' });
   });
 
-  it('rejects the calls that need the part', async () => {
+  it('rejects the calls that need the missing part', async () => {
     const none = { buckets: undefined, schedules: undefined, steps: undefined, statistics: undefined };
     const { app, scheduler } = await apps.boot({}, { store: changed(memoryStore(), () => none) });
     await expect(app.get(RatchetBuckets).lanes()).rejects.toMatchObject(
@@ -165,7 +165,7 @@ describe('a store that lacks a part', () => {
   });
 });
 
-describe('the released ports', () => {
+describe('the public store ports', () => {
   it('can be injected whichever store the app has', async () => {
     const { app, scheduler } = await apps.boot({}, { store: memoryStore(), worker: false });
     const { id } = await scheduler.enqueue(Double, 1);
@@ -176,7 +176,7 @@ describe('the released ports', () => {
     expect(await app.get(ScheduleStore).byIds(['a'])).toMatchObject({ schedules: [] });
   });
 
-  it('leave the other parts of the store when one is replaced', async () => {
+  it('keep the other parts of the store when one port is replaced', async () => {
     const { locks } = await apps.testStore.open();
     const Limited = defineJob('limited', { concurrency: 1 });
     const { app, scheduler } = await apps.boot(
@@ -188,7 +188,7 @@ describe('the released ports', () => {
   });
 
   it.each([LockStore, ScheduleStore, BucketStore])(
-    'fail the boot when a jobStore injects %p, which is built on it',
+    'fail the boot when a jobStore injects %p, which depends on the jobStore',
     async (port) => {
       const jobStore = { inject: [port], useFactory: () => ({}) as JobStore };
       await expect(apps.boot({}, { jobStore })).rejects.toThrow('circular dependency');
@@ -216,10 +216,10 @@ describe('the released ports', () => {
         const { id } = await app.get(JobScheduler).enqueue(Double, 1);
         expect(await app.get(JobScheduler).get(id)).toMatchObject({ status: 'pending' });
         await expect(app.get(RatchetBuckets).lanes()).rejects.toMatchObject(
-          failure('INVALID_OPTION', 'RatchetBuckets needs a bucketStore too'),
+          failure('INVALID_OPTION', 'To use RatchetBuckets, pass a bucketStore too'),
         );
         await expect(app.get(RecurringScheduler).get('daily')).rejects.toMatchObject(
-          failure('INVALID_OPTION', 'recurring schedules need a scheduleStore too'),
+          failure('INVALID_OPTION', 'To use recurring schedules, pass a scheduleStore too'),
         );
       } finally {
         await app.close();
@@ -229,7 +229,7 @@ describe('the released ports', () => {
     it('fail the boot without a lockStore', async () => {
       const { jobStore } = await ownPorts();
       const boot = Test.createTestingModule({ imports: [RatchetModule.forRoot({ jobStore })] }).compile();
-      await expect(boot).rejects.toMatchObject(failure('INVALID_OPTION', 'give a lockStore too'));
+      await expect(boot).rejects.toMatchObject(failure('INVALID_OPTION', 'pass a lockStore too'));
     });
   });
 });

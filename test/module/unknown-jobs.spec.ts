@@ -8,11 +8,11 @@ describe('jobs that a node has no handler for', () => {
   const apps = new HandlerApps();
   const options = { poll: pollOption('1h') };
   const told = (name: string): Promise<string> =>
-    until(async () => apps.lines(new RegExp(`passed over: .*${name}`))[0]);
+    until(async () => apps.lines(new RegExp(`this node skips.*: .*${name}`))[0]);
   const burst = (scheduler: JobScheduler, priority: JobPriority = 'normal'): Promise<unknown> =>
     Promise.all(Array.from({ length: 1_000 }, () => scheduler.enqueueNamed('burst', {}, { priority })));
 
-  it('hold up its own for 2 s at most, also when it has just looked', async () => {
+  it("delay the node's own jobs by at most 2 s, even right after a scan", async () => {
     const { scheduler } = await apps.boot({ own: () => performance.now() }, options);
     await scheduler.enqueueNamed('first', {});
     await told('first');
@@ -24,7 +24,7 @@ describe('jobs that a node has no handler for', () => {
     }
   });
 
-  it('hide no urgent job while less urgent ones fill every claim', async () => {
+  it('do not hide a high-priority job while low-priority jobs fill every claim', async () => {
     const { scheduler } = await apps.boot(
       { own: () => 'done', filler: (_, context) => context.snooze(0) },
       { ...options, concurrency: 1 },
@@ -35,12 +35,12 @@ describe('jobs that a node has no handler for', () => {
     expect(await own.result()).toBe('done');
   });
 
-  it('are named when they appear, also behind a thousand others, and each name once', async () => {
+  it('are logged once for each name, even behind a thousand other jobs', async () => {
     const { scheduler } = await apps.boot({ own: () => {} }, options);
     await burst(scheduler);
     await told('burst');
     await scheduler.enqueueNamed('latecomer', {});
     await told('latecomer');
-    expect(apps.lines(/passed over/)).toHaveLength(2);
+    expect(apps.lines(/this node skips/)).toHaveLength(2);
   });
 });

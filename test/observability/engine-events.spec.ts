@@ -4,7 +4,7 @@ import { DebugPoints, EngineEvents } from '../../lib/events/engine-events.js';
 const idle = { bucket: 'b', lane: 'default' };
 
 describe('EngineEvents', () => {
-  it('a listener that throws stops neither the others nor the engine, and is told', () => {
+  it('reports a listener that throws, and still calls the other listeners', () => {
     const told: unknown[] = [];
     const events = new EngineEvents((event, error) => told.push([event, error]));
     const heard: unknown[] = [];
@@ -17,7 +17,7 @@ describe('EngineEvents', () => {
     expect(told).toEqual([['idle', 'boom']]);
   });
 
-  it('awaits the next one that is accepted, and forgets the listener', async () => {
+  it('next() resolves with the first matching event, and removes its listener', async () => {
     const events = new EngineEvents();
     const next = events.next('idle', ({ lane }) => lane === 'mail');
     events.emit('idle', idle);
@@ -28,7 +28,7 @@ describe('EngineEvents', () => {
 });
 
 describe('DebugPoints', () => {
-  it('does nothing until a test holds a point', async () => {
+  it('does nothing unless a test has registered a callback for the point', async () => {
     const debug = new DebugPoints();
     expect(debug.reach('record.sending', 'b')).toBeUndefined();
     const visited: string[] = [];

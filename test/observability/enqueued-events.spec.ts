@@ -35,7 +35,7 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     (await app.scheduler.enqueue(Note, { n }, options)).id;
   const ids = (): string[] => enqueued.map(({ jobId }) => jobId);
 
-  it('tells each job that was created, when its enqueue resolves', async () => {
+  it('is emitted for each created job by the time its enqueue resolves', async () => {
     const id = await enqueue(1);
     expect(enqueued).toEqual([{ jobId: id, name: 'note', lane: 'notes', priority: 'high' }]);
     const runAt = new Date('2030-01-01T00:00:00Z');
@@ -50,7 +50,7 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     expect(ids().slice(3)).toEqual(many.map((handle) => handle.id));
   });
 
-  it('tells nothing of a repeat, a refusal, or the holder of a key', async () => {
+  it('is not emitted for a duplicate, a rejected enqueue, or the existing job of a business key', async () => {
     const first = await enqueue(1, { idempotencyKey: 'i', businessKey: 'b' });
     await enqueue(1, { idempotencyKey: 'i' });
     await enqueue(1, { businessKey: 'b', onConflict: 'return' });
@@ -58,14 +58,14 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     expect(ids()).toEqual([first]);
   });
 
-  it('tells of the job that another took the place of', async () => {
+  it('is emitted for a replacing job, with job.canceled for the replaced job', async () => {
     const first = await enqueue(1, { businessKey: 'b' });
     const second = await enqueue(2, { businessKey: 'b', onConflict: 'replace' });
     expect(ids()).toEqual([first, second]);
     expect(canceled).toEqual([{ jobId: first, running: false }]);
   });
 
-  it('waits for the commit of the caller, and forgets what is rolled back', async () => {
+  it("is emitted after the caller's commit, and not after a rollback", async () => {
     const committed = await source.transaction(async (tx) => {
       const id = await enqueue(1, { transaction: tx });
       const keyed = await enqueue(2, { transaction: tx, businessKey: 'k' });
@@ -82,7 +82,7 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     expect(ids()).toEqual(committed);
   });
 
-  it('forgets what a savepoint takes back, also within a released one, and keeps the rest', async () => {
+  it('is not emitted for jobs in a rolled-back savepoint, including nested savepoints', async () => {
     const undone = (work: (tx: EntityManager) => Promise<unknown>, tx: EntityManager): Promise<unknown> =>
       tx
         .transaction(async (inner) => {
@@ -110,7 +110,7 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     expect(ids()).toEqual(kept);
   });
 
-  it('names the parent of a child', async () => {
+  it('includes the parent id of a child job', async () => {
     const parent = await enqueue(1);
     await app.database.query(
       `update ratchet.job set status = 1, claim_seq = 1, bucket = gen_random_uuid() where id = $1`,
@@ -120,7 +120,7 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     expect(enqueued.at(-1)).toMatchObject({ jobId: child.id, parentId: parent });
   });
 
-  it('tells a cancel, one by one also of a filter, and nothing when there was nothing to cancel', async () => {
+  it('is followed by one job.canceled for each job that is canceled by id or by filter', async () => {
     const [one, two, three] = await Promise.all([enqueue(1), enqueue(2), enqueue(3)]);
     expect(await app.scheduler.cancel(one.toUpperCase())).toBe(true);
     expect(await app.scheduler.cancel(one)).toBe(false);
@@ -139,8 +139,8 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
   });
 });
 
-describe('job.enqueued where the ends of transactions are out of reach', () => {
-  it('is silent about them, and tells the rest', async () => {
+describe('job.enqueued when Ratchet cannot subscribe to the end of a transaction', () => {
+  it('is emitted only for jobs that are enqueued outside a transaction', async () => {
     const app = await createRatchetDatabase();
     Object.freeze(app.source.subscribers);
     const told: string[] = [];

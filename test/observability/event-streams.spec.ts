@@ -5,7 +5,7 @@ import { EngineEvents } from '../../lib/events/engine-events.js';
 import { publishOnChannels, RatchetEvents } from '../../lib/events/ratchet-events.js';
 import { settled } from '../support/fake-clock.js';
 
-describe('events$ and the channels', () => {
+describe('events$ and the diagnostics channels', () => {
   let engine: EngineEvents;
   let events: RatchetEvents;
   let reported: unknown[];
@@ -22,7 +22,7 @@ describe('events$ and the channels', () => {
     publishOnChannels(engine);
   });
 
-  it('have the engine make events only while somebody subscribes', () => {
+  it('listen to the engine only while they have a subscriber', () => {
     const heard = () => [engine.heard('settled'), engine.heard('job_started')];
     const hear = () => {};
     expect(heard()).toEqual([false, false]);
@@ -35,7 +35,7 @@ describe('events$ and the channels', () => {
     expect(heard()).toEqual([false, false]);
   });
 
-  it('report what subscribers throw, and go on telling them', async () => {
+  it('report errors of subscribers, and keep delivering events', async () => {
     const fail = (reason: string) => () => {
       throw reason;
     };
@@ -53,7 +53,7 @@ describe('events$ and the channels', () => {
     expect(reported).toEqual(['plain', 'piped', 'complete', 'operator', 'plain', 'async']);
   });
 
-  it('complete for those who come after the close', () => {
+  it('complete immediately for a subscriber that arrives after shutdown', () => {
     engine.emit('closing', {});
     expect(events.events$.subscribe().closed).toBe(true);
   });

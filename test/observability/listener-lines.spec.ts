@@ -9,7 +9,7 @@ afterEach(() => {
   Logger.overrideLogger(false);
 });
 
-it('a listener that fails for every job writes a line a second for each event, with the number of those left out', () => {
+it('a listener that always fails is logged once a second for each event name, with the number of omitted errors', () => {
   const logs = captureLogs();
   const engine = new EngineEvents();
   const clock = new FakeClock();
@@ -27,11 +27,11 @@ it('a listener that fails for every job writes a line a second for each event, w
   clock.advance(1_000);
   cancel();
   const line = (event: string, left: string): string =>
-    `a listener of '${event}' failed, which changes nothing else${left}: the metrics server is gone`;
+    `A listener of the event '${event}' failed. Jobs are not affected.${left} The error was: the metrics server is gone`;
   expect(logs.map((log) => log.line)).toEqual([
     line('job.canceled', ''),
     line('job.enqueued', ''),
-    line('job.canceled', ' (and 499 times since the line before)'),
+    line('job.canceled', ' Listeners of this event failed 499 more times since the previous log line.'),
     line('job.canceled', ''),
   ]);
 });

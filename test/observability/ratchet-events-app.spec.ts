@@ -64,7 +64,7 @@ describe('RatchetEvents in an app', () => {
   afterEach(() => apps.closeAll());
   afterAll(() => database.drop());
 
-  it('is injected, registers before the start, and is quiet after the end', async () => {
+  it('can be injected, accepts listeners before the start, and does not throw after shutdown', async () => {
     const app = await apps.boot({
       imports: [typeOrm(database), RatchetModule.forRoot({ dataSource: 'default' })],
       providers: [GreetJobs, Diary],
@@ -83,7 +83,7 @@ describe('RatchetEvents in an app', () => {
     off();
   });
 
-  it('tells enqueues and cancels of a process that only enqueues', async () => {
+  it('emits enqueue and cancel events in a process with worker: false', async () => {
     const app = await apps.boot({
       imports: [typeOrm(database), RatchetModule.forRoot({ dataSource: 'default', worker: false })],
       providers: [Diary],
@@ -109,12 +109,12 @@ describe('RatchetEvents in an app', () => {
     expect(logs.filter(({ level }) => level === 'error')).toEqual([
       {
         level: 'error',
-        line: "a listener of 'job.enqueued' failed, which changes nothing else: the metrics server is gone",
+        line: "A listener of the event 'job.enqueued' failed. Jobs are not affected. The error was: the metrics server is gone",
       },
     ]);
   });
 
-  it('is refused as a provider of a module of the app', async () => {
+  it('cannot be provided by an app module', async () => {
     @Module({ providers: [{ provide: RatchetEvents, useValue: {} }] })
     class Mine {}
     await expect(
@@ -128,7 +128,7 @@ describe.each([new ListKit(), new DatabaseKit()])('RatchetEvents under $name', (
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
 
-  it('tells what the tester runs', async () => {
+  it('emits the events of jobs that the tester runs', async () => {
     const { app, tester, scheduler } = await kit.boot([GreetJobs, Diary]);
     const diary = app.get(Diary);
     const told = async (name: string): Promise<string[]> => {

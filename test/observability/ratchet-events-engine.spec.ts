@@ -39,12 +39,12 @@ function record(one: Node): { told: Told[]; events: RatchetEvents; of: (jobId: s
   return { told, events, of: (jobId) => told.filter(({ event }) => event.jobId === jobId) };
 }
 
-describe('events of the engine', () => {
+describe('the job events of a running node', () => {
   const fixture = engineFixture();
   const settings = { ...pollEvery(100) };
   const fast = { backoff: { type: 'fixed', delay: '1ms', jitter: 0 }, maxRetries: 1 };
 
-  it('tell the life of a job: started, retrying, snoozed, failed, with what each needs', async () => {
+  it('report started, retrying, snoozed and failed, each with its fields', async () => {
     const one = await fixture.node({
       settings,
       handlers: {
@@ -99,7 +99,7 @@ describe('events of the engine', () => {
     ]);
   });
 
-  it('tell that a job of a node that stopped is over its crash budget, by the node that found it', async () => {
+  it('report job.failed on the rescuing node when a crashed job exceeds maxCrashRedeliveries', async () => {
     const dead = await fixture.node({
       nodeId: 'same',
       settings,
@@ -134,7 +134,7 @@ describe('events of the engine', () => {
     ]);
   });
 
-  it('tell an outcome after it is recorded', async () => {
+  it('report an outcome only after it is recorded', async () => {
     const one = await fixture.node({ settings, handlers: { work: () => 'done' } });
     const { events } = record(one);
     const status = deferred<string | undefined>();
@@ -144,7 +144,7 @@ describe('events of the engine', () => {
     expect(await status.promise).toBe('succeeded');
   });
 
-  it('tell what a reconcile finds recorded, once', async () => {
+  it('report an outcome once when its commit was unknown and is found to be recorded', async () => {
     const one = await fixture.node({ settings, handlers: { work: () => 'done' } });
     const { of } = record(one);
     await one.runtime.start();
@@ -159,7 +159,7 @@ describe('events of the engine', () => {
     expect(of(id).map(({ name }) => name)).toEqual(['job.started', 'job.succeeded']);
   });
 
-  it('tell a cancel from outside as lost, for that reason, and discard what comes after', async () => {
+  it('report job.lost for a job that another process cancels, and nothing for its late result', async () => {
     const one = await fixture.node({
       // It is heard of with a heartbeat.
       settings: { ...settings, heartbeat: { baseMs: 500, graceMs: 3_000, stallMs: 300_000 } },
@@ -182,7 +182,7 @@ describe('events of the engine', () => {
     ]);
   });
 
-  it('tell every execution of a bucket that was taken away as lost', async () => {
+  it('report job.lost for every execution of a superseded bucket', async () => {
     const one = await fixture.node({
       settings,
       handlers: {
@@ -201,7 +201,7 @@ describe('events of the engine', () => {
     expect(told.filter(({ name }) => name === 'job.lost')).toHaveLength(3);
   });
 
-  it('tell what a drain gives back, and end every execution that they began exactly once', async () => {
+  it('report the jobs that a drain releases, and exactly one end for each started execution', async () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { ...settings, concurrency: 3, drainTimeoutMs: 50 },

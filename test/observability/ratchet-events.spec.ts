@@ -24,7 +24,7 @@ describe('RatchetEvents', () => {
 
   const cancel = (jobId = 'j'): void => engine.emit('job_canceled', { jobId, running: false });
 
-  it('makes of each thing that the engine tells the event that it is', () => {
+  it('translates each engine event into its public event', () => {
     const heard: [string, unknown][] = [];
     for (const name of ALL) events.on(name, (event) => heard.push([name, event]));
     engine.emit('enqueued', { jobId: 'j', name: 'work', lane: 'default', priority: 'high' });
@@ -54,7 +54,7 @@ describe('RatchetEvents', () => {
     ]);
   });
 
-  it('logs what a listener throws or rejects, under the name of the event, and calls the others', async () => {
+  it('logs the error of a listener with the event name, and calls the other listeners', async () => {
     const heard: string[] = [];
     events.on('job.canceled', () => {
       throw 'boom';
@@ -78,7 +78,7 @@ describe('RatchetEvents', () => {
     ]);
   });
 
-  it('survives a logger that throws', async () => {
+  it('keeps calling listeners when the logger throws', async () => {
     const heard: string[] = [];
     const broken = new RatchetEvents(engine, () => {
       throw new Error('the logger');
@@ -93,7 +93,7 @@ describe('RatchetEvents', () => {
     expect(heard).toEqual(['j']);
   });
 
-  it('waits for no listener', () => {
+  it('does not wait for an async listener', () => {
     const heard: string[] = [];
     events.on('job.canceled', () => new Promise(() => {}));
     events.on('job.canceled', ({ jobId }) => heard.push(jobId));
@@ -102,7 +102,7 @@ describe('RatchetEvents', () => {
     expect(heard).toEqual(['a', 'b']);
   });
 
-  it("runs listeners in nobody's async context", () => {
+  it("runs listeners outside the emitter's async context", () => {
     const request = new AsyncLocalStorage<string>();
     const seen: unknown[] = [];
     events.on('job.canceled', () => seen.push(request.getStore()));
@@ -110,7 +110,7 @@ describe('RatchetEvents', () => {
     expect(seen).toEqual([undefined]);
   });
 
-  it('gives listeners one event that none of them can change', () => {
+  it('does not let a listener change the event that other listeners receive', () => {
     events.on('job.canceled', (event) => {
       (event as { jobId: string }).jobId = 'another';
     });
@@ -121,7 +121,7 @@ describe('RatchetEvents', () => {
     expect(failed).toHaveLength(1);
   });
 
-  it('has the engine make nothing while nobody listens', () => {
+  it('listens to an engine event only while a public listener needs it', () => {
     const sources = ['enqueued', 'job_canceled', 'job_started', 'settled', 'lost'] as const;
     const heard = (): string[] => sources.filter((source) => engine.heard(source));
     const offs = ALL.map((name) => events.on(name, () => {}));
@@ -132,18 +132,18 @@ describe('RatchetEvents', () => {
     expect(heard()).toEqual(['job_started']);
   });
 
-  it('refuses an event that there is not, and names the one that was meant', () => {
+  it('rejects an unknown event name, and suggests a similar name', () => {
     const on = events.on.bind(events) as (name: unknown, listener: unknown) => unknown;
     const refused = (name: unknown): unknown =>
       expect.objectContaining({ code: 'UNKNOWN_EVENT', message: expect.stringContaining(String(name)) });
-    expect(() => on('job.succeded', () => {})).toThrow(refused("did you mean 'job.succeeded'?"));
-    expect(() => on('toString', () => {})).toThrow(refused('there are job.enqueued, '));
+    expect(() => on('job.succeded', () => {})).toThrow(refused("Did you mean 'job.succeeded'?"));
+    expect(() => on('toString', () => {})).toThrow(refused('The events are job.enqueued, '));
     for (const name of [undefined, null, 7, {}, Symbol('job.failed'), Object.create(null), '']) {
       expect(() => on(name, () => {})).toThrow(refused('UNKNOWN_EVENT'));
     }
   });
 
-  it('refuses a listener that cannot be called', () => {
+  it('rejects a listener that is not a function', () => {
     const on = events.on.bind(events) as (name: unknown, listener: unknown) => unknown;
     for (const listener of [undefined, null, {}, 'log']) {
       expect(() => on('job.failed', listener)).toThrow(
@@ -153,7 +153,7 @@ describe('RatchetEvents', () => {
     expect(engine.heard('settled')).toBe(false);
   });
 
-  it('tells exactly those that are registered, whoever comes and goes, also while it tells', () => {
+  it('calls exactly the registered listeners, even when listeners are added or removed during an emit', () => {
     type Step = { kind: 'on' | 'off' | 'emit' | 'offWhileCalled' | 'onWhileCalled'; who: number };
     const step = fc.record<Step>({
       kind: fc.constantFrom('on', 'off', 'emit', 'offWhileCalled', 'onWhileCalled'),

@@ -10,7 +10,7 @@ describe('events of recurring schedules', () => {
     fixture.runs.length = 0;
   });
 
-  it('tell what was fired, missed and skipped, with the schedule and the planned time', async () => {
+  it('report fired, missed and skipped occurrences, with the schedule and the scheduled time', async () => {
     const gate = deferred();
     const one = await fixture.node({
       handlers: { work: fixture.method(() => gate.promise) },

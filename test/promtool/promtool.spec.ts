@@ -1,4 +1,4 @@
-/** Prometheus's own parser and query engine, on a real scrape. */
+/** Checks a real scrape, the alert rules and the dashboard queries with Prometheus's own parser and query engine. */
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -41,7 +41,7 @@ function play(
 }
 
 describe('promtool', () => {
-  it('has nothing against a scrape and the rules', async () => {
+  it('accepts a real scrape and the alert rules', async () => {
     const page = await scrape(await workedApp(apps));
     expect(complaints(['check', 'metrics'], page)).toBe('');
     expect(complaints(['check', 'metrics'], `${page}broken{ 1\n`)).not.toBe('');
@@ -62,7 +62,7 @@ describe.each(['prom-client', 'exporter', 'collector'])('promtool, with the seri
     expect(answer(['ratchet_backlog_jobs{state="unheard of"}'])).not.toBe('');
   });
 
-  it('fires no alert for a healthy node, and each for a sick one', async () => {
+  it('fires no alert for a healthy node, and every alert for an unhealthy node', async () => {
     const page = (await pagesOf(apps))[way]!;
     const healthy = (series: string, value: number): [number, number] => [/lag/.test(series) ? 0 : value, 0];
     expect(play(page, healthy, [['count(ALERTS) or vector(0)', 0]])).toBe('');

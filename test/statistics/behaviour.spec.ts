@@ -31,7 +31,7 @@ describe.each([new ListKit(), new DatabaseKit()])('RatchetStatistics with $name'
     return { ...booted, statistics: booted.app.get(RatchetStatistics) };
   }
 
-  it('answers when there are no jobs', async () => {
+  it('returns empty results when there are no jobs', async () => {
     const { statistics } = await boot();
     expect(await statistics.backlog()).toEqual([]);
     expect(await statistics.deadLetter()).toEqual({ total: 0, estimated: false, groups: [] });
@@ -68,7 +68,7 @@ describe.each([new ListKit(), new DatabaseKit()])('RatchetStatistics with $name'
     });
   });
 
-  it('groups errors without their ids, and a group selects exactly its jobs', async () => {
+  it('groups errors that differ only in ids, and selects exactly those jobs by errorGroup', async () => {
     const { statistics, scheduler, tester } = await boot(
       'no order 7 for ann@example.com',
       'no order abcdefab-cdef-7abc-8def-abcdefabcdef for bo@example.org\nsecond line',
@@ -109,7 +109,7 @@ describe.each([new ListKit(), new DatabaseKit()])('RatchetStatistics with $name'
     });
   });
 
-  it('gives the last executions of a job', async () => {
+  it('returns the last executions of a job', async () => {
     const { scheduler, tester } = await boot();
     const { id } = await scheduler.enqueue(Charge, { error: 'no' }, { maxRetries: 6 });
     await tester.drain({ within: '1d' });
@@ -117,22 +117,24 @@ describe.each([new ListKit(), new DatabaseKit()])('RatchetStatistics with $name'
     expect(await scheduler.executions(id, { last: 50 })).toHaveLength(7);
   });
 
-  it('refuses bad arguments', async () => {
+  it('rejects invalid arguments', async () => {
     const { statistics, scheduler } = await boot();
     await expect(statistics.series({ window: '25h' })).rejects.toThrow(/options.window.*'5m' to '24h'/);
     await expect(statistics.search({ errorGroup: 'timeout' })).rejects.toThrow(/errorGroup.*timeout/);
     await expect(statistics.count({}, 'delete' as never)).rejects.toThrow(/action.*cancel/);
-    await expect(scheduler.cancel({ errorGroup: 'a'.repeat(16) })).rejects.toThrow('acts on live jobs');
+    await expect(scheduler.cancel({ errorGroup: 'a'.repeat(16) })).rejects.toThrow(
+      'applies only to live jobs',
+    );
   });
 
   if (kit instanceof ListKit) return;
 
-  it('cuts a long error before a word, which may be a secret', async () => {
+  it('truncates a long error at a word boundary, so that no part of a secret is shown', async () => {
     const { statistics } = await boot(`cannot reach password=${'s'.repeat(600)}`);
     expect((await statistics.search()).jobs).toMatchObject([{ error: 'Error: cannot reach ...' }]);
   });
 
-  it('gives no errorGroup to a store that would ignore it', async () => {
+  it('rejects an errorGroup filter when the store does not support it', async () => {
     const { app, scheduler } = await boot();
     Reflect.deleteProperty(app.get(JobStore), 'features');
     const filter = { errorGroup: 'a'.repeat(16) };

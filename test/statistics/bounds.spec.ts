@@ -67,7 +67,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
   /** To within 500. */
   const about = (count: number) => expect.closeTo(count, -3);
 
-  describe.each(['before', 'after'])('%s the planner knows the tables', (when) => {
+  describe.each(['before', 'after'])('%s the tables are analyzed', (when) => {
     beforeAll(async () => {
       if (when === 'after')
         await database.query(
@@ -82,7 +82,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
       ]);
     });
 
-    it('finds an old, large group of errors and a new, lone one', async () => {
+    it('finds both a large old error group and a new group with one job', async () => {
       const { total, estimated, groups } = await reading(7_000, () => statistics.deadLetter());
       expect({ total, estimated }).toEqual({ total: about(20_000), estimated: true });
       expect(groups.filter(({ name }) => name === 'usual').map(({ count }) => count)).toEqual([
@@ -103,12 +103,15 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
       [{ status: 'succeeded', ended: { from: new Date(START_MS) } }, 50, 500, false],
       [{ tag: 'none' }, 0, 31_000, true],
       [{ errorGroup: 'a'.repeat(16) }, 0, 2_100, true],
-    ])('searches %j: %d jobs in under %d rows', async (filter, found, mostRows, isPartial) => {
-      const { jobs, partial } = await reading(mostRows, () => statistics.search(filter));
-      expect([jobs.length, partial]).toEqual([found, isPartial]);
-    });
+    ])(
+      'a search for %j finds %d jobs and reads fewer than %d rows',
+      async (filter, found, mostRows, isPartial) => {
+        const { jobs, partial } = await reading(mostRows, () => statistics.search(filter));
+        expect([jobs.length, partial]).toEqual([found, isPartial]);
+      },
+    );
 
-    it('previews an action', async () => {
+    it('counts the jobs of an action without reading the whole table', async () => {
       expect(await reading(200, () => statistics.count({ lane: 'small' }, 'cancel'))).toEqual({
         count: 30,
         estimated: false,
@@ -120,7 +123,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
     });
   });
 
-  describe('with 60 000 more that have a limit', () => {
+  describe('with 60 000 more jobs that have a limit', () => {
     beforeAll(async () => {
       await database.query(`
         insert into ratchet.job (${COLUMNS}, status, line, line_order, turns)
@@ -132,7 +135,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
     });
     afterAll(() => database.query(`delete from ratchet.job where name = 'limited'`));
 
-    it('counts only one of them as due under a limit of 1, also in an estimate', async () => {
+    it('counts only one job as due under a limit of 1, even in an estimate', async () => {
       const backlog = await reading(55_000, () => statistics.backlog());
       expect(backlog).toMatchObject([
         { lane: 'few', delayed: 2, estimated: false },
@@ -168,7 +171,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
     await database.query(`delete from ratchet.job where name = 'keyed'`);
   });
 
-  it('reads only the last of 10 000 executions', async () => {
+  it('reads only the last 100 of 10 000 executions', async () => {
     const id = randomUUID();
     await database.query(
       `insert into ratchet.execution (job_id, claim_seq, number, outcome, ended_at)

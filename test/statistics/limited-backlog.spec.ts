@@ -148,7 +148,7 @@ describe.each([new ListKit(), new DatabaseKit()])('the backlog of jobs with limi
     end.resolve();
   });
 
-  it('tells jobs at a wait from jobs that a limit holds', async () => {
+  it('distinguishes jobs that wait at a step from jobs that wait for a limit', async () => {
     const { stage, tester, enqueue, backlog } = await boot();
     stage.act = (ctx) => ctx.sleep('rest', '1h');
     await enqueue(Sleepy, 'a');
@@ -169,7 +169,7 @@ describe('the backlog of jobs with limits, before any worker has run', () => {
     expect(await app.get(RatchetStatistics).backlog()).toMatchObject([{ due: 2, heldByLimit: 50 }]);
   });
 
-  it("goes by the limits of the process's handlers, and gives paused lanes their permits last", async () => {
+  it("uses the limits of the process's handlers, and gives permits to paused lanes last", async () => {
     const { app, scheduler } = await apps.boot({ charge: [Charge, () => undefined] }, { worker: false });
     await scheduler.enqueueMany(Refund, work('a', 5));
     await scheduler.enqueueMany(Charge, [...work('a', 1), ...work('b', 1)]);

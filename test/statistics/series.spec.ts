@@ -36,7 +36,7 @@ class Handlers {
   }
 }
 
-describe('series, under a role that got its rights before there were tallies', () => {
+describe('time series, with a role that was granted its rights before the tally table existed', () => {
   const apps = new Apps();
   let database: TestDatabase;
   let url: string;
@@ -97,7 +97,7 @@ describe('series, under a role that got its rights before there were tallies', (
   /** Minutes from the start of a step of every length. */
   const travel = (minutes: number): void => store.travel(Date.UTC(2100, 0, 1, 0, minutes, 1) - Date.now());
 
-  it('has those rights on every table, and no others', async () => {
+  it('the role has the same four rights on every table', async () => {
     expect(
       await database.query(
         `select distinct array(select privilege_type from aclexplode(relacl) where grantee = $1::regrole order by 1) as rights
@@ -107,7 +107,7 @@ describe('series, under a role that got its rights before there were tallies', (
     ).toEqual([{ rights: ['DELETE', 'INSERT', 'SELECT', 'UPDATE'] }]);
   });
 
-  it('shows what a node did until its drain, also jobs without history', async () => {
+  it('include all jobs that a node ran before its drain, even jobs without history', async () => {
     const app = await apps.boot({
       imports: [RatchetModule.forRoot({ connection: url, migrations: 'check' })],
       providers: [Handlers],
@@ -127,7 +127,7 @@ describe('series, under a role that got its rights before there were tallies', (
     expect(await totals({ lane: 'other' })).toEqual([0, 2, 1]);
   });
 
-  it('adds up the nodes', async () => {
+  it('add up the counters of all nodes', async () => {
     travel(0);
     const [one, two] = [node(), node()];
     one.run(10, 1);
@@ -142,7 +142,7 @@ describe('series, under a role that got its rights before there were tallies', (
     });
   });
 
-  it('reuses the slot of an old step, and forgets lanes that have gone quiet', async () => {
+  it('reuse the row of an old interval, and delete the rows of inactive lanes', async () => {
     const { tally, run, clock } = node();
     for (const minutes of [0, 200]) {
       travel(minutes);
@@ -158,7 +158,7 @@ describe('series, under a role that got its rights before there were tallies', (
     expect(await database.query(`select from ratchet.tally where lane = 'default'`)).toEqual([]);
   });
 
-  it('samples the backlog during work and once after it, and then rests', async () => {
+  it('sample the backlog while jobs run and once afterwards, and then stop sampling', async () => {
     const { tally, run, clock } = node();
     expect(clock.pending).toBe(0);
     const backlogs = async (lane?: string) =>
@@ -178,14 +178,14 @@ describe('series, under a role that got its rights before there were tallies', (
     expect(clock.pending).toBe(0);
   });
 
-  it('keeps the backlog that somebody asked for', async () => {
+  it('store the result of a backlog() call as a sample', async () => {
     await store.insert([newJob()]);
     await statistics.backlog();
     expect((await statistics.series()).points.at(-1)?.backlog).toBe(1);
   });
 
   it.each(['lock table ratchet.tally', 'delete from ratchet.tally'])(
-    'answers and warns while a transaction is open after "%s"',
+    'do not hang, and warn, while a transaction is open after "%s"',
     async (trouble) => {
       const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => {});
       const { tally, run } = node();
@@ -199,7 +199,7 @@ describe('series, under a role that got its rights before there were tallies', (
     },
   );
 
-  it('says once that it may not write, and still reads', async () => {
+  it('warn once when the role cannot write, and can still be read', async () => {
     const warn = jest.spyOn(Logger.prototype, 'warn').mockImplementation(() => {});
     await database.query(`revoke insert on ratchet.tally from ${role}`);
     const { tally, run } = node();
@@ -207,7 +207,7 @@ describe('series, under a role that got its rights before there were tallies', (
       run();
       await tally.flush();
     }
-    expect(warn.mock.calls).toEqual([[expect.stringMatching(/permission denied.*same rights/)]]);
+    expect(warn.mock.calls).toEqual([[expect.stringMatching(/same privileges.*permission denied/)]]);
     expect(await statistics.backlog()).toEqual([]);
   });
 });

@@ -34,7 +34,7 @@ function comparable(job: JobInfo | undefined): unknown {
 
 const behaviours: readonly Behaviour[] = [
   {
-    name: 'nothing runs until the tester says so; then it is recorded',
+    name: 'a job runs only when the tester runs it, and its outcome is recorded',
     async shows({ tester, scheduler, script }) {
       const { id } = await scheduler.enqueue(
         Greet,
@@ -87,7 +87,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a delayed job is reached by advance, not before',
+    name: 'a delayed job becomes due when advance reaches its time, and not before',
     async shows({ tester, scheduler, script }) {
       await scheduler.enqueue(Greet, { name: 'Ana' }, { delay: '1h' });
       await tester.advance('59m');
@@ -98,19 +98,19 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'runAt is reached by travelTo',
+    name: 'a job with runAt becomes due after travelTo',
     async shows({ tester, scheduler }) {
       const runAt = new Date((await tester.now()).getTime() + 40 * 86_400_000);
       const { id } = await scheduler.enqueue(Greet, { name: 'Ana' }, { runAt });
       expect((await scheduler.get(id))?.scheduledAt).toEqual(runAt);
-      await expect(tester.runNext()).rejects.toThrow(/greet \(.*\) is due in (40d|39d 23h)/);
+      await expect(tester.runNext()).rejects.toThrow(/"greet" \(.*\) is due in (40d|39d 23h)/);
       await tester.travelTo(runAt);
       expect((await tester.runNext()).outcome).toBe('succeeded');
       expect((await tester.now()).getTime()).toBeGreaterThanOrEqual(runAt.getTime());
     },
   },
   {
-    name: 'a retry is driven to the dead letter, and redriven from there',
+    name: 'a failing job is retried, dead-lettered, and can be redriven',
     async shows({ tester, scheduler, script }) {
       const boom = new TypeError('no such customer');
       script.act = () => {
@@ -143,7 +143,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'what cannot be mended goes to the dead letter at once',
+    name: 'an UnrecoverableError dead-letters the job without a retry',
     async shows({ tester, scheduler, script }) {
       script.act = () => {
         throw new UnrecoverableError('the account is closed');
@@ -157,7 +157,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'options of one job count before the definition',
+    name: 'enqueue options override the definition',
     async shows({ tester, scheduler, script }) {
       script.act = () => {
         throw new Error('no');
@@ -170,7 +170,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a snooze is not charged',
+    name: 'a snooze does not count as a failure',
     async shows({ tester, scheduler, script }) {
       script.act = (ctx) => {
         if (ctx.execution < 3) ctx.snooze('30m');
@@ -186,7 +186,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a handler that hangs meets its timeout when the clock moves',
+    name: 'a hung handler times out when the clock advances',
     async shows({ tester, scheduler }) {
       const { id } = await scheduler.enqueue(Slow);
       const run = tester.runNext(Slow);
@@ -202,7 +202,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'priority goes first, then the due time, then the call order',
+    name: 'jobs run in order of priority, then due time, then enqueue order',
     async shows({ tester, scheduler, script }) {
       await scheduler.enqueue(Greet, { name: 'low' }, { priority: 'low' });
       await scheduler.enqueueMany(Greet, [{ payload: { name: 'one' } }, { payload: { name: 'two' } }]);
@@ -231,18 +231,18 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'runNext(definition) passes over the others',
+    name: 'runNext(definition) skips the jobs of other definitions',
     async shows({ tester, scheduler, script }) {
       await scheduler.enqueue(Urgent, { name: 'fire' });
       await scheduler.enqueue(Greet, { name: 'Ana' });
       await tester.runNext(Greet);
       expect(script.log).toEqual(['greet Ana #1']);
-      await expect(tester.runNext(Greet)).rejects.toThrow(/no job "greet" is due/);
+      await expect(tester.runNext(Greet)).rejects.toThrow(/No job "greet" is due/);
       expect((await tester.enqueued(Urgent)).length).toBe(1);
     },
   },
   {
-    name: 'a lane that a definition names is served; the default lane goes first',
+    name: 'the lane of a definition is served after the default lane',
     async shows({ tester, scheduler, script }) {
       await scheduler.enqueue(Mail, { to: 'ana' });
       await scheduler.enqueue(Greet, { name: 'Ana' });
@@ -251,7 +251,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'jobs that nobody here runs stay, and runNext says why',
+    name: 'jobs that this app cannot run stay enqueued, and runNext explains why',
     async shows({ tester, scheduler }) {
       await scheduler.enqueueNamed('unknown.job', { x: 1 });
       await scheduler.enqueue(Greet, { name: 'lost' }, { lane: 'nowhere' });
@@ -259,9 +259,11 @@ const behaviours: readonly Behaviour[] = [
       const error = await tester.runNext().catch((caught: unknown) => caught as Error);
       expect(error).toMatchObject({ code: 'TESTING_NOTHING_DUE' });
       const text = (error as Error).message;
-      expect(text).toMatch(/unknown\.job \(.*\) has no @Job handler in this application/);
-      expect(text).toMatch(/greet \(.*\) is in lane "nowhere", which no/);
-      expect(text).toMatch(/greet \(.*\) is of version 7, newer than that of Jobs\.greet \(1\)/);
+      expect(text).toMatch(/"unknown\.job" \(.*\) has no @Job handler in this application/);
+      expect(text).toMatch(/"greet" \(.*\) is in lane "nowhere", which this application does not serve/);
+      expect(text).toMatch(
+        /"greet" \(.*\) has version 7, but its handler Jobs\.greet only supports versions up to 1/,
+      );
       expect(await tester.drain({ within: '30d' })).toEqual([]);
       expect((await tester.enqueued()).length).toBe(3);
     },
@@ -292,7 +294,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a running holder of a business key is not replaced',
+    name: 'a running job with a business key is not replaced',
     async shows({ tester, scheduler, script }) {
       const key = { businessKey: 'customer:7' };
       const codes: unknown[] = [];
@@ -306,7 +308,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'an idempotent repeat finds the first job, until the key expires',
+    name: 'a repeated idempotency key returns the first job until the key expires',
     async shows({ tester, scheduler }) {
       const options = { idempotencyKey: { key: 'order:7', expiresIn: '2h' } } as const;
       const first = await scheduler.enqueue(Greet, { name: 'one' }, options);
@@ -322,7 +324,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a refused business key leaves no idempotency key behind',
+    name: 'an enqueue that is rejected for its business key does not store its idempotency key',
     async shows({ tester, scheduler }) {
       const both = { businessKey: 'b', idempotencyKey: 'i' };
       const holder = await scheduler.enqueue(Greet, { name: 'holder' }, { businessKey: 'b' });
@@ -337,7 +339,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'enqueueMany takes all or nothing',
+    name: 'enqueueMany enqueues all jobs or none',
     async shows({ tester, scheduler }) {
       await scheduler.enqueue(Greet, { name: 'holder' }, { businessKey: 'b' });
       const many = scheduler.enqueueMany(Greet, [
@@ -359,7 +361,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a repeat within one call finds the job that the first of them turned out to be',
+    name: 'an idempotency key that is repeated in one call returns the same existing job',
     async shows({ scheduler }) {
       const holder = await scheduler.enqueue(Greet, { name: 'holder' }, { businessKey: 'b' });
       const both = { idempotencyKey: 'i', businessKey: 'b', onConflict: 'return' } as const;
@@ -372,7 +374,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'cancel: pending at once, running by its signal, ended never',
+    name: 'cancel ends a pending job, aborts a running job, and returns false for an ended job',
     async shows({ tester, scheduler }) {
       const waiting = await scheduler.enqueue(Greet, { name: 'Ana' });
       expect(await scheduler.cancel(waiting.id)).toBe(true);
@@ -394,7 +396,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'children run in the same drain and know their parent; a late child is fenced',
+    name: 'child jobs run in the same drain with their parent id, and a canceled parent cannot enqueue',
     async shows({ tester, scheduler, script }) {
       const { id } = await scheduler.enqueue(Family, { children: 2 });
       const ran = await tester.drain();
@@ -412,7 +414,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'progress is kept, the last value with the end',
+    name: 'progress is stored while a job runs, and the last value is stored with its outcome',
     async shows({ tester, scheduler, script }) {
       const { id } = await scheduler.enqueue(Greet, { name: 'Ana' });
       const seen: unknown[] = [];
@@ -433,7 +435,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: "history: 'drop' keeps nothing of a success",
+    name: "history: 'drop' stores nothing about a succeeded job",
     async shows({ tester, scheduler }) {
       const { id } = await scheduler.enqueue(Forgotten);
       expect(await tester.runNext()).toMatchObject({ outcome: 'succeeded', result: undefined });
@@ -452,7 +454,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'what a payload, a result or an error may be is the same',
+    name: 'a NUL character is rejected in a payload, and removed from an error',
     async shows({ tester, scheduler, script }) {
       const bad = { name: 'a\u0000b' };
       await expect(scheduler.enqueue(Greet, bad)).rejects.toMatchObject({ code: 'PAYLOAD_NOT_JSON' });
@@ -465,26 +467,26 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a job without end is found out',
+    name: 'drain throws when a job keeps running again without end',
     async shows({ tester, scheduler, script }) {
       script.act = (ctx) => ctx.snooze(0);
       await scheduler.enqueue(Greet, { name: 'Ana' });
       await expect(tester.drain({ limit: 20 })).rejects.toThrow(
-        /TESTING_ENDLESS_DRAIN: drain: 20 executions.*most of them were of greet \(20\)/,
+        /TESTING_ENDLESS_DRAIN: drain: .*after 20 executions.*ran most often is greet \(20\)/,
       );
       script.act = () => undefined;
       expect(outcomes(await tester.drain({ limit: 1 }))).toEqual(['greet succeeded']);
     },
   },
   {
-    name: 'time moves on only',
+    name: 'the clock rejects invalid durations and cannot move backwards',
     async shows({ tester }) {
       const wrong = ['1 month', -1, '5y'] as unknown as number[];
       for (const duration of wrong) {
         await expect(tester.advance(duration)).rejects.toMatchObject({ code: 'TESTING_INVALID_TRAVEL' });
       }
       await expect(tester.travelTo(new Date(0))).rejects.toThrow(
-        /TESTING_INVALID_TRAVEL: travelTo: .* from now/,
+        /TESTING_INVALID_TRAVEL: travelTo must be a Date no earlier than the current time/,
       );
       await expect(tester.travelTo(new Date(Number.NaN))).rejects.toMatchObject({
         code: 'TESTING_INVALID_TRAVEL',
@@ -492,7 +494,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a buffered job can be run as soon as the call has resolved, and the same is refused',
+    name: 'a buffered job can run as soon as its enqueue resolves, and cannot have a business key',
     async shows({ tester, scheduler }) {
       const buffered = { durability: 'buffered' } as const;
       const one = await scheduler.enqueue(Greet, { name: 'Ana' }, buffered);
@@ -507,16 +509,18 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'runNext on nothing says so',
+    name: 'runNext explains why there is no job to run',
     async shows({ tester, scheduler }) {
-      await expect(tester.runNext()).rejects.toThrow('this application has enqueued none');
+      await expect(tester.runNext()).rejects.toThrow('This application has not enqueued any job');
       await scheduler.enqueue(Greet, { name: 'Ana' });
       await tester.drain();
-      await expect(tester.runNext()).rejects.toThrow('all 1 that this application enqueued have ended');
+      await expect(tester.runNext()).rejects.toThrow(
+        'Every job that this application enqueued has ended (1 in total)',
+      );
     },
   },
   {
-    name: 'settings of the module count',
+    name: 'the module options apply to jobs',
     settings: { maxRetries: 0, idempotencyExpiry: '1m', lanes: { slowly: { concurrency: 1 } } },
     async shows({ tester, scheduler, script }) {
       script.act = () => {

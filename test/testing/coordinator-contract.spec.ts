@@ -39,7 +39,7 @@ const faulty = (change: (coordinator: MemoryCoordinator) => void): (() => Cluste
 };
 
 describe('describeCoordinatorContract', () => {
-  it('finds no fault in one that has none', async () => {
+  it('passes a correct coordinator', async () => {
     expect(
       await failing(
         describeCoordinatorLifeCycle,
@@ -54,11 +54,11 @@ describe('describeCoordinatorContract', () => {
     ).toEqual([]);
   });
 
-  it('refuses one that carries nothing', async () => {
+  it('fails a coordinator that delivers no messages', async () => {
     expect(await failing(describeMessages, () => new NoCoordinator())).toHaveLength(7);
   });
 
-  it('refuses one that hears itself', async () => {
+  it('fails a coordinator that receives its own wakeups', async () => {
     const failed = await failing(
       describeMessages,
       faulty((coordinator) => {
@@ -80,7 +80,7 @@ describe('describeCoordinatorContract', () => {
     );
   });
 
-  it('refuses one that forgets what a wakeup says', async () => {
+  it('fails a coordinator that drops fields of a wakeup', async () => {
     const failed = await failing(
       describeMessages,
       faulty((coordinator) => {
@@ -96,7 +96,7 @@ describe('describeCoordinatorContract', () => {
     );
   });
 
-  it('refuses one that throws when it speaks after its close', async () => {
+  it('fails a coordinator whose publish throws after close()', async () => {
     const failed = await failing(
       describeCoordinatorLifeCycle,
       faulty((coordinator) => {
@@ -110,7 +110,7 @@ describe('describeCoordinatorContract', () => {
     expect(failed).toEqual(['notifyNewWork and publish do not throw after close()']);
   });
 
-  it('refuses one that does not end its close', async () => {
+  it('fails a coordinator whose close() never resolves', async () => {
     const failed = await failing(
       describeCoordinatorLifeCycle,
       faulty((coordinator) => {

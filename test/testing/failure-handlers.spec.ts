@@ -56,7 +56,7 @@ describe.each([[new ListKit()], [new DatabaseKit()]])('failure handlers under $n
     expect(await tester.drain({ within: '1h' })).toEqual([]);
   });
 
-  it('run again after a redrive that fails, and not for what is canceled', async () => {
+  it('run again when a redriven job fails, and do not run for a canceled job', async () => {
     const { tester, scheduler } = under;
     script.act = () => {
       throw new UnrecoverableError('the account is closed');

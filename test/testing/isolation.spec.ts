@@ -23,7 +23,7 @@ class Daily {
   run(): void {}
 }
 
-describe('manualRatchet on a database that others use too', () => {
+describe('manualRatchet on a shared database', () => {
   const kit = new DatabaseKit();
   const workers = new Apps();
 
@@ -34,7 +34,7 @@ describe('manualRatchet on a database that others use too', () => {
   });
   afterAll(() => kit.close());
 
-  it('runs its own jobs, their children and their failure handlers, behind any number of others', async () => {
+  it('runs only its own jobs, their children and their failure handlers, behind 500 jobs of another app', async () => {
     const other = await kit.boot(PROVIDERS);
     await other.scheduler.enqueueMany(
       Greet,
@@ -42,7 +42,7 @@ describe('manualRatchet on a database that others use too', () => {
     );
     await other.scheduler.enqueue(Greet, payload, { delay: '5h' });
     const { app, scheduler, tester } = await kit.boot(PROVIDERS);
-    await expect(tester.runNext()).rejects.toThrow('this application has enqueued none');
+    await expect(tester.runNext()).rejects.toThrow('This application has not enqueued any job');
     app.get(Script).act = fail;
     await scheduler.enqueue(Family, { children: 1 });
     await scheduler.enqueue(Greet, payload, { maxRetries: 0 });
@@ -52,7 +52,7 @@ describe('manualRatchet on a database that others use too', () => {
     expect(await scheduler.count({ status: 'pending' })).toBe(501);
   });
 
-  it('fires the schedules that it has created, and no others', async () => {
+  it('fires only the schedules that it has created', async () => {
     const schedule = { job: Greet, every: '1h' } as const;
     const other = await kit.boot(PROVIDERS);
     await other.app.get(RecurringScheduler).create({ ...schedule, id: 'left', payload: { name: 'left' } });
@@ -62,7 +62,7 @@ describe('manualRatchet on a database that others use too', () => {
     expect(await app.get(RecurringScheduler).occurrences('left')).toEqual([]);
   });
 
-  it("does not make up for the occurrences since yesterday's run", async () => {
+  it('does not catch up on occurrences that were missed since an earlier test run', async () => {
     await (await kit.boot([Hourly])).app.close();
     await kit.database.query(
       `update ratchet.schedule set next_at = next_at - interval '24 hours', anchor_at = anchor_at - interval '24 hours'`,
@@ -81,7 +81,7 @@ describe('manualRatchet on a database that others use too', () => {
     }
   });
 
-  it('starts them from now after an app that was never closed', async () => {
+  it('starts its schedules from now after an earlier app was never closed', async () => {
     const killed = await kit.boot([Daily]);
     await killed.tester.advance('3d');
     await kit.database.query(`update ratchet.node set heartbeat_at = now() - interval '1 hour'`);
@@ -89,7 +89,7 @@ describe('manualRatchet on a database that others use too', () => {
     expect(await tester.drain({ within: '2d' })).toHaveLength(2);
   });
 
-  it('deletes nothing that a stopped application has left of a schedule', async () => {
+  it('keeps the schedule state and jobs that a stopped application has left', async () => {
     await (await kit.boot([Daily])).app.close();
     const other = await workers.boot({
       imports: [RatchetModule.forRoot({ connection: kit.database.url, worker: false })],
@@ -105,14 +105,14 @@ describe('manualRatchet on a database that others use too', () => {
     expect(await other.get(JobScheduler).count({ status: 'pending' })).toBe(1);
   });
 
-  it('leaves a schedule to the test that is using it', async () => {
+  it('does not reset a schedule that another test is using', async () => {
     const { tester } = await kit.boot([Daily]);
     await tester.advance('1d');
     await (await kit.boot([Daily])).app.close();
     expect(await tester.drain({ within: '1d' })).toHaveLength(2);
   });
 
-  it('leaves the schedule of a live node as it found it', async () => {
+  it('does not change the schedule of a live node', async () => {
     const imports = [RatchetModule.forRoot({ connection: kit.database.url })];
     const worker = await workers.boot({ imports, providers: [Hourly] });
     const schedules = worker.get(RecurringScheduler);
@@ -125,7 +125,7 @@ describe('manualRatchet on a database that others use too', () => {
     expect(await worker.get(JobScheduler).count({})).toBe(0);
   });
 
-  it('says that a key belongs to a job of an earlier run, and frees it', async () => {
+  it('explains that an idempotency key belongs to an earlier run, and frees the key at clear()', async () => {
     const keyed = { idempotencyKey: 'once' };
     const earlier = await kit.boot(PROVIDERS, { nodeId: 'earlier' });
     await earlier.scheduler.enqueue(Greet, payload, keyed);
@@ -133,13 +133,13 @@ describe('manualRatchet on a database that others use too', () => {
     await earlier.app.close();
     const { scheduler, tester } = await kit.boot(PROVIDERS);
     await scheduler.enqueue(Greet, payload, keyed);
-    await expect(tester.runNext()).rejects.toThrow(/made no job.*earlier run.*clear\(\)/);
+    await expect(tester.runNext()).rejects.toThrow(/created no job.*earlier test run.*clear\(\)/);
     await tester.clear();
     await scheduler.enqueue(Greet, payload, keyed);
     expect(await tester.drain()).toHaveLength(1);
   });
 
-  it("runs those of others with jobs: 'all'", async () => {
+  it("runs the jobs of other apps with jobs: 'all'", async () => {
     const { id } = await (await kit.boot(PROVIDERS)).scheduler.enqueue(Greet, payload);
     const imports = [RatchetModule.forRoot({ connection: kit.database.url })];
     const app = await workers.boot({ imports, providers: PROVIDERS }, (builder) =>
@@ -157,10 +157,10 @@ describe('manualRatchet on a database that others use too', () => {
     const imports = [RatchetModule.forRoot({ connection: kit.database.url, nodeId: 'dev-server' })];
     const worker = await workers.boot({ imports, providers: PROVIDERS });
     await ended(worker, job.id);
-    await expect(tester.runNext()).rejects.toThrow(`greet (${job.id}) was taken by node "dev-server"`);
+    await expect(tester.runNext()).rejects.toThrow(`Job "greet" (${job.id}) was taken by node "dev-server"`);
   });
 
-  it('clears the jobs of others only when told to', async () => {
+  it('clears the jobs of other apps only with all: true', async () => {
     const other = await kit.boot(PROVIDERS);
     await other.scheduler.enqueue(Greet, payload);
     const { tester } = await kit.boot(PROVIDERS);
@@ -175,7 +175,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('clear(), wit
   beforeAll(() => kit.open());
   afterAll(() => kit.close());
 
-  it('leaves nothing of jobs that ended, run or wait, nor of their keys', async () => {
+  it('removes ended, running and pending jobs, and their keys', async () => {
     const { app, scheduler, tester } = await kit.boot(PROVIDERS);
     await scheduler.enqueue(Greet, payload, { idempotencyKey: 'once' });
     await tester.runNext();

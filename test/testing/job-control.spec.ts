@@ -11,7 +11,7 @@ const fails = (): never => {
   throw new Error('down');
 };
 
-describe.each(kits)('jobs under control with $name', (kit) => {
+describe.each(kits)('finding and changing jobs with $name', (kit) => {
   let tester: RatchetTester;
   let scheduler: JobScheduler;
   let script: Script;
@@ -50,7 +50,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     };
   }
 
-  it('finds jobs by every condition, wherever they are', async () => {
+  it('finds jobs by every filter field, in every status', async () => {
     await boot();
     const start = await tester.now();
     const ids = new Map<string, string>();
@@ -110,7 +110,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     expect(jobs).toEqual([await scheduler.get(ids.get('mail')!)]);
   });
 
-  it('turns pages while jobs end', async () => {
+  it('pages through jobs without gaps while jobs end', async () => {
     await boot();
     const items = Array.from({ length: 7 }, (_, index) => ({ payload: { name: String(index) } }));
     const ids = (await scheduler.enqueueMany(Greet, items)).map(({ id }) => id).reverse();
@@ -129,7 +129,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     expect(all).toEqual(ids);
   });
 
-  it('cancels what it previewed; running ones hear of it, and what they return is discarded', async () => {
+  it('cancels the previewed jobs, aborts running handlers, and discards their results', async () => {
     await boot();
     const { id, ctx, end } = await running({ tags: ['t'] });
     const options = { tags: ['t'] };
@@ -158,7 +158,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     expect([await scheduler.pause(id), await scheduler.pause(NOBODY)]).toEqual([false, false]);
   });
 
-  it('pauses a running job when its execution gives it back, and not before', async () => {
+  it('pauses a running job only when its execution ends in a retry', async () => {
     await boot();
     const { id, ctx, end } = await running({ maxRetries: 2 });
     expect([await scheduler.pause(id), await scheduler.pause(id)]).toEqual([true, true]);
@@ -173,7 +173,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     expect(await tester.runNext()).toMatchObject({ id, outcome: 'succeeded', execution: 2 });
   });
 
-  it('takes a pause back before it counts, and forgets it when the job ends', async () => {
+  it('drops the pause request of a running job when the job is resumed or succeeds', async () => {
     await boot();
     const retried = await running({ maxRetries: 2 });
     await scheduler.pause(retried.id);
@@ -188,7 +188,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     expect(await scheduler.get(done.id)).toMatchObject({ status: 'succeeded', pauseRequested: false });
   });
 
-  it('pauses and resumes by a filter: no job twice', async () => {
+  it('pauses and resumes by a filter, and changes no job twice', async () => {
     await boot();
     const { id, end } = await running({ tags: ['t'] });
     const items = [{ payload: { to: 'a' } }, { payload: { to: 'b' } }];
@@ -207,7 +207,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     expect((await tester.drain()).length).toBe(2);
   });
 
-  it('redrives by a filter what is in the dead letter, but none whose key is held', async () => {
+  it('redrives dead-lettered jobs by a filter, except a job whose business key is held', async () => {
     await boot();
     script.act = fails;
     const dead = await scheduler.enqueueMany(Greet, [
@@ -227,7 +227,7 @@ describe.each(kits)('jobs under control with $name', (kit) => {
     expect(await scheduler.redrive({ status: 'failed' })).toMatchObject({ changed: 1 });
   });
 
-  it('moves the due time of jobs that wait, and leaves paused ones paused', async () => {
+  it('reschedules jobs that are not running, and keeps paused jobs paused', async () => {
     await boot();
     const soon = await scheduler.enqueue(Greet, { name: 'soon' }, { delay: '1d', tags: ['t'] });
     const paused = await scheduler.enqueue(Greet, { name: 'paused' }, { delay: '1d', tags: ['t'] });

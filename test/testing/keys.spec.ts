@@ -25,7 +25,7 @@ describe.each([new ListKit(), new DatabaseKit()])('keys, with $name', (kit) => {
     expect(seen).toEqual(['one', 'one', 'two', undefined]);
   });
 
-  it('no event tells of the jobs of a call that a held key refused', async () => {
+  it('no job.enqueued is emitted when a held business key rejects an enqueueMany', async () => {
     const { app, scheduler, tester } = await kit.boot([Jobs, Script]);
     const told: string[] = [];
     app.get(RatchetEvents).on('job.enqueued', ({ jobId }) => void told.push(jobId));

@@ -1,8 +1,8 @@
 /**
- * The list and PostgreSQL are two implementations of the rules of an admission, and must agree after each step of a random history.
+ * The in-memory test kit and PostgreSQL both implement the admission rules. They must agree after each step of a random history.
  *
- * Real time passes on the database. So all durations are whole minutes, which is more than a history takes, and the list's clock moves a
- * millisecond with each step: then both have their events in the same order.
+ * Real time passes on the database, so all durations are whole minutes, which is longer than a history takes. The in-memory clock moves one
+ * millisecond with each step, so that both implementations see their events in the same order.
  */
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import fc from 'fast-check';
@@ -201,7 +201,7 @@ beforeAll(() => database.open());
 afterAll(() => database.close());
 
 it(
-  'the list starts the same jobs as PostgreSQL, and says the same of those that wait',
+  'the in-memory test kit starts the same jobs as PostgreSQL, and reports the same reasons for waiting',
   async () => {
     const property = fc.asyncProperty(history, async (one) => {
       try {

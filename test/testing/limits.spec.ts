@@ -58,7 +58,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
 
-  it('shows a job as pending until it is due, then as waiting, and for what', async () => {
+  it('shows a job as pending until it is due, and then as waiting with the reason', async () => {
     const { app, tester, scheduler, enqueue } = await boot(kit);
     const [first, second] = await enqueue(InOrder, 'a0 a1');
     const later = await scheduler.enqueue(InOrder, { key: 'b', no: 0 }, { delay: '1h' });
@@ -87,26 +87,28 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     const [head, next] = await enqueue(InOrder, 'a0 a1 b0 b1');
     expect(await drain()).toBe('a0 b0 b1');
     await expect(tester.runNext()).rejects.toThrow(
-      `in-order (${next}) waits for limit "in-order", key "a": it stands behind ${head}`,
+      `Job "in-order" (${next}) waits for limit "in-order", key "a". The job is queued behind ${head}`,
     );
     expect(await drain('1h')).toBe('a0 a0 a1');
   });
 
-  it('lets others pass a retry with ordered: false', async () => {
+  it('lets later jobs overtake a retry with ordered: false', async () => {
     const { stage, enqueue, drain } = await boot(kit);
     stage.act = (ctx, { no }) => no === 0 && ctx.execution === 1 && fail(new Error('once'))();
     await enqueue(Passing, 'a0 a1');
     expect(await drain('1h')).toBe('a0 a1 a0');
   });
 
-  it("stops a line behind a failed or paused job only with onFailure: 'hold'", async () => {
+  it("blocks a key queue behind a failed or paused job only with onFailure: 'hold'", async () => {
     const { tester, scheduler, stage, enqueue, drain, limits } = await boot(kit);
     stage.act = (ctx, { no }) => no === 0 && ctx.execution === 1 && fail(new UnrecoverableError('no'))();
     await enqueue(InOrder, 'x0 x1');
     const [failed = '', , , , paused = ''] = await enqueue(Holding, 'a0 a1 b0 b1 c1 c2');
     await scheduler.pause(paused);
     expect(await drain('1d')).toBe('x0 a0 b0 x1');
-    await expect(tester.runNext()).rejects.toThrow(`key "a": its line is held by ${failed}`);
+    await expect(tester.runNext()).rejects.toThrow(
+      `key "a". The key queue is blocked by a failed or paused job (${failed})`,
+    );
     expect(await limits.keys(Holding, { key: 'a' })).toMatchObject([{ waiting: 1, heldBy: failed }]);
     await scheduler.redrive(failed);
     expect(await drain()).toBe('a0 a1');
@@ -116,13 +118,13 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     expect(await drain()).toBe('c1 c2');
   });
 
-  it('lets no more overlap than a limit allows, over jobs and lanes', async () => {
+  it('enforces a shared concurrency limit across job names and lanes', async () => {
     const { tester, stage, enqueue, drain, limits } = await boot(kit);
     await enqueue(Call, 'a0 a1');
     await enqueue(Refund, 'b0');
     const [one, other] = [await stage.start(tester), await stage.start(tester)];
     await expect(tester.runNext()).rejects.toThrow(
-      /waits for limit "api": all turns are taken, by \S+, \S+$/,
+      /waits for limit "api"\. All permits are held by \S+, \S+$/,
     );
     expect(await limits.get(Api)).toMatchObject({
       jobs: ['call', 'refund'],
@@ -151,7 +153,9 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     await (how === 'a cancel' ? scheduler.cancel(id) : tester.advance('1s'));
     await ran;
 
-    await expect(tester.runNext()).rejects.toThrow(`the handler of ${id} has ignored its timeout or cancel`);
+    await expect(tester.runNext()).rejects.toThrow(
+      `The handler of ${id} is still running after a timeout or cancel`,
+    );
     expect(await limits.get('in-order')).toMatchObject({ running: 1, waiting: 1 });
     if (until === 'it ends') {
       ending.resolve();
@@ -161,7 +165,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     ending.resolve();
   });
 
-  it('starts up to max at once, and the next ones as the window slides', async () => {
+  it('starts up to max jobs at once, and more as the rate window slides', async () => {
     const { tester, enqueue, drain, limits } = await boot(kit);
     await enqueue(Rated, 'a0');
     expect(await drain()).toBe('a0');
@@ -169,7 +173,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     await enqueue(Rated, 'a1 a2 a3 a4');
     expect(await drain()).toBe('a1');
     await expect(tester.runNext()).rejects.toThrow(
-      /waits for limit "rated": its rate is used up for (30s|2\ds)/,
+      /waits for limit "rated"\. The rate limit is used up for (30s|2\ds)/,
     );
     await tester.advance('30s');
     expect(await drain()).toBe('a2');
@@ -179,7 +183,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     expect(await drain('1m')).toBe('a4');
   });
 
-  it('drains from window to window, and stops where time does not help', async () => {
+  it('drain advances through rate windows, but does not advance for a paused limit', async () => {
     const { tester, stage, enqueue, drain, limits } = await boot(kit);
     const from = Number(await tester.now());
     const hours: number[] = [];
@@ -202,12 +206,12 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     expect(await tester.runNext()).toMatchObject({ outcome: 'snoozed', againInMs: 600_000 });
     expect(await scheduler.get(id)).toMatchObject({ failures: 0, error: expect.stringContaining('429') });
     stage.act = () => undefined;
-    await expect(tester.runNext()).rejects.toThrow('waits for limit "api": it is on hold for');
+    await expect(tester.runNext()).rejects.toThrow('waits for limit "api". The limit is on hold for');
     expect(await drain('1m')).toBe('');
     expect(await drain('1h')).toBe('a1 a0');
   });
 
-  it('ends the snoozes for a service that is down after a day', async () => {
+  it('fails a job that has been snoozed by retryAfter for more than a day', async () => {
     const { tester, stage, enqueue } = await boot(kit);
     stage.act = fail(serviceDown('10h'));
     await enqueue(Plain, 'a0');
@@ -215,7 +219,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     expect(ran.map(({ outcome }) => outcome)).toEqual(['snoozed', 'snoozed', 'snoozed', 'failed']);
   });
 
-  it('is steered by RatchetLimits', async () => {
+  it('can be listed, paused, overridden and held through RatchetLimits', async () => {
     const { tester, enqueue, drain, limits } = await boot(kit);
     expect((await limits.list()).map(({ name }) => name)).toEqual([
       'api',
@@ -227,7 +231,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     ]);
     await enqueue(Rated, 'a0 a1 a2 a3');
     expect([await limits.pause(Rated), await limits.pause(Rated)]).toEqual([true, false]);
-    await expect(tester.runNext()).rejects.toThrow('waits for limit "rated": it is paused');
+    await expect(tester.runNext()).rejects.toThrow('waits for limit "rated". The limit is paused');
     expect([await limits.resume(Rated), await limits.resume(Rated)]).toEqual([true, false]);
     const three = { rateLimit: { max: 3, duration: '1m' } } as const;
     expect([await limits.set(Rated, three), await limits.set(Rated, three)]).toEqual([true, false]);
@@ -252,7 +256,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     await expect(limits.get('apo')).rejects.toMatchObject({ code: 'LIMIT_NOT_FOUND' });
   });
 
-  it('goes by limitKey, also of enqueueNamed', async () => {
+  it('uses the option limitKey in enqueue and enqueueNamed', async () => {
     const { scheduler, drain } = await boot(kit);
     await scheduler.enqueue(Hourly, { key: 'a', no: 0 }, { limitKey: 'same' });
     await scheduler.enqueueNamed('hourly', { key: 'b', no: 0 }, { limitKey: 'same' });
@@ -260,7 +264,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     expect(await drain()).toBe('a0 c0');
   });
 
-  it('puts the jobs of a schedule under their limits, uncharged', async () => {
+  it('applies limits to the jobs of a schedule without counting an execution', async () => {
     const { app, tester, scheduler, drain } = await boot(kit);
     await app
       .get(RecurringScheduler)
@@ -294,7 +298,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('limits with 
     expect(await drain()).toBe('a0 a1 a2');
   });
 
-  it('forgets rates and holds at clear()', async () => {
+  it('resets rates and holds at clear()', async () => {
     const { tester, enqueue, drain, limits } = await boot(kit);
     await enqueue(Hourly, 'a0');
     await drain();
@@ -311,7 +315,7 @@ describe('limits of tests that share a database', () => {
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
 
-  it('leave no start or hold in the future, and take away no hold of another key', async () => {
+  it("leave no start or hold in the future, and keep another test's hold on a different key", async () => {
     const [earlier, beside] = [await boot(kit), await boot(kit)];
     await beside.limits.hold(Hourly, '1h', { key: 'b' });
     await beside.enqueue(Hourly, 'b0');
@@ -324,7 +328,7 @@ describe('limits of tests that share a database', () => {
     expect(await beside.drain()).toBe('a3');
   });
 
-  it("run past the due jobs of another test's line, and name the one that holds their turn", async () => {
+  it("skip another test's due jobs in a key queue, and name its job that holds the permit", async () => {
     const [other, own] = [await boot(kit), await boot(kit)];
     await other.enqueue(InOrder, 'a0 a1');
     await own.enqueue(InOrder, 'a2');
@@ -332,11 +336,13 @@ describe('limits of tests that share a database', () => {
 
     const running = await other.stage.start(other.tester);
     await own.enqueue(InOrder, 'a3');
-    await expect(own.tester.runNext()).rejects.toThrow(new RegExp(`a job of another test[^]*${running.id}`));
+    await expect(own.tester.runNext()).rejects.toThrow(
+      new RegExp(`A job from another test[^]*${running.id}`),
+    );
     await running.end();
   });
 
-  it("find a job behind lines that rest, with jobs: 'all'", async () => {
+  it("find a job behind rate-limited key queues, with jobs: 'all'", async () => {
     const other = await boot(kit);
     await other.enqueue(Hourly, 'a0 b0 c0 a1 b1 c1 d0');
     const stage = new Stage();

@@ -29,7 +29,7 @@ async function boot(options: Partial<RatchetModuleOptions> = {}): Promise<Testin
 }
 
 describe('manualRatchet', () => {
-  it('keeps the transactions of the app: committed together, or not at all', async () => {
+  it("commits and rolls back jobs together with the app's transaction", async () => {
     const app = await boot();
     const tester = RatchetTester.of(app);
     const scheduler = app.get(JobScheduler);
@@ -48,7 +48,7 @@ describe('manualRatchet', () => {
     expect(await tester.drain()).toMatchObject([{ outcome: 'succeeded', payload: { name: 'kept' } }]);
   });
 
-  it('starts nothing by itself and leaves nothing behind', async () => {
+  it('starts no node by itself, and leaves no rows or connections after shutdown', async () => {
     const app = await boot();
     const rows = (): Promise<unknown[]> =>
       database.query('select id::text from ratchet.node union all select id::text from ratchet.bucket');
@@ -67,7 +67,7 @@ describe('manualRatchet', () => {
     expect(open?.count).toBe(0);
   });
 
-  it('takes back what an earlier start of its node id left, and charges the crash', async () => {
+  it('rescues the job of an earlier process with the same node id, and counts the crash', async () => {
     const killed = await boot({ nodeId: 'pod-1' });
     const { id } = await killed.get(JobScheduler).enqueue(Slow);
     void RatchetTester.of(killed).runNext();
@@ -85,7 +85,7 @@ describe('manualRatchet', () => {
     expect(await app.get(JobScheduler).get(id)).toMatchObject({ crashes: 1, failures: 1 });
   });
 
-  it('tells a worker that has lost its job', async () => {
+  it('reports the outcome "lost" when the job is deleted while it runs', async () => {
     const app = await boot();
     const tester = RatchetTester.of(app);
     const { id } = await app.get(JobScheduler).enqueue(Greet, { name: 'Ana' });
@@ -93,7 +93,7 @@ describe('manualRatchet', () => {
     expect(await tester.runNext()).toMatchObject({ outcome: 'lost', result: undefined });
   });
 
-  it('has records for as far as the clock goes', async () => {
+  it('records an outcome after the clock has advanced by 200 days', async () => {
     const app = await boot();
     const tester = RatchetTester.of(app);
     await app.get(JobScheduler).enqueue(Greet, { name: 'Ana' }, { delay: '200d' });

@@ -66,7 +66,7 @@ describe('manualRatchet on a memory store that several apps use', () => {
     }
   });
 
-  it('leaves a schedule to the test that is using it', async () => {
+  it('does not reset a schedule that another test is using', async () => {
     const { tester } = await kit.boot([Daily]);
     await tester.advance('1d');
     await (await kit.boot([Daily])).app.close();

@@ -51,7 +51,7 @@ describe('RatchetTestingModule', () => {
     expect(await tester.now()).toEqual(new Date('2026-03-30T00:30:00Z'));
   });
 
-  it('works under fake timers, and has none of its own', async () => {
+  it('works under fake timers, and creates no timers', async () => {
     jest.useFakeTimers();
     try {
       const app = await compile();
@@ -66,7 +66,7 @@ describe('RatchetTestingModule', () => {
     }
   });
 
-  it('runs a job within the turn of the event loop that asks for it', async () => {
+  it('starts a job in the same event loop tick as runNext', async () => {
     const app = await compile();
     await app.get(JobScheduler).enqueue(Greet, { name: 'Ana' });
     const run = RatchetTester.of(app).runNext();
@@ -75,7 +75,7 @@ describe('RatchetTestingModule', () => {
     await run;
   });
 
-  it('lets no real time into the times of a step', async () => {
+  it('takes the times of a step from the test clock only', async () => {
     const startAt = new Date('2026-03-29T00:30:00Z');
     const app = await compile({ startAt });
     app.get(Script).act = (ctx) =>
@@ -102,7 +102,7 @@ describe('RatchetTestingModule', () => {
     expect(await app.get(RecurringScheduler).get('daily')).toMatchObject({ handlerMissing: false });
   });
 
-  it('leaves nothing open', async () => {
+  it('leaves no open handles', async () => {
     const app = await compile();
     const before = process.getActiveResourcesInfo().sort();
     await app.init();
@@ -114,7 +114,7 @@ describe('RatchetTestingModule', () => {
     expect(app.get(RatchetRuntime).state).toBe('closed');
   });
 
-  it('takes any stand-in for a transaction, and records the job at once', async () => {
+  it('accepts any mock as a transaction, and stores the job immediately', async () => {
     const app = await compile();
     await enqueueIn(app, { save: () => undefined });
     expect(await RatchetTester.of(app).enqueued(Greet)).toMatchObject([{ payload: { name: 'Ana' } }]);
@@ -124,7 +124,7 @@ describe('RatchetTestingModule', () => {
     ['the store', (app: TestingModule) => app.get(JobStore).get('x')],
     ['the list of buckets', (app: TestingModule) => app.get(RatchetBuckets).list()],
     ['leases', (app: TestingModule) => app.get(LockStore).tryLock('x', 1, { id: 'a', epoch: '1' })],
-  ])('says that %s needs a database, and how to get one', async (_what, use) => {
+  ])('explains that %s cannot be used without a database, and suggests manualRatchet', async (_what, use) => {
     const app = await compile();
     const used = async (): Promise<unknown> => await use(app);
     await expect(used()).rejects.toMatchObject({
@@ -134,7 +134,7 @@ describe('RatchetTestingModule', () => {
   });
 
   it.each(['dataSource', 'connection', 'transaction', 'jobStore', 'bucketStore', 'clock'])(
-    'refuses the option %s',
+    'rejects the option %s',
     async (key) => {
       await expect(compile({ [key]: () => undefined })).rejects.toMatchObject({
         code: 'TESTING_NEEDS_DATABASE',
@@ -149,7 +149,7 @@ describe('RatchetTestingModule', () => {
     );
   });
 
-  it('cannot stand beside RatchetModule, nor beside another of its kind', async () => {
+  it('cannot be combined with RatchetModule or a second RatchetTestingModule', async () => {
     const real = RatchetModule.forRoot({ connection: 'postgres://localhost/none' });
     await expect(compile({}, { imports: [real] })).rejects.toMatchObject({ code: 'PORT_OUTSIDE_MODULE' });
     await expect(
@@ -159,7 +159,7 @@ describe('RatchetTestingModule', () => {
     });
   });
 
-  it("asks the app's own retry policy", async () => {
+  it("uses the app's own retry policy", async () => {
     class Never extends RetryPolicy {
       override nextDelayMs(): number | undefined {
         return undefined;
@@ -173,7 +173,7 @@ describe('RatchetTestingModule', () => {
     expect((await RatchetTester.of(app).runNext()).outcome).toBe('failed');
   });
 
-  it('fails at boot as the engine does', async () => {
+  it('fails the boot for a duplicate handler, as RatchetModule does', async () => {
     @Injectable()
     class Double {
       @Job(Greet)
@@ -185,7 +185,7 @@ describe('RatchetTestingModule', () => {
     await expect(app.init()).rejects.toMatchObject({ code: 'DUPLICATE_HANDLER' });
   });
 
-  it('gives back what runs when the app is closed', async () => {
+  it('releases a running job when the app is closed', async () => {
     const app = await compile();
     const tester = RatchetTester.of(app);
     const scheduler = app.get(JobScheduler);
@@ -234,7 +234,7 @@ describe('RatchetTestingModule', () => {
 });
 
 describe('RatchetTester.of', () => {
-  it('says that an app runs by itself', async () => {
+  it('throws for an app without a tester, and suggests manualRatchet', async () => {
     const app = await Test.createTestingModule({}).compile();
     expect(() => RatchetTester.of(app)).toThrow(/TESTING_NO_TESTER.*manualRatchet/);
   });

@@ -73,7 +73,7 @@ const decided = (all: readonly RecurringOccurrence[]): string[] => all.map(({ ou
 
 const behaviours: readonly Behaviour[] = [
   {
-    name: 'annotated schedules are there, with their next occurrence',
+    name: 'decorated schedules are listed with their next occurrence',
     async shows({ recurring, tester }) {
       const now = await tester.now();
       const { schedules } = await recurring.list();
@@ -96,7 +96,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'fires when it is told to, and runs as any job',
+    name: 'fire() enqueues a job that runs like any other job',
     async shows({ tester, script, scheduler, recurring }) {
       const job = await tester.fire('hourly');
       expect(job).toMatchObject({ name: 'hourly#recurring', status: 'pending', tags: ['reports'] });
@@ -114,7 +114,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'fires with what the context shall say',
+    name: 'fire() passes at, previous and missed to the context',
     async shows({ tester, script }) {
       const at = new Date('2027-03-28T06:00:00Z');
       let seen: unknown;
@@ -126,7 +126,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'fires although a job of it is live',
+    name: 'fire() enqueues a job even if the schedule has a live job',
     async shows({ tester }) {
       await tester.fire('hourly');
       await tester.fire('hourly');
@@ -137,7 +137,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'is not retried unless it says so',
+    name: 'the job of a schedule is not retried by default',
     async shows({ tester, script }) {
       script.act = () => {
         throw new Error('no');
@@ -147,16 +147,16 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'names an id that there is not',
+    name: 'fire() rejects an unknown id, and suggests a similar id',
     async shows({ tester }) {
       await expect(tester.fire('hurly')).rejects.toMatchObject({
         code: 'RECURRING_SCHEDULE_NOT_FOUND',
-        message: expect.stringContaining('did you mean "hourly"?'),
+        message: expect.stringContaining('Did you mean "hourly"?'),
       });
     },
   },
   {
-    name: 'fires when the clock moves over its occurrences; one that finds a live job is skipped',
+    name: 'advancing the clock fires occurrences, and skips an occurrence while a job is live',
     async shows({ tester, recurring, script }) {
       await tester.advance('59m');
       expect(await tester.enqueued()).toEqual([]);
@@ -171,14 +171,14 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'drain({ within }) goes from occurrence to occurrence',
+    name: 'drain({ within }) runs each occurrence in that period',
     async shows({ tester }) {
       const ran = await tester.drain({ within: '3h' });
       expect(outcomes(ran)).toEqual(Array.from({ length: 3 }, () => 'hourly#recurring succeeded'));
     },
   },
   {
-    name: 'overlap queue: what waited runs when the one before has ended',
+    name: "with overlap: 'queue' a waiting occurrence runs after the previous job has ended",
     async shows({ tester, recurring, script }) {
       await recurring.pause('hourly');
       await tester.advance('21h');
@@ -192,7 +192,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'beside a @Job its jobs are those of the definition',
+    name: 'a schedule on a @Job method enqueues jobs of that definition',
     async shows({ tester, script }) {
       expect(await tester.fire('letter')).toMatchObject({ name: 'list.send', lane: 'mail' });
       expect(await tester.runNext(Send)).toMatchObject({ outcome: 'succeeded', payload: { list: 'a' } });
@@ -200,7 +200,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'scope node: runs when it is fired, and makes no jobs by itself',
+    name: "a schedule with scope: 'node' runs only when fire() is called",
     async shows({ tester, script, recurring }) {
       await tester.advance('10m');
       expect(await tester.enqueued()).toEqual([]);
@@ -211,7 +211,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a paused one does not fire, and goes on from its next occurrence when it is resumed',
+    name: 'a paused schedule does not fire, and continues with its next occurrence after a resume',
     async shows({ tester, recurring }) {
       expect(await recurring.pause('hourly')).toBe(true);
       expect(await recurring.pause('hourly')).toBe(false);
@@ -226,7 +226,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a schedule is made, changed, triggered and ended in code',
+    name: 'a schedule can be created, updated, triggered and deleted in code',
     async shows({ tester, recurring, script }) {
       await recurring.pause('hourly');
       const made = await recurring.create({
@@ -256,7 +256,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'a wall time that does not exist runs once, at the first instant after the gap',
+    name: 'a local time that daylight saving skips runs once, right after the gap',
     async shows({ tester, recurring }) {
       for (const id of ['hourly', 'queued', 'letter']) await recurring.pause(id);
       await tester.travelTo(new Date('2037-03-07T12:00:00Z'));
@@ -279,7 +279,7 @@ const behaviours: readonly Behaviour[] = [
     },
   },
   {
-    name: 'one journey over hundreds of occurrences misses none',
+    name: 'one advance over hundreds of occurrences misses none',
     async shows({ tester, recurring }) {
       await recurring.pause('hourly');
       await recurring.create({ id: 'minutely', every: '1m', job: Send, payload: { list: 'a' } });
@@ -309,7 +309,7 @@ describe('a @Recurring method', () => {
   const kit = new ListKit();
   afterEach(() => kit.close());
 
-  it('has the enhancers of the app before it, as any handler', async () => {
+  it("runs through the app's enhancers, like any other handler", async () => {
     const calls: string[] = [];
     @Injectable()
     class Audit implements NestInterceptor {
@@ -333,7 +333,7 @@ describe('a @Recurring method', () => {
     expect(calls).toEqual(['ratchet run guarded']);
   });
 
-  it('is found before init, where a test only compiles the module', async () => {
+  it('is found without init(), when a test only compiles the module', async () => {
     const module = await Test.createTestingModule({
       imports: [RatchetTestingModule.forRoot({ startAt: new Date('2026-03-08T05:00:00Z') })],
       providers: [Night],

@@ -59,11 +59,11 @@ describe('the rescue part of describeJobStoreContract', () => {
   const returned = 'returnNode does not take a node id from another process that has registered it since';
   const all = [alone, charged, buried, returned];
 
-  it('finds no fault in a store that has none', async () => {
+  it('passes a correct store', async () => {
     expect(await failing(all, () => undefined)).toEqual([]);
   });
 
-  it('finds one that ignores the grace', async () => {
+  it('fails a store that ignores the grace period', async () => {
     const failed = await failing(all, (store) => {
       const rescueLost = store.rescueLost.bind(store);
       store.rescueLost = (request, signal) => rescueLost({ ...request, graceMs: 0 }, signal);
@@ -71,7 +71,7 @@ describe('the rescue part of describeJobStoreContract', () => {
     expect(failed).toEqual([alone]);
   });
 
-  it('finds one that charges nobody', async () => {
+  it('fails a store that does not count crashes', async () => {
     const failed = await failing(all, (store) => {
       const rescueLost = store.rescueLost.bind(store);
       store.rescueLost = async (...given) => {
@@ -83,7 +83,7 @@ describe('the rescue part of describeJobStoreContract', () => {
     expect(failed).toEqual([charged]);
   });
 
-  it('finds one that minds no budget', async () => {
+  it('fails a store that ignores maxCrashRedeliveries', async () => {
     const failed = await failing(all, (store) => {
       const rescueLost = store.rescueLost.bind(store);
       store.rescueLost = (request, signal) => rescueLost({ ...request, maxCrashRedeliveries: 3 }, signal);
@@ -91,7 +91,7 @@ describe('the rescue part of describeJobStoreContract', () => {
     expect(failed).toEqual([buried]);
   });
 
-  it('finds one that gives an id to whoever asks for it', async () => {
+  it('fails a store whose returnNode takes a node id from another process', async () => {
     const failed = await failing(all, (store) => (store.returnNode = (node) => store.registerNode(node)));
     expect(failed).toEqual([returned]);
   });

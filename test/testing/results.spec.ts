@@ -12,7 +12,7 @@ describe.each([new ListKit(), new DatabaseKit()])('handle.result() under $name',
     return { script, ...(await kit.boot([Jobs, { provide: Script, useValue: script }])) };
   }
 
-  it('resolves once the test has run the job, and rejects as with an engine', async () => {
+  it('resolves after the test has run the job, and rejects for a failed or dropped job', async () => {
     const { scheduler, tester, script } = await boot();
     const handle = await scheduler.enqueue(Greet, { name: 'Ana' });
     const result = handle.result();
@@ -37,7 +37,7 @@ describe.each([new ListKit(), new DatabaseKit()])('handle.result() under $name',
     await expect(dropped.result()).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
   });
 
-  it('times out when the test moves the clock, and is given up when the app closes', async () => {
+  it('rejects on a timeout of the test clock, on a cancel, and when the app closes', async () => {
     const { app, scheduler, tester } = await boot();
     const handle = await scheduler.enqueue(Greet, { name: 'Ana' }, { delay: '1h' });
     const timed = expect(handle.result({ timeout: '10m' })).rejects.toMatchObject({ code: 'RESULT_TIMEOUT' });

@@ -119,7 +119,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     expect(await drain()).toBe('undoing failed');
   });
 
-  it('gives each signal once, in order, however early, and then the timeout', async () => {
+  it('delivers early signals once each and in order, and then times out', async () => {
     const { tester, scheduler } = await boot(kit, async (ctx) => {
       const got: unknown[] = [];
       for (const name of ['a', 'b', 'c'])
@@ -134,7 +134,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     ]);
   });
 
-  it('does not travel for a job without a timer, and says what it waits for', async () => {
+  it('does not advance the clock for a wait without a timer, and names the awaited signal', async () => {
     const { tester, drain } = await boot(kit, (ctx) => ctx.waitForSignal('delivery', Delivered.for('9')));
     const before = (await tester.now()).getTime();
 
@@ -158,7 +158,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     expect(done).toHaveLength(3);
   });
 
-  it('brings the retry of a step forward by a reschedule', async () => {
+  it('retries a step earlier after a reschedule', async () => {
     const { scheduler, id, done, drain } = await boot(kit, (ctx, did) =>
       ctx.step('call', () => Promise.reject(new Error(did('call'))), { maxRetries: 1 }),
     );
@@ -168,7 +168,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     expect(done).toHaveLength(2);
   });
 
-  it('forgets the failures of a job with each step', async () => {
+  it('resets the failure count of a job after each completed step', async () => {
     const failed = new Set<string>();
     const { done, drain } = await boot(kit, async (ctx, did) => {
       for (const name of ['a', 'b', 'c']) {
@@ -180,7 +180,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     expect(done).toEqual(['a', 'b', 'c']);
   });
 
-  it('keeps the place of a job in its line while it sleeps', async () => {
+  it('keeps the position of a job in its key queue while the job sleeps', async () => {
     const { scheduler, drain } = await boot(kit, (ctx) => ctx.sleep('nap', '1d'), Limited);
     expect(await drain()).toBe('waited');
     await scheduler.enqueue(Limited);
@@ -193,7 +193,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     expect(await job()).toMatchObject({ result: 12 });
   });
 
-  it('lets a batch end well after a redrive of its job', async () => {
+  it('completes a batch after its failed job is redriven', async () => {
     const { scheduler, id, broken, drain, job } = await boot(kit, sum);
     broken.add(2);
     expect(await drain()).toMatch(/^waited succeeded failed succeeded (undoing )?failed$/);
@@ -206,7 +206,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     expect(await job()).toMatchObject({ status: 'succeeded', result: 12 });
   });
 
-  it('follows a batch without a parent, and cancels the rest of one that fails fast', async () => {
+  it('reports the progress of a batch without a parent, and cancels the remaining jobs with failFast', async () => {
     const { tester, scheduler, broken, drain } = await boot(kit, () => Promise.resolve());
     await drain();
     broken.add(2);
@@ -249,7 +249,7 @@ describe.each([new ListKit(), new MemoryKit(), new DatabaseKit()])('steps in $na
     expect([await drain(), done]).toEqual(['', ['charge']]);
   });
 
-  it('goes on with an undo that failed after a redrive', async () => {
+  it('continues a failed undo after a redrive', async () => {
     let isDown = true;
     const { scheduler, id, done, drain, job } = await boot(kit, async (ctx, did) => {
       const compensate = () => (isDown ? Promise.reject(new Error('down')) : did('refund'));
@@ -324,7 +324,7 @@ describe('steps without a database', () => {
   const kit = new ListKit();
   afterEach(() => kit.clear());
 
-  it('refuses a transactional step, and leaves its job as it was', async () => {
+  it('rejects a transactional step, and leaves the job pending', async () => {
     const { tester, done, job } = await boot(kit, (ctx, did) =>
       ctx.step('reserve', () => did('reserve'), { transactional: true }),
     );

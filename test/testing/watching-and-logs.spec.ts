@@ -1,4 +1,4 @@
-/** `watch()`, kept logs, `events$` and the channels, on the list and on PostgreSQL alike. */
+/** Tests `watch()`, stored job logs, `events$` and the diagnostics channels, in the in-memory test kit and on PostgreSQL. */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { inspect } from 'node:util';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
@@ -49,7 +49,7 @@ class Schedules {
   }
 }
 
-describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
+describe.each([new ListKit(), new DatabaseKit()])('watching and job logs with $name', (kit) => {
   beforeAll(() => kit.open());
   afterEach(() => kit.clear());
   afterAll(() => kit.close());
@@ -72,7 +72,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
     return { id, scheduler, tester, ran, printed, states: await states, logs: await scheduler.logs(id) };
   }
 
-  it('shows a watcher every step of a job that is retried', async () => {
+  it('shows a watcher every status of a job that is retried', async () => {
     const { states } = await run(Plain, (ctx) => {
       if (ctx.execution === 1) throw new Error('down');
       ctx.progress(50);
@@ -88,13 +88,13 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
     ]);
   });
 
-  it("tells the success of a job with history: 'drop', and keeps no line of it", async () => {
+  it("reports the success of a job with history: 'drop', and keeps none of its log lines", async () => {
     const { states, logs } = await run(Dropped, (ctx) => ctx.logger.log('soon gone'));
     expect(states.map(({ status }) => status)).toEqual(['pending', 'running', 'succeeded']);
     expect(logs).toEqual([]);
   });
 
-  it('names the execution in each line, and keeps none unasked', async () => {
+  it('names the execution in each log line, and stores no lines without keepLogs', async () => {
     const { id, logs, printed } = await run(Plain, (ctx) => ctx.logger.log('hello', { n: 1 }));
     expect(printed).toContainEqual([
       'hello',
@@ -104,7 +104,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
     expect(logs).toEqual([]);
   });
 
-  it("keeps whatever is logged, also what the app's logger stumbles over", async () => {
+  it("stores every logged value, even if the app's logger throws on it", async () => {
     const cycle: Record<string, unknown> = { n: 1n };
     cycle['self'] = cycle;
     const { logs } = await run(
@@ -136,7 +136,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
   });
 
   it.each([{ logLines: 3 }, { logBytes: 100 }])(
-    'keeps the newest of all executions within %j, and counts the rest',
+    'keeps the newest log lines of all executions within %j, and counts the dropped lines',
     async (limits) => {
       const { id, logs, ran, states, scheduler, tester } = await run(
         Kept,
@@ -156,7 +156,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
     },
   );
 
-  it.each([false, true])('lets a schedule say keepLogs, where the module says %s', async (keepLogs) => {
+  it.each([false, true])('lets a schedule override the module option keepLogs: %s', async (keepLogs) => {
     const { tester, scheduler } = await kit.boot([Schedules], { keepLogs });
     const [loud, quiet] = [await tester.fire('loud'), await tester.fire('quiet')];
     await tester.drain();
@@ -165,7 +165,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
     expect(await scheduler.logs('no id')).toEqual([]);
   });
 
-  it('tells events on their channels, and in events$ until the app closes', async () => {
+  it('publishes events on their channels, and in events$ until the app closes', async () => {
     body = () => {};
     const { app, tester, scheduler } = await kit.boot([Jobs]);
     const types = lastValueFrom(
@@ -186,7 +186,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
   });
 });
 
-it('refuses a keepLogs that would do nothing', async () => {
+it('keepLogs is rejected when it is invalid or would have no effect', async () => {
   expect(() => defineJob('x', { keepLogs: 'yes' as never })).toThrow(/keepLogs.*yes/);
   expect(() => {
     class OfNode {
@@ -194,11 +194,13 @@ it('refuses a keepLogs that would do nothing', async () => {
       tick() {}
     }
     return OfNode;
-  }).toThrow(/keepLogs.*makes no job/);
+  }).toThrow(/keepLogs.*without creating a job/);
   class Beside {
     @Job(Plain)
     @Recurring('@daily', { payload: undefined, keepLogs: true })
     tick() {}
   }
-  await expect(new ListKit().boot([Beside])).rejects.toThrow(/keepLogs.*say it in that definition/);
+  await expect(new ListKit().boot([Beside])).rejects.toThrow(
+    /keepLogs.*Set keepLogs in the definition of that job/,
+  );
 });

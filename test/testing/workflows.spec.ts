@@ -163,7 +163,7 @@ describe.each([new ListKit(), new DatabaseKit()])('workflows in $name', (kit) =>
       expect(done).toEqual(['charge', 'refund', 'charge', 'ship']);
     });
 
-    it('leaves out the child while the undo of its parent is under way or has failed', async () => {
+    it('leaves out the child while the undo of its parent is running or has failed', async () => {
       const { scheduler, tester, done, broken } = await boot(kit, async (ctx, work) => {
         const refund = (): string => {
           if (broken.has('ship')) throw new Error('the bank is closed');
@@ -245,12 +245,12 @@ describe.each([new ListKit(), new DatabaseKit()])('workflows in $name', (kit) =>
     expect((await tester.drain()).filter(({ outcome }) => outcome === 'undone')).toHaveLength(2);
   });
 
-  describe('signals count from the call', () => {
+  describe('a job receives signals from the moment of the call', () => {
     const listen: Body = (ctx) => ctx.waitForSignal('go', Go, { timeout: '1m' });
     // An enqueue that awaits its insert knows the time of its call only to within that insert's trip to the server.
     const outlastTrip = () => setTimeout(200);
 
-    it('of an enqueue whose payload is still being checked', async () => {
+    it('to enqueue, even while its payload is still being validated', async () => {
       const { scheduler, tester } = await boot(kit, () => undefined, listen);
       const checked = deferred();
       const validate = (value: unknown) => checked.promise.then(() => ({ value: value as number }));
@@ -268,7 +268,7 @@ describe.each([new ListKit(), new DatabaseKit()])('workflows in $name', (kit) =>
       expect(await tester.drain()).toMatchObject([{ result: 'after' }]);
     });
 
-    it('of enqueueBatch, also for a payload that comes later', async () => {
+    it('to enqueueBatch, even if its payload is produced later', async () => {
       const { scheduler, tester } = await boot(kit, () => undefined, listen);
       async function* payloads(): AsyncGenerator<number> {
         await outlastTrip();
