@@ -100,7 +100,7 @@ describe('FallbackBuckets', () => {
     watch.startChecks(NODE);
   });
 
-  it('looks every 30 s or so, and opens a bucket for a lane that starves in two looks in a row', async () => {
+  it('checks about every 30 s, and opens a bucket for a lane that is starving in two consecutive checks', async () => {
     clock.advance(23_000);
     expect(asked).toEqual([]);
     streams = [stream('mial')];
@@ -116,12 +116,13 @@ describe('FallbackBuckets', () => {
       { id: 'mial', epoch: 1, lane: 'mial', kind: 'fallback', node: NODE },
     ]);
     expect(lines).toEqual([
-      'no live node serves lane "mial": 3 due jobs of priority normal, the oldest for 151 s (mail.send); a fallback bucket of this node ' +
-        'runs them until one does; add it to lanes, or fix the name where they are enqueued; nearest: mail',
+      'No live node serves lane "mial", which has 3 due jobs of priority normal (mail.send; the oldest has been due for 151 s). ' +
+        'Until that is fixed, this node runs the jobs in a fallback bucket. ' +
+        'Add the lane to the lanes option, or fix the lane name where the jobs are enqueued. Did you mean "mail"?',
     ]);
   });
 
-  it('says what many are, of a lane that is served but for a priority', async () => {
+  it('logs the unserved priorities and their job counts when the rest of the lane is served', async () => {
     streams = [
       stream('mail', { priority: 1, due: 1_000, names: ['b', 'a'] }),
       stream('mail', { priority: 0, due: 1 }),
@@ -129,13 +130,15 @@ describe('FallbackBuckets', () => {
     await looked(37_000);
     await looked(37_000);
     expect(lines).toEqual([
-      'no live node serves priority lowest, low of lane "mail": 1000 or more due jobs of priority low, the oldest for 151 s (a, b); ' +
-        '1 due job of priority lowest, the oldest for 151 s (mail.send); a fallback bucket of this node runs them until one does; ' +
-        'give lanes.mail.buckets.lowest, lanes.mail.buckets.low a bucket on some node, or cancel them',
+      'No live node serves priority lowest or low of lane "mail", ' +
+        'which has 1000 or more due jobs of priority low (a, b; the oldest has been due for 151 s) ' +
+        'and 1 due job of priority lowest (mail.send; the oldest has been due for 151 s). ' +
+        'Until that is fixed, this node runs the jobs in a fallback bucket. ' +
+        'Set lanes.mail.buckets.lowest and lanes.mail.buckets.low to at least 1 on some node, or cancel the jobs.',
     ]);
   });
 
-  it('says nothing when another node has it', async () => {
+  it('opens no bucket and logs nothing when another node has the fallback bucket of the lane', async () => {
     taken = true;
     streams = [stream('mial')];
     await looked(37_000);
@@ -144,7 +147,7 @@ describe('FallbackBuckets', () => {
     expect([host.buckets, lines]).toEqual([[], []]);
   });
 
-  it('ends one at once when others serve the lane, and one without work after three looks in a row', async () => {
+  it('closes a bucket after three consecutive idle checks, or immediately when another node serves the lane', async () => {
     streams = [stream('one')];
     await looked(37_000);
     await looked(37_000);
@@ -168,11 +171,11 @@ describe('FallbackBuckets', () => {
     await looked(37_000);
     expect(host.retired.map(({ ref }) => ref.lane)).toEqual(['one', 'two']);
     expect(lines.at(-1)).toBe(
-      'lane "two": a live node serves it again: its fallback bucket on this node ends',
+      'This node is closing its fallback bucket for lane "two", because a live node serves the lane again.',
     );
   });
 
-  it('does not end one for want of work while executions are in it', async () => {
+  it('does not close a bucket as idle while jobs are running in it', async () => {
     streams = [stream('one')];
     await looked(37_000);
     await looked(37_000);
@@ -186,7 +189,7 @@ describe('FallbackBuckets', () => {
     expect(host.retired).toHaveLength(1);
   });
 
-  it('knows those that only finish: their lane is not given them again', async () => {
+  it('reports a closing bucket to the store as known, so that the store does not return it again', async () => {
     streams = [stream('one')];
     await looked(37_000);
     await looked(37_000);
@@ -196,7 +199,7 @@ describe('FallbackBuckets', () => {
     expect(known.at(-1)).toEqual(['one']);
   });
 
-  it('one that cannot be looked at, or opened, does not keep it from the others', async () => {
+  it('continues with the other lanes when one bucket cannot be opened or checked', async () => {
     faulty.add('bad');
     streams = [stream('bad'), stream('one'), stream('two')];
     await looked(37_000);
@@ -210,7 +213,7 @@ describe('FallbackBuckets', () => {
     expect(faults.map(String)).toEqual(['Error: open bad', 'Error: judge one']);
   });
 
-  it('survives a fault, and looks no more when it is stopped', async () => {
+  it('keeps checking after a store error, and stops checking after stop()', async () => {
     fault = new Error('away');
     clock.advance(37_000);
     await watch.runOnce();

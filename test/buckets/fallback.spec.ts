@@ -32,7 +32,7 @@ describe('fallback buckets', () => {
   const gone = (node: Node, bucket: string): Promise<unknown> =>
     node.events.next('bucket', (event) => event.bucket === bucket && event.to === 'ready_to_delete');
 
-  it('exactly one of three nodes serves a lane that nobody does, and says what is missing', async () => {
+  it('exactly one of three nodes serves an unserved lane, and logs what is missing', async () => {
     const hold = deferred();
     const ran: string[] = [];
     const handlers = (name: string) => ({
@@ -58,12 +58,12 @@ describe('fallback buckets', () => {
     expect(others).toEqual([]);
     expect(bucket).toMatchObject({ lane: 'mial', status: 'active' });
     expect(new Set(ran)).toEqual(new Set([bucket!.node]));
-    const lines = fixture.logs.filter(({ line }) => line.startsWith('no live node serves'));
+    const lines = fixture.logs.filter(({ line }) => line.startsWith('No live node serves'));
     expect(lines).toEqual([
       {
         level: 'warn',
         line: expect.stringMatching(
-          /^no live node serves lane "mial": 1 due job of priority critical, the oldest for 20\d s \(work\); 1 due job of priority normal, .*; 1 due job of priority lowest, .*; a fallback bucket of this node runs them until one does; add it to lanes, or fix the name where they are enqueued; nearest: mail$/,
+          /^No live node serves lane "mial", which has 1 due job of priority critical \(work; the oldest has been due for 20\d s\), 1 due job of priority normal .* and 1 due job of priority lowest .*\. Until that is fixed, this node runs the jobs in a fallback bucket\. Add the lane to the lanes option, or fix the lane name where the jobs are enqueued\. Did you mean "mail"\?$/,
         ),
       },
     ]);
@@ -72,7 +72,7 @@ describe('fallback buckets', () => {
     hold.resolve();
   });
 
-  it('goes when a bucket of a live node serves what waits there, and leaves the rest to that', async () => {
+  it('a bucket is removed when a live node starts to serve its lane', async () => {
     const maker = await boot({ nodeId: 'maker', handlers: { work: () => {} } });
     const opened = change(maker, 'opened');
     const ran = maker.count('settled', 1);
@@ -91,7 +91,7 @@ describe('fallback buckets', () => {
     expect(await fallbacks()).toEqual([]);
   });
 
-  it('goes when there is nothing to run for some looks, after what runs has ended', async () => {
+  it('a bucket is removed after several idle checks, but not while a job is running in it', async () => {
     const hold = deferred();
     const one = await boot({ handlers: { work: () => hold.promise } });
     const opened = change(one, 'opened');
@@ -112,7 +112,7 @@ describe('fallback buckets', () => {
     await again;
   });
 
-  it('of a node that died is taken back like any other: its jobs run elsewhere, in one of another node', async () => {
+  it('the jobs in the bucket of a dead node are rescued, and run in the fallback bucket of another node', async () => {
     const store = createStore(fixture.database.url);
     await store.open();
     try {
@@ -145,7 +145,7 @@ describe('fallback buckets', () => {
     }
   });
 
-  it('that only finishes, for however long, keeps its lane from no other one, and is never served twice', async () => {
+  it('a bucket that is still finishing its jobs is not reused, and a new bucket can open for its lane', async () => {
     const hold = deferred();
     const maker = await boot({ nodeId: 'maker', handlers: { work: () => hold.promise, quick: () => {} } });
     const opened = change(maker, 'opened');
@@ -174,7 +174,7 @@ describe('fallback buckets', () => {
     await removed;
   });
 
-  it('stays while more jobs of others wait before its own than anybody reads', async () => {
+  it('a bucket is still needed when its lane has too many jobs without a handler to scan', async () => {
     const store = createStore(fixture.database.url);
     await store.open();
     try {
@@ -197,7 +197,7 @@ describe('fallback buckets', () => {
     }
   });
 
-  it('is made by no node that has not the handlers', async () => {
+  it('only a node that has the handlers of the waiting jobs opens a bucket', async () => {
     const other = await boot({ handlers: { other: () => {} } });
     await other.store.insert([old()]);
     await looks(other, 4);
@@ -209,7 +209,7 @@ describe('fallback buckets', () => {
     expect(await fallbacks()).toMatchObject([{ node: 'able' }]);
   });
 
-  it('serves old jobs of a priority that is switched off', async () => {
+  it('a bucket runs overdue jobs of a priority that is disabled', async () => {
     const buckets: LaneSettings['buckets'] = { lowest: 0, low: 1, normal: 1, high: 1, critical: 1 };
     const one = await fixture.node({
       handlers: { work: () => {} },
@@ -222,12 +222,12 @@ describe('fallback buckets', () => {
     await ran;
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(
       expect.stringMatching(
-        /^no live node serves priority lowest of lane "default": 1 due job of priority lowest, .*; give lanes\.default\.buckets\.lowest a bucket on some node, or cancel them$/,
+        /^No live node serves priority lowest of lane "default", which has 1 due job of priority lowest .*\. Set lanes\.default\.buckets\.lowest to at least 1 on some node, or cancel the jobs\.$/,
       ),
     );
   });
 
-  it('is not made for a paused lane', async () => {
+  it('no bucket is opened for a paused lane', async () => {
     const one = await boot({ handlers: { work: () => {} } });
     await fixture.database.query("insert into ratchet.lane (name, paused_at) values ('mial', now())");
     try {
@@ -239,7 +239,7 @@ describe('fallback buckets', () => {
     }
   });
 
-  it('leaves with its node, which looks no more once it drains', async () => {
+  it('a draining node stops checking for unserved lanes, and removes its bucket', async () => {
     const hold = deferred();
     const one = await boot({ nodeId: 'one', handlers: { work: () => hold.promise } });
     const begun = one.count('job_started', 1);
@@ -256,7 +256,7 @@ describe('fallback buckets', () => {
     expect(await fixture.database.query('select from ratchet.node')).toEqual([]);
   });
 
-  it('that somebody drains by hand is not followed by another, until its lane starves again', async () => {
+  it('a manually drained bucket is not replaced until its lane is starving again', async () => {
     const one = await boot({ handlers: { work: () => {} } });
     const opened = change(one, 'opened');
     const ran = one.count('settled', 1);

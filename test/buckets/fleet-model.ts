@@ -1,7 +1,10 @@
 import { type PriorityRank } from '../../lib/jobs/priority.js';
 import { type BucketRef, type BucketStatus, type NodeRef } from '../../lib/store/membership.js';
 
-/** What the fleet should be: kept beside the database by the commands of the property, and compared with it after each of them. */
+/**
+ * The expected state of the fleet. Each command of the property test updates this model, which is then compared with
+ * the database.
+ */
 
 export const LANES = ['default', 'mail'] as const;
 export type Lane = (typeof LANES)[number];

@@ -5,7 +5,10 @@ import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { fleetProperty } from './fleet-property.js';
 import { type Edit, FleetStore } from './fleet-store.js';
 
-/** The property of fleet.property.spec.ts must fail for a store that is broken on purpose. If one passes here, it proves nothing. */
+/**
+ * Mutation tests for fleet.property.spec.ts. Each mutation breaks the store's SQL on purpose, and the property must
+ * then fail. If the property passes with a mutation, it does not check that rule.
+ */
 let database: TestDatabase;
 
 beforeAll(async () => {
@@ -16,16 +19,16 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => database.drop());
 
-interface Tooth {
+interface Mutation {
   readonly what: string;
   readonly edit: Edit;
-  /** What it says. */
+  /** The failure message that the property must report. */
   readonly finds: RegExp;
 }
 
-const BROKEN: readonly Tooth[] = [
+const MUTATIONS: readonly Mutation[] = [
   {
-    what: 'a settle that does not mind the fence',
+    what: 'settling a job ignores the fence',
     edit: {
       from: 'j.claim_seq = s.seq and j.status is not distinct from 1 and j.bucket is not distinct from',
       to: 'j.claim_seq >= s.seq and j.status is not distinct from 1 and gen_random_uuid() is distinct from',
@@ -33,27 +36,27 @@ const BROKEN: readonly Tooth[] = [
     finds: /"lost": Array/,
   },
   {
-    what: 'a rescue that charges what only waited in a buffer',
+    what: 'a rescue counts a crash for a job that was only claimed ahead',
     edit: { from: 'coalesce(h.begun_at, m.begun_at) as', to: 'coalesce(h.begun_at, m.begun_at, now()) as' },
     finds: /\+ +"crashes": 1/,
   },
   {
-    what: 'a rescue that knows no start marks',
+    what: 'a rescue ignores start marks',
     edit: { from: 'coalesce(h.begun_at, m.begun_at) as', to: 'h.begun_at as' },
     finds: /- +"crashes": 1/,
   },
   {
-    what: 'an operator who sends a bucket past completing',
+    what: 'a manual drain skips the bucket status completing',
     edit: { from: "set status = 'completing'", to: "set status = 'ready_to_drain'" },
     finds: /a bucket moves as the table says/,
   },
   {
-    what: 'a rescue that leaves the epoch of a lost bucket',
+    what: 'a rescue does not increment the epoch of a lost bucket',
     edit: { from: "set status = 'lost', epoch = b.epoch + 1,", to: "set status = 'lost'," },
     finds: /a bucket moves as the table says/,
   },
   {
-    what: 'a claim that does not mind the pause of its lane',
+    what: 'a claim ignores that its lane is paused',
     edit: {
       from: "from bucket_row where status = 'active' and not paused",
       to: "from bucket_row where status = 'active'",
@@ -61,29 +64,29 @@ const BROKEN: readonly Tooth[] = [
     finds: /was claimed, although it could not be/,
   },
   {
-    what: 'a claim that takes ahead what ran before',
+    what: 'a job that has run before is claimed ahead',
     edit: { from: 'j.executions > 0 as ran', to: 'false as ran' },
     finds: /was claimed ahead, although it ran before/,
   },
   {
-    what: 'a rescue that forgets that what was claimed ahead may have begun',
+    what: 'a rescue counts no execution for a job that was claimed ahead and may have started',
     edit: { from: 'executions = j.executions + 1\n', to: 'executions = j.executions\n' },
     finds: /\+ +"executions": \d/,
   },
   {
-    what: 'a check that lets everything begin',
+    what: 'the claim check allows every job to start',
     edit: { from: 'c.id not in (select id from may_begin)', to: 'false' },
     finds: /"gone": Array/,
   },
   {
-    what: 'a job that is born claimed in a bucket that claims no more',
+    what: 'a job is inserted as claimed into a bucket that is no longer active',
     edit: { from: "b.epoch = $4::int and b.status = 'active'", to: 'b.epoch = $4::int' },
     finds: /- +"bornClaimed": 0/,
   },
 ];
 
-describe('the property of a fleet finds out', () => {
-  for (const { what, edit, finds } of BROKEN) {
+describe('the fleet property test fails when', () => {
+  for (const { what, edit, finds } of MUTATIONS) {
     it(
       what,
       async () => {

@@ -6,9 +6,12 @@ import { fleetProperty, propertySettings } from './fleet-property.js';
 import { FleetStore } from './fleet-store.js';
 
 /**
- * Nodes come, leave, crash, freeze and write after their death, people drain and pause: a job is always in exactly one place, a bucket is
- * never owned twice and moves only as the table says, a crash is charged to what is known to have begun and to nothing else,
- * nothing that ran before is claimed ahead without a start mark, and in the end all is done.
+ * Runs random sequences in which nodes join, leave, crash, freeze and write after being declared dead, while operators
+ * drain and pause. These invariants must hold:
+ * - A job is always in exactly one state, and every job finishes in the end.
+ * - A bucket never has two owners, and its status only changes as `BUCKET_TRANSITIONS` allows.
+ * - A crash is only counted for a job that is known to have started.
+ * - A job that has run before is never claimed ahead without a start mark.
  */
 let database: TestDatabase;
 let fleet: FleetStore;
@@ -23,6 +26,6 @@ afterAll(async () => {
   await database.drop();
 });
 
-it('a fleet keeps its promises whatever happens to it', async () => {
+it('a fleet keeps its job and bucket invariants under random crashes, rescues, drains and pauses', async () => {
   await fc.assert(fleetProperty(fleet, database), propertySettings());
 }, 600_000);

@@ -52,17 +52,19 @@ describe('LaneWatch', () => {
     await lanes.settled();
   }
 
-  it('names the lane, the served ones, and the one that was probably meant', async () => {
+  it('warns about an unserved lane, lists the served lanes and suggests the most similar name', async () => {
     await note('mial');
     expect(lines).toEqual([
-      'a job was enqueued into lane "mial", which no live node serves; did you mean "mail"? served are "default", "mail", "reports"; ' +
-        'correct the name, or let a node serve the lane (option "serveLanes" where it has one, else "lanes" or a handler whose definition names it)',
+      'A job was enqueued into lane "mial", but no live node serves this lane. Did you mean "mail"? ' +
+        'Served lanes: "default", "mail", "reports". Fix the name, or serve the lane. ' +
+        'To serve the lane, add it to the serveLanes option of a node. On a node without serveLanes, ' +
+        'add it to the lanes option, or register a handler whose job definition uses the lane.',
     ]);
     await note('elsewhere');
-    expect(lines[1]).toContain('lane "elsewhere", which no live node serves; served are');
+    expect(lines[1]).toContain('lane "elsewhere", but no live node serves this lane. Served lanes:');
   });
 
-  it('asks nobody while the lanes are known, whoever serves them', async () => {
+  it('does not query the store for a lane that this or another node is known to serve', async () => {
     own = ['own'];
     await note('own');
     expect(looks).toBe(0);
@@ -73,13 +75,13 @@ describe('LaneWatch', () => {
     expect(lines).toEqual([]);
   });
 
-  it('asks once for all that come while it asks', async () => {
+  it('sends one query for all lanes that are noted while the query is in flight', async () => {
     await note(...Array.from({ length: 500 }, () => 'mial'), 'raports');
     expect(looks).toBe(1);
     expect(lines).toHaveLength(2);
   });
 
-  it('asks again after 30 s at the soonest, and tells of a lane once a minute', async () => {
+  it('queries at most every 30 s, and warns about a lane at most once a minute', async () => {
     for (let second = 0; second < 120; second += 1) {
       await note('mial');
       clock.advance(1_000);
@@ -88,7 +90,7 @@ describe('LaneWatch', () => {
     expect(lines).toHaveLength(2);
   });
 
-  it('has nothing to say once a node serves the lane', async () => {
+  it('stops warning about a lane once a node serves it', async () => {
     await note('new');
     nodes = [{ lanes: ['new'] }];
     clock.advance(61_000);
@@ -98,7 +100,7 @@ describe('LaneWatch', () => {
     expect(looks).toBe(2);
   });
 
-  it('says nothing of spelling while no node lives, or the list cannot be had', async () => {
+  it('does not warn when there are no live nodes, or when the list of nodes cannot be read', async () => {
     nodes = [];
     await note('mial');
     clock.advance(31_000);
@@ -108,7 +110,7 @@ describe('LaneWatch', () => {
     expect(lines).toEqual([]);
   });
 
-  it('tells at boot which handlers of this process name such a lane', async () => {
+  it('warns at startup about handlers whose job definition uses an unserved lane', async () => {
     own = ['own'];
     handlers = [
       { lane: 'own', owner: 'A.a' },
@@ -120,12 +122,12 @@ describe('LaneWatch', () => {
     await lanes.settled();
     expect(lines).toEqual([
       expect.stringMatching(
-        /^the definition of Mails\.send, Mails\.sweep names lane "mial", which no live node serves; did you mean "mail"\?/,
+        /^Lane "mial" is set in the job definition of Mails\.send, Mails\.sweep, but no live node serves this lane\. Did you mean "mail"\?/,
       ),
     ]);
   });
 
-  it('asks nobody at boot when this process serves all that its handlers name', async () => {
+  it('does not query the store at startup when this process serves the lanes of all its handlers', async () => {
     own = ['mail'];
     handlers = [{ lane: 'mail', owner: 'A.a' }];
     lanes.onApplicationBootstrap();
@@ -133,7 +135,7 @@ describe('LaneWatch', () => {
     expect(looks).toBe(0);
   });
 
-  it('is stopped by no logger', async () => {
+  it('does not throw when the logger throws', async () => {
     lanes = watch(() => {
       throw new Error('no disk');
     });

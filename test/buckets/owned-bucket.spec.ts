@@ -8,8 +8,8 @@ import { type BucketStatus } from '../../lib/store/membership.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createStore, newJob, registerTestNode } from '../support/store.js';
 
-describe('the transitions of a bucket', () => {
-  it('never lead back to claiming; out of the last one leads only the loss of its owner', () => {
+describe('bucket status transitions', () => {
+  it('no transition leads to active, and ready_to_delete can only change to lost', () => {
     expect(BUCKET_TRANSITIONS.some(({ to }) => to === 'active')).toBe(false);
     expect(BUCKET_TRANSITIONS.filter(({ from }) => from === 'ready_to_delete')).toEqual([
       { from: 'ready_to_delete', to: 'lost', by: 'watcher' },
@@ -17,7 +17,7 @@ describe('the transitions of a bucket', () => {
     ]);
   });
 
-  it('every walk, whoever makes its steps, ends: deleted, or lost until somebody drains it', () => {
+  it('only ready_to_delete is a final status, and a lost bucket never becomes active or completing again', () => {
     fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 5 }), { maxLength: 30 }), (choices) => {
         let at: BucketStatus = 'active';
@@ -37,7 +37,7 @@ describe('the transitions of a bucket', () => {
     );
   });
 
-  it('only a watcher, or its owner that leaves, loses a bucket; only its drainer takes a lost one on', () => {
+  it('the owner but not an operator may mark a bucket as lost, and the drainer but not the owner may drain it', () => {
     expect(mayMove('active', 'lost', 'owner')).toBe(true);
     expect(mayMove('active', 'lost', 'operator')).toBe(false);
     expect(mayMove('lost', 'draining', 'owner')).toBe(false);
@@ -45,7 +45,7 @@ describe('the transitions of a bucket', () => {
   });
 });
 
-describe('Bucket', () => {
+describe('OwnedBucket', () => {
   let database: TestDatabase;
   let store: PostgresJobStore;
   beforeAll(async () => {
@@ -58,7 +58,7 @@ describe('Bucket', () => {
     await database.drop();
   });
 
-  it('walks to its removal, each step told', async () => {
+  it('emits an event for each status change until it is removed', async () => {
     const events = new EngineEvents();
     const steps: string[] = [];
     events.on('bucket', ({ from, to }) => steps.push(`${from} ${to}`));
@@ -78,21 +78,21 @@ describe('Bucket', () => {
     expect(await database.query('select 1 from ratchet.bucket')).toHaveLength(0);
   });
 
-  it('notices that somebody else moved it, and refuses a step that the table does not have', async () => {
+  it('rejects a transition that is not allowed, and returns false after another node changed its status', async () => {
     const bucket = new OwnedBucket(
       await store.openBucket(await registerTestNode(store), 'default'),
       store,
       new EngineEvents(),
     );
     await expect(bucket.moveTo('ready_to_delete')).rejects.toThrow(
-      /never goes from active to ready_to_delete/,
+      /cannot change from "active" to "ready_to_delete"/,
     );
     await database.query(`update ratchet.bucket set status = 'lost', epoch = epoch + 1`);
     expect(await bucket.moveTo('completing')).toBe(false);
     expect(await bucket.remove()).toBe(false);
   });
 
-  it('is opened only for a node that is current', async () => {
+  it('cannot be opened by a node that was superseded or removed', async () => {
     const old = await registerTestNode(store, 'same');
     await registerTestNode(store, 'same');
     await expect(store.openBucket(old, 'default')).rejects.toMatchObject({
@@ -107,7 +107,7 @@ describe('Bucket', () => {
     });
   });
 
-  it('is not removed while it holds a job, and stays where lost work is looked for', async () => {
+  it('is not removed while it holds a job, and stays in the status draining', async () => {
     const bucket = new OwnedBucket(
       await store.openBucket(await registerTestNode(store), 'default'),
       store,

@@ -72,7 +72,7 @@ class Subject {
 }
 
 describe('Rescuer', () => {
-  it('wakes only lanes in which there is work again', async () => {
+  it('wakes only the lanes in which jobs were rescued or dead-lettered', async () => {
     const subject = new Subject();
     subject.ask();
     await subject.answer(
@@ -94,7 +94,7 @@ describe('Rescuer', () => {
     ]);
   });
 
-  it('wakes lanes whose jobs had only been claimed ahead, and says how many', async () => {
+  it('wakes lanes whose rescued jobs were only claimed ahead, and logs their number', async () => {
     const subject = new Subject();
     subject.ask();
     await subject.answer(
@@ -104,10 +104,12 @@ describe('Rescuer', () => {
     expect(subject.woken).toEqual([['mail', 'pdf']]);
     expect(subject.warnings).toEqual([
       expect.stringContaining(
-        '0 jobs to run again, 0 over the crash budget and in the dead letter; 3 jobs claimed ahead and given back uncharged',
+        '0 jobs will run again, and 0 jobs exceeded maxCrashRedeliveries and went to the dead letter. ' +
+          '3 jobs claimed ahead will also run, without counting a crash',
       ),
       expect.stringContaining(
-        '1 job to run again, 0 over the crash budget and in the dead letter; 2 jobs claimed ahead and given back uncharged',
+        '1 job will run again, and 0 jobs exceeded maxCrashRedeliveries and went to the dead letter. ' +
+          '2 jobs claimed ahead will also run, without counting a crash',
       ),
     ]);
     expect(subject.told.filter((line) => line.startsWith('rescued'))).toEqual([
@@ -116,7 +118,7 @@ describe('Rescuer', () => {
     ]);
   });
 
-  it('says nothing of a round that did nothing', async () => {
+  it('emits no event and wakes no lane after a round that rescued nothing', async () => {
     const subject = new Subject();
     subject.ask();
     await subject.answer(drained({ stuck: ['1', '2'] }));
@@ -124,7 +126,7 @@ describe('Rescuer', () => {
     expect(subject.woken).toEqual([]);
   });
 
-  it('runs again at once when it is asked during a round', async () => {
+  it('runs another round immediately when a rescue is requested during a round', async () => {
     const subject = new Subject();
     subject.ask();
     subject.ask();
@@ -134,7 +136,7 @@ describe('Rescuer', () => {
     expect(subject.rounds).toBe(2);
   });
 
-  it('is not kept from other buckets by rows that are stuck', async () => {
+  it('does not delay further rounds because of stuck rows', async () => {
     const subject = new Subject();
     subject.ask();
     subject.ask();
@@ -145,7 +147,7 @@ describe('Rescuer', () => {
     expect(subject.rounds).toBe(3);
   });
 
-  it('tells of stuck rows once a minute', async () => {
+  it('logs stuck rows at most once a minute', async () => {
     const subject = new Subject();
     for (const [waitMs, lines] of [
       [0, 1],

@@ -3,8 +3,8 @@ import { describe, expect, it, jest } from '@jest/globals';
 import { Alarm, type Clock, realTime } from '../../lib/support/timing/clock.js';
 import { FakeClock } from '../support/fake-clock.js';
 
-describe('an alarm', () => {
-  it('rings once, at the time that was set last', () => {
+describe('Alarm', () => {
+  it('fires once, at the time that was set last', () => {
     const clock = new FakeClock();
     const alarm = new Alarm(clock);
     const rung: number[] = [];
@@ -15,7 +15,7 @@ describe('an alarm', () => {
     expect(alarm.isSet).toBe(false);
   });
 
-  it('keeps the soonest time when asked to, and takes a later one once it has rung', () => {
+  it('keeps the earliest time with setIfSooner, and accepts a later time after it has fired', () => {
     const clock = new FakeClock();
     const alarm = new Alarm(clock);
     const rung: number[] = [];
@@ -28,7 +28,7 @@ describe('an alarm', () => {
     expect(rung).toEqual([10, 60]);
   });
 
-  it('leaves no timer when it is cleared, or set to never', () => {
+  it('leaves no timer when it is cleared or set to Infinity', () => {
     const clock = new FakeClock();
     const alarm = new Alarm(clock);
     alarm.set(10, jest.fn());
@@ -39,7 +39,7 @@ describe('an alarm', () => {
     expect([clock.pending, alarm.isSet]).toEqual([0, false]);
   });
 
-  it('is in the background as it was made, unless a setting says otherwise', () => {
+  it('uses the background option of its constructor, unless set() overrides it', () => {
     const clock: Clock = new FakeClock();
     const timer = jest.spyOn(clock, 'timer');
     const alarm = new Alarm(clock, { background: true });
@@ -48,7 +48,7 @@ describe('an alarm', () => {
     expect(timer.mock.calls.map(([, , background]) => background)).toEqual([true, false]);
   });
 
-  it('rings outside the async context of whoever set it', async () => {
+  it('fires outside the async context of the caller that set it', async () => {
     const tenant = new AsyncLocalStorage<string>();
     const seen = new Promise((resolve) => {
       tenant.run('acme', () => new Alarm(realTime).set(0, () => resolve(tenant.getStore())));

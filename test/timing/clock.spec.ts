@@ -9,10 +9,10 @@ jest.unstable_mockModule('node:timers', () => ({
 }));
 const { SystemClock } = await import('../../lib/support/timing/clock.js');
 
-describe('a timer of SystemClock that is longer than the longest timeout of Node', () => {
+describe('a SystemClock timer that is longer than the maximum delay of setTimeout', () => {
   afterEach(() => void jest.useRealTimers());
 
-  it('does not ring at once, as a plain setTimeout would', async () => {
+  it('does not fire immediately, as a plain setTimeout would', async () => {
     const ring = jest.fn();
     const cancel = new SystemClock().timer(LONGEST_TIMEOUT_MS + 5_000, ring);
     // Node rings a timeout that overflows after 1 ms, which is before this one.
@@ -21,7 +21,7 @@ describe('a timer of SystemClock that is longer than the longest timeout of Node
     expect(ring).not.toHaveBeenCalled();
   });
 
-  it('rings once, and exactly when its time is up', () => {
+  it('fires once, exactly when its time is up', () => {
     jest.useFakeTimers();
     const ring = jest.fn();
     new SystemClock().timer(2 * LONGEST_TIMEOUT_MS + 5_000, ring);

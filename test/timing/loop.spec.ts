@@ -32,7 +32,7 @@ class ScriptedLoop extends Loop {
 }
 
 describe('Loop', () => {
-  it('rests until it is poked, and serves the pokes of one turn by one round', async () => {
+  it('rests until it is poked, and runs one round for all pokes of the same tick', async () => {
     const loop = new ScriptedLoop();
     expect(await loop.roundsAfter(60_000)).toBe(0);
     loop.poke();
@@ -43,7 +43,7 @@ describe('Loop', () => {
     expect([loop.state, loop.clock.pending]).toEqual(['resting', 0]);
   });
 
-  it('rests for as long as its last round said', async () => {
+  it('rests for the time that its last round returned', async () => {
     const loop = new ScriptedLoop([() => 10, () => 100]);
     loop.poke();
     await loop.roundsAfter();
@@ -53,7 +53,7 @@ describe('Loop', () => {
     expect(await loop.roundsAfter(1)).toBe(3);
   });
 
-  it('has one round at a time, whoever pokes it, and looks again after work', async () => {
+  it('runs one round at a time, and runs another after a round that did work', async () => {
     let end!: () => void;
     const loop = new ScriptedLoop([
       ({ poke }) => {
@@ -69,7 +69,7 @@ describe('Loop', () => {
     expect(await loop.roundsAfter()).toBe(2);
   });
 
-  it('does not miss a poke from within a round that finds nothing', async () => {
+  it('runs another round when it is poked during a round that finds no work', async () => {
     const loop = new ScriptedLoop([
       ({ poke }) => {
         poke();
@@ -80,7 +80,7 @@ describe('Loop', () => {
     expect(await loop.roundsAfter()).toBe(2);
   });
 
-  it('lets the event loop turn between rounds', async () => {
+  it('yields to the event loop between rounds', async () => {
     const loop = new ScriptedLoop([() => Promise.resolve(), () => Promise.resolve()]);
     loop.poke();
     for (const rounds of [1, 2, 3, 3]) {
@@ -100,7 +100,7 @@ describe('Loop', () => {
         throw broken;
       },
     ],
-  ])('tells of a round that %s, and goes on a second later', async (_, round) => {
+  ])('reports the error of a round that %s, and continues a second later', async (_, round) => {
     const loop = new ScriptedLoop([round]);
     loop.poke();
     await loop.roundsAfter();
@@ -113,7 +113,7 @@ describe('Loop', () => {
     ['rests', () => 10],
     ['works', () => Promise.resolve()],
     ['breaks', () => Promise.reject(broken)],
-  ])('stays stopped after a round that %s', async (_, round) => {
+  ])('stays stopped when stop() is called in a round that %s', async (_, round) => {
     const loop = new ScriptedLoop([
       () => 100,
       (self) => {
@@ -128,14 +128,14 @@ describe('Loop', () => {
     expect([loop.rounds, loop.state, loop.clock.pending]).toEqual([2, 'stopped', 0]);
   });
 
-  it('drops a round that was due when it is stopped', async () => {
+  it('skips a round that was already due when it is stopped', async () => {
     const loop = new ScriptedLoop();
     loop.poke();
     loop.stop();
     expect(await loop.roundsAfter()).toBe(0);
   });
 
-  it('inherits no async context from whoever pokes it', async () => {
+  it('does not inherit the async context of the caller that pokes it', async () => {
     const request = new AsyncLocalStorage<string>();
     const seen: unknown[] = [];
     const loop = new ScriptedLoop([() => seen.push(request.getStore())]);

@@ -27,8 +27,8 @@ function setUp(options: Partial<PeriodicTaskOptions> = {}) {
   };
 }
 
-describe('a periodic task', () => {
-  it('counts from the end of a run, and takes no notice of a second start', async () => {
+describe('PeriodicTask', () => {
+  it('measures the interval from the end of a run, and ignores a second start', async () => {
     const { task, began, pass } = setUp();
     task.start();
     task.start(1);
@@ -37,7 +37,7 @@ describe('a periodic task', () => {
     expect(began).toEqual([10, 25, 40]);
   });
 
-  it('begins when it is told to, and asks for each further wait', async () => {
+  it('first runs after the delay given to start(), and calls everyMs for each later interval', async () => {
     let waitMs = 0;
     const { task, began, pass } = setUp({ everyMs: () => (waitMs += 10) });
     task.start(2);
@@ -54,7 +54,7 @@ describe('a periodic task', () => {
     expect(task.isRunning).toBe(false);
   });
 
-  it('goes on after a run that threw', async () => {
+  it('reports the error of a run that throws, and keeps running', async () => {
     const error = new Error('away');
     const { task, onError, pass } = setUp({
       run: () => {
@@ -66,7 +66,7 @@ describe('a periodic task', () => {
     expect(onError.mock.calls).toEqual([[error], [error]]);
   });
 
-  it('stops when the run under way has ended, leaves no timer, and can start again', async () => {
+  it('waits for the current run when it is stopped, leaves no timer, and can start again', async () => {
     const { task, clock, began, pass } = setUp();
     await task.stop();
     task.startNow();

@@ -7,7 +7,7 @@ const never = new Promise<never>(() => undefined);
 const late = (): Error => new Error('late');
 
 describe('within', () => {
-  it('says whether the work ended in time, well or not', async () => {
+  it('returns whether the promise resolved or rejected before the timeout', async () => {
     const clock = new FakeClock();
     expect(await within(clock, 10, Promise.resolve())).toBe(true);
     expect(await within(clock, 10, Promise.reject(new Error('own')))).toBe(true);
@@ -19,7 +19,7 @@ describe('within', () => {
 });
 
 describe('inTime', () => {
-  it('passes on what the work comes to, and leaves neither timer nor listener', async () => {
+  it('passes on the result or error of the promise, and leaves no timer or listener', async () => {
     const clock = new FakeClock();
     const { signal } = new AbortController();
     expect(await inTime(clock, 10, Promise.resolve(7), late, signal)).toBe(7);
@@ -27,7 +27,7 @@ describe('inTime', () => {
     expect([clock.pending, getEventListeners(signal, 'abort')]).toEqual([0, []]);
   });
 
-  it('rejects when the time is up, whatever the work comes to afterwards', async () => {
+  it('rejects with the timeout error, even if the promise rejects later', async () => {
     const clock = new FakeClock();
     const work = sleep(clock, 11).then(() => Promise.reject(new Error('own')));
     const answer = inTime(clock, 10, work, late);
@@ -35,7 +35,7 @@ describe('inTime', () => {
     await expect(answer).rejects.toThrow('late');
   });
 
-  it('rejects at an abort', async () => {
+  it('rejects when its signal is aborted', async () => {
     const clock = new FakeClock();
     const stop = new AbortController();
     const answer = inTime(clock, 10, never, late, stop.signal);
@@ -46,7 +46,7 @@ describe('inTime', () => {
 });
 
 describe('sleep', () => {
-  it('lasts its time, and leaves no listener', async () => {
+  it('resolves after the given time, and leaves no abort listener', async () => {
     const clock = new FakeClock();
     const { signal } = new AbortController();
     const woke = jest.fn();
@@ -59,7 +59,7 @@ describe('sleep', () => {
     expect(getEventListeners(signal, 'abort')).toEqual([]);
   });
 
-  it('ends at an abort, also one that came before', async () => {
+  it('resolves early when its signal is aborted, or was already aborted', async () => {
     const clock = new FakeClock();
     const stop = new AbortController();
     const slept = sleep(clock, 10, stop.signal);
@@ -70,8 +70,8 @@ describe('sleep', () => {
   });
 });
 
-describe('waiters', () => {
-  it('go on when it is so already, or when they are told next', async () => {
+describe('Waiters', () => {
+  it('wait() resolves immediately if the condition holds, and otherwise at the next notify()', async () => {
     const waiters = new Waiters();
     const woke = jest.fn();
     await waiters.wait(true);

@@ -53,8 +53,8 @@ async function idleApp(...[handlers = {}, options = {}]: Partial<Parameters<Hand
   return { app, scheduler, engine, ran, born, offers, insertClaimed, other: new OtherProcess(connection) };
 }
 
-describe('a job that is born claimed', () => {
-  it('runs without a claim and without a wakeup, and has the history of any other', async () => {
+describe('a job that is inserted as already claimed', () => {
+  it('runs without a claim request or a wakeup, and has the same history as any other job', async () => {
     const { app, scheduler, engine, born } = await idleApp();
     const wakeups = jest.spyOn(app.get(ClusterCoordinator), 'notifyNewWork');
     let wanted = 0;
@@ -71,7 +71,7 @@ describe('a job that is born claimed', () => {
     expect(wakeups).not.toHaveBeenCalled();
   });
 
-  it('begins after its commit, its event and its caller’s handle, in no async context of the caller', async () => {
+  it('starts after its commit, its job.enqueued event and the return of enqueue, outside the caller’s async context', async () => {
     const request = new AsyncLocalStorage<string>();
     const order: string[] = [];
     const { app, scheduler, engine, born, other } = await idleApp({
@@ -93,7 +93,7 @@ describe('a job that is born claimed', () => {
     expect(order).toEqual(['job.enqueued', 'handle', 'job.started', 'handler for nobody', 'job.succeeded']);
   });
 
-  it('gives way to a poll that is due, however closely such jobs follow each other', async () => {
+  it('does not starve a poll that is due, however quickly such jobs follow each other', async () => {
     const { app, scheduler, engine, ran, born } = await idleApp({}, { poll: pollOption('10s') });
     const untold = newJob({ name: 'work' });
     await connectionOf(app).jobs.insert([untold]);
@@ -109,7 +109,7 @@ describe('a job that is born claimed', () => {
     expect(ran).toContain(untold.id);
   });
 
-  it('is retried by its own options', async () => {
+  it('is retried according to its enqueue options', async () => {
     const { scheduler, born } = await idleApp({ work: () => Promise.reject(new Error('no')) });
     const job = await scheduler.enqueue(Work, 1, { maxRetries: 1, backoff: { type: 'fixed', delay: 1 } });
     await expect(job.result()).rejects.toThrow('no');
@@ -117,7 +117,7 @@ describe('a job that is born claimed', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'failed', executions: 2 });
   });
 
-  it('may be one of many that all have a slot', async () => {
+  it('can come from enqueueMany, if every job of the call has a free slot', async () => {
     const { scheduler, born } = await idleApp();
     for (const payloads of [
       [1, 2],
@@ -132,7 +132,7 @@ describe('a job that is born claimed', () => {
     }
   });
 
-  it('is the claim of a bucket of its priority', async () => {
+  it('is claimed by a bucket of its own priority', async () => {
     const { scheduler, engine, born, other } = await idleApp(
       {
         work: async (): Promise<unknown> =>
@@ -150,7 +150,7 @@ describe('a job that is born claimed', () => {
     }
   });
 
-  it('may be a child, unless its parent’s claim is gone', async () => {
+  it('can be a child job, unless the parent has lost its claim', async () => {
     const second = deferred<unknown>();
     const { scheduler, born, ran, offers, other } = await idleApp({
       parent: async (_, context): Promise<void> => {
@@ -185,7 +185,7 @@ describe('a job that is born claimed', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ executions: 1 });
   });
 
-  it('goes back, uncharged, when a drain begins while it is inserted', async () => {
+  it('is released without using a retry when a drain starts during the insert', async () => {
     const { app, scheduler, ran, offers, insertClaimed, other } = await idleApp();
     const runtime = app.get(RatchetRuntime);
     offers.mockImplementationOnce(async (...given) => {
@@ -201,8 +201,8 @@ describe('a job that is born claimed', () => {
   });
 });
 
-describe('a job is not born claimed', () => {
-  it('with a key, a time, a large payload or buffered; nor where this node could not run it', async () => {
+describe('a job is not inserted as already claimed', () => {
+  it('when it has a key, a due time, a large payload or buffered durability, or this node cannot run it', async () => {
     const { scheduler, engine, born } = await idleApp();
     const cases: [string, unknown, EnqueueNamedOptions][] = [
       ['work', 1, { businessKey: 'a' }],
@@ -228,7 +228,7 @@ describe('a job is not born claimed', () => {
     }
   });
 
-  itWithTransactions('in a transaction', async () => {
+  itWithTransactions('when it is enqueued in a transaction', async () => {
     const { scheduler, born } = await idleApp();
     const orm = await apps.testStore.appOrm();
     const job = await orm.transaction((transaction) =>
@@ -238,7 +238,7 @@ describe('a job is not born claimed', () => {
     expect(born).toEqual([]);
   });
 
-  it('without a free slot', async () => {
+  it('when the node has no free slot', async () => {
     const hold = deferred();
     const { scheduler, engine, born } = await idleApp({ slow: () => hold.promise }, { concurrency: 1 });
     await Promise.all([engine.next('job_started'), scheduler.enqueueNamed('slow')]);
@@ -249,7 +249,7 @@ describe('a job is not born claimed', () => {
     expect(born).not.toContain(job.id);
   });
 
-  it('past a job that the node knows to be waiting', async () => {
+  it('when the node knows that an earlier job is waiting', async () => {
     const { app, scheduler, born, ran } = await idleApp({}, { concurrency: 2_000 });
     const claim = holdAt(app.get(DebugPoints), 'claim.sending');
     const first = await scheduler.enqueue(Work, 1, { businessKey: 'a' });
@@ -259,7 +259,7 @@ describe('a job is not born claimed', () => {
     expect([born, ran]).toEqual([[], [first.id, second.id]]);
   });
 
-  it('in a paused lane, although the node has not heard of the pause', async () => {
+  it('when its lane is paused, even if the node does not know that yet', async () => {
     const { scheduler, born, offers } = await idleApp();
     const other = await apps.boot({}, { worker: false, coordinator: NoCoordinator });
     await other.app.get(RatchetBuckets).pauseLane('default');
@@ -269,14 +269,14 @@ describe('a job is not born claimed', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
-  it('in a bucket that was taken away', async () => {
+  it('when the bucket was taken away from the node', async () => {
     const { scheduler, born, other } = await idleApp();
     await apps.testStore.loseBuckets((await other.buckets()).map(({ id }) => id));
     expect(await (await scheduler.enqueue(Work, 1)).result()).toBe(1);
     expect(born).toEqual([]);
   });
 
-  it('on a node that drains', async () => {
+  it('when the node is draining', async () => {
     const { app, scheduler, offers } = await idleApp();
     app.get(RatchetRuntime).beginDrain();
     const job = await scheduler.enqueue(Work, 1);
@@ -284,7 +284,7 @@ describe('a job is not born claimed', () => {
     expect(await scheduler.get(job.id)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
-  it('in a store that does not know how', async () => {
+  it('when the store does not implement insertClaimed, and the job still runs', async () => {
     const { app, scheduler, offers } = await idleApp();
     offers.mockImplementation(JobStore.prototype.insertClaimed.bind(app.get(JobStore)));
     expect(await (await scheduler.enqueue(Work, 1)).result()).toBe(1);

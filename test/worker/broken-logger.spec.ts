@@ -6,7 +6,7 @@ describe('a logger that throws', () => {
   const fixture = new WorkerFixture();
   afterEach(() => void Logger.overrideLogger(false));
 
-  it('stops neither a bucket nor a drain', async () => {
+  it('does not stop the node from running jobs or from draining', async () => {
     const unhandled: unknown[] = [];
     const note = (reason: unknown): void => void unhandled.push(reason);
     process.on('unhandledRejection', note);

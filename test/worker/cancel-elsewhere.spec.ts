@@ -6,7 +6,7 @@ describe('a job that is canceled through another node, without a coordinator', (
   const fixture = new WorkerFixture();
   const settings = { ...pollEvery(3_600_000), heartbeat: { baseMs: 200, graceMs: 1_000, stallMs: 300_000 } };
 
-  it('is told at the next heartbeat of its own node', async () => {
+  it('is aborted at the next heartbeat of the node that runs it', async () => {
     let heard: (reason: unknown) => void;
     const reason = new Promise<unknown>((resolve) => (heard = resolve));
     const owner = await fixture.node({

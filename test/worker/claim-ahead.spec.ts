@@ -53,14 +53,14 @@ async function workOff(node: PacedNode, count: number): Promise<number> {
   return most;
 }
 
-describe('how much a bucket claims ahead', () => {
-  it('is nothing with slow handlers', async () => {
+describe('the number of jobs that a bucket claims ahead', () => {
+  it('is zero with slow handlers', async () => {
     const node: PacedNode = await pacedNode(() => node.clock.block(60), 2_000);
     await node.enqueue(...many(40));
     expect(await workOff(node, 40)).toBe(0);
   });
 
-  it('is hundreds with quick ones', async () => {
+  it('is in the hundreds with fast handlers', async () => {
     const node: PacedNode = await pacedNode(() => node.clock.block(0.1), 2_000);
     await node.enqueue(...many(1_000));
     expect(await workOff(node, 1_000)).toBeGreaterThan(200);
@@ -76,7 +76,7 @@ describe('how much a bucket claims ahead', () => {
 });
 
 describe('a bucket that claims ahead', () => {
-  it('runs what it claimed, each once, never more than its slots, and records when each began', async () => {
+  it('runs each job once, never exceeds its slots, and records each start time', async () => {
     let running = 0;
     let most = 0;
     const node = await pacedNode(async () => {
@@ -98,7 +98,7 @@ describe('a bucket that claims ahead', () => {
     expect(exchange.mock.calls.filter(([request]) => 'ahead' in request)).toEqual([]);
   });
 
-  it('keeps the exact order, also of jobs that ran before, which begin by their claim', async () => {
+  it('keeps the exact job order, and never claims a retried job ahead', async () => {
     const node = await pacedNode(settled);
     const runAt = await node.jobs.now();
     const ids = await node.enqueue(
@@ -124,7 +124,7 @@ describe('a bucket that claims ahead', () => {
   it.each([
     ['is retried', (id: string) => fixture.other.runOnce([id], 'retried')],
     ['may be a poison pill', (id: string) => fixture.other.makeSuspect(id)],
-  ])('a job that %s does not starve behind a buffer that is never empty', async (_, givePast) => {
+  ])('does not starve a job that %s while the buffer is never empty', async (_, givePast) => {
     // Slower than claims are, so that the buffer is filled again before it runs dry.
     const node = await pacedNode(() => setTimeout(4));
     const ids = await node.enqueue(...many(200, { runAt: await node.jobs.now() }));
@@ -134,7 +134,7 @@ describe('a bucket that claims ahead', () => {
     expect(node.ran.indexOf(id)).toBeLessThanOrEqual(80);
   });
 
-  it('a job that becomes a suspect while the buffer is full runs before the backlog ends', async () => {
+  it('runs a job that has crashed twice before the backlog ends, although the buffer is full', async () => {
     const node = await pacedNode(() => setTimeout(4));
     const [id] = await node.enqueue({ lane: 'aside', runAt: new Date(Date.now() - 1_000) }, ...many(300));
     await fixture.other.makeSuspect(id!);
@@ -147,7 +147,7 @@ describe('a bucket that claims ahead', () => {
   });
 
   it.each(['before', 'after'] as const)(
-    'loses and repeats nothing when commits are unknown (%s)',
+    'runs every job exactly once when requests have an unknown result (fault %s the commit)',
     async (when) => {
       const node = await pacedNode();
       node.clock.go();
@@ -161,7 +161,7 @@ describe('a bucket that claims ahead', () => {
     },
   );
 
-  it('starts no stray that was paused while nobody knew of it', async () => {
+  it('does not start an orphaned claim whose job was paused meanwhile', async () => {
     const node = await pacedNode();
     node.clock.go();
     const [paused, other] = (await node.enqueue({}, {})) as [string, string];
@@ -182,7 +182,7 @@ describe('a bucket that claims ahead', () => {
     expect(await node.jobs.get(paused)).toMatchObject({ status: 'paused', executions: 0 });
   });
 
-  it('lets the event loop turn between handlers that never wait', async () => {
+  it('yields to the event loop between synchronous handlers', async () => {
     let inThisTurn = 0;
     let most = 0;
     const node: PacedNode = await pacedNode(() => {
@@ -220,7 +220,7 @@ describe('a bucket that claims ahead', () => {
   });
 });
 
-describe('a full buffer', () => {
+describe('with a full buffer of jobs that were claimed ahead', () => {
   /** Handlers were quick, and now they wait until `finish` gives them their result. */
   async function full(size = BUFFER) {
     const held = deferred<string | undefined>();
@@ -253,7 +253,7 @@ describe('a full buffer', () => {
 
   const UNTOUCHED = { status: 'pending', executions: 0, failures: 0, crashes: 0 };
 
-  it('a crash is charged to what runs and not to what waits', async () => {
+  it('a crash is counted for the running jobs, but not for the buffered jobs', async () => {
     const { node, running, waiting, finish } = await full();
     const next = await registerTestNode(node.nodes, node.id);
     expect(await node.nodes.rescueOwn(next, 3)).toMatchObject({
@@ -268,7 +268,7 @@ describe('a full buffer', () => {
     finish();
   });
 
-  it('a drain gives back what waits, at once and uncharged, and lets the rest finish', async () => {
+  it('a drain immediately releases the buffered jobs without using a retry, and lets running jobs finish', async () => {
     const { node, running, waiting, finish } = await full();
     const drained = node.runtime.drain();
     await recorded(node, BUFFER, 'released');
@@ -280,7 +280,7 @@ describe('a full buffer', () => {
     expect(await fixture.other.buckets()).toEqual([]);
   });
 
-  it('a drain with a full outbox beside it records all that has ended, and gives the rest back', async () => {
+  it('a drain with a full outbox records all finished jobs, and releases the rest', async () => {
     const { node, waiting, finish } = await full(100);
     const recorder = holdAt(node.debug, 'record.sending');
     // 64 of them fill the outbox.
@@ -303,7 +303,7 @@ describe('a full buffer', () => {
     await expectJobs(node, waiting.slice(ran.length - SLOTS), UNTOUCHED);
   });
 
-  it('goes back when handlers turn slow, so that another node runs it', async () => {
+  it('the buffered jobs are released when handlers become slow, so that another node runs them', async () => {
     const { node, running, waiting, finish } = await full();
     node.clock.go();
     await recorded(node, BUFFER, 'released');
@@ -314,7 +314,7 @@ describe('a full buffer', () => {
     finish();
   });
 
-  it('is claimed again, and told to nobody as lost, when the reply to its release was lost', async () => {
+  it('released jobs are claimed again, without a lost event, when the reply to the release is lost', async () => {
     const { node, running, waiting, finish } = await full();
     const lost: unknown[] = [];
     node.events.on('lost', (event) => lost.push(event));
@@ -330,7 +330,7 @@ describe('a full buffer', () => {
     expect(lost).toEqual([]);
   });
 
-  it('a job that is canceled or paused while it waits does not run', async () => {
+  it('a buffered job does not run after it is canceled or paused', async () => {
     const { node, running, waiting, finish } = await full();
     const [canceled, paused, ...others] = waiting as [string, string, ...string[]];
     await node.jobs.cancel(canceled);
@@ -344,7 +344,7 @@ describe('a full buffer', () => {
     await expectJobs(node, [paused], { status: 'paused', executions: 0 });
   });
 
-  it('of two jobs that are paused one right after the other, neither runs', async () => {
+  it('neither of two buffered jobs runs when they are paused in quick succession', async () => {
     const { node, running, waiting, finish } = await full();
     const pause = async (id: string): Promise<void> => {
       await node.jobs.control({ kind: 'pause' }, { ids: [id] });
@@ -361,7 +361,7 @@ describe('a full buffer', () => {
     await expectJobs(node, waiting.slice(0, 2), { status: 'paused', executions: 0 });
   });
 
-  it('the outcome of a job whose cancel was not heard counts for nothing', async () => {
+  it('the outcome of a canceled job is discarded if the node missed the cancel', async () => {
     const { node, waiting, finish } = await full();
     const [jobId] = waiting;
     await node.jobs.cancel(jobId!);
@@ -370,7 +370,7 @@ describe('a full buffer', () => {
     await expectJobs(node, [jobId!], { status: 'canceled' });
   });
 
-  it('goes back when its lane is paused, with every slot taken, and runs when it is resumed', async () => {
+  it('pausing the lane releases the buffered jobs while all slots are taken, and resuming it runs them', async () => {
     const { node, running, waiting, finish } = await full();
     const lanes = node.connection.buckets!;
     await lanes.pauseLane('default');
@@ -386,7 +386,7 @@ describe('a full buffer', () => {
     expect(node.ran).toEqual([...running, ...waiting]);
   });
 
-  it('goes back when its bucket is drained by hand, with every slot taken', async () => {
+  it('a manual drain of the bucket releases the buffered jobs while all slots are taken', async () => {
     const { node, running, finish } = await full();
     await node.connection.buckets!.drainLane('default');
     node.messages.newWork('default', 2, { behind: true });
@@ -395,8 +395,8 @@ describe('a full buffer', () => {
     finish();
   });
 
-  describe('after a blocked event loop', () => {
-    it('starts nothing that was canceled, paused or taken by another meanwhile', async () => {
+  describe('after the event loop was blocked', () => {
+    it('the node starts no job that was canceled, paused or claimed again meanwhile', async () => {
       const { node, running, waiting, finish } = await full();
       const [canceled, paused, taken, ...others] = waiting as [string, string, string, ...string[]];
       await node.jobs.cancel(canceled);
@@ -410,7 +410,7 @@ describe('a full buffer', () => {
       await expectJobs(node, [taken], { claimSeq });
     });
 
-    it('starts nothing when the lane was paused meanwhile', async () => {
+    it('the node starts no job if the lane was paused meanwhile', async () => {
       const { node, running, waiting, finish } = await full();
       await node.connection.buckets!.pauseLane('default');
       node.clock.block(200);
@@ -420,7 +420,7 @@ describe('a full buffer', () => {
       await expectJobs(node, waiting, UNTOUCHED);
     });
 
-    it('drops what waits when the bucket was taken away meanwhile', async () => {
+    it('the node drops the buffered jobs if the bucket was taken away meanwhile', async () => {
       const { node, running, finish } = await full();
       await fixture.loseBuckets();
       node.clock.block(200);
@@ -430,7 +430,7 @@ describe('a full buffer', () => {
       expect(node.ran).toEqual(running);
     });
 
-    it('does not trust a check whose answer was on its way meanwhile', async () => {
+    it('the node does not trust a claim check whose reply was in flight meanwhile', async () => {
       const { node, running, waiting, finish } = await full();
       const check = holdAt(node.debug, 'claim.answered');
       node.clock.block(200);

@@ -50,7 +50,7 @@ describe('the claimer', () => {
   const fixture = new WorkerFixture();
   const settings = { ...pollEvery(59_000) };
 
-  it('a job told as delayed during a claim runs when it is due, although that claim’s answer knows nothing of it', async () => {
+  it('runs a delayed job when it is due, even if the job was enqueued while a claim was in flight', async () => {
     const one = await fixture.node({ settings, handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -64,7 +64,7 @@ describe('the claimer', () => {
   });
 
   it.each(['unavailable', 'unknown'] as const)(
-    'is tried again after its delay when it failed (%s), although the timer rang a moment too early',
+    'retries a failed claim (%s), even if the retry timer fires slightly early',
     async (kind) => {
       const one = await fixture.node({
         settings,
@@ -81,7 +81,7 @@ describe('the claimer', () => {
     },
   );
 
-  it('starts no job whose cancel has overtaken its claim, unless that was of another claim', async () => {
+  it('does not start a job whose cancel arrives before the claim reply, unless the cancel is for another claim', async () => {
     const ran: string[] = [];
     const one = await fixture.node({ settings, handlers: { work: (_, { jobId }) => void ran.push(jobId) } });
     const [canceled, other] = (await one.enqueue({}, {})) as [string, string];
@@ -95,7 +95,7 @@ describe('the claimer', () => {
     expect(ran).toEqual([other]);
   });
 
-  it('a fault of our own in a round does not end the bucket', async () => {
+  it('keeps the bucket running after an internal error in its loop', async () => {
     const clock = new BrittleClock();
     const one = await fixture.node({ settings, parts: { clock }, handlers: { work: () => {} } });
     one.queue.foreign = () => Promise.resolve([]);
@@ -107,11 +107,11 @@ describe('the claimer', () => {
     // Right before the round, so that no timer reads the clock first.
     setImmediate(() => (clock.broken = true));
     one.messages.newWork('default', 2);
-    expect(await fault).toMatchObject({ where: 'turn', message: 'the clock broke' });
+    expect(await fault).toMatchObject({ where: 'worker loop', message: 'the clock broke' });
     await settled;
   });
 
-  it('an answer that was not worked in to its end strands none of its claims', async () => {
+  it('recovers the claims of a reply that could not be processed completely', async () => {
     const one = await fixture.node({ settings, handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -129,7 +129,7 @@ describe('the claimer', () => {
   });
 
   itWithBoundedAnswers(
-    'large payloads come in several answers, one right after the other, and wait for no poll',
+    'claims large payloads in several consecutive requests, without waiting for a poll',
     async () => {
       const beganMs = performance.now();
       const ran = new Set<unknown>();
@@ -158,7 +158,7 @@ describe('the claimer', () => {
     },
   );
 
-  it('thousands of free slots are filled by claims of a bounded size', async () => {
+  it('fills thousands of free slots with claims of a limited size', async () => {
     const one = await fixture.node({
       settings: { ...settings, concurrency: 2_000 },
       handlers: { work: () => {} },
@@ -172,7 +172,7 @@ describe('the claimer', () => {
     expect(Math.max(...claims)).toBe(MAX_JOBS_PER_CLAIM);
   });
 
-  it('asks for nothing while all slots are taken, whatever it hears', async () => {
+  it('sends no claim while all slots are taken, even after wakeups', async () => {
     const hold = deferred();
     const one = await fixture.node({ settings: { concurrency: 2 }, handlers: { work: () => hold.promise } });
     await one.enqueue({}, {}, {});
@@ -184,7 +184,7 @@ describe('the claimer', () => {
     await one.count('settled', 6);
   });
 
-  it('goes on while the recorder is held, until the bound of what is not recorded', async () => {
+  it('keeps claiming while the recorder is blocked, up to the limit of unrecorded outcomes', async () => {
     let ran = 0;
     const concurrency = 50;
     const jobs = MAX_UNRECORDED + 300;

@@ -20,8 +20,8 @@ class Process extends EventEmitter {
   }
 }
 
-describe('signals during a drain', () => {
-  it('the first one hurries it; the listener goes with the drain', async () => {
+describe('process signals during a drain', () => {
+  it('the first signal ends the wait, and the listener is removed when the drain ends', async () => {
     const on = new Process();
     on.on('SIGTERM', () => {});
     const signals = on.drain();
@@ -35,7 +35,7 @@ describe('signals during a drain', () => {
     expect(on.killed).toEqual([]);
   });
 
-  it('one that nobody else listens to ends the process after the drain, however many drains there are', async () => {
+  it('a signal without an app listener ends the process after the drains, even with several drains', async () => {
     const on = new Process();
     const both = [on.drain(), on.drain()];
     on.emit('SIGINT', 'SIGINT');
@@ -46,7 +46,7 @@ describe('signals during a drain', () => {
     expect(on.listening).toBe(0);
   });
 
-  it('and one that somebody listens to is theirs', () => {
+  it('a signal with an app listener is left to the app', () => {
     const on = new Process();
     on.on('SIGTERM', () => {});
     const signals = on.drain();

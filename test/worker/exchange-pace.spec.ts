@@ -20,7 +20,7 @@ const KINDS: StoreFaultKind[] = [
 
 const fixture = new WorkerFixture();
 
-describe('the exchanges of a node', () => {
+describe('the claim and settle requests of a node', () => {
   /** Works off two lanes, with a failure on the way. */
   async function requestsTo(store: 'ours' | 'without features') {
     const node = await fixture.node({
@@ -45,17 +45,17 @@ describe('the exchanges of a node', () => {
     return { requests, mostAtOnce };
   }
 
-  it('go to a store without features one at a time, and claim nothing ahead', async () => {
+  it('are sent one at a time, and claim nothing ahead, if the store declares no features', async () => {
     const { requests, mostAtOnce } = await requestsTo('without features');
     expect(mostAtOnce).toBe(1);
     expect(requests.filter(({ wantAhead = 0, check = [] }) => wantAhead + check.length > 0)).toEqual([]);
   });
 
-  it('go to ours side by side', async () => {
+  it('are sent concurrently to a built-in store', async () => {
     expect((await requestsTo('ours')).mostAtOnce).toBeGreaterThan(1);
   });
 
-  it.each(KINDS)('are reconciled after an unknown commit and never else (%s)', async (kind) => {
+  it.each(KINDS)('are reconciled only after an unknown commit (fault: %s)', async (kind) => {
     const node = await fixture.node({ handlers: { work: () => {} } });
     await node.runtime.start();
     await node.events.next('idle');
@@ -65,8 +65,8 @@ describe('the exchanges of a node', () => {
   });
 });
 
-describe('faults', () => {
-  it('always come with a wait that ends below five seconds', () => {
+describe('store faults', () => {
+  it('always have a retry delay of at least 50 ms and less than 4 s', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 10_000 }),
@@ -81,7 +81,7 @@ describe('faults', () => {
     );
   });
 
-  it('are never retried for ever without a pause', () => {
+  it('are retried without a delay only a limited number of times', () => {
     const waitAfter = (kind: StoreFaultKind, failures: number): number => {
       const silent = { log: () => {}, warn: () => {}, error: () => {} };
       const streak = new FailureStreak(new FaultLog(new FakeClock(), silent, new EngineEvents()), 'claims');
@@ -93,7 +93,7 @@ describe('faults', () => {
     expect(waitAfter('rolled_back', 3)).toBe(0);
   });
 
-  it('are one line a second for the whole node, with a count of the rest, and one when it works again', () => {
+  it('are logged once a second per node, with a count of the suppressed failures and one line on recovery', () => {
     const clock = new FakeClock();
     const lines: string[] = [];
     const say = (line: string): void => void lines.push(line);
@@ -105,7 +105,7 @@ describe('faults', () => {
       clock.advance(10);
     }
     expect(lines).toHaveLength(3);
-    expect(lines[1]).toMatch(/199 more not shown/);
+    expect(lines[1]).toMatch(/199 earlier failures not shown/);
     faults.worked('exchange', 'bucket-a');
     expect(lines).toHaveLength(3);
     faults.worked('exchange', 'bucket-b');

@@ -2,11 +2,11 @@ import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../support/engine-node.js';
 import { WorkerFixture } from './worker-fixture.js';
 
-describe('the lines about an execution', () => {
+describe('the log lines of an execution', () => {
   const fixture = new WorkerFixture();
   const told = (pattern: RegExp): string[] =>
     fixture.logs.map(({ line }) => line).filter((line) => pattern.test(line));
-  it('"failed for good" is said when it is durable, not before', async () => {
+  it('"failed permanently" is logged only after the outcome is recorded', async () => {
     let thrown = false;
     const one = await fixture.node({
       settings: { maxRetries: 0 },
@@ -27,19 +27,19 @@ describe('the lines about an execution', () => {
     });
     await one.enqueue({});
     await sending.promise;
-    expect(told(/for good/)).toEqual([]);
+    expect(told(/failed permanently/)).toEqual([]);
     free();
     const turn = one.events.next('round_trip', ({ recorded }) => recorded === 1);
     hold.resolve();
     await turn;
-    expect(told(/for good/)).toEqual([
+    expect(told(/failed permanently/)).toEqual([
       expect.stringMatching(
-        /^work \(.*\): failed for good \(failure 1, Error: broken\); it is in the dead letter$/,
+        /^Job "work" \(.*\): The job failed permanently and was moved to the dead letter\. Failure 1: Error: broken$/,
       ),
     ]);
   });
 
-  it('"failed for good" is not said of a claim that was lost', async () => {
+  it('"failed permanently" is not logged when the claim was lost', async () => {
     const begin = deferred();
     const end = deferred();
     const one = await fixture.node({
@@ -60,10 +60,10 @@ describe('the lines about an execution', () => {
     end.resolve();
     await lost;
     await one.runtime.close();
-    expect(told(/for good/)).toEqual([]);
+    expect(told(/failed permanently/)).toEqual([]);
   });
 
-  it('a shutdown names the handler that goes on, once, and before it has closed', async () => {
+  it('a handler that is still running at shutdown is logged once, before close() resolves', async () => {
     const begin = deferred();
     const end = deferred();
     const one = await fixture.node({
@@ -79,8 +79,10 @@ describe('the lines about an execution', () => {
     await one.enqueue({});
     await begin.promise;
     await one.runtime.close();
-    expect(told(/work goes on/)).toEqual([
-      expect.stringContaining('Test.work goes on although the node stops; let it stop at ctx.signal'),
+    expect(told(/work is still running/)).toEqual([
+      expect.stringContaining(
+        'Test.work is still running although the node is shutting down. Make the handler stop when ctx.signal is aborted.',
+      ),
     ]);
     end.resolve();
   });

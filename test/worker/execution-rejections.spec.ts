@@ -7,7 +7,7 @@ import { compileFolder } from '../support/compile.mjs';
 
 const ROOT = join(import.meta.dirname, '../..');
 
-/** Each case is a process of its own, because what is at stake is whether it lives. */
+/** Each case runs in its own process, because the tests check whether the process survives. */
 const PRELUDE = `
 import { runInJob } from './lib/worker/execution/context.js';
 import { watchRejections } from './lib/worker/execution/rejections.js';
@@ -40,7 +40,7 @@ function run(body: string, ...flags: string[]): Promise<{ code: number | null; o
 
 const ALIVE = `setTimeout(() => console.log('ALIVE'), 50);`;
 
-describe('a promise that a handler left behind', () => {
+describe('an unhandled rejection in a handler', () => {
   it.each([
     ['at once', `inJob(() => { Promise.reject(new Error('floating')); });`],
     ['after an await', `inJob(async () => { await null; Promise.reject(new Error('floating')); });`],
@@ -49,28 +49,28 @@ describe('a promise that a handler left behind', () => {
       'from an async function',
       `inJob(() => { (async () => { await 1; throw new Error('floating'); })(); });`,
     ],
-  ])('is logged with its job and leaves the process alive: rejected %s', async (_when, body) => {
+  ])('is logged with its job, and the process survives (rejected %s)', async (_when, body) => {
     const { code, out } = await run(`watchRejections(logger); ${body} ${ALIVE}`);
     expect(out).toContain(
-      'LOGGED invoice.send (j1): a promise that its handler did not await was rejected: floating',
+      'LOGGED Job "invoice.send" (j1): A promise that the handler did not await was rejected.',
     );
-    expect(out).toContain('await the promise');
+    expect(out).toContain('Await the promise, or catch its error. Cause: floating');
     expect(out).toContain('ALIVE');
     expect(code).toBe(0);
   });
 
   it.each(['null', 'undefined', `'text'`, `Object.create(null)`])(
-    'may be rejected with %s',
+    'is logged, and the process survives, when the reason is %s',
     async (reason) => {
       const { code, out } = await run(
         `watchRejections(logger); inJob(() => { Promise.reject(${reason}); }); ${ALIVE}`,
       );
-      expect(out).toContain('LOGGED invoice.send');
+      expect(out).toContain('LOGGED Job "invoice.send"');
       expect(code).toBe(0);
     },
   );
 
-  it('leaves the process alive when the logger fails', async () => {
+  it('does not end the process when the logger throws', async () => {
     const { code } = await run(
       `import { Logger } from '@nestjs/common';
        import { loggerOf } from './lib/support/logging/line-logger.js';
@@ -81,10 +81,10 @@ describe('a promise that a handler left behind', () => {
   });
 });
 
-describe('a rejection of other code', () => {
+describe('an unhandled rejection outside any job', () => {
   const FOREIGN = `Promise.reject(new Error('foreign'));`;
 
-  it('ends the process as Node does', async () => {
+  it('ends the process, as Node does by default', async () => {
     const [watched, plain] = await Promise.all([
       run(`watchRejections(logger); ${FOREIGN} ${ALIVE}`),
       run(`${FOREIGN} ${ALIVE}`),
@@ -95,7 +95,7 @@ describe('a rejection of other code', () => {
     expect(watched.err).toContain('Error: foreign');
   });
 
-  it('reaches uncaughtException with the origin that Node gives it, and the watch goes on', async () => {
+  it('reaches uncaughtException with its usual origin, and later rejections in jobs are still logged', async () => {
     const { code, out } = await run(`
       watchRejections(logger);
       process.on('uncaughtException', (error, origin) => console.log('CAUGHT ' + error.message + ' ' + origin));
@@ -103,11 +103,11 @@ describe('a rejection of other code', () => {
       setTimeout(() => inJob(() => { Promise.reject(new Error('floating')); }), 20);
       ${ALIVE}`);
     expect(out).toContain('CAUGHT foreign unhandledRejection');
-    expect(out).toContain('LOGGED invoice.send (j1)');
+    expect(out).toContain('LOGGED Job "invoice.send" (j1)');
     expect(code).toBe(0);
   });
 
-  it('is only warned of when Node was told so', async () => {
+  it('only causes a warning with --unhandled-rejections=warn', async () => {
     const { code, out, err } = await run(
       `watchRejections(logger); ${FOREIGN} ${ALIVE}`,
       '--unhandled-rejections=warn',
@@ -117,7 +117,7 @@ describe('a rejection of other code', () => {
     expect(code).toBe(0);
   });
 
-  it('is left to the listeners of the app', async () => {
+  it('is left to the app’s own unhandledRejection listener', async () => {
     const { code, out } = await run(`
       process.on('unhandledRejection', (error) => console.log('APP ' + error.message));
       watchRejections(logger); ${FOREIGN} ${ALIVE}`);
@@ -127,7 +127,7 @@ describe('a rejection of other code', () => {
   });
 });
 
-it('is watched for all engines by one listener, until the last of them stops', async () => {
+it('all workers of a process share one unhandledRejection listener, which is removed when the last worker stops', async () => {
   const { out } = await run(`
     const count = () => process.listenerCount('unhandledRejection');
     const [first, second] = [watchRejections(logger), watchRejections({ error: () => undefined })];

@@ -1,4 +1,6 @@
 import { addAbortListener, EventEmitter, once } from 'node:events';
+import { createServer } from 'node:http';
+import { type AddressInfo } from 'node:net';
 import { setTimeout } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
@@ -46,8 +48,8 @@ async function now<T>(promise: Promise<T>): Promise<T | 'pending'> {
   return Promise.race([promise, Promise.resolve('pending' as const)]);
 }
 
-describe('a timeout', () => {
-  it('is warned of at four fifths', async () => {
+describe('a job timeout', () => {
+  it('logs a warning when 80 percent of the time is used', async () => {
     const { fixture, end } = held();
     const { ended } = fixture.start({ timeoutMs: 1_000 });
     fixture.clock.advance(799);
@@ -61,7 +63,7 @@ describe('a timeout', () => {
     expect(fixture.clock.pending).toBe(0);
   });
 
-  it('settles at once as a failure, aborts, and leaves the slot taken until the body ends', async () => {
+  it('immediately records a failure and aborts the signal, but the slot stays taken until the handler ends', async () => {
     const { fixture, context, end } = held();
     const execution = fixture.start({ timeoutMs: 1_000 });
     await settled();
@@ -79,7 +81,7 @@ describe('a timeout', () => {
     expect(await execution.ended).toEqual({ ...LATE, outcome: 'succeeded' });
   });
 
-  it('ends with the last retry as any failure does', async () => {
+  it('fails the job permanently when no retries are left', async () => {
     const { fixture, end } = held();
     const execution = fixture.start({ timeoutMs: 1_000, failures: 3 });
     fixture.clock.advance(1_000);
@@ -88,7 +90,7 @@ describe('a timeout', () => {
     await execution.ended;
   });
 
-  it('keeps the error of a body that fails afterwards', async () => {
+  it('keeps the error that the handler throws afterwards as a late outcome', async () => {
     const { fixture, fail } = held();
     const execution = fixture.start({ timeoutMs: 1_000 });
     await settled();
@@ -101,7 +103,7 @@ describe('a timeout', () => {
     });
   });
 
-  it('is nothing to a body that ended before', async () => {
+  it('has no effect on a handler that has already ended', async () => {
     const { fixture, context, end } = held();
     const execution = fixture.start({ timeoutMs: 1_000 });
     await settled();
@@ -112,14 +114,14 @@ describe('a timeout', () => {
     expect(context().signal.aborted).toBe(false);
   });
 
-  it('reports a body that ignores its signal, less and less often', async () => {
+  it('warns at growing intervals about a handler that ignores its signal', async () => {
     const { fixture, end } = held();
     const execution = fixture.start({ timeoutMs: 1_000 });
     fixture.clock.advance(1_000);
     warn.mockClear();
     fixture.clock.advance(5_000);
     expect(warn).toHaveBeenLastCalledWith(
-      expect.stringContaining('goes on 5 s after its signal was aborted (timeout)'),
+      expect.stringContaining('is still running 5 s after its signal was aborted (timeout)'),
     );
     fixture.clock.advance(60_000);
     expect(warn).toHaveBeenCalledTimes(3);
@@ -128,7 +130,7 @@ describe('a timeout', () => {
     expect(fixture.clock.pending).toBe(0);
   });
 
-  it('is not reported any more when the node stops, but for one line', async () => {
+  it('warns only once more about a hung handler when the node shuts down', async () => {
     const { fixture, end } = held();
     const execution = fixture.start({ timeoutMs: 1_000 });
     fixture.clock.advance(1_000);
@@ -136,13 +138,15 @@ describe('a timeout', () => {
     execution.abort('shutdown');
     fixture.clock.advance(600_000);
     expect(warn).toHaveBeenCalledTimes(1);
-    expect(warn).toHaveBeenCalledWith(expect.stringContaining('goes on although the node stops'));
+    expect(warn).toHaveBeenCalledWith(
+      expect.stringContaining('is still running although the node is shutting down'),
+    );
     end();
     await execution.ended;
     expect(fixture.clock.pending).toBe(0);
   });
 
-  it('may be longer than setTimeout can count', async () => {
+  it('can be longer than the maximum delay of setTimeout', async () => {
     const { fixture, end } = held();
     const execution = fixture.start({ timeoutMs: 2 ** 32 });
     fixture.clock.advance(2 ** 32 - 1);
@@ -154,55 +158,58 @@ describe('a timeout', () => {
   });
 });
 
-describe.each<AbortKind>(['canceled', 'shutdown', 'lost'])('abort(%p)', (kind) => {
-  it('aborts the signal and settles nothing', async () => {
-    const { fixture, context, end } = held();
-    const execution = fixture.start();
-    await settled();
-    let heard: unknown;
-    context().signal.addEventListener('abort', () => {
-      heard = context().signal.reason;
+describe.each<AbortKind>(['canceled', 'shutdown', 'lost'])(
+  'aborting an execution with the reason %p',
+  (kind) => {
+    it('aborts ctx.signal, and records no outcome', async () => {
+      const { fixture, context, end } = held();
+      const execution = fixture.start();
+      await settled();
+      let heard: unknown;
+      context().signal.addEventListener('abort', () => {
+        heard = context().signal.reason;
+      });
+      execution.abort(kind);
+      expect(heard).toBeInstanceOf(RatchetAbort);
+      expect(heard).toMatchObject({ name: 'AbortError', reason: kind, jobId: CLAIM.id });
+      end('late');
+      expect(await execution.ended).toEqual({ ...LATE, outcome: 'succeeded' });
+      expect(await now(execution.settlement)).toBe('pending');
+      expect(fixture.clock.pending).toBe(0);
     });
-    execution.abort(kind);
-    expect(heard).toBeInstanceOf(RatchetAbort);
-    expect(heard).toMatchObject({ name: 'AbortError', reason: kind, jobId: CLAIM.id });
-    end('late');
-    expect(await execution.ended).toEqual({ ...LATE, outcome: 'succeeded' });
-    expect(await now(execution.settlement)).toBe('pending');
-    expect(fixture.clock.pending).toBe(0);
-  });
 
-  it('reaches a handler that asks for the signal only later', async () => {
-    const { fixture, context, end } = held();
-    const execution = fixture.start();
-    await settled();
-    execution.abort(kind);
-    expect(context().signal).toMatchObject({ aborted: true, reason: { reason: kind } });
-    end();
-    await execution.ended;
-  });
+    it('is visible to a handler that first reads ctx.signal afterwards', async () => {
+      const { fixture, context, end } = held();
+      const execution = fixture.start();
+      await settled();
+      execution.abort(kind);
+      expect(context().signal).toMatchObject({ aborted: true, reason: { reason: kind } });
+      end();
+      await execution.ended;
+    });
 
-  it('is nothing after the end', async () => {
-    const fixture = new ExecutorFixture(() => 1);
-    const execution = fixture.start();
-    await execution.ended;
-    execution.abort(kind);
-    expect((await execution.settlement).outcome).toBe('succeeded');
-    expect(fixture.clock.pending).toBe(0);
-  });
+    it('has no effect after the handler has ended', async () => {
+      const fixture = new ExecutorFixture(() => 1);
+      const execution = fixture.start();
+      await execution.ended;
+      execution.abort(kind);
+      expect((await execution.settlement).outcome).toBe('succeeded');
+      expect(fixture.clock.pending).toBe(0);
+    });
 
-  it('takes away the timeout', async () => {
-    const { fixture, end } = held();
-    const execution = fixture.start({ timeoutMs: 1_000 });
-    execution.abort(kind);
-    fixture.clock.advance(1_000);
-    expect(await now(execution.settlement)).toBe('pending');
-    end();
-    await execution.ended;
-  });
-});
+    it('cancels the job timeout', async () => {
+      const { fixture, end } = held();
+      const execution = fixture.start({ timeoutMs: 1_000 });
+      execution.abort(kind);
+      fixture.clock.advance(1_000);
+      expect(await now(execution.settlement)).toBe('pending');
+      end();
+      await execution.ended;
+    });
+  },
+);
 
-describe('a listener of the signal that fails', () => {
+describe('a listener on ctx.signal that throws', () => {
   /** Each adds a careless listener; `boom` is thrown or rejected with. */
   const ways: Record<string, (signal: AbortSignal, boom: () => never) => void> = {
     'a function': (signal, boom) => signal.addEventListener('abort', boom),
@@ -218,28 +225,33 @@ describe('a listener of the signal that fails', () => {
     'a function added by a library': (signal, boom) => void addAbortListener(signal, boom),
   };
 
-  it.each(Object.keys(ways))('%s: is logged with its job, and nothing else', async (way) => {
-    const error = jest.spyOn(Logger.prototype, 'error').mockImplementation(() => undefined);
-    const { fixture, context, end } = held();
-    const execution = fixture.start();
-    await settled();
-    ways[way]!(context().signal, () => {
-      throw new Error('boom');
-    });
-    let heard = 0;
-    context().signal.addEventListener('abort', () => (heard += 1));
-    execution.abort('canceled');
-    await settled();
-    await settled();
-    expect(heard).toBe(1);
-    expect(error).toHaveBeenCalledTimes(1);
-    expect(error).toHaveBeenCalledWith(expect.stringMatching(new RegExp(`work \\(${CLAIM.id}\\)[^]*boom`)));
-    end();
-    await execution.ended;
-  });
+  it.each(Object.keys(ways))(
+    'is logged with its job, and does not affect other listeners (%s)',
+    async (way) => {
+      const error = jest.spyOn(Logger.prototype, 'error').mockImplementation(() => undefined);
+      const { fixture, context, end } = held();
+      const execution = fixture.start();
+      await settled();
+      ways[way]!(context().signal, () => {
+        throw new Error('boom');
+      });
+      let heard = 0;
+      context().signal.addEventListener('abort', () => (heard += 1));
+      execution.abort('canceled');
+      await settled();
+      await settled();
+      expect(heard).toBe(1);
+      expect(error).toHaveBeenCalledTimes(1);
+      expect(error).toHaveBeenCalledWith(
+        expect.stringMatching(new RegExp(`Job "work" \\(${CLAIM.id}\\)[^]*boom`)),
+      );
+      end();
+      await execution.ended;
+    },
+  );
 });
 
-describe('the signal is one for every library', () => {
+describe('ctx.signal as a standard AbortSignal', () => {
   async function signalOf(): Promise<{ signal: AbortSignal; abort: () => void }> {
     const { fixture, context, end } = held();
     const execution = fixture.start();
@@ -251,7 +263,7 @@ describe('the signal is one for every library', () => {
     return { signal: context().signal, abort };
   }
 
-  it('adds a listener once, takes it away, and calls it with the signal', async () => {
+  it('ignores a duplicate listener, removes listeners, and calls a listener with the signal as this', async () => {
     const { signal, abort } = await signalOf();
     const calls: unknown[] = [];
     const twice = function (this: unknown, event: Event): void {
@@ -271,23 +283,27 @@ describe('the signal is one for every library', () => {
   });
 
   it('works with AbortSignal.any, timers, events and fetch', async () => {
+    const server = createServer().listen(0, '127.0.0.1').unref();
+    await once(server, 'listening');
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`;
     const { signal, abort } = await signalOf();
     expect(signal).toBeInstanceOf(AbortSignal);
     const any = AbortSignal.any([signal, new AbortController().signal]);
     const ends = Promise.allSettled([
       setTimeout(60_000, undefined, { signal }),
       once(new EventEmitter(), 'never', { signal }),
-      fetch('http://127.0.0.1:1/', { signal }),
-      fetch(new Request('http://127.0.0.1:1/', { signal: any })),
+      fetch(url, { signal }),
+      fetch(new Request(url, { signal: any })),
     ]);
     abort();
+    server.close();
     expect(any.aborted).toBe(true);
     for (const end of await ends)
       expect(end).toMatchObject({ status: 'rejected', reason: { name: 'AbortError' } });
   });
 });
 
-it('keeps the first reason of two', async () => {
+it('ctx.signal keeps the first reason when an execution is aborted twice', async () => {
   const { fixture, context, end } = held();
   const execution = fixture.start({ timeoutMs: 1_000 });
   await settled();
@@ -298,10 +314,10 @@ it('keeps the first reason of two', async () => {
   await execution.ended;
 });
 
-describe('progress', () => {
+describe('ctx.progress', () => {
   const report = (value: unknown): object => ({ ...CLAIM, value: JSON.stringify(value) });
 
-  it('is reported at once, then at most once a second, the last value only', async () => {
+  it('reports the first value immediately, and then the latest value at most once a second', async () => {
     const { fixture, context, end } = held();
     const execution = fixture.start();
     await settled();
@@ -321,7 +337,7 @@ describe('progress', () => {
     expect(fixture.clock.pending).toBe(0);
   });
 
-  it('is kept as it was when it was told', async () => {
+  it('stores the value as it was at the time of the call', async () => {
     const { fixture, context, end } = held();
     const execution = fixture.start();
     await settled();
@@ -332,7 +348,7 @@ describe('progress', () => {
     expect((await execution.settlement).progress).toBe('{"done":1}');
   });
 
-  it('rides on a failure and on a timeout too', async () => {
+  it('is also saved with a failure or a timeout', async () => {
     const failing = new ExecutorFixture((_payload, ctx) => {
       ctx.progress('half');
       throw new Error('down');
@@ -348,7 +364,7 @@ describe('progress', () => {
     await execution.ended;
   });
 
-  it('never fails the handler, whatever it is given', async () => {
+  it('never fails the handler, even with a value that cannot be stored', async () => {
     const fixture = new ExecutorFixture((_payload, ctx) => {
       for (const value of [undefined, 1n, '\0', () => 1, 'x'.repeat(1e6), Symbol('x')]) ctx.progress(value);
     });
@@ -357,7 +373,7 @@ describe('progress', () => {
   });
 });
 
-describe('one that waits for its transaction', () => {
+describe('an execution that is waiting for its transaction to start', () => {
   /** Its transaction begins when the test says so. */
   function waiting(): {
     fixture: ExecutorFixture;
@@ -378,7 +394,7 @@ describe('one that waits for its transaction', () => {
   }
 
   it.each<AbortKind>(['canceled', 'lost', 'shutdown'])(
-    'ignores nothing and leaves no timer when it is %s',
+    'rolls back, logs no hung handler and leaves no timer when it is aborted (%s)',
     async (kind) => {
       const { fixture, begin } = waiting();
       const rollBack = jest.fn(() => Promise.resolve());
@@ -396,7 +412,7 @@ describe('one that waits for its transaction', () => {
     },
   );
 
-  it('leaves none either when it cannot begin, or need not', async () => {
+  it('leaves no timer after a cancel if the transaction fails to start or the claim is lost', async () => {
     for (const end of ['rejected', 'lost']) {
       const { fixture, begin, fail } = waiting();
       const execution = fixture.start({ timeoutMs: 1_000 });

@@ -22,19 +22,19 @@ afterEach(() => {
   jest.restoreAllMocks();
 });
 
-describe('a handler that ends', () => {
+describe('a handler that returns', () => {
   it('is settled as succeeded, with its result', async () => {
     const { settlement, ended } = new ExecutorFixture(async () => ({ number: 7 })).start();
     expect(await settlement).toEqual({ ...CLAIM, outcome: 'succeeded', result: '{"number":7}' });
     expect(await ended).toBeUndefined();
   });
 
-  it('may be synchronous, and return nothing', async () => {
+  it('can be synchronous and return nothing', async () => {
     const { settlement } = new ExecutorFixture(() => undefined).start();
     expect(await settlement).toEqual({ ...CLAIM, outcome: 'succeeded' });
   });
 
-  it('is told who it runs for', async () => {
+  it('receives the details of its job in the context', async () => {
     let seen: JobContext | undefined;
     const fixture = new ExecutorFixture((_payload, ctx) => void (seen = ctx));
     await fixture.start({
@@ -64,7 +64,7 @@ describe('a handler that ends', () => {
     expect(seen?.signal.aborted).toBe(false);
   });
 
-  it('is found by currentJob, however deep, and by nobody else', async () => {
+  it('can read its job with currentJob() in nested async calls, while outside code cannot', async () => {
     const deep = async (): Promise<string | undefined> => {
       await settled();
       return currentJob()?.jobId;
@@ -74,7 +74,7 @@ describe('a handler that ends', () => {
     expect(currentJob()).toBeUndefined();
   });
 
-  it('keeps nothing of a success that is to be dropped', async () => {
+  it("has no result stored with history: 'drop'", async () => {
     const definition: JobDefinition = defineJob('work', { history: 'drop' });
     const { settlement } = new ExecutorFixture(() => 'kept nowhere', { definition }).start();
     expect(await settlement).toEqual({ ...CLAIM, outcome: 'succeeded', drop: true });
@@ -86,7 +86,7 @@ describe('a handler that ends', () => {
     ['a bigint', () => 5n, '"5"'],
     ['a Map', () => new Map([['a', 1]]), '[["a",1]]'],
     ['a function', () => () => 1, 'null'],
-  ])('succeeds with %s', async (_what, body, result) => {
+  ])('succeeds when the result is %s', async (_what, body, result) => {
     const { settlement } = new ExecutorFixture(body).start();
     expect(await settlement).toMatchObject({ outcome: 'succeeded', result });
   });
@@ -102,21 +102,23 @@ describe('a handler that ends', () => {
         return [proxy];
       },
     ],
-  ])('succeeds with %s, with a small stand-in at worst', async (_what, body) => {
+  ])('succeeds when the result is %s, and stores no more than limits.resultBytes', async (_what, body) => {
     const { settlement } = new ExecutorFixture(body).start();
     const { outcome, result } = await settlement;
     expect(outcome).toBe('succeeded');
     expect(Buffer.byteLength(result ?? '')).toBeLessThanOrEqual(1_000);
   });
 
-  it('warns when the result is too large to keep', async () => {
+  it('causes a warning when the result is too large to store', async () => {
     await new ExecutorFixture(() => 'x'.repeat(5_000)).start().settlement;
-    expect(warn).toHaveBeenCalledWith(expect.stringContaining('result is larger than 1000 bytes'));
+    expect(warn).toHaveBeenCalledWith(
+      expect.stringContaining('result is not stored, because it is larger than 1000 bytes'),
+    );
   });
 });
 
 describe('a handler that fails', () => {
-  it('is tried again after its backoff', async () => {
+  it('is retried after its backoff', async () => {
     const { settlement, ended } = new ExecutorFixture(async () => Promise.reject(new Error('down'))).start();
     const { error, ...rest } = await settlement;
     expect(rest).toEqual({ ...CLAIM, outcome: 'retried', delayMs: 10_000 });
@@ -134,7 +136,7 @@ describe('a handler that fails', () => {
     expect(await Promise.all(outcomes)).toEqual(['retried', 'retried', 'retried', 'failed']);
   });
 
-  it('goes by the row first, then by its definition, then by the module', async () => {
+  it('uses the retry options of the job first, then of its definition, then of the module', async () => {
     const body = (): never => {
       throw new Error('down');
     };
@@ -157,7 +159,7 @@ describe('a handler that fails', () => {
       'an error of another library, by its name',
       Object.assign(new Error('closed'), { name: 'UnrecoverableError' }),
     ],
-  ])('goes to the dead letter at once when it is unrecoverable: %s', async (_what, error) => {
+  ])('is dead-lettered immediately when the error is unrecoverable: %s', async (_what, error) => {
     const { settlement } = new ExecutorFixture(() => {
       throw error;
     }).start();
@@ -179,14 +181,14 @@ describe('a handler that fails', () => {
   it.each<[string, unknown]>([
     ['null', null],
     ['undefined', undefined],
-    ['a text with NUL', 'a\0b'],
+    ['a text with NUL', 'a string with NUL'],
     ['an error with NUL and half a surrogate pair', new Error('a\0b\ud800')],
     ['a message of five megabytes', new Error('x'.repeat(5_000_000))],
     ['getters that throw', traps],
     ['an error of another realm', runInNewContext('new Error("far")')],
     ['a symbol', Symbol('s')],
     ['a function', () => 1],
-  ])('may throw anything: %s', async (_what, thrown) => {
+  ])('is retried with a storable error message when it throws %s', async (_what, thrown) => {
     for (const body of [
       () => {
         throw thrown;
@@ -204,7 +206,7 @@ describe('a handler that fails', () => {
     }
   });
 
-  it('fails as any other when the payload does not pass the schema', async () => {
+  it('is not called, and the job is retried, when the payload does not match the schema', async () => {
     const definition: JobDefinition = defineJob('work', { schema: z.object({ n: z.string() }) });
     let called = false;
     const { settlement } = new ExecutorFixture(() => void (called = true), { definition }).start();
@@ -215,7 +217,7 @@ describe('a handler that fails', () => {
     expect(called).toBe(false);
   });
 
-  it('leaves the decision to the retry policy', async () => {
+  it('is not retried when a custom RetryPolicy returns undefined', async () => {
     class Never extends RetryPolicy {
       override nextDelayMs(): undefined {}
     }
@@ -235,11 +237,11 @@ describe('a handler that fails', () => {
         throw new Error('bad policy');
       },
     ],
-    ['answers NaN', () => Number.NaN],
-    ['answers a negative number', () => -1],
-    ['answers too much', () => Number.MAX_VALUE],
-    ['answers a text', () => '10s' as unknown as number],
-  ])('goes by the default policy when the given one %s', async (_what, nextDelayMs) => {
+    ['returns NaN', () => Number.NaN],
+    ['returns a negative number', () => -1],
+    ['returns a number that is too large', () => Number.MAX_VALUE],
+    ['returns a string', () => '10s' as unknown as number],
+  ])('uses the default policy when the custom RetryPolicy %s', async (_what, nextDelayMs) => {
     const { settlement } = new ExecutorFixture(
       () => {
         throw 1;
@@ -252,7 +254,7 @@ describe('a handler that fails', () => {
     expect(warn).toHaveBeenCalledWith(expect.stringContaining('RetryPolicy'));
   });
 
-  it('is recorded, also when the logger fails', async () => {
+  it('has its outcome recorded even when the logger throws', async () => {
     warn.mockImplementation(() => {
       throw new Error('logger');
     });
@@ -263,8 +265,8 @@ describe('a handler that fails', () => {
   });
 });
 
-describe('snooze', () => {
-  it('gives the job back uncharged; the last call wins', async () => {
+describe('ctx.snooze', () => {
+  it('delays the job without using a retry, and the last call wins', async () => {
     const fixture = new ExecutorFixture((_payload, ctx) => {
       ctx.snooze('1m');
       ctx.snooze('5m');
@@ -273,7 +275,7 @@ describe('snooze', () => {
     expect(await fixture.start().settlement).toEqual({ ...CLAIM, outcome: 'snoozed', delayMs: 300_000 });
   });
 
-  it('is nothing when the handler throws after it', async () => {
+  it('has no effect when the handler throws afterwards', async () => {
     const fixture = new ExecutorFixture((_payload, ctx) => {
       ctx.snooze('1m');
       throw new Error('down');
@@ -281,25 +283,31 @@ describe('snooze', () => {
     expect((await fixture.start().settlement).outcome).toBe('retried');
   });
 
-  it('warns once when it comes after the end', async () => {
+  it('warns once when it is called after the execution has ended', async () => {
     let context: JobContext | undefined;
     const fixture = new ExecutorFixture((_payload, ctx) => void (context = ctx));
     await fixture.start().ended;
     context?.snooze('1m');
     context?.snooze('1m');
     expect(warn.mock.calls).toEqual([
-      [expect.stringMatching(/^work \(0190b6a4-.*\): ctx\.snooze\(\) came after the execution had ended/)],
+      [
+        expect.stringMatching(
+          /^Job "work" \(0190b6a4-.*\): ctx\.snooze\(\) has no effect, because it was called after the execution had ended/,
+        ),
+      ],
     ]);
   });
 
-  it('refuses what is no duration', async () => {
+  it('rejects a value that is not a duration', async () => {
     const fixture = new ExecutorFixture((_payload, ctx) => ctx.snooze('soon' as '1s'));
-    expect((await fixture.start().settlement).error).toContain('INVALID_SNOOZE: "work": ctx.snooze: "soon"');
+    expect((await fixture.start().settlement).error).toMatch(
+      /INVALID_SNOOZE: Job "work": The delay of ctx\.snooze must be .*, but it is the string "soon"/,
+    );
   });
 });
 
 describe('ctx.enqueue', () => {
-  it('passes the claim on as the fence', async () => {
+  it('passes the parent’s claim to the insert as a fence', async () => {
     const Child: JobDefinition = defineJob<unknown>('child');
     const fixture = new ExecutorFixture(async (_payload, ctx) =>
       ctx.enqueue(Child, { a: 1 }, { delay: '1s' }),
@@ -312,7 +320,7 @@ describe('ctx.enqueue', () => {
 });
 
 describe('a job without a handler', () => {
-  it('is given back for a while, uncharged', async () => {
+  it('is snoozed for 30 s without using a retry', async () => {
     const execution = new ExecutorFixture(() => 1).start({ name: 'unknown' });
     expect(await execution.settlement).toEqual({ ...CLAIM, outcome: 'snoozed', delayMs: 30_000 });
     expect(await execution.ended).toBeUndefined();

@@ -125,7 +125,7 @@ describe('@OnJobFailure', () => {
     }
   }
 
-  it('is called once the retries are used up, with payload, error and the context of its own job', async () => {
+  it('is called when the retries are used up, with the payload, the error and its own job context', async () => {
     SendJobs.act = () => {
       throw new Error('no such mailbox');
     };
@@ -171,7 +171,7 @@ describe('@OnJobFailure', () => {
     expect(told).toHaveLength(1);
   });
 
-  it('says nothing as jobs say it everywhere: no tags, and undefined', async () => {
+  it('receives empty tags and undefined fields for a job that was enqueued without options', async () => {
     SendJobs.act = () => {
       throw new UnrecoverableError('closed account');
     };
@@ -186,7 +186,7 @@ describe('@OnJobFailure', () => {
     });
   });
 
-  it('is called for an UnrecoverableError at once, on another node, which need not have the handler of the job', async () => {
+  it('is called without retries for an UnrecoverableError, even on a node that lacks the job’s handler', async () => {
     SendJobs.act = () => {
       throw new UnrecoverableError('closed account');
     };
@@ -198,7 +198,7 @@ describe('@OnJobFailure', () => {
     expect(await app.get(JobScheduler).get(id)).toMatchObject({ status: 'failed' });
   });
 
-  it('is called for a job over its crash budget, rescued by a node that has neither handler', async () => {
+  it('is called for a job that exceeds maxCrashRedeliveries, even if the rescuing node has neither handler', async () => {
     const app = await boot([Failures], { poll: pollOption('100ms') });
     // A process that claimed and died.
     const { jobs, queue, nodes } = fixture.other.connection;
@@ -226,7 +226,7 @@ describe('@OnJobFailure', () => {
     await settled(app, 1);
   });
 
-  it('a rescue wakes the node that does it', async () => {
+  it('is called without a poll on the node whose rescue dead-letters the job', async () => {
     await boot([Failures]).then((app) => app.close());
     const { jobs, queue, nodes } = fixture.other.connection;
     const node = await nodes.registerNode({
@@ -244,7 +244,7 @@ describe('@OnJobFailure', () => {
     expect((await toldOf(1))[0]?.payload).toEqual({ at: new Date('2026-01-01') });
   });
 
-  it('is called once when the node dies right after the dead letter has the job', async () => {
+  it('is called once when the node dies right after the job is dead-lettered', async () => {
     const app = await boot([SendJobs, Failures], { nodeId: 'mortal' });
     const debug = app.get(DebugPoints, { strict: false });
     const buried = deferred();
@@ -271,7 +271,7 @@ describe('@OnJobFailure', () => {
     never.resolve();
   });
 
-  it('gets what the schema and the upcast make of the payload, in a lane of its own', async () => {
+  it('receives the payload after upcast and schema, and can run in its own lane', async () => {
     const app = await boot([SendJobs, Failures]);
     await app.get(JobScheduler).enqueueNamed('strict', { when: '2026-02-03' }, { version: 1 });
     const [call] = await toldOf(1);
@@ -280,7 +280,7 @@ describe('@OnJobFailure', () => {
     expect(call?.context.payload.job.version).toBe(1);
   });
 
-  it('gets a payload that cannot be read as it was stored, and a warning says so', async () => {
+  it('receives the stored payload, with a warning, when the payload cannot be decoded', async () => {
     const app = await boot([SendJobs, Failures]);
     const logs = captureLogs();
     await app.get(JobScheduler).enqueueNamed('strict', { when: 'x'.repeat(5_000) }, { version: 1 });
@@ -288,11 +288,11 @@ describe('@OnJobFailure', () => {
     expect(call?.payload).toEqual({ when: 'x'.repeat(5_000) });
     expect(call?.error.error).toContain('PAYLOAD_INVALID');
     await settled(app, 1);
-    const warning = logs.find(({ line }) => line.includes('is given as it was stored'));
+    const warning = logs.find(({ line }) => line.includes('receives it as it was stored'));
     expect(warning).toMatchObject({ level: 'warn', line: expect.stringContaining('PAYLOAD_INVALID') });
   });
 
-  it('gets a payload that is not read in time as it was stored, and a warning says so', async () => {
+  it('receives the stored payload, with a warning, when decoding takes too long', async () => {
     let read = 0;
     const Hung = defineJob<{ at: string }>('hung', {
       version: 2,
@@ -322,13 +322,15 @@ describe('@OnJobFailure', () => {
     const [call] = await toldOf(1);
     expect(call).toMatchObject({ payload: { at: 'noon' }, error: { code: 'JOB_FAILED' } });
     expect(logs.map(({ line }) => line)).toContainEqual(
-      expect.stringContaining('as it was stored: its upcast or schema had not ended after 200 milliseconds'),
+      expect.stringMatching(
+        /as it was stored\. The error was: .*The upcast function or the schema did not finish within 200 milliseconds/,
+      ),
     );
     await settling;
     expect(await failureJobs()).toHaveLength(1);
   });
 
-  it('is retried by its own policy, then rests in the dead letter, and nothing is told of that', async () => {
+  it('is retried by its own policy and then dead-lettered, without triggering another failure handler', async () => {
     SendJobs.act = () => {
       throw new UnrecoverableError('closed account');
     };
@@ -352,7 +354,7 @@ describe('@OnJobFailure', () => {
     expect(names).toEqual(new Set(['send', 'send#failed']));
   });
 
-  it('is called again when a redriven job fails again, and not for one that was canceled', async () => {
+  it('is called again when a redriven job fails again, but not for a canceled job', async () => {
     SendJobs.act = () => {
       throw new UnrecoverableError('closed account');
     };
@@ -370,7 +372,7 @@ describe('@OnJobFailure', () => {
     expect(told).toHaveLength(2);
   });
 
-  it('a handler that is deployed later is told of later failures only', async () => {
+  it('is not called for jobs that failed before it was deployed', async () => {
     SendJobs.act = () => {
       throw new UnrecoverableError('closed account');
     };
@@ -384,7 +386,7 @@ describe('@OnJobFailure', () => {
     expect(told.map(({ payload }) => payload)).toEqual([{ orderId: 'later' }]);
   });
 
-  it('thousands that fail at once are all told of', async () => {
+  it('is called once for each of 1000 jobs that fail together', async () => {
     SendJobs.act = () => {
       throw new UnrecoverableError('closed account');
     };
@@ -397,7 +399,7 @@ describe('@OnJobFailure', () => {
     expect(told).toHaveLength(1_000);
   });
 
-  it('has an instance per execution on a request-scoped provider', async () => {
+  it('gets a new instance for each execution on a request-scoped provider', async () => {
     SendJobs.act = () => {
       throw new UnrecoverableError('closed account');
     };
@@ -417,7 +419,7 @@ describe('@OnJobFailure', () => {
     expect(instances.size).toBe(2);
   });
 
-  it('nobody enqueues its jobs', async () => {
+  it('has a job name that cannot be enqueued directly', async () => {
     const app = await boot([SendJobs, Failures]);
     await expect(app.get(JobScheduler).enqueueNamed('send#failed', {})).rejects.toMatchObject({
       code: 'INVALID_ENQUEUE_OPTION',

@@ -4,10 +4,10 @@ import { pollEvery } from '../support/poll.js';
 import { until } from '../support/until.js';
 import { WorkerFixture } from './worker-fixture.js';
 
-describe('a database that fails', () => {
+describe('a node whose database fails', () => {
   const fixture = new WorkerFixture();
 
-  it('away for a while with work in hand: nothing is lost, one line a second at most, back within five seconds', async () => {
+  it('loses no running job in an outage, logs at most one line a second, and recovers within 5 s', async () => {
     const hold = deferred();
     const { node: one, network } = await fixture.nodeBehindNetwork({
       settings: {
@@ -31,7 +31,7 @@ describe('a database that fails', () => {
     const awayMs = performance.now() - wentAwayMs;
     const lines = fixture.logs.filter(({ level }) => level === 'warn' || level === 'error');
     expect(lines.length).toBeLessThanOrEqual(Math.ceil(awayMs / 1_000) + 1);
-    expect(lines[0]?.line).toMatch(/failed: .*trying again|reply was lost/);
+    expect(lines[0]?.line).toMatch(/failed: .*Ratchet will try again|reply was lost/);
     const settled = one.count('settled', 3);
     network.restore();
     const backMs = performance.now();
@@ -43,7 +43,7 @@ describe('a database that fails', () => {
     await until(() => fixture.logs.some(({ line }) => line.includes('works again')));
   });
 
-  it('every statement of the engine fails once, and nobody notices', async () => {
+  it('runs all jobs without an unhandled rejection when each kind of request fails once', async () => {
     const unhandled: unknown[] = [];
     const note = (reason: unknown): void => void unhandled.push(reason);
     process.on('unhandledRejection', note);

@@ -13,10 +13,10 @@ function heardElsewhere() {
   return { heard, messages: new ClusterMessages(coordinator, 'leaving') };
 }
 
-describe('a node that leaves', () => {
+describe('a node that shuts down', () => {
   const fixture = new WorkerFixture();
 
-  it('tells the others of the jobs that it gives back', async () => {
+  it('notifies the other nodes of the jobs that it releases', async () => {
     const { heard, messages } = heardElsewhere();
     const one = await fixture.node({
       handlers: {
@@ -35,7 +35,7 @@ describe('a node that leaves', () => {
     expect(heard).toContainEqual({ lane: 'default', hint: { behind: true } });
   });
 
-  it('tells them of the retry that only it knows the time of', async () => {
+  it('notifies the other nodes of the due time of a retry that it has scheduled', async () => {
     const { heard, messages } = heardElsewhere();
     const one = await fixture.node({
       handlers: {

@@ -24,7 +24,7 @@ import { until } from '../support/until.js';
 
 const Work = defineJob('work', { keepLogs: true, maxRetries: 0 });
 
-describe('kept logs on a running node', () => {
+describe('stored job logs (keepLogs) on a running node', () => {
   const apps = new HandlerApps();
   const others = new Apps();
   const stored = async () => (await apps.testStore.listLogMessages()).sort();
@@ -52,7 +52,7 @@ describe('kept logs on a running node', () => {
     expect(await stored()).toEqual(['after', 'before']);
   });
 
-  it('are written by a drain, also those of a handler that never ends', async () => {
+  it('are written during a drain, even for a handler that never ends', async () => {
     const begun = deferred();
     const work = (_: unknown, { logger, signal }: JobContext) => {
       signal.addEventListener('abort', () => void logger.warn('last words'));
@@ -66,7 +66,7 @@ describe('kept logs on a running node', () => {
     expect(await stored()).toEqual(['last words']);
   });
 
-  it('are there once after a lost reply', async () => {
+  it('are stored only once when the reply to the write is lost', async () => {
     const { app, scheduler } = await apps.boot({ say }, { keepLogs: true });
     const store = connectionOf(app).jobs;
     const append = store.appendLogs.bind(store);
@@ -80,7 +80,7 @@ describe('kept logs on a running node', () => {
     expect(await stored()).toEqual(['once']);
   });
 
-  it("go at once with history: 'drop'", async () => {
+  it("are deleted as soon as a job with history: 'drop' succeeds", async () => {
     const end = deferred();
     class Jobs {
       @Job('dropped', { history: 'drop', keepLogs: true })
@@ -97,7 +97,7 @@ describe('kept logs on a running node', () => {
   });
 });
 
-describe('the keeper of logs', () => {
+describe('LogKeeper', () => {
   let keeper: LogKeeper;
   const open = (id: string) => keeper.open({ id, claimSeq: '1', executions: 1 }, Work);
   afterEach(() => keeper.close());
@@ -119,11 +119,11 @@ describe('the keeper of logs', () => {
     });
     return {
       written,
-      warnings: () => printed.map(({ line }) => line).filter((line) => line.includes('not kept')),
+      warnings: () => printed.map(({ line }) => line).filter((line) => line.includes('not stored')),
     };
   }
 
-  it('gives printed and kept lines the trace', async () => {
+  it('adds the trace id to printed and stored lines', async () => {
     keepIn(async () => {});
     const logger = new JobLogger(
       { name: 'work', jobId: 'a', execution: 1, traceId: 'abc' },
@@ -135,7 +135,7 @@ describe('the keeper of logs', () => {
     expect(await keeper.read('a')).toMatchObject([{ traceId: 'abc' }]);
   });
 
-  it('holds 32 MB at most while the database is away, and accounts for every line', async () => {
+  it('buffers at most 32 MB while the database is unavailable, and counts every dropped line', async () => {
     const back = deferred();
     const { written, warnings } = keepIn(() => back.promise);
     const text = 'x'.repeat(10_000);
@@ -148,10 +148,10 @@ describe('the keeper of logs', () => {
     await keeper.flush();
     expect(written.reduce((sum, { gap }) => sum + gap + 1, 0)).toBe(9_000);
     expect(await keeper.read('2999')).toMatchObject([{ dropped: 2 }, { message: 'back' }]);
-    expect(warnings()).toEqual([expect.stringContaining('16 MB wait')]);
+    expect(warnings()).toEqual([expect.stringContaining('16 MB of lines are waiting')]);
   });
 
-  it('closes while the database is away, and says so', async () => {
+  it('closes with a warning while the database is unavailable', async () => {
     const { warnings } = keepIn(() => Promise.reject(new StoreError('unavailable', 'away', undefined)));
     open('a').add('log', 'lost', undefined);
     await keeper.close();
@@ -159,12 +159,12 @@ describe('the keeper of logs', () => {
     expect(warnings()).toEqual([expect.stringContaining('closed before')]);
   });
 
-  it("says once that a store of the app's own keeps none", async () => {
+  it('warns once when a custom store does not support logs', async () => {
     const { warnings } = keepIn((...given) => JobStore.prototype.appendLogs(...given));
     for (const id of ['a', 'b']) {
       open(id).add('log', 'lost', undefined);
       await keeper.flush();
     }
-    expect(warnings()).toEqual([expect.stringContaining('give it appendLogs')]);
+    expect(warnings()).toEqual([expect.stringContaining('Implement appendLogs')]);
   });
 });

@@ -27,10 +27,10 @@ class SilentBeater implements Beater {
   }
 }
 
-describe('a node as a member', () => {
+describe('the cluster membership of a node', () => {
   const fixture = new WorkerFixture();
 
-  it('claims nothing in buckets that are opened while its lease is lost', async () => {
+  it('the node claims nothing in buckets that it opens while its lease is lost', async () => {
     const beater = new SilentBeater();
     const one = await fixture.node({
       handlers: { work: () => {} },
@@ -55,7 +55,7 @@ describe('a node as a member', () => {
   });
 
   it.each(['rescueOwn', 'openBucket'] as const)(
-    'a boot that fails for good in %s leaves no row and no heartbeat',
+    'a startup that fails permanently in %s leaves no rows and stops the heartbeat',
     async (method) => {
       const beater = new SilentBeater();
       const one = await fixture.node({

@@ -29,7 +29,7 @@ describe('the buckets of a node', () => {
   const operator = (): BucketStore => fixture.other.connection.buckets!;
   const drainBuckets = (): Promise<unknown> => operator().drainLane('default');
 
-  it('are opened as planned, and the priorities that are switched off are written down', async () => {
+  it('are opened as configured, and the disabled priorities are recorded', async () => {
     const one = await fixture.node({
       settings: {
         lanes: lanes({ mail: { buckets: { ...NONE, normal: 2, critical: 1 } }, video: { buckets: 2 } }),
@@ -69,7 +69,7 @@ describe('the buckets of a node', () => {
     expect(await buckets()).toEqual([]);
   });
 
-  it('claim the priorities that are theirs, and leave alone those that are switched off', async () => {
+  it('claim only their own priorities, and never a disabled priority', async () => {
     const one = await fixture.node({
       settings: { lanes: lanes({ default: { buckets: { ...NONE, normal: 1, high: 2 } } }), ...pollEvery(20) },
       handlers: { work: () => {} },
@@ -84,7 +84,7 @@ describe('the buckets of a node', () => {
     expect(await one.jobs.get(low!)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
-  it('share the slots by need: a lane that comes later gets the next one that is free', async () => {
+  it('share the slots on demand, so a lane that gets jobs later receives the next free slot', async () => {
     const holds = Array.from({ length: 10 }, () => deferred());
     let begun = 0;
     const one = await fixture.node({
@@ -114,7 +114,7 @@ describe('the buckets of a node', () => {
     for (const { resolve } of holds) resolve();
   });
 
-  it('leave alone what is reserved for another lane, and take no more than their own lane may', async () => {
+  it('respect the slots reserved for another lane, and the concurrency of their own lane', async () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { concurrency: 4, lanes: lanes({ mail: { concurrency: 2, reserved: 1 } }) },
@@ -137,7 +137,7 @@ describe('the buckets of a node', () => {
     hold.resolve();
   });
 
-  it('of an idle lane look for work by themselves while another lane has all slots', async () => {
+  it('find a job without a wakeup after another lane has occupied all slots', async () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { concurrency: 1, ...pollEvery(30) },
@@ -156,7 +156,7 @@ describe('the buckets of a node', () => {
     await mailed;
   });
 
-  it('begin what they have claimed ahead as soon as there is room, although another lane takes the slots in between', async () => {
+  it('start their buffered jobs when a slot is free, although another lane competes for the slots', async () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { concurrency: 1, lanes: lanes({ mail: { bufferSize: 10 } }) },
@@ -176,10 +176,10 @@ describe('the buckets of a node', () => {
     await settled;
   });
 
-  describe('when answers of the database are lost', () => {
+  describe('when database replies are lost', () => {
     const lost = { kind: 'unknown', when: 'after' } as const;
 
-    it('are opened once', async () => {
+    it('a bucket is opened only once', async () => {
       const one = await fixture.node({ handlers: { work: () => {} } });
       const struck = one.faults.fail('openBucket', lost);
       await one.runtime.start();
@@ -190,7 +190,7 @@ describe('the buckets of a node', () => {
       expect(await buckets()).toEqual([{ lane: 'default', priority: null, status: 'active' }]);
     });
 
-    it('are opened once also when somebody drains the node meanwhile', async () => {
+    it('no bucket is left behind if the node is drained manually while the bucket opens', async () => {
       const one = await fixture.node({ settings: { heartbeat }, handlers: { work: () => {} } });
       const gone = one.count('bucket', 1, ({ to }) => to === 'ready_to_delete');
       const struck = one.faults.fail('openBucket', lost);
@@ -202,7 +202,7 @@ describe('the buckets of a node', () => {
       expect(await buckets()).toEqual([]);
     });
 
-    it('are removed, each step', async () => {
+    it('a drained bucket is still removed and replaced', async () => {
       const one = await fixture.node({ settings: { ...pollEvery(20) }, handlers: { work: () => {} } });
       await one.runtime.start();
       const struck = one.faults.fail('setBucketStatus', lost, lost, lost);
@@ -214,7 +214,7 @@ describe('the buckets of a node', () => {
     });
   });
 
-  it('leave cleanly although their node was drained by hand and has not heard of it', async () => {
+  it('are removed cleanly at shutdown when the node has not yet noticed a manual drain', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -227,8 +227,8 @@ describe('the buckets of a node', () => {
     expect(fixture.logs.filter(({ level }) => level === 'warn' || level === 'error')).toEqual([]);
   });
 
-  describe('drained by hand', () => {
-    it('finishes what runs and is removed, while a new one claims', async () => {
+  describe('when a bucket is drained manually', () => {
+    it('it finishes its running jobs and is removed, while a new bucket claims jobs', async () => {
       const hold = deferred();
       const one = await fixture.node({
         settings: { ...pollEvery(20) },
@@ -260,11 +260,13 @@ describe('the buckets of a node', () => {
       expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
       expect(await buckets()).toEqual([{ lane: 'default', priority: null, status: 'active' }]);
       expect(
-        fixture.logs.filter(({ line }) => line.includes('was drained by hand; it finishes')),
+        fixture.logs.filter(({ line }) =>
+          line.includes('was drained manually. Its running jobs will finish.'),
+        ),
       ).toHaveLength(1);
     });
 
-    it('is removed although the database fails for a moment', async () => {
+    it('it is removed even if the database fails briefly', async () => {
       const one = await fixture.node({ settings: { ...pollEvery(20) }, handlers: { work: () => {} } });
       await one.runtime.start();
       const struck = one.faults.fail('setBucketStatus', { kind: 'unavailable', when: 'before' });
@@ -276,7 +278,7 @@ describe('the buckets of a node', () => {
       expect(opened).toEqual([{ lane: 'default', priority: null, status: 'active' }]);
     });
 
-    it('what the database refuses to record is given back, and the bucket is removed all the same', async () => {
+    it('it releases a job whose outcome the database rejects, and is still removed', async () => {
       const one = await fixture.node({ settings: { ...pollEvery(20) }, handlers: { work: () => {} } });
       await one.runtime.start();
       one.faults.refuseOutcomes(({ outcome }) => outcome !== 'released');
@@ -294,7 +296,7 @@ describe('the buckets of a node', () => {
       expect(await buckets()).toEqual([]);
     });
 
-    it('and then taken away, it is followed by one bucket only', async () => {
+    it('it is replaced only once, even if it is then taken away', async () => {
       const hold = deferred();
       const one = await fixture.node({
         settings: { heartbeat, ...pollEvery(20) },
@@ -318,14 +320,14 @@ describe('the buckets of a node', () => {
     });
   });
 
-  describe('while the node is drained by hand', () => {
+  describe('while the node is drained manually', () => {
     async function cordon(one: Node, yes: boolean): Promise<void> {
       await (yes ? operator().drainNode(one.id) : operator().undrainNode(one.id));
     }
 
     const told = (part: string): number => fixture.logs.filter(({ line }) => line.includes(part)).length;
 
-    it('there is none, with one line; afterwards there are all of them', async () => {
+    it('the node opens no buckets and logs that once, and opens them again after an undrain', async () => {
       const one = await fixture.node({
         settings: { heartbeat, lanes: lanes({ mail: { buckets: 3 } }), ...pollEvery(20) },
         handlers: { work: () => {} },
@@ -342,23 +344,23 @@ describe('the buckets of a node', () => {
       await deposed;
       await one.count('beat', 3);
       expect(await activeBuckets()).toEqual([]);
-      expect(told('was drained by hand: it opens no bucket')).toBe(1);
+      expect(told('was drained manually. It opens no buckets')).toBe(1);
       expect(one.runtime.snapshot().lanes.map(({ bucket }) => bucket)).toEqual([undefined, undefined]);
       const done = one.count('settled', 1);
       await one.enqueue({});
       await cordon(one, false);
       await done;
-      expect(told('it opens buckets again')).toBe(1);
+      expect(told('It opens buckets and claims jobs again')).toBe(1);
       await one.runtime.close();
       expect(await buckets()).toEqual([]);
     });
 
-    it('a wakeup makes it ask at once whether it still is', async () => {
+    it('a wakeup makes the node check immediately whether it is still drained', async () => {
       const seldom = { baseMs: 60_000, graceMs: 180_000, stallMs: 300_000 };
       const one = await fixture.node({ settings: { heartbeat: seldom }, handlers: { work: () => {} } });
       one.debug.at('start.registered', () => cordon(one, true));
       await one.runtime.start();
-      expect(told('was drained by hand: it opens no bucket')).toBe(1);
+      expect(told('was drained manually. It opens no buckets')).toBe(1);
       const beat = one.count('beat', 1);
       one.messages.newWork('default', 2);
       await beat;
@@ -369,7 +371,7 @@ describe('the buckets of a node', () => {
       await done;
     });
 
-    it('it stays so when it registers again, because others declared it dead', async () => {
+    it('the node stays drained when it registers again after being declared dead', async () => {
       const one = await fixture.node({
         settings: { heartbeat, ...pollEvery(20) },
         handlers: { work: () => {} },
@@ -382,10 +384,10 @@ describe('the buckets of a node', () => {
       await again;
       await one.count('beat', 2);
       expect(await fixture.other.nodes()).toMatchObject([{ drainedAt: expect.anything() }]);
-      expect(told('was drained by hand: it opens no bucket')).toBe(1);
+      expect(told('was drained manually. It opens no buckets')).toBe(1);
     });
 
-    it('a boot does not wait for it, and a shutdown neither', async () => {
+    it('startup and shutdown do not wait for an undrain', async () => {
       const one = await fixture.node({ settings: { heartbeat }, handlers: { work: () => {} } });
       one.debug.at('start.registered', () => cordon(one, true));
       await one.runtime.start();

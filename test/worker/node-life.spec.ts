@@ -20,7 +20,7 @@ class EagerClock extends SystemClock {
 const LANES = ['default', 'mail'];
 const KINDS: StoreFaultKind[] = ['unavailable', 'unknown', 'rolled_back', 'fatal'];
 
-describe('the life of a node', () => {
+describe('the lifecycle of a node', () => {
   const fixture = new WorkerFixture();
   let ids = 0;
 
@@ -79,7 +79,7 @@ describe('the life of a node', () => {
     return (await fixture.other.buckets()).filter(({ status }) => status === 'active');
   }
 
-  it('says at its start what an earlier process of its id had only claimed ahead', async () => {
+  it('at startup, the node logs the jobs that an earlier process with its id had only claimed ahead', async () => {
     const name = `n${(ids += 1)}`;
     const one = await node(name);
     const earlier = await registerTestNode(one.nodes, name);
@@ -93,12 +93,12 @@ describe('the life of a node', () => {
     expect(await rescued).toMatchObject({ recovered: 0, failed: 0, unbegun: 2 });
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(
       expect.stringMatching(
-        /stopped without a drain: 0 jobs to run again, .*; 2 jobs claimed ahead and given back uncharged/,
+        /stopped without a drain\. 0 jobs will run again, .*\. 2 jobs claimed ahead will also run, without counting a crash/,
       ),
     );
   });
 
-  it('three processes that start at once under one id all serve: one keeps it, the others say whose it is', async () => {
+  it('three processes that start together with one node id all run jobs, and two take a new id and log why', async () => {
     const all = await Promise.all(
       ['a', 'b', 'c'].map((own) => fixture.node({ nodeId: 'triplet', handlers: { [own]: () => {} } })),
     );
@@ -117,7 +117,7 @@ describe('the life of a node', () => {
     expect(names.filter((name) => /^triplet~[0-9a-f]{8}$/.test(name))).toHaveLength(2);
     expect(names).toContain('triplet');
     const lines = (): typeof fixture.logs =>
-      fixture.logs.filter(({ line }) => line.includes('another process registered as node'));
+      fixture.logs.filter(({ line }) => /Another process.* has registered as node/.test(line));
     // Who it is may have to be asked first.
     while (lines().length < 2) await new Promise((resolve) => setImmediate(resolve));
     const said = lines();
@@ -132,7 +132,7 @@ describe('the life of a node', () => {
     expect(await fixture.other.nodes()).toEqual([]);
   });
 
-  it('a boot that was let through goes on, whatever the next statements say, and says what a person must mend', async () => {
+  it('a startup that continues in the background survives any store error, and logs fatal errors', async () => {
     for (const method of ['registerNode', 'rescueOwn', 'openBucket'] as const) {
       for (const kind of [...KINDS, 'bad_row'] as const) {
         fixture.logs.length = 0;
@@ -145,7 +145,7 @@ describe('the life of a node', () => {
         await works(one);
         expect(one.runtime.state).toBe('running');
         const errors = fixture.logs.filter(({ level }) => level === 'error');
-        if (kind === 'fatal') expect(errors[0]?.line).toMatch(/made by a test.*trying again/);
+        if (kind === 'fatal') expect(errors[0]?.line).toMatch(/made by a test.*Ratchet will try again/);
         await one.close();
         expect(await fixture.other.buckets()).toEqual([]);
         expect(await fixture.other.nodes()).toEqual([]);
@@ -153,7 +153,7 @@ describe('the life of a node', () => {
     }
   });
 
-  it('a bucket that was taken away is replaced, whatever the database says to the new one', async () => {
+  it('a bucket that was taken away is replaced, even if opening the new bucket fails at first', async () => {
     const one = await node('replaces');
     await one.runtime.start();
     await works(one);
@@ -166,7 +166,7 @@ describe('the life of a node', () => {
     expect(await active()).toEqual([]);
   });
 
-  it('an id that was taken is given up once, with all that was claimed under it, which runs again', async () => {
+  it('a node whose id was taken registers once under a new id, and the jobs that it had claimed run again', async () => {
     const name = (at: number): string => `renames-${at}`;
     for (const method of ['registerNode', 'openBucket'] as const) {
       for (const kind of KINDS) {
@@ -203,7 +203,7 @@ describe('the life of a node', () => {
     }
   });
 
-  it('frozen while another process came and took over: all its buckets are told, it goes on beside the other', async () => {
+  it('a node that is superseded by a new process replaces all its buckets, and continues under a new id', async () => {
     const first = await node('frozen');
     await first.runtime.start();
     await works(first);
@@ -217,7 +217,7 @@ describe('the life of a node', () => {
     await works(first);
   });
 
-  it('a bucket that comes while the node leaves is given back', async () => {
+  it('a bucket that opens during shutdown is removed', async () => {
     const one = await node('leaves');
     const opening = deferred();
     const goOn = deferred();
@@ -255,7 +255,7 @@ describe('the life of a node', () => {
     fc.record({ what: fc.constant('enqueue' as const), lane: fc.constantFrom(...LANES) }),
   );
 
-  it('whatever happens to it: every job runs, only what was taken is deposed, nothing is left behind', async () => {
+  it('under random faults and takeovers, every job runs, only taken buckets are superseded, and no rows remain', async () => {
     const other = await node('other');
     await fc.assert(
       fc.asyncProperty(fc.array(happening, { minLength: 1, maxLength: 12 }), async (happenings) => {

@@ -2,10 +2,10 @@ import { describe, expect, it } from '@jest/globals';
 import { deferred } from '../support/engine-node.js';
 import { WorkerFixture } from './worker-fixture.js';
 
-describe('one node', () => {
+describe('a single node', () => {
   const fixture = new WorkerFixture();
 
-  it('runs a job that waited for it, and one that comes later without a poll', async () => {
+  it('runs a job that was enqueued before it started, and a later job without a poll', async () => {
     const ran: unknown[] = [];
     const one = await fixture.node({ handlers: { work: (payload) => ran.push(payload) } });
     await one.enqueue({ payload: '{"n":1}' });
@@ -18,7 +18,7 @@ describe('one node', () => {
     expect(ran).toEqual([{ n: 1 }, { n: 2 }]);
   });
 
-  it('retries without a poll, when its own retry is due', async () => {
+  it('runs a retry when it is due, without a poll', async () => {
     let runs = 0;
     const one = await fixture.node({
       handlers: {
@@ -38,7 +38,7 @@ describe('one node', () => {
     expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded', executions: 3, failures: 2 });
   });
 
-  it('drains thousands of jobs in batches and never runs more than its slots', async () => {
+  it('claims thousands of jobs in batches, and never exceeds its slots', async () => {
     let running = 0;
     let most = 0;
     const one = await fixture.node({
@@ -62,7 +62,7 @@ describe('one node', () => {
     expect(turns.filter((claimed) => claimed > 0).length).toBeLessThan(120);
   });
 
-  it('leaves work with no handler here alone, and claims nothing without handlers', async () => {
+  it('does not claim jobs that it has no handler for, and opens no bucket if it has no handlers', async () => {
     const none = await fixture.node({ handlers: {} });
     await none.runtime.start();
     expect(await fixture.other.buckets()).toHaveLength(0);
@@ -74,7 +74,7 @@ describe('one node', () => {
     expect(await one.jobs.get(foreign!)).toMatchObject({ status: 'pending', executions: 0 });
   });
 
-  it('serves every lane that its definitions name', async () => {
+  it('serves every lane that its job definitions use', async () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { concurrency: 2 },

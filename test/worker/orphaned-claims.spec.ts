@@ -12,11 +12,11 @@ class HastyClock extends SystemClock {
   }
 }
 
-describe('the reconcile of every minute', () => {
+describe('the periodic check for orphaned claims', () => {
   const fixture = new WorkerFixture();
   const settings = { ...pollEvery(59_000) };
 
-  it('finds a claim that nobody knows, runs it, and shouts', async () => {
+  it('finds an orphaned claim, runs its job, and logs an error', async () => {
     const one = await fixture.node({
       settings,
       parts: { clock: new HastyClock() },
@@ -31,7 +31,7 @@ describe('the reconcile of every minute', () => {
     expect(fixture.logs.filter(({ level }) => level === 'error')).toHaveLength(1);
   });
 
-  it('is not fooled by an exchange in flight whose claims it sees before their answer came', async () => {
+  it('does not treat a claim as orphaned while its reply is still in flight', async () => {
     const runs: string[] = [];
     const one = await fixture.node({
       settings,
@@ -68,7 +68,7 @@ describe('the reconcile of every minute', () => {
     expect(fixture.logs.filter(({ level }) => level === 'error')).toEqual([]);
   });
 
-  it('is not fooled by a claim that began and ended while it looked', async () => {
+  it('does not treat a claim as orphaned if its job started and finished during the check', async () => {
     const runs: string[] = [];
     const one = await fixture.node({
       settings,

@@ -54,21 +54,21 @@ function park(...given: Parameters<typeof add>): Outcome {
   return outcome;
 }
 
-describe('the batches of an outbox', () => {
-  it('take everything along, in the order of finishing', () => {
+describe('Outbox batches', () => {
+  it('contain all outcomes, in the order in which the jobs finished', () => {
     const outbox = new Outbox();
     for (const id of ['a', 'b', 'c']) add(outbox, id);
     expect(flush(outbox)).toEqual([['a', 'b', 'c']]);
     expect(outbox.size).toBe(0);
   });
 
-  it('hold two claims of one job apart, because answers are by job', () => {
+  it('never contain two claims of one job, because replies identify outcomes by job id', () => {
     const outbox = new Outbox();
     const both = ['1', '2'].map((claimSeq) => [add(outbox, 'a', { claimSeq })]);
     expect([...batches(outbox)].map(({ outcomes }) => outcomes)).toEqual(both);
   });
 
-  it('carry at most a megabyte of results, errors and progress, but always at least one', () => {
+  it('hold at most a megabyte of results, errors and progress, but always at least one outcome', () => {
     const outbox = new Outbox();
     add(outbox, 'a', { result: BIG + BIG });
     add(outbox, 'b', { outcome: 'failed', error: BIG });
@@ -78,7 +78,7 @@ describe('the batches of an outbox', () => {
     expect(flush(outbox)).toEqual([['a'], ['b'], ['c'], ['d', 'e']]);
   });
 
-  it('carry the last progress of what runs, also after a failure, and none of what has ended', () => {
+  it('carry the latest progress of running jobs, even after a failed send, and none for finished jobs', () => {
     const outbox = new Outbox();
     for (const id of ['a', 'b', 'c']) outbox.report({ id, claimSeq: '1', value: '1' });
     const failed = outbox.take(0)!;
@@ -89,7 +89,7 @@ describe('the batches of an outbox', () => {
     expect(progress.map(({ id, value }) => id + value)).toEqual(['a2', 'b1']);
   });
 
-  it('wait for a row only after it was skipped five times, and apart from the others', () => {
+  it('wait for a locked row only after it was skipped five times, and in a separate batch', () => {
     const outbox = new Outbox();
     const held = add(outbox, 'a');
     for (let skips = 0; skips < SKIPS_BEFORE_WAITING; skips += 1) {
@@ -103,7 +103,7 @@ describe('the batches of an outbox', () => {
     ]);
   });
 
-  it('have one wait for locked rows at a time, queued or sent', () => {
+  it('include at most one batch at a time that waits for locked rows', () => {
     const outbox = new Outbox();
     const [a, b, c] = [sent(outbox, 'a'), sent(outbox, 'b'), sent(outbox, 'c')];
     for (const outcome of [a, b, c]) outcome.skips = SKIPS_BEFORE_WAITING;
@@ -119,7 +119,7 @@ describe('the batches of an outbox', () => {
     expect(outbox.take(1_000)).toMatchObject({ kind: 'locked', outcomes: [b, c] });
   });
 
-  it('neither spin nor wait again for half a minute after a wait in vain', () => {
+  it('do not spin, and do not wait for a locked row again for 30 s after a lock timeout', () => {
     const outbox = new Outbox();
     const held = sent(outbox, 'a');
     outbox.noteLockTimeout(0);
@@ -134,8 +134,8 @@ describe('the batches of an outbox', () => {
   });
 });
 
-describe('refused outcomes', () => {
-  it('whatever rows are bad: each is recorded or parked, the good ones as they are, in few sends', () => {
+describe('outcomes that the database rejects', () => {
+  it('are isolated in few sends and then recorded as failed or parked, while valid outcomes are recorded unchanged', () => {
     const kind = fc.constantFrom('good', 'bad result', 'bad reason', 'hopeless');
     fc.assert(
       fc.property(fc.array(kind, { minLength: 1, maxLength: 40 }), (kinds) => {
@@ -186,15 +186,15 @@ describe('refused outcomes', () => {
     return { tries, minutes: Math.floor(nowMs / 60_000) };
   }
 
-  it('are tried five times when the fault is their own, or their like is recorded beside them', () => {
+  it('are sent five times if the error is specific to them, or if similar outcomes are being recorded', () => {
     expect([tried(false).tries, tried(true, 'succeeded').tries]).toEqual([5, 5]);
   });
 
-  it('are tried for five minutes while the fault may be everybody’s', () => {
+  it('are retried for five minutes while the error may affect all outcomes', () => {
     expect([tried(true).minutes, tried(true, 'retried').minutes]).toEqual([5, 5]);
   });
 
-  it('are given back by the last flush', () => {
+  it('are turned into releases by the last flush', () => {
     const outbox = new Outbox();
     const parked = park(outbox, 'a');
     const resting = sent(outbox, 'b');
@@ -205,15 +205,15 @@ describe('refused outcomes', () => {
   });
 });
 
-describe('the room of an outbox', () => {
+describe('the capacity of an Outbox', () => {
   const megabyte = { result: 'x'.repeat(1_000_000) };
 
   it.each<[number, string, (outbox: Outbox, id: string) => unknown]>([
     [4_000, 'outcomes', add],
     [16, 'megabytes', (outbox, id) => add(outbox, id, megabyte)],
-    [100, 'that rest', (outbox, id) => outbox.backOff(sent(outbox, id), true, 0)],
-    [1_000, 'that are parked, whatever their results were', (outbox, id) => park(outbox, id, megabyte)],
-  ])('ends at %i %s, and comes back when they are recorded', (most, _, fill) => {
+    [100, 'outcomes that wait for a retry', (outbox, id) => outbox.backOff(sent(outbox, id), true, 0)],
+    [1_000, 'parked outcomes of any size', (outbox, id) => park(outbox, id, megabyte)],
+  ])('is exhausted at %i %s, and is restored when they are recorded', (most, _, fill) => {
     const outbox = new Outbox();
     for (let round = 0; round < 2; round += 1) {
       for (let n = 0; n <= most && outbox.capacity > 0; n += 1) fill(outbox, String(n));

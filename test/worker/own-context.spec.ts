@@ -18,7 +18,7 @@ class HastyClock extends SystemClock {
   }
 }
 
-describe('the async context of jobs', () => {
+describe('the async context of a job', () => {
   const fixture = new WorkerFixture();
 
   /** A node that notes, for each execution, what it finds of a request before and after an await, and the job's own context. */
@@ -40,7 +40,7 @@ describe('the async context of jobs', () => {
     return Object.assign(made, { seen });
   }
 
-  it('is nobody else’s: not of the caller who enqueued, nor of the one beside it', async () => {
+  it('is not inherited from the caller that enqueued it, or from a concurrent caller', async () => {
     const one = await node();
     const exchange = one.queue.exchange.bind(one.queue);
     one.queue.exchange = (given) => {
@@ -59,7 +59,7 @@ describe('the async context of jobs', () => {
     expect(statements.filter((store) => store !== undefined)).toEqual([]);
   });
 
-  it('is nobody else’s after a timer that a request has set', async () => {
+  it('is not inherited from the request that set the timer for a delayed job', async () => {
     const one = await node();
     await one.runtime.start();
     await one.events.next('idle');
@@ -69,7 +69,7 @@ describe('the async context of jobs', () => {
     expect(one.seen).toEqual(['own', 'own']);
   });
 
-  it('is nobody else’s for a retry of the exchange, a claim whose reply was lost, and a stray', async () => {
+  it('is not inherited from a caller after a retried claim, a lost reply or an orphaned claim', async () => {
     const one = await node(new HastyClock());
     await request.run('boot', () => one.runtime.start());
     await one.events.next('idle');
@@ -90,7 +90,7 @@ describe('the async context of jobs', () => {
   });
 
   it.each(['in its first line', 'after an await'])(
-    'keeps what a handler enters %s from the jobs and listeners after it',
+    'does not leak a store that the handler enters %s to later jobs and listeners',
     async (when) => {
       const seen = new Set<unknown>();
       const enter: TestHandler = (_, { jobId }) => {
@@ -114,7 +114,7 @@ describe('the async context of jobs', () => {
     },
   );
 
-  it('holds for the listeners of its signal, whoever cancels it', async () => {
+  it('applies to the listeners on ctx.signal, whoever cancels the job', async () => {
     const seen: unknown[] = [];
     const one = await fixture.node({
       handlers: {

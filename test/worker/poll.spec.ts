@@ -35,7 +35,7 @@ function idleWaits(pace: PollPace, fromMs: number, looks: number, situation = FR
 }
 
 describe('paceOf', () => {
-  it('never waits longer than the bound of its state', () => {
+  it('returns a wait within the bounds of its state', () => {
     fc.assert(
       fc.property(anySettings, anyQuiet, fc.boolean(), (settings, quietMs, wakeups) => {
         const { state, waitMs = Infinity } = paceOf(settings, quietMs, wakeups);
@@ -51,7 +51,7 @@ describe('paceOf', () => {
     );
   });
 
-  it('waits no shorter the longer it is quiet', () => {
+  it('never returns a shorter wait for a longer idle time', () => {
     fc.assert(
       fc.property(anySettings, anyQuiet, anyQuiet, fc.boolean(), (settings, one, other, wakeups) => {
         const wait = (quietMs: number): number => paceOf(settings, quietMs, wakeups).waitMs as number;
@@ -62,7 +62,7 @@ describe('paceOf', () => {
 });
 
 describe('PollPace', () => {
-  it('looks at once, then goes from burst to idle to deep idle', () => {
+  it('polls immediately, and then slows from burst to idle to deep idle', () => {
     const pace = new PollPace(DEFAULT, () => 0);
     expect(pace.nextInMs(0, FREE)).toBe(0);
     pace.polled(0, false);
@@ -74,7 +74,7 @@ describe('PollPace', () => {
     expect(pace.now(FREE)).toEqual({ state: 'deep_idle', waitMs: 60_000 });
   });
 
-  it('is not in deep idle while no wakeup can be expected, from the moment that it knows', () => {
+  it('leaves deep idle as soon as wakeups can no longer be expected', () => {
     const pace = new PollPace(DEFAULT, () => 0);
     pace.polled(0, false);
     pace.polled(1_000_000, false);
@@ -83,7 +83,7 @@ describe('PollPace', () => {
     expect(pace.nextInMs(1_020_000, { ...FREE, wakeupsExpected: false })).toBe(0);
   });
 
-  it('is back to burst with a sign of work and with a find, however long it was quiet', () => {
+  it('returns to burst after activity or a poll that finds a job, however long it was idle', () => {
     fc.assert(
       fc.property(
         anySettings,
@@ -103,7 +103,7 @@ describe('PollPace', () => {
     );
   });
 
-  it('does not take saturation for idleness', () => {
+  it('does not count time without a free slot as idle time', () => {
     fc.assert(
       fc.property(anySettings, anyQuiet, (settings, fullMs) => {
         const pace = new PollPace(settings);
@@ -117,13 +117,13 @@ describe('PollPace', () => {
     );
   });
 
-  it('does not look while it may not claim', () => {
+  it('schedules no poll while claiming is not allowed', () => {
     const pace = new PollPace(DEFAULT);
     expect(pace.nextInMs(0, { ...FREE, claiming: false })).toBeUndefined();
     expect(pace.now({ ...FREE, claiming: false }).state).toBe('held');
   });
 
-  it('takes up to a tenth off each wait, so that nodes that were woken together do not look together', () => {
+  it('shortens each wait by up to 10 percent, so that nodes woken together do not poll together', () => {
     fc.assert(
       fc.property(
         anySettings,
@@ -150,7 +150,7 @@ describe('PollPace', () => {
 describe('Poll', () => {
   const short = { found: false, more: false, nextDueInMs: undefined };
 
-  it('looks when something is due', () => {
+  it('wakes when the next job is due', () => {
     const poll = new Poll(DEFAULT);
     expect(poll.dueInMs(0)).toBe(Infinity);
     poll.polled(0, { ...short, nextDueInMs: 300 });
@@ -162,7 +162,7 @@ describe('Poll', () => {
     expect(poll.mayHaveWork).toBe(true);
   });
 
-  it('keeps what it was told while a claim was under way, whose answer cannot know it', () => {
+  it('keeps a wakeup and a due time that arrive while a claim is in flight', () => {
     const poll = new Poll(DEFAULT);
     poll.dueIn(0, 50);
     poll.beginPoll();
@@ -175,7 +175,7 @@ describe('Poll', () => {
     expect([poll.dueInMs(400), poll.mayHaveWork]).toEqual([Infinity, false]);
   });
 
-  it('does not look while saturated or held, whatever is due', () => {
+  it('schedules no poll without a free slot or while claiming is not allowed, even if a job is due', () => {
     const poll = new Poll(DEFAULT);
     poll.polled(0, { ...short, nextDueInMs: 10 });
     expect(poll.nextInMs(20, { ...FREE, freeSlots: 0 })).toBe(Infinity);

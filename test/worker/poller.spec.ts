@@ -18,7 +18,7 @@ describe('the poller of a node', () => {
   const fixture = new WorkerFixture();
   const poll = { burstMs: 10, minMs: 20, maxMs: 30, deepIdleMs: 3_600_000, deepIdleAfterMs: 200 };
 
-  it('goes from burst over idle into deep idle, and leaves it when messages no longer arrive', async () => {
+  it('slows from burst to idle to deep idle, and leaves deep idle when the coordinator goes down', async () => {
     const transport = new Transport();
     const one = await fixture.node({
       handlers: { work: () => {} },
@@ -45,7 +45,7 @@ describe('the poller of a node', () => {
     await settled;
   });
 
-  it('is not in deep idle without a coordinator: a job that nobody told of is found', async () => {
+  it('never enters deep idle without a coordinator, and finds a job that had no wakeup', async () => {
     const one = await fixture.node({ handlers: { work: () => {} }, settings: { poll } });
     const states = new Set<string>();
     one.events.on('pace', ({ state }) => states.add(state));
@@ -59,7 +59,7 @@ describe('the poller of a node', () => {
     expect([...states]).toEqual(['burst', 'idle']);
   });
 
-  it('does not poll while it is saturated, and is in a burst when a slot is free', async () => {
+  it('does not poll while all slots are taken, and returns to burst when a slot is free', async () => {
     const held = deferred();
     const one = await fixture.node({
       handlers: { work: () => held.promise },

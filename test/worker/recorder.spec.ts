@@ -8,7 +8,7 @@ import { WorkerFixture } from './worker-fixture.js';
 describe('the recorder', () => {
   const fixture = new WorkerFixture();
 
-  it('goes on while the claimer is held', async () => {
+  it('keeps recording outcomes while the claimer is blocked', async () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     const [id] = await one.enqueue({});
@@ -23,7 +23,7 @@ describe('the recorder', () => {
     await one.events.next('settled');
   });
 
-  it('keeps no slot waiting, and writes all that has ended since its last write in one batch', async () => {
+  it('does not hold up slots, and writes all outcomes since its last write in one batch', async () => {
     const one = await fixture.node({ settings: { concurrency: 1 }, handlers: { work: () => {} } });
     const batches: number[] = [];
     one.events.on('round_trip', ({ sent }) => sent > 0 && batches.push(sent));
@@ -37,7 +37,7 @@ describe('the recorder', () => {
   });
 
   it.each(['succeeded', 'retried', 'failed'] as const)(
-    'takes an outcome (%s) whose lost statement commits after the look-up for recorded, not for lost',
+    'treats an outcome (%s) as recorded, not lost, when its write commits after the reconcile',
     async (outcome) => {
       const run = (): void => {
         if (outcome !== 'succeeded') throw new Error('no');
@@ -66,7 +66,7 @@ describe('the recorder', () => {
     },
   );
 
-  it('records for another bucket while one looks up an unknown commit', async () => {
+  it('records the outcomes of one bucket while another bucket reconciles an unknown commit', async () => {
     const one = await fixture.node({
       settings: claimingAhead({ concurrency: 2, bufferSize: 0 }, ['default', 'mail']),
       handlers: { work: () => {}, mail: { policy: { lane: 'mail' }, run: () => {} } },
@@ -86,7 +86,7 @@ describe('the recorder', () => {
     expect(await one.events.next('settled')).toMatchObject({ jobId: unknown, outcome: 'succeeded' });
   });
 
-  it('lets the next suspect be claimed when the outcome of the last one is parked', async () => {
+  it('lets the next crash suspect be claimed when the outcome of the previous suspect is parked', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const [parked, next] = await one.enqueue({}, {});
     for (const id of [parked!, next!]) await fixture.other.makeSuspect(id);
@@ -96,7 +96,7 @@ describe('the recorder', () => {
     expect(await one.jobs.get(parked!)).toMatchObject({ status: 'running' });
   });
 
-  it('tells of a running job that a drain gives back in vain as lost', async () => {
+  it('emits a lost event when a drain releases a job whose claim was taken over', async () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     const [jobId] = await one.enqueue({});
@@ -108,7 +108,7 @@ describe('the recorder', () => {
     await drained;
   });
 
-  it('reports of progress come in exchanges of a bounded size', async () => {
+  it('sends progress reports in requests of a limited size', async () => {
     const one = await fixture.node({
       settings: { concurrency: 100 },
       handlers: {

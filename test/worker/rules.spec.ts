@@ -3,11 +3,14 @@ import { deferred } from '../support/engine-node.js';
 import { WorkerFixture } from './worker-fixture.js';
 import { ENDED } from './other-process.js';
 
-/** The rules of the exchange that the engine keeps, each by one test (those of the statement, and rules 2 and 7, are in test/postgres). */
-describe('rules of the exchange', () => {
+/**
+ * Tests the numbered rules that the worker keeps for an exchange, which is one request that settles finished jobs or
+ * claims new ones. Rules 2 and 7, and the rules that the SQL statement keeps, are tested in test/postgres.
+ */
+describe('the rules for claiming and settling jobs', () => {
   const fixture = new WorkerFixture();
 
-  it('1: an outcome counts only under its own claim; the late worker is told and nothing of the job changes', async () => {
+  it('rule 1: an outcome from an outdated claim does not change the job, and the node emits a lost event', async () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     await one.runtime.start();
@@ -22,7 +25,7 @@ describe('rules of the exchange', () => {
     expect(await fixture.other.jobs(ENDED)).toHaveLength(0);
   });
 
-  it('1, negative control: with the fence taken out of the exchange, the late outcome stands', async () => {
+  it('rule 1, negative control: without the fence, the outcome from an outdated claim is recorded', async () => {
     const hold = deferred();
     const one = await fixture.node({ handlers: { work: () => hold.promise } });
     const real = one.queue.exchange.bind(one.queue);
@@ -39,7 +42,7 @@ describe('rules of the exchange', () => {
     expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded' });
   });
 
-  it('3: a bucket that was taken away claims nothing more; its executions are told and a new bucket follows', async () => {
+  it('rule 3: a bucket that was taken away stops claiming, aborts its jobs and is replaced', async () => {
     const aborted = deferred<unknown>();
     let runs = 0;
     const one = await fixture.node({
@@ -74,7 +77,7 @@ describe('rules of the exchange', () => {
     expect(fixture.logs.some(({ line }) => line.includes('was taken away'))).toBe(true);
   });
 
-  it('4: a reply lost after the commit strands nothing and repeats nothing', async () => {
+  it('rule 4: every job runs exactly once when replies are lost after the commit', async () => {
     const runs: string[] = [];
     const one = await fixture.node({
       settings: { concurrency: 5 },
@@ -95,7 +98,7 @@ describe('rules of the exchange', () => {
     expect(one.runtime.running).toBe(0);
   });
 
-  it('4: a reply lost before the commit repeats the exchange, and an outcome kept by nobody is sent again', async () => {
+  it('rule 4: an outcome is sent again when the connection is lost before the commit', async () => {
     const one = await fixture.node({ handlers: { work: () => 'done' } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -108,7 +111,7 @@ describe('rules of the exchange', () => {
     expect(await one.jobs.get(id!)).toMatchObject({ status: 'succeeded', result: 'done', executions: 1 });
   });
 
-  it('4: with history "drop" a success that left no trace counts as recorded, not as lost', async () => {
+  it('rule 4: with history "drop", a success whose reply was lost counts as recorded, not as lost', async () => {
     const one = await fixture.node({ handlers: { work: { policy: { history: 'drop' }, run: () => {} } } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -120,7 +123,7 @@ describe('rules of the exchange', () => {
     expect(await settled).toMatchObject({ outcome: 'succeeded' });
   });
 
-  it('5: a wakeup during a turn forces another, although the answer was empty', async () => {
+  it('rule 5: a wakeup during a claim causes another claim, although the reply was empty', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const answered = deferred();
     const goOn = deferred();
@@ -137,7 +140,7 @@ describe('rules of the exchange', () => {
     await settled;
   });
 
-  it('5: the next due job is found without a poll, and an earlier one lowers the timer', async () => {
+  it('rule 5: delayed jobs run without a poll, and an earlier job moves the timer forward', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -150,7 +153,7 @@ describe('rules of the exchange', () => {
     expect(order).toEqual([early, late]);
   });
 
-  it('5: a job that the node gives back at once is due at once', async () => {
+  it('rule 5: a job that snoozes for 0 ms runs again immediately', async () => {
     let runs = 0;
     const one = await fixture.node({
       handlers: {
@@ -167,7 +170,7 @@ describe('rules of the exchange', () => {
     expect(runs).toBe(4);
   });
 
-  it('a deadlock is retried at once and costs no line of log', async () => {
+  it('a deadlock is retried immediately, without a warning or an error in the log', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');

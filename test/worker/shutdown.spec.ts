@@ -5,10 +5,10 @@ import { newJob } from '../support/store.js';
 import { OTHER_PROCESS } from './store-fixture.js';
 import { WorkerFixture } from './worker-fixture.js';
 
-describe('start and shutdown', () => {
+describe('node startup and shutdown', () => {
   const fixture = new WorkerFixture();
 
-  it('waits for running executions, which may enqueue meanwhile, and claims nothing more', async () => {
+  it('a drain claims no more jobs and waits for the running jobs, which can still enqueue', async () => {
     const hold = deferred();
     const one = await fixture.node({
       handlers: {
@@ -41,7 +41,7 @@ describe('start and shutdown', () => {
     expect(one.runtime.state).toBe('closed');
   });
 
-  it('hands back at the timeout, uncharged, what does not end; its late outcome goes to its own execution row', async () => {
+  it('a job that is still running at the drain timeout is released without using a retry, and its late outcome is kept', async () => {
     const one = await fixture.node({
       settings: { drainTimeoutMs: 50 },
       handlers: {
@@ -62,13 +62,13 @@ describe('start and shutdown', () => {
     expect(await one.jobs.executions(id!)).toMatchObject([
       {
         outcome: 'released',
-        error: `node ${one.id} shut down; job released`,
+        error: `Node ${one.id} shut down, so the job was released.`,
         lateError: expect.stringContaining('told to stop'),
       },
     ]);
   });
 
-  it('is not held up by a handler that ignores its signal', async () => {
+  it('close() does not wait for a handler that ignores its signal', async () => {
     const hold = deferred();
     const one = await fixture.node({
       settings: { drainTimeoutMs: 20 },
@@ -85,7 +85,7 @@ describe('start and shutdown', () => {
     expect(await fixture.other.jobs()).toMatchObject([{ id, status: 'pending', claimSeq: '2' }]);
   });
 
-  it('a claim that was in flight when the drain began is given back unbegun', async () => {
+  it('a job whose claim is in flight when the drain starts is released without running', async () => {
     let runs = 0;
     const one = await fixture.node({ handlers: { work: () => void (runs += 1) } });
     await one.runtime.start();
@@ -105,7 +105,7 @@ describe('start and shutdown', () => {
     expect(await one.jobs.get(id!)).toMatchObject({ status: 'pending' });
   });
 
-  it('leaves and closes while a heartbeat gets no answer, and asks nothing of a closed store', async () => {
+  it('close() unregisters the node without a store error while a heartbeat gets no reply', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const answer = deferred();
     one.nodes.beat = async () => {
@@ -121,7 +121,7 @@ describe('start and shutdown', () => {
     expect(faults).toEqual([]);
   });
 
-  it('what an earlier process of the same id held runs again, with one crash charged', async () => {
+  it('a job held by an earlier process with the same node id runs again, and counts one crash', async () => {
     const hold = deferred();
     const first = await fixture.node({
       nodeId: 'pod-0',
@@ -143,7 +143,7 @@ describe('start and shutdown', () => {
     await first.runtime.close();
   });
 
-  it('two live processes of one id: the first goes on under an id of its own, and says so', async () => {
+  it('when two live processes share a node id, the first continues under a new id and logs that', async () => {
     const first = await fixture.node({ nodeId: 'twin', handlers: { work: () => {} } });
     await first.runtime.start();
     const renamed = first.events.next('registered');
@@ -153,13 +153,13 @@ describe('start and shutdown', () => {
     await first.enqueue({});
     expect((await renamed).node).toMatch(/^twin~[0-9a-f]{8}$/);
     await settled;
-    expect(fixture.logs.some(({ line }) => line.includes('another process registered as node twin'))).toBe(
-      true,
-    );
+    expect(
+      fixture.logs.some(({ line }) => /Another process.* has registered as node twin\./.test(line)),
+    ).toBe(true);
     expect(second.runtime.state).toBe('running');
   });
 
-  it('a database that is away at start does not hold up the boot; the node begins when it is back', async () => {
+  it('an unavailable database does not block startup, and the node starts when the database is back', async () => {
     const { node: one, network } = await fixture.nodeBehindNetwork({ handlers: { work: () => {} } });
     network.refuse();
     await one.runtime.start();
@@ -178,7 +178,7 @@ describe('start and shutdown', () => {
     ['refuses connections', 'ends'],
     ['refuses connections', 'hangs'],
   ])(
-    'drains and closes within 2 s of the timeout while the database %s and the handler %s',
+    'the node drains and closes within 2 s of the timeout while the database %s and the handler %s',
     async (fault, handler) => {
       const hold = deferred();
       const { node: one, network } = await fixture.nodeBehindNetwork({
@@ -203,7 +203,7 @@ describe('start and shutdown', () => {
     },
   );
 
-  it('tolerates every order: twice, before the start, during it', async () => {
+  it('start() and close() can be called twice, and close() can be called before or during start()', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await Promise.all([one.runtime.start(), one.runtime.start()]);
     await Promise.all([one.runtime.close(), one.runtime.close(), one.runtime.drain()]);
@@ -231,7 +231,7 @@ describe('start and shutdown', () => {
     expect(await fixture.other.buckets()).toHaveLength(0);
   });
 
-  it('a fault at start that no waiting mends fails the boot, and can still be closed', async () => {
+  it('a fatal store error fails the startup, and the node can still be closed', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     void one.faults.fail('rescueOwn', { kind: 'fatal', when: 'before' });
     await expect(one.runtime.start()).rejects.toMatchObject({ code: 'STORE_FAULT', kind: 'fatal' });
@@ -240,7 +240,7 @@ describe('start and shutdown', () => {
     expect(await fixture.other.nodes()).toHaveLength(0);
   });
 
-  it('a job whose outcome the database refuses is given back by the drain, and it is said', async () => {
+  it('a drain releases a job whose outcome the database rejects, and logs an error', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     await one.runtime.start();
     await one.events.next('idle');
@@ -252,12 +252,12 @@ describe('start and shutdown', () => {
     expect(await one.jobs.get(id!)).toMatchObject({ status: 'pending' });
     expect(await one.jobs.executions(id!)).toMatchObject([{ outcome: 'released' }]);
     const lines = fixture.logs.filter(({ level }) => level === 'error').map(({ line }) => line);
-    expect(lines).toContainEqual(expect.stringMatching(/refuses to record 1 outcome /));
+    expect(lines).toContainEqual(expect.stringMatching(/refuses to record the outcome of 1 job\./));
     expect(await fixture.other.buckets()).toEqual([]);
     expect(await fixture.other.nodes()).toEqual([]);
   });
 
-  it('one that cannot even be given back waits, with its node, for the next process of that id', async () => {
+  it('a job that cannot be released at shutdown is rescued by the next process with the same node id', async () => {
     const first = await fixture.node({ nodeId: 'stuck', handlers: { work: () => {} } });
     await first.runtime.start();
     await first.events.next('idle');
@@ -266,7 +266,9 @@ describe('start and shutdown', () => {
     const [id] = await first.enqueue({});
     await parked;
     await first.runtime.close();
-    expect(fixture.logs.some(({ line }) => line.includes('not everything of node stuck'))).toBe(true);
+    expect(
+      fixture.logs.some(({ line }) => line.includes('Node stuck could not record the state of all its jobs')),
+    ).toBe(true);
     expect((await fixture.other.buckets()).map(({ status }) => status)).not.toContain('ready_to_delete');
     const second = await fixture.node({ nodeId: 'stuck', handlers: { work: () => {} } });
     const settled = second.events.next('settled');
@@ -274,7 +276,7 @@ describe('start and shutdown', () => {
     expect(await settled).toMatchObject({ jobId: id, outcome: 'succeeded' });
   });
 
-  it('what cannot be closed does not keep the rest open, and is said', async () => {
+  it('a resource that fails to close is logged, and the other resources are still closed', async () => {
     const closed: string[] = [];
     const broken = {
       close(): Promise<void> {
@@ -300,7 +302,7 @@ describe('start and shutdown', () => {
     );
   });
 
-  it('worker: false registers nothing and runs nothing', async () => {
+  it('a process with worker: false registers no node and claims no jobs', async () => {
     const one = await fixture.node({ settings: { worker: false }, handlers: { work: () => {} } });
     await one.runtime.start();
     expect(one.runtime.state).toBe('running');

@@ -31,7 +31,7 @@ describe('signals to running executions', () => {
   }
 
   it.each(['signal', 'notice'] as const)(
-    'a cancel is heard by %s; the late outcome is discarded',
+    'a cancel that arrives as a %s aborts the handler, and the late outcome is discarded',
     async (way) => {
       const { run, reason } = obedient();
       const one = await fixture.node({ settings: { ...pollEvery(25), heartbeat }, handlers: { work: run } });
@@ -50,10 +50,10 @@ describe('signals to running executions', () => {
   );
 
   it.each([
-    ['is tried again', 1, 'retried'],
-    ['failed for good', 0, 'failed'],
+    ['was retried', 1, 'retried'],
+    ['failed permanently', 0, 'failed'],
   ])(
-    'what a body says after its timeout is kept beside the execution that %s',
+    'an outcome that arrives after the timeout is stored with the execution that %s',
     async (_what, maxRetries, outcome) => {
       const hold = deferred();
       const policy = { timeout: 20, maxRetries, backoff: { type: 'fixed', delay: '1h' } };
@@ -69,7 +69,7 @@ describe('signals to running executions', () => {
     },
   );
 
-  it('leaves no notice behind: not after a cancel that was heard as a signal, nor after the drain', async () => {
+  it('no cancel notice remains after the cancel arrived as a signal, or after a drain', async () => {
     const { run } = obedient();
     const one = await fixture.node({ settings: { ...pollEvery(25), heartbeat }, handlers: { work: run } });
     await one.runtime.start();
@@ -91,7 +91,7 @@ describe('signals to running executions', () => {
     expect(await fixture.other.takeNotices(bucket.node)).toEqual([]);
   });
 
-  it('a cancel of another claim of the job is not heard', async () => {
+  it('a cancel for another claim of the same job is ignored', async () => {
     const hold = deferred();
     let aborted = false;
     const one = await fixture.node({
@@ -113,7 +113,7 @@ describe('signals to running executions', () => {
     expect(aborted).toBe(false);
   });
 
-  it('progress travels with the exchanges, and tells a worker whose claim is gone', async () => {
+  it('progress is saved while the job runs, and a progress report aborts a handler whose claim is lost', async () => {
     const { run, reason } = obedient();
     const goOn = deferred();
     const one = await fixture.node({

@@ -123,7 +123,7 @@ const at = <T>(list: readonly T[], place: number): T => list[place % list.length
 const sum = (counts: readonly number[]): number => counts.reduce((total, count) => total + count, 0);
 
 describe('the slots of a node', () => {
-  it('are never more than there are, those that are reserved are there for their lane, and nobody sleeps beside free ones', () => {
+  it('are never overused, stay available to the lane that reserved them, and are not left free while a bucket waits', () => {
     fc.assert(
       fc.property(cases(6), steps, (setting, moves) => {
         const { node, loops } = loopsOf(setting);
@@ -163,7 +163,7 @@ describe('the slots of a node', () => {
     );
   });
 
-  it('go to each bucket that waits, after at most as many give-backs as there are buckets', () => {
+  it('reach each waiting bucket after at most as many releases as there are buckets', () => {
     fc.assert(
       fc.property(cases(0), fc.array(fc.nat(), { minLength: 60, maxLength: 60 }), (setting, ends) => {
         const { loops } = loopsOf(setting);
@@ -194,7 +194,7 @@ describe('the slots of a node', () => {
     );
   });
 
-  it('even out: of two lanes with endless work each has half, the one that came first lends no more', () => {
+  it('are split evenly between two busy lanes, and all go to one lane when the other is idle', () => {
     const node = new NodeSlots(10, [
       { lane: 'a', concurrency: 10, reserved: 0 },
       { lane: 'b', concurrency: 10, reserved: 0 },
@@ -223,7 +223,7 @@ describe('the slots of a node', () => {
     expect([a.running, b.running]).toEqual([10, 0]);
   });
 
-  it('are all there for one bucket alone, less what is reserved for other lanes, and overfill by what it adopts', () => {
+  it('are all available to a single bucket except those reserved for other lanes, and adopted jobs can exceed them', () => {
     const node = new NodeSlots(10, [
       { lane: 'a', concurrency: 10, reserved: 0 },
       { lane: 'b', concurrency: 4, reserved: 3 },
@@ -241,7 +241,7 @@ describe('the slots of a node', () => {
     expect(node.forBucket('unplanned', { onSlotsFree: () => undefined }).free).toBe(7);
   });
 
-  it('that one who was short leaves over are told to those who waited behind it', () => {
+  it('go to the waiting buckets when a claim uses fewer than it reserved', () => {
     const node = new NodeSlots(10, [
       { lane: 'a', concurrency: 10, reserved: 0 },
       { lane: 'b', concurrency: 2, reserved: 0 },
@@ -263,7 +263,7 @@ describe('the slots of a node', () => {
     expect([a.held, b.held, c.held]).toEqual([8, 2, 0]);
   });
 
-  it('that are reserved reach a lane that has its fair share while another is short', () => {
+  it('stay with the lane that reserved them, even if another lane has less than its fair share', () => {
     const node = new NodeSlots(4, [
       { lane: 'a', concurrency: 4, reserved: 3 },
       { lane: 'b', concurrency: 4, reserved: 0 },
@@ -280,7 +280,7 @@ describe('the slots of a node', () => {
     expect([a.held, b.held, c.held]).toEqual([3, 1, 0]);
   });
 
-  it('come to a first bucket before all that wait longer', () => {
+  it('go to a fallback bucket before buckets that have waited longer', () => {
     const node = new NodeSlots(1, [{ lane: 'a', concurrency: 1, reserved: 0 }]);
     const [holder, early, fallback] = [new Loop(node, 'a'), new Loop(node, 'a'), new Loop(node, 'a', true)];
     for (const loop of [holder, early, fallback]) {
@@ -293,7 +293,7 @@ describe('the slots of a node', () => {
     expect([early.inFlight, fallback.inFlight]).toEqual([undefined, 1]);
   });
 
-  it('stay taken by bodies that outlive their bucket', () => {
+  it('stay taken by handlers that outlive their bucket', () => {
     const node = new NodeSlots(3, [{ lane: 'a', concurrency: 3, reserved: 0 }]);
     const old = node.forBucket('a', { onSlotsFree: () => undefined });
     old.take();
@@ -317,7 +317,7 @@ function hasRoom({ capacity, lanes }: Case, loops: readonly Loop[], name: string
 }
 
 describe('Suspects', () => {
-  it('lets one exchange at a time ask, and none while one runs', () => {
+  it('allows one claim for a crash suspect at a time, and none while a suspect is running', () => {
     let freed = 0;
     const suspects = new Suspects(() => (freed += 1));
     expect(suspects.beginClaim()).toBe(true);

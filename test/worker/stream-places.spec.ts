@@ -22,8 +22,8 @@ function floored(at: number): ScanCursors {
   return floors;
 }
 
-describe('Floors', () => {
-  it('uses none while probes are fast, nor after one slow probe', () => {
+describe('ScanCursors', () => {
+  it('sets no cursor while probes are fast, or after a single slow probe', () => {
     const floors = new ScanCursors();
     floors.claimed(floors.inUse(), { [P]: place(5) });
     floors.probed(floors.beginProbe(), { oldest: {}, tookMs: 0.4 }, 0);
@@ -34,7 +34,7 @@ describe('Floors', () => {
     expect(floors.inUse().floors).toEqual({});
   });
 
-  it('sets it after two slow ones: at the noted place, or at the row that stands before it', () => {
+  it('sets a cursor after two slow probes, at the last claimed position or at an older pending job', () => {
     expect(floored(5).inUse().floors).toEqual({ [P]: place(5) });
     const behind = new ScanCursors();
     behind.claimed(behind.inUse(), { [P]: place(5) });
@@ -44,7 +44,7 @@ describe('Floors', () => {
     expect(behind.inUse().floors).toEqual({ [P]: place(3) });
   });
 
-  it('goes along with the claims, and only a fast probe drops it', () => {
+  it('advances the cursor with each claim, and drops it after a fast probe', () => {
     const floors = floored(5);
     floors.claimed(floors.inUse(), { [P]: place(9) });
     expect(floors.inUse().floors).toEqual({ [P]: place(9) });
@@ -54,7 +54,7 @@ describe('Floors', () => {
     expect(floors.inUse().floors).toEqual({});
   });
 
-  it('a claim that was in flight when the floor was lowered does not raise it over the row that was found', () => {
+  it('does not let a claim that was in flight move the cursor past a job that a probe has found', () => {
     const floors = floored(5);
     const inFlight = floors.inUse();
     floors.probed(floors.beginProbe(), { oldest: { [P]: place(2) }, tookMs: SLOW }, 0);
@@ -62,7 +62,7 @@ describe('Floors', () => {
     expect(floors.inUse().floors).toEqual({ [P]: place(2) });
   });
 
-  it('comes back to where claims had been, once nothing waits behind it', () => {
+  it('returns the cursor to its furthest position once no job is waiting behind it', () => {
     const floors = floored(5);
     floors.probed(floors.beginProbe(), { oldest: { [P]: place(2) }, tookMs: SLOW }, 0);
     floors.claimed(floors.inUse(), { [P]: place(2) });
@@ -72,7 +72,7 @@ describe('Floors', () => {
     expect(floors.inUse().floors).toEqual({ [P]: place(5) });
   });
 
-  it('probes after turns that claimed, at most once a second or twenty times its duration, and never when idle', () => {
+  it('probes only after claims, and waits at least a second and twenty times the duration of the last probe', () => {
     const floors = new ScanCursors();
     expect(floors.nextProbeInMs(0)).toBeUndefined();
     floors.claimed(floors.inUse(), { [P]: place(1) });
@@ -86,7 +86,7 @@ describe('Floors', () => {
     expect(floors.nextProbeInMs(1_100)).toBe(2_000);
   });
 
-  it('probes early after 3 000 jobs, within its share of the time, unless a floor stands', () => {
+  it('probes early after 3000 jobs, within its time budget, unless a cursor is set', () => {
     const waitAfter = (floors: ScanCursors, jobs: number): number | undefined => {
       floors.claimed(floors.inUse(), { [P]: place(9) }, jobs);
       return floors.nextProbeInMs(1);
@@ -99,7 +99,7 @@ describe('Floors', () => {
     expect(waitAfter(floored(5), 3_000)).toBe(1_000);
   });
 
-  it('probes on while a floor stands, at once after something came behind, and again when that came during a probe', () => {
+  it('keeps probing while a cursor is set, and immediately after a job arrives behind it, even during a probe', () => {
     const floors = floored(5);
     expect(floors.nextProbeInMs(1)).toBe(1_000);
     floors.behind();
@@ -115,7 +115,7 @@ describe('Floors', () => {
    * A model of one stream: rows at places, some claimed, some appearing behind; exchanges and probes that overlap in every
    * order. Whatever happened: two undisturbed probes and claims later, no row is left.
    */
-  it('never hides a row for longer than a probe', () => {
+  it('never hides a job permanently, however claims, inserts and probes overlap', () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('insert' as const), at: fc.integer({ min: 0, max: 60 }) }),
       fc.constantFrom(
@@ -205,7 +205,7 @@ describe('PassOver', () => {
     hidden: 40,
   } as const;
 
-  it('holds for a while, goes along with the claims, and is cleared by what comes behind', () => {
+  it('advances its positions with each claim, until they expire or are cleared', () => {
     const over = new PassOver();
     expect(over.nextScanAtMs(true)).toBeLessThan(0);
     over.beginScan(0);
@@ -224,7 +224,7 @@ describe('PassOver', () => {
     expect(over.nextScanAtMs(true)).toBeLessThan(1);
   });
 
-  it('looks again within a second, and walks from the heads for a twentieth of the time at most', () => {
+  it('scans again within a second, and spends at most 5 percent of the time on scans from the start', () => {
     const over = new PassOver();
     over.beginScan(0);
     over.scanned([stream], 300, 300);

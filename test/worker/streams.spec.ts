@@ -7,10 +7,10 @@ import { WorkerFixture } from './worker-fixture.js';
 
 const itWithProbe = STORE_ENTRY.hasProbe ? it : it.skip;
 
-describe('what stands at the head of a stream', () => {
+describe('scanning a lane for due jobs', () => {
   const fixture = new WorkerFixture();
 
-  it('due jobs of other nodes are passed over, told once with their names, and looked at again after a wakeup from behind', async () => {
+  it('jobs without a handler are skipped and logged once, and a wakeup for an earlier job restarts the scan', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     for (let batch = 0; batch < 10; batch += 1) {
       await one.jobs.insert(
@@ -29,12 +29,12 @@ describe('what stands at the head of a stream', () => {
     await one.jobs.insert([newJob({ name: 'work', runAt: new Date(Date.now() - 3_600_000) })]);
     one.messages.newWork('default', 2, { behind: true });
     await again;
-    const warnings = fixture.logs.filter(({ line }) => line.includes('passed over'));
+    const warnings = fixture.logs.filter(({ line }) => line.includes('that this node skips'));
     expect(warnings).toHaveLength(1);
-    expect(warnings[0]?.line).toMatch(/lane "default".*mail, video.*run a node that has their handlers/);
+    expect(warnings[0]?.line).toMatch(/Lane "default".*mail, video.*Run a node that has their handlers/);
   });
 
-  it('due jobs of other nodes that share one due time are read past', async () => {
+  it('a job is found behind many jobs without a handler that have the same due time', async () => {
     const one = await fixture.node({ handlers: { work: () => {} } });
     const runAt = new Date(Date.now() - 60_000);
     await one.jobs.insert(Array.from({ length: 900 }, () => newJob({ name: 'other', runAt })));
@@ -45,7 +45,7 @@ describe('what stands at the head of a stream', () => {
   });
 
   itWithProbe(
-    'behind a floor: a row that comes there is found at once by its wakeup, and without one by the next probe',
+    'a job inserted behind the scan cursor is found by its wakeup, or otherwise by the next probe',
     async () => {
       const one = await fixture.node({ handlers: { work: () => {} } });
       const probe = one.queue.probe!.bind(one.queue);
@@ -83,7 +83,7 @@ describe('what stands at the head of a stream', () => {
   );
 
   itWithProbe(
-    'a floor among jobs of one due time has an id, and a job that is released behind it is found',
+    'a scan cursor among jobs with the same due time includes a job id, and a job released behind it is found',
     async () => {
       const one = await fixture.node({ handlers: { work: () => {} } });
       const probe = one.queue.probe!.bind(one.queue);
@@ -108,7 +108,7 @@ describe('what stands at the head of a stream', () => {
     },
   );
 
-  it('a suspect, which is taken from anywhere in its stream, moves no floor past what nobody claimed', async () => {
+  it('claiming a crash suspect out of order does not move the scan cursor past unclaimed jobs', async () => {
     const one = await fixture.node({ settings: { ...pollEvery(59_000) }, handlers: { work: () => {} } });
     // As if a pinned snapshot kept a million dead entries before the floor.
     one.queue.probe = (): Promise<ProbeAnswer> => Promise.resolve({ oldest: {}, tookMs: 5 });
@@ -133,7 +133,7 @@ describe('what stands at the head of a stream', () => {
     await settled;
   });
 
-  it('an idle bucket without a floor sends no probe', async () => {
+  it('an idle bucket without a scan cursor sends no probe', async () => {
     const one = await fixture.node({ settings: { ...pollEvery(10) }, handlers: { work: () => {} } });
     await one.runtime.start();
     await one.count('round_trip', 20);

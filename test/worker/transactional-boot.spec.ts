@@ -18,8 +18,8 @@ class Writes {
   }
 }
 
-describe('the boot of an app with transactional handlers', () => {
-  it('does not when nothing runs here', async () => {
+describe('an app with transactional handlers', () => {
+  it('starts without a connection for transactions when it has worker: false', async () => {
     const imports = [RatchetModule.forRoot({ store: fixture.testStore.store, worker: false })];
     const app = await Test.createTestingModule({ imports, providers: [Writes] }).compile();
     fixture.afterTest(() => app.close());
@@ -28,7 +28,7 @@ describe('the boot of an app with transactional handlers', () => {
 });
 
 describe('a transactional handler under test', () => {
-  it('needs a database', async () => {
+  it('fails with TESTING_NEEDS_DATABASE in RatchetTestingModule', async () => {
     const app = await Test.createTestingModule({
       imports: [RatchetTestingModule.forRoot()],
       providers: [Writes],
@@ -42,7 +42,7 @@ describe('a transactional handler under test', () => {
     expect(await app.get(JobScheduler).get(id)).toMatchObject({ status: 'pending', failures: 0 });
   });
 
-  itWithTransactions('runs truly on one', async () => {
+  itWithTransactions('commits a real transaction with manualRatchet', async () => {
     const { app } = await fixture.boot(Writes, { prepare: manualRatchet });
     const { id } = await app.get(JobScheduler).enqueue(Write);
     expect(await RatchetTester.of(app).runNext(Write)).toMatchObject({
@@ -53,50 +53,62 @@ describe('a transactional handler under test', () => {
     expect(await fixture.notes()).toEqual(['row']);
   });
 
-  itWithTransactions('is lost there when somebody takes its job away', async () => {
-    const Taken = defineJob('taken');
-    @Injectable()
-    class Takes {
-      @Job(Taken, { transactional: true })
-      async take(_payload: unknown, ctx: TransactionalJobContext): Promise<void> {
-        await fixture.write(ctx, 'lost');
-        await fixture.other.takeOver(ctx.jobId);
+  itWithTransactions(
+    'rolls back with the outcome lost when its job is taken over under manualRatchet',
+    async () => {
+      const Taken = defineJob('taken');
+      @Injectable()
+      class Takes {
+        @Job(Taken, { transactional: true })
+        async take(_payload: unknown, ctx: TransactionalJobContext): Promise<void> {
+          await fixture.write(ctx, 'lost');
+          await fixture.other.takeOver(ctx.jobId);
+        }
       }
-    }
-    const { app } = await fixture.boot(Takes, { prepare: manualRatchet });
-    await app.get(JobScheduler).enqueue(Taken);
-    expect(await RatchetTester.of(app).runNext(Taken)).toMatchObject({ outcome: 'lost' });
-    expect(await fixture.notes()).toEqual([]);
-  });
+      const { app } = await fixture.boot(Takes, { prepare: manualRatchet });
+      await app.get(JobScheduler).enqueue(Taken);
+      expect(await RatchetTester.of(app).runNext(Taken)).toMatchObject({ outcome: 'lost' });
+      expect(await fixture.notes()).toEqual([]);
+    },
+  );
 });
 
 describe('the options of @Job', () => {
   it.each([
-    [{ maxRetries: 3 }, /"write"\.maxRetries: 3 is wrong; allowed: only transactional/],
-    [{ transactional: false }, /"write"\.transactional: false is wrong; allowed: true, or \{ isolation/],
-    [{ transactional: { isolation: 'READ UNCOMMITTED' } }, /"write"\.transactional/],
-    [{ transactional: { level: 'SERIALIZABLE' } }, /"write"\.transactional/],
-    [{ transactional: null }, /"write"\.transactional: null/],
-    [null, /"write"\.options: null/],
-    ['transactional', /"write"\.options/],
-  ])('refuse %j', (options, message) => {
+    [
+      { maxRetries: 3 },
+      /Job "write": maxRetries 3 cannot be passed to @Job .*The only option there is transactional/,
+    ],
+    [{ transactional: false }, /Job "write": transactional must be true, or \{ isolation.*, but it is false/],
+    [{ transactional: { isolation: 'READ UNCOMMITTED' } }, /Job "write": transactional must be/],
+    [{ transactional: { level: 'SERIALIZABLE' } }, /Job "write": transactional must be/],
+    [{ transactional: null }, /Job "write": transactional must be .*, but it is null/],
+    [null, /Job "write": options must be .*, but it is null/],
+    ['transactional', /Job "write": options must be/],
+  ])('are rejected when they are %j', (options, message) => {
     expect(() => Job(Write, options as never)).toThrow(message);
   });
 
-  it('are refused when they cannot be read', () => {
+  it('are rejected when a getter throws', () => {
     const unreadable = Object.defineProperty({}, 'transactional', {
       enumerable: true,
       get: () => {
         throw new Error('a getter');
       },
     });
-    expect(() => Job(Write, unreadable)).toThrow(/"write"\.options: .*reading it threw: a getter/);
-    expect(() => Job('in.place', unreadable)).toThrow(/"in\.place"\.policy: .*reading it threw: a getter/);
+    expect(() => Job(Write, unreadable)).toThrow(
+      /Job "write": options .*reading it threw an error: a getter/,
+    );
+    expect(() => Job('in.place', unreadable)).toThrow(
+      /Job "in\.place": policy .*reading it threw an error: a getter/,
+    );
   });
 
-  it('stand beside the policy of a job that is defined in place', () => {
+  it('can combine transactional with the policy of a job that is defined inline', () => {
     expect(() => Job('in.place', { maxRetries: 3, transactional: true })).not.toThrow();
-    expect(() => Job('in.place', { transactional: false } as never)).toThrow(/"in\.place"\.transactional/);
+    expect(() => Job('in.place', { transactional: false } as never)).toThrow(
+      /Job "in\.place": transactional must be/,
+    );
     expect(() => Job('in.place', { maxRetry: 3, transactional: true } as never)).toThrow(/maxRetry/);
   });
 });

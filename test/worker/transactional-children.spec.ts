@@ -40,11 +40,11 @@ async function run(given: typeof body): Promise<unknown> {
 const held = (ctx: TransactionalJobContext): Promise<unknown> =>
   ctx.enqueue(Child, undefined, { businessKey: 'held' });
 
-describeWithTransactions('a child that is refused', () => {
+describeWithTransactions('a rejected ctx.enqueue in a transactional handler', () => {
   it.each<[string, typeof body]>([
     ['is not awaited', (ctx) => void held(ctx)],
     [
-      'was refused while the handler went on',
+      'is rejected while the handler awaits other work',
       async (ctx) => {
         const child = held(ctx);
         await ctx.enqueue(Child);
@@ -52,7 +52,7 @@ describeWithTransactions('a child that is refused', () => {
       },
     ],
     [
-      'has an argument that cannot be right',
+      'has an invalid argument and is not awaited',
       (ctx) => void ctx.enqueue(Child, undefined, { delay: 'soon' as never }),
     ],
   ])('fails the execution with its error when it %s', async (how, given) => {
@@ -73,14 +73,14 @@ describeWithTransactions('a child that is refused', () => {
       },
     ],
     ['is one of several', async (ctx) => (await Promise.allSettled([held(ctx), ctx.enqueue(Child)])).length],
-  ])('does not when it %s', async (_how, given) => {
+  ])('does not fail the execution when it %s', async (_how, given) => {
     expect(await run(given)).toMatchObject({ status: 'succeeded', failures: 0 });
     expect(await fixture.notes()).toEqual(['written']);
   });
 });
 
-describe('a child that is asked for after its handler has ended', () => {
-  it('is none of it', async () => {
+describe('a child job that is enqueued after the handler has ended', () => {
+  it('does not fail the execution when it is rejected', async () => {
     const children = new HandlerChildren();
     expect(await children.missedRefusal()).toBeUndefined();
     const late = Promise.reject(new Error('late'));
@@ -90,7 +90,7 @@ describe('a child that is asked for after its handler has ended', () => {
   });
 });
 
-describeWithTransactions('the result of a child', () => {
+describeWithTransactions('result() of a child of a transactional handler', () => {
   const REFUSED = { code: 'RESULT_OF_UNCOMMITTED' };
 
   it.each<[string, (ctx: TransactionalJobContext) => Promise<{ result(): Promise<unknown> }>]>([
@@ -106,7 +106,7 @@ describeWithTransactions('the result of a child', () => {
         return ctx.enqueue(Child, undefined, { businessKey: 'own', onConflict: 'return' });
       },
     ],
-  ])('is refused at once inside the transaction %s', async (_which, make) => {
+  ])('rejects immediately inside the transaction for a child %s', async (_which, make) => {
     let error: unknown;
     const end = await run(async (ctx) => {
       const handle = await make(ctx);
@@ -116,7 +116,7 @@ describeWithTransactions('the result of a child', () => {
     expect(end).toMatchObject({ status: 'succeeded' });
   });
 
-  it('may be awaited by others, whom the commit does not wait for', async () => {
+  it('can be awaited outside the handler without blocking the commit', async () => {
     const given = deferred<{ result(): Promise<unknown> }>();
     const ended = given.promise.then((handle) => handle.result());
     await run(async (ctx) => given.resolve(await ctx.enqueue(Child)));
@@ -127,7 +127,7 @@ describeWithTransactions('the result of a child', () => {
     await expect(ended).rejects.toMatchObject({ code: 'JOB_CANCELED' });
   });
 
-  it('may be awaited inside when another had enqueued it', async () => {
+  it('can be awaited inside the transaction if the job was enqueued outside it', async () => {
     let error: unknown;
     await run(async (ctx) => {
       const handle = await ctx.enqueue(Child, undefined, { businessKey: 'held', onConflict: 'return' });

@@ -83,7 +83,7 @@ describeWithTransactions.each(clients)('a transactional handler, with %s', (clie
 });
 
 describeWithTransactions('a transactional handler', () => {
-  it('commits its rows with a snooze, and is due again after it', async () => {
+  it('commits its rows when it snoozes, and runs again after the snooze', async () => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf(async (ctx) => {
         await write(ctx, `execution ${ctx.execution}`);
@@ -99,7 +99,7 @@ describeWithTransactions('a transactional handler', () => {
     ]);
   });
 
-  it('rolls back when its claim was taken away meanwhile, and says so', async () => {
+  it('rolls back and emits a lost event when its claim was taken away', async () => {
     const held = deferred();
     const begun = deferred();
     const { scheduler, events } = await fixture.boot(
@@ -120,7 +120,7 @@ describeWithTransactions('a transactional handler', () => {
     expect(await fixture.other.connection.jobs.get(id)).toMatchObject({ status: 'paused' });
   });
 
-  it('does not begin when its claim is gone before its turn comes', async () => {
+  it('does not start when its claim is lost while it waits for a connection', async () => {
     const held = deferred();
     const first = deferred<string>();
     const ran: string[] = [];
@@ -143,7 +143,7 @@ describeWithTransactions('a transactional handler', () => {
     expect(ran).toEqual([running]);
   });
 
-  it('ends with a failure when it times out, whatever it does later', async () => {
+  it('fails and rolls back when it times out, even if it returns later', async () => {
     const held = deferred();
     const { scheduler, ended, events } = await fixture.boot(
       (() => {
@@ -187,7 +187,7 @@ describeWithTransactions('a transactional handler', () => {
     expect(await fixture.notes()).toEqual([]);
   });
 
-  it('refuses what it left behind between its end and the commit', async () => {
+  it('cannot use its transaction between its return and the commit', async () => {
     const held = deferred();
     let refused: Promise<unknown> = Promise.resolve();
     const { scheduler, ended, debug } = await fixture.boot(
@@ -205,7 +205,7 @@ describeWithTransactions('a transactional handler', () => {
     expect(await fixture.notes()).toEqual(['one']);
   });
 
-  it('takes children along that it did not wait for', async () => {
+  it('commits child jobs that it did not await', async () => {
     const { scheduler, ended } = await fixture.boot(
       handlerOf((ctx) => {
         void ctx.enqueue(Child, { text: 'not awaited' });
@@ -216,7 +216,7 @@ describeWithTransactions('a transactional handler', () => {
     expect(await children()).toHaveLength(1);
   });
 
-  it('is given back, uncharged, when its transaction cannot begin', async () => {
+  it('is snoozed without using a retry when its transaction cannot start', async () => {
     const { scheduler, events, connection } = await fixture.boot(handlerOf(() => undefined));
     jest
       .spyOn(connection.transactions!.forHandlers!, 'begin')
@@ -227,7 +227,7 @@ describeWithTransactions('a transactional handler', () => {
     expect(await scheduler.get(id)).toMatchObject({ status: 'pending', failures: 0 });
   });
 
-  it('may be request-scoped', async () => {
+  it('can be request-scoped', async () => {
     @Injectable({ scope: Scope.REQUEST })
     class Scoped {
       @Job(Work, { transactional: true })
@@ -241,7 +241,7 @@ describeWithTransactions('a transactional handler', () => {
     expect(await fixture.notes()).toEqual(['scoped']);
   });
 
-  it('keeps nothing of a success that its definition drops', async () => {
+  it("commits its rows but leaves no job history with history: 'drop'", async () => {
     const Dropped = defineJob('dropped', { history: 'drop' });
     @Injectable()
     class Drops {
@@ -259,8 +259,8 @@ describeWithTransactions('a transactional handler', () => {
   });
 });
 
-describeWithTransactions('a drain', () => {
-  it('gives back what runs, uncharged, and nothing of it is committed', async () => {
+describeWithTransactions('a drain with transactional handlers', () => {
+  it('releases a running job, and commits none of its writes', async () => {
     const held = deferred();
     const begun = deferred();
     const Writes = handlerOf(async (ctx) => {
@@ -280,7 +280,7 @@ describeWithTransactions('a drain', () => {
     expect(await fixture.notes()).toEqual([]);
   });
 
-  it('does not give back what is being committed', async () => {
+  it('does not release a job whose transaction is being committed', async () => {
     const held = deferred();
     const committing = deferred();
     const Writes = handlerOf((ctx) => write(ctx, `execution ${ctx.execution}`));
@@ -303,8 +303,8 @@ describeWithTransactions('a drain', () => {
   });
 });
 
-describeWithTransactions('ctx.progress()', () => {
-  it('is seen while the handler works under READ COMMITTED', async () => {
+describeWithTransactions('ctx.progress in a transactional handler', () => {
+  it('is visible to others while the handler runs under READ COMMITTED', async () => {
     @Injectable()
     class Others {
       @Job('other')
@@ -325,7 +325,7 @@ describeWithTransactions('ctx.progress()', () => {
   });
 });
 
-describeWithTransactions('guards and interceptors', () => {
+describeWithTransactions('guards and interceptors of a transactional handler', () => {
   let mode: 'pass' | 'refuse' | 'throw' = 'pass';
   const providers = [
     { provide: APP_GUARD, useValue: { canActivate: () => mode !== 'refuse' } },
@@ -346,7 +346,7 @@ describeWithTransactions('guards and interceptors', () => {
     },
   ];
 
-  it('work inside of the transaction', async () => {
+  it('run inside the transaction, and nothing is committed when they reject', async () => {
     const Works = handlerOf((ctx) => write(ctx).then(() => 'result'));
     const { scheduler, ended } = await fixture.boot([Works, ...providers], {
       options: { maxRetries: 0, enhancers: { guards: true, interceptors: true } },
@@ -372,7 +372,7 @@ describeWithTransactions('guards and interceptors', () => {
 });
 
 describeWithTransactions('a transactional job that was claimed ahead', () => {
-  it('tells how long it ran, and one that began with its claim does not', async () => {
+  it('reports its run time, unlike a job that started with its claim', async () => {
     const { scheduler, ended, connection } = await fixture.boot(
       handlerOf(() => Promise.resolve()),
       { options: { clock: StoppedClock, lanes: { default: { concurrency: 1, bufferSize: 5 } } } },
@@ -397,7 +397,7 @@ describeWithTransactions('a transactional job that was claimed ahead', () => {
   });
 });
 
-describeWithTransactions('a claim check that is wrong, as on an old primary', () => {
+describeWithTransactions('when the claim check fails wrongly, as on an old primary', () => {
   const Plain = defineJob('plain', { maxRetries: 0 });
   const Stepped = defineJob('stepped', { maxRetries: 0 });
 
@@ -415,7 +415,7 @@ describeWithTransactions('a claim check that is wrong, as on an old primary', ()
   }
 
   it.each([Plain, Stepped])(
-    'releases the job $name, with growing pauses, and uses no retry',
+    'the node releases the job $name with growing pauses, and uses no retry',
     async (definition) => {
       const { scheduler, connection, ended } = await fixture.boot(Works);
       const begin = jest.spyOn(connection.transactions!.forHandlers!, 'begin');

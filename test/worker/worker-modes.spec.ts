@@ -11,7 +11,7 @@ describe("a node with worker: 'drain'", () => {
     ...pollEvery(20),
   };
 
-  it('takes back the jobs of a node that was killed, claims nothing and runs nothing', async () => {
+  it('rescues the jobs of a killed node, but claims and runs no jobs', async () => {
     const ran: string[] = [];
     const drainer = await fixture.node({
       settings,
@@ -58,11 +58,11 @@ describe("a node with worker: 'drain'", () => {
       buckets: [],
     });
     expect(fixture.logs.map(({ line }) => line).join('\n')).toMatch(
-      /takes back the work of nodes that stopped, and runs nothing/,
+      /only rescues the jobs of stopped nodes, and runs no jobs itself/,
     );
   });
 
-  it('leaves like any other', async () => {
+  it('unregisters at shutdown without a warning', async () => {
     const drainer = await fixture.node({ settings, handlers: { work: () => {} } });
     await drainer.runtime.start();
     await drainer.runtime.close();
