@@ -1,4 +1,4 @@
-/** What needs no server. The rest is in servers/: `npm run test:brokers`. */
+/** Tests of the broker coordinators that need no server. `npm run test:brokers` runs the others, in servers/. */
 import { describe, expect, it, jest } from '@jest/globals';
 import { AmqpCoordinator } from 'nestjs-ratchet/amqp';
 import { NatsCoordinator } from 'nestjs-ratchet/nats';
@@ -35,11 +35,13 @@ class Coordinator extends BrokerCoordinator {
   }
 }
 
-describe('a coordinator over a broker', () => {
-  it('is connected only while it hears itself', async () => {
+describe('BrokerCoordinator', () => {
+  it('is connected only while its own test messages come back', async () => {
     const broker = Object.assign(new MemoryBroker(), { delivers: false });
     const party = await parties.add(new Coordinator(broker)).is('down');
-    expect(party.coordinator.health().detail).toBe('Memory: its own message did not come back within 100 ms');
+    expect(party.coordinator.health().detail).toBe(
+      'Memory: the test message did not come back within 100 ms',
+    );
     expect(party.catchUps).toBe(0);
     broker.delivers = true;
     await party.is('connected');
@@ -47,7 +49,7 @@ describe('a coordinator over a broker', () => {
     await party.is('down');
   });
 
-  it('tells of an outage once, without passwords, and keeps a bounded number of messages for its end', async () => {
+  it('logs an outage once without passwords, and sends a bounded number of buffered messages afterwards', async () => {
     const broker = new MemoryBroker();
     const { admit } = broker;
     const speaker = await parties.add(new Coordinator(broker)).is('connected');
@@ -62,23 +64,25 @@ describe('a coordinator over a broker', () => {
     await listener.hears('lane-5000');
     expect([listener.lanes[0], listener.lanes.length, speaker.catchUps]).toEqual(['first', 1_001, 2]);
     expect(parties.lines.slice(1)).toEqual([
-      'log: listening on channel ratchet.ratchet of Memory',
-      expect.stringMatching(/^warn: not listening .*\(x:\/\/host: unknown\).*check that the broker runs/),
-      expect.stringMatching(/^log: listening .* again, after/),
+      'log: Listening on channel ratchet.ratchet of Memory.',
+      expect.stringMatching(
+        /^warn: Not listening .*\(x:\/\/host: unknown\).*Check that the broker is running/,
+      ),
+      expect.stringMatching(/^log: Listening .* again, after/),
     ]);
   });
 
-  it("moves to the module's channel if the app has used it earlier", async () => {
+  it("switches to the module's channel if the app used the coordinator before the module started", async () => {
     const broker = new MemoryBroker();
     const coordinator = new Coordinator(broker);
     const party = await parties.add(coordinator).is('connected');
     coordinator.serve({ schema: 'shop', worker: true });
     await party.is('connected');
     expect([...broker.links].map(({ channel }) => channel)).toEqual(['ratchet.shop']);
-    expect(parties.lines.slice(1)).toEqual(['log: listening on channel ratchet.shop of Memory']);
+    expect(parties.lines.slice(1)).toEqual(['log: Listening on channel ratchet.shop of Memory.']);
   });
 
-  it('closes a connection that comes after its close', async () => {
+  it('closes a connection that opens after the coordinator was closed', async () => {
     const door = new Waiters();
     const broker = Object.assign(new MemoryBroker(), { admit: () => door.wait() });
     await parties.add(new Coordinator(broker, { timeout: '1h' })).coordinator.close();
@@ -87,7 +91,7 @@ describe('a coordinator over a broker', () => {
     expect([broker.attempts, broker.links.size, parties.lines]).toEqual([1, 0, []]);
   });
 
-  it('says the last word of a script that only enqueues, and never listens there', async () => {
+  it('sends the pending wakeup of an enqueue-only script on close, and does not listen in that script', async () => {
     const broker = new MemoryBroker();
     const listener = await parties.add(new Coordinator(broker)).is('connected');
     const script = new Coordinator(broker);
@@ -95,20 +99,20 @@ describe('a coordinator over a broker', () => {
     script.notifyNewWork(2, 'script', 'mail');
     await script.close();
     expect(listener.lanes).toEqual(['mail']);
-    expect(parties.lines.at(-1)).toContain('sending on channel');
+    expect(parties.lines.at(-1)).toContain('Sending on channel');
   });
 
   it.each([
-    [{ channel: 'shop.*' }, 'coordinator.channel: "shop.*" is wrong'],
-    [{ channel: 'amq.shop' }, 'not beginning with amq.'],
+    [{ channel: 'shop.*' }, /coordinator\.channel must be a name .*, but it is the string "shop\.\*"/],
+    [{ channel: 'amq.shop' }, 'cannot start with "amq."'],
     [{ timeout: 0 }, 'at least 100ms'],
-    [{ chanel: 'shop' }, 'did you mean channel?'],
-  ])('refuses the options %j', (options, words) => {
+    [{ chanel: 'shop' }, 'Did you mean channel?'],
+  ])('rejects the options %j', (options, words) => {
     expect(() => new Coordinator(new MemoryBroker(), options as BrokerOptions)).toThrow(words);
   });
 });
 
-it("asks the app's AMQP connection for no second channel while it does not answer", async () => {
+it("AmqpCoordinator requests no second channel while the app's connection has not answered the first request", async () => {
   const door = new Waiters();
   const createConfirmChannel = jest.fn(() => door.wait().then(() => Promise.reject(new Error('ended'))));
   const attempts = jest.spyOn(Link.prototype, 'open');
@@ -123,28 +127,31 @@ describe.each([
   ['redis', RedisCoordinator],
   ['nats', NatsCoordinator],
   ['amqp', AmqpCoordinator],
-])('the source of %s', (scheme, Made) => {
+])('the first constructor argument of the %s coordinator', (scheme, Made) => {
   it.each([
     [undefined, 'environment variable'],
     [' ', 'an empty URL'],
     [{ url: undefined, password: 'hunter2' }, 'without an address'],
     ['me:hunter2@host:1', 'without a scheme'],
-    ['http://me:hunter2@host', `a URL with http://; allowed: a URL with ${scheme}://`],
+    [
+      'http://me:hunter2@host',
+      `the unsupported scheme http://. The first argument must be a URL that starts with ${scheme}://`,
+    ],
     [`${scheme}://me:12/hunter2@host`, 'encodeURIComponent'],
     [`${scheme}://me:hunter2%@host`, 'encodeURIComponent'],
     [`${scheme}://`, 'malformed'],
-    [Promise.resolve(), 'await it'],
+    [Promise.resolve(), 'Await the promise'],
     [{ url: `${scheme}://host`, channel: 'shop' }, 'the second argument'],
     [{ url: `${scheme}://host`, pingInterval: '15s' }, 'the second argument'],
-  ])('is refused when it is %j, and not shown', (source, words) => {
+  ])('is rejected without showing the password when it is %j', (source, words) => {
     const make = (): unknown => new Made(source);
-    expect(make).toThrow(`INVALID_OPTION: RatchetModule: coordinator: ${Made.name} was given`);
+    expect(make).toThrow(`INVALID_OPTION: RatchetModule: coordinator ${Made.name} was given`);
     expect(make).toThrow(words);
     expect(make).not.toThrow('hunter2');
   });
 });
 
-it('takes a client of redis 4 in legacyMode, whose duplicates must not be in that mode', async () => {
+it('RedisCoordinator accepts a redis 4 client in legacyMode, and turns that mode off in its duplicates', async () => {
   const listeners: ((text: string) => void)[] = [];
   // As in version 4: a duplicate inherits the options, and in legacyMode subscribe() registers no listener.
   const clientWith = (options: { legacyMode: boolean }): object => ({

@@ -3,7 +3,7 @@ import { Logger } from '@nestjs/common';
 import { type ClusterCoordinator, type CoordinatorHealth } from 'nestjs-ratchet';
 import { until } from '../support/until.js';
 
-/** Finds a black hole in seconds. */
+/** Short timeouts, so that a coordinator detects a silent network within seconds. */
 export const QUICK = { pingInterval: 200, timeout: 1_500 };
 
 /** A coordinator, and what it has heard. */

@@ -45,26 +45,26 @@ function setUp() {
   return { cluster, messages, events, clock, ends, awaited, settle, told };
 }
 
-describe('the ends of jobs that other processes await', () => {
+describe('AwaitedEnds', () => {
   it.each([
     [
       'a success',
       (events: EngineEvents) => events.emit('settled', { jobId: 'j', outcome: 'succeeded' } as never),
     ],
     [
-      'a failure for good',
+      'a permanent failure',
       (events: EngineEvents) => events.emit('settled', { jobId: 'j', outcome: 'failed' } as never),
     ],
     [
-      'a job that a rescue buries',
+      'a job that a rescue dead-letters',
       (events: EngineEvents) => events.emit('job_failed_in_rescue', { jobId: 'j' } as never),
     ],
     ['a cancel', (events: EngineEvents) => events.emit('job_canceled', { jobId: 'j', running: false })],
     [
-      'a cancel that is heard of',
+      'a cancel that aborts the running execution',
       (events: EngineEvents) => events.emit('execution_aborted', { jobId: 'j', claimSeq: '1' }),
     ],
-  ])('are told once: %s', (_, end) => {
+  ])('publishes the end of a job that another process awaits once: %s', (_, end) => {
     const { events, awaited, told } = setUp();
     awaited('j');
     end(events);
@@ -73,7 +73,7 @@ describe('the ends of jobs that other processes await', () => {
     expect(events.heard('settled')).toBe(false);
   });
 
-  it('are told of no job that nobody awaits, that goes on, or that only this process awaits', () => {
+  it('publishes no end for a job that is not awaited, is retried, or is awaited only by this process', () => {
     const { events, messages, awaited, settle, told } = setUp();
     expect(events.heard('settled')).toBe(false);
     messages.signal({ kind: 'awaited', jobId: 'own' });
@@ -85,7 +85,7 @@ describe('the ends of jobs that other processes await', () => {
     expect(told()).toEqual(['awaited own']);
   });
 
-  it('need not be told when another node has told of them', () => {
+  it('does not publish the end of a job when another node has already published it', () => {
     const { cluster, events, awaited, settle, told } = setUp();
     awaited('j');
     cluster.hear({ kind: 'ended', source: 'third', jobId: 'j' });
@@ -94,7 +94,7 @@ describe('the ends of jobs that other processes await', () => {
     expect(told()).toEqual([]);
   });
 
-  it('are kept for ten minutes, a thousand of them', () => {
+  it('remembers at most 1 000 awaited jobs, each for ten minutes', () => {
     const { events, clock, awaited, settle, told } = setUp();
     for (let n = 0; n < 1_001; n += 1) awaited(`j${n}`);
     settle('j0');
@@ -112,7 +112,7 @@ describe('the ends of jobs that other processes await', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('leave nothing behind when the node stops', () => {
+  it('leaves no listener or timer behind when the node stops', () => {
     const { ends, events, clock, awaited } = setUp();
     awaited('j');
     ends.stop();

@@ -18,7 +18,7 @@ describe('ClusterMessages', () => {
     jest.restoreAllMocks();
   });
 
-  describe.each(['throws', 'rejects'])('a coordinator of the user that %s', (how) => {
+  describe.each(['throws', 'rejects'])('with a custom coordinator that %s', (how) => {
     const broken = (): ClusterMessages => {
       const coordinator = new NoCoordinator();
       for (const method of METHODS) {
@@ -31,7 +31,7 @@ describe('ClusterMessages', () => {
       return new ClusterMessages(coordinator, 'here');
     };
 
-    it('stops neither the caller nor what is told within the process, and is named once', async () => {
+    it('does not fail the caller, still delivers within the process, and logs each failing method once', async () => {
       const messages = broken();
       const heard: unknown[] = [];
       const off = [
@@ -51,7 +51,7 @@ describe('ClusterMessages', () => {
     });
   });
 
-  it('names a coordinator again that failed, worked and fails', () => {
+  it('logs a coordinator failure again when the coordinator has worked in between', () => {
     const coordinator = new NoCoordinator();
     let away = true;
     coordinator.notifyNewWork = () => {
@@ -62,7 +62,7 @@ describe('ClusterMessages', () => {
     expect(lines).toHaveLength(2);
   });
 
-  it('goes on when the logger throws too', () => {
+  it('does not throw when both the coordinator and the logger throw', () => {
     jest.spyOn(Logger.prototype, 'error').mockImplementation(() => {
       throw new Error('disk full');
     });
@@ -73,7 +73,7 @@ describe('ClusterMessages', () => {
     expect(() => new ClusterMessages(coordinator, 'here').newWork('mail', 2)).not.toThrow();
   });
 
-  it('tells in the async context of nobody', () => {
+  it("calls the coordinator and the listeners outside the caller's async context", () => {
     const tenant = new AsyncLocalStorage<string>();
     const seen: unknown[] = [];
     const coordinator = new NoCoordinator();

@@ -54,9 +54,9 @@ function addressOf(url: string): { host: string; port: number; username: string;
   return { host: hostname, port: Number(port), username, database: database.name };
 }
 
-const ofMainThread = (): string[] => warnings.filter((line) => line.includes('sent by the main thread'));
+const ofMainThread = (): string[] => warnings.filter((line) => line.includes('sent from the main thread'));
 
-describe('the thread of the heartbeat connects as the other connections do', () => {
+describe('the heartbeat thread connects like the other connections', () => {
   it('with a client certificate', async () => {
     await untilTheThreadBeats(
       await boot({ url: tls.url, ssl: { ...tls.ssl, key: Buffer.from(tls.ssl.key) } }),
@@ -71,7 +71,7 @@ describe('the thread of the heartbeat connects as the other connections do', () 
     await untilTheThreadBeats(await boot({ host, port, username }));
   });
 
-  it('with a password function that reads for whom it is asked', async () => {
+  it('with a password function that reads the user name from its argument', async () => {
     const url = new URL(database.url);
     const password = (asked?: { user: string }): string =>
       asked!.user === url.username ? url.password : 'wrong';
@@ -79,14 +79,14 @@ describe('the thread of the heartbeat connects as the other connections do', () 
   });
 });
 
-describe('the main thread beats, and says so once', () => {
-  it('when pg.defaults hold a function', async () => {
+describe('heartbeats fall back to the main thread with one warning', () => {
+  it('when pg.defaults contains a function', async () => {
     jest.replaceProperty(pg.defaults, 'ssl', { ...tls.ssl, checkServerIdentity: () => undefined });
     await (await boot(tls.url)).next('beat');
-    expect(ofMainThread()).toEqual([expect.stringContaining('have functions in them')]);
+    expect(ofMainThread()).toEqual([expect.stringContaining('settings contain functions')]);
   });
 
-  it('for as long as the server takes no new connection', async () => {
+  it('while the server accepts no new connections', async () => {
     const events = await boot(database.url);
     await untilTheThreadBeats(events);
     const other = await createTestDatabase();
@@ -104,8 +104,8 @@ describe('the main thread beats, and says so once', () => {
   });
 });
 
-describe('preloads', () => {
-  it('do not run again in the thread, but those of Yarn', async () => {
+describe('preloaded modules', () => {
+  it('do not run again in the heartbeat thread, except for those of Yarn PnP', async () => {
     const folder = await mkdtemp(join(tmpdir(), 'ratchet preloads '));
     const log = join(folder, 'log');
     const preload = async (name: string): Promise<string> => {

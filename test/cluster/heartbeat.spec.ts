@@ -16,7 +16,7 @@ describe('DynamicHeartbeatCalculator', () => {
     baseMs: fc.integer({ min: 100, max: 600_000 }),
   });
 
-  it('never waits so long that one lost beat kills a node, whatever the size of the cluster and the backlog', () => {
+  it('keeps the interval short enough to survive one lost heartbeat, for any cluster size and backlog', () => {
     fc.assert(
       fc.property(limits, conditions, (limit, condition) => {
         const wait = new DynamicHeartbeatCalculator(limit).intervalMs(condition);
@@ -27,7 +27,7 @@ describe('DynamicHeartbeatCalculator', () => {
     );
   });
 
-  it('beats no slower when there are more nodes or more work', () => {
+  it('never lengthens the interval for more nodes or a larger backlog', () => {
     fc.assert(
       fc.property(limits, conditions, conditions, (limit, one, other) => {
         const calculator = new DynamicHeartbeatCalculator(limit);
@@ -40,7 +40,7 @@ describe('DynamicHeartbeatCalculator', () => {
     );
   });
 
-  it('has the documented waits for the default limits', () => {
+  it('returns the documented intervals for the default limits', () => {
     const calculator = new DynamicHeartbeatCalculator({ baseMs: 10_000, graceMs: GRACE_MS });
     expect(calculator.intervalMs({ nodes: 1, backlog: 0 })).toBe(10_000);
     expect(calculator.intervalMs({ nodes: 3, backlog: 5 })).toBe(10_000);
@@ -116,7 +116,7 @@ describe('Heartbeat', () => {
   let subject: Subject;
   afterEach(() => subject.stop());
 
-  it('beats at once, and then at the interval', async () => {
+  it('sends a heartbeat immediately, and then at the interval', async () => {
     subject = new Subject();
     await subject.advance(0);
     expect(subject.asked).toHaveLength(1);
@@ -127,7 +127,7 @@ describe('Heartbeat', () => {
     expect(subject.asked[0]).toMatchObject({ node: { id: 'n', epoch: '1' }, graceMs: GRACE_MS, running: 0 });
   });
 
-  it('hands on what an answer says', async () => {
+  it('passes the notices, lost nodes and next schedule time of a reply to its listener', async () => {
     subject = new Subject();
     const notice = { jobId: 'j', claimSeq: '4', reason: 'canceled' as const };
     subject.answer = () =>
@@ -141,7 +141,7 @@ describe('Heartbeat', () => {
     expect(subject.heartbeat.report().nodes).toBe(7);
   });
 
-  it('hands on whether somebody drained the node, only of beats that found it alive', async () => {
+  it('reports whether the node was cordoned only from replies that found the node alive', async () => {
     subject = new Subject();
     const answers: BeatAnswer[] = [
       { ...ALIVE, cordoned: true },
@@ -152,7 +152,7 @@ describe('Heartbeat', () => {
     expect(subject.cordoned).toEqual([false, true, false]);
   });
 
-  it('declares nobody dead before its own beats were answered for half the grace: after an outage others need time as well', async () => {
+  it('lets the node declare others dead only after its own heartbeats have succeeded for half the grace period', async () => {
     subject = new Subject();
     const mayDeclare = (): unknown => subject.heard.filter(([what]) => what === 'lost').at(-1)?.[1];
     subject.answer = () => Promise.resolve({ ...ALIVE, lost: true });
@@ -178,7 +178,7 @@ describe('Heartbeat', () => {
     expect(mayDeclare()).toBe(true);
   });
 
-  it('gives up the lease when nothing was acknowledged within the grace, and takes it again', async () => {
+  it('loses the lease when no heartbeat is acknowledged within the grace period, and regains it afterwards', async () => {
     subject = new Subject();
     await subject.advance(0);
     subject.answer = () => Promise.reject(new Error('away'));
@@ -197,7 +197,7 @@ describe('Heartbeat', () => {
     expect(subject.heard).toContainEqual(['well']);
   });
 
-  it('tells once that the node was declared dead, and beats for the next epoch at once', async () => {
+  it('reports once that the node was declared dead, and sends a heartbeat for the next epoch immediately', async () => {
     subject = new Subject();
     subject.answer = () => Promise.resolve({ ...ALIVE, alive: false });
     await subject.advance(25_000);
@@ -208,7 +208,7 @@ describe('Heartbeat', () => {
     expect(subject.asked.at(-1)!.node.epoch).toBe('2');
   });
 
-  it('gives the lease back for no registration: only for a beat of the new epoch that was acknowledged', async () => {
+  it('regains the lease only when a heartbeat of the new epoch is acknowledged, not when the node registers again', async () => {
     subject = new Subject();
     await subject.advance(0);
     subject.answer = () => Promise.reject(new Error('away'));
@@ -225,10 +225,12 @@ describe('Heartbeat', () => {
     subject.answer = () => Promise.resolve(ALIVE);
     await subject.advance(2_000);
     expect(subject.heartbeat.held).toBe(true);
-    expect(subject.lines).toEqual(['node n: heartbeats are acknowledged again; it claims again']);
+    expect(subject.lines).toEqual([
+      'Node n: Heartbeats are acknowledged again, so the node resumes claiming jobs.',
+    ]);
   });
 
-  it('has no lease from a registration under another epoch to its first acknowledged beat, and says so only after the grace', async () => {
+  it('holds no lease between a new registration and its first acknowledged heartbeat, and warns only after the grace period', async () => {
     subject = new Subject();
     await subject.advance(100);
     subject.answer = () => Promise.resolve({ ...ALIVE, alive: false });
@@ -248,7 +250,7 @@ describe('Heartbeat', () => {
     subject.answer = () => Promise.reject(new Error('away'));
     subject.heartbeat.rename({ id: 'n', epoch: '4' });
     await subject.advance(GRACE_MS + 1_500);
-    expect(subject.lines).toEqual([expect.stringMatching(/no heartbeat was acknowledged for 3\d{4} ms/)]);
+    expect(subject.lines).toEqual([expect.stringMatching(/has not acknowledged a heartbeat for 3\d{4} ms/)]);
   });
 
   it('reports a blocked event loop with the handlers that ran', async () => {
@@ -258,10 +260,10 @@ describe('Heartbeat', () => {
     subject.clock.block(7_000);
     await subject.advance(1_000);
     expect(subject.lines).toHaveLength(1);
-    expect(subject.lines[0]).toMatch(/stood still for \d{4} ms while these handlers ran: invoice\.send/);
+    expect(subject.lines[0]).toMatch(/was blocked for \d{4} ms\. Jobs that ran in that time: invoice\.send/);
   });
 
-  it('says how busy the node is', async () => {
+  it('sends the number of running jobs with the heartbeat', async () => {
     subject = new Subject();
     subject.running = 60;
     await subject.advance(15_000);

@@ -60,7 +60,7 @@ describe('RatchetLocks', () => {
     await database.drop();
   });
 
-  it('gives a key once, and lets only its owner renew and release it', async () => {
+  it('grants a key to one owner, and lets only that owner renew and release it', async () => {
     expect(await token(a, 'once', 'x')).toBeGreaterThan(0);
     expect([await token(a, 'once', 'x'), await token(b, 'once', 'y')]).toEqual([0, 0]);
     expect([await b.renew('once', 'y', TTL), await b.release('once', 'y')]).toEqual([false, false]);
@@ -69,7 +69,7 @@ describe('RatchetLocks', () => {
     expect([await a.release('once', 'x'), await a.release('once', 'x')]).toEqual([true, false]);
   });
 
-  it('lets one of many win, with a token that grows after a release and after an expiry', async () => {
+  it('lets one of many contenders win, with a fencing token that grows after a release and after an expiry', async () => {
     let last = 0;
     for (let round = 0; round < 4; round += 1) {
       const tokens = await Promise.all([a, b, a, b, a, b].map((store, n) => token(store, 'race', `o${n}`)));
@@ -82,7 +82,7 @@ describe('RatchetLocks', () => {
     }
   });
 
-  it('draws the token after its wait for the row', async () => {
+  it('takes the fencing token only after it has waited for the locked row', async () => {
     await token(a, 'slow', 'x');
     const other = await database.connect();
     await other.query(`begin; delete from ratchet.lease where name = 'lock:slow'`);
@@ -93,7 +93,7 @@ describe('RatchetLocks', () => {
     expect(await waiting).toBeGreaterThan(meanwhile);
   });
 
-  it('sweeps what has expired and nothing else, and the token still grows', async () => {
+  it('deletes only expired locks, and the fencing token still grows afterwards', async () => {
     const before = await token(a, 'swept', 'x');
     await token(a, 'kept', 'x', 3 * TTL);
     await both[0].get(LockStore).tryLock('engine', TTL, { id: 'n', epoch: '1' });
@@ -106,7 +106,7 @@ describe('RatchetLocks', () => {
     expect(await token(b, 'swept', 'y')).toBeGreaterThan(before);
   });
 
-  it("keeps all keys apart, also from the engine's leases", async () => {
+  it("keeps similar keys apart from each other and from the engine's leases", async () => {
     await both[0].get(LockStore).tryLock('ratchet:recurring', TTL, { id: 'n', epoch: '1' });
     const long = 'ключ'.repeat(5_000);
     const keys = [
@@ -127,7 +127,7 @@ describe('RatchetLocks', () => {
     for (const key of keys) expect(await b.release(key, key)).toBe(true);
   });
 
-  it('has the lock after a reply was lost', async () => {
+  it("acquires the lock even when the database's reply was lost", async () => {
     const { session } = both[0].get<JobStore, PostgresJobStore>(JobStore);
     await token(a, 'after the sweep', 'x');
     const service = session.service.bind(session);
@@ -138,7 +138,7 @@ describe('RatchetLocks', () => {
     expect(await token(a, 'lost', 'x')).toBeGreaterThan(0);
   });
 
-  it('works from the first hook to the one in which @nestjs/locks gives its locks back', async () => {
+  it('works from onModuleInit until beforeApplicationShutdown, where @nestjs/locks releases its locks', async () => {
     const answers: boolean[] = [];
     const useFactory = (locks: RatchetLocks) => ({
       onModuleInit: async () => answers.push((await locks.acquire('life', 'x', TTL)).acquired),
@@ -149,9 +149,13 @@ describe('RatchetLocks', () => {
     expect(answers).toEqual([true, true]);
   });
 
-  it('names what is wrong', async () => {
-    await expect(a.acquire('', 'x', TTL)).rejects.toThrow('INVALID_LOCK_ARGUMENT: RatchetLocks: key: ""');
-    await expect(a.renew('k', 'x', Number.NaN)).rejects.toThrow('ttl: NaN is wrong');
+  it('rejects an invalid key, ttl, storage class or lock store with an error that names the problem', async () => {
+    await expect(a.acquire('', 'x', TTL)).rejects.toThrow(
+      'INVALID_LOCK_ARGUMENT: RatchetLocks: key must be a non-empty string, but it is an empty string.',
+    );
+    await expect(a.renew('k', 'x', Number.NaN)).rejects.toThrow(
+      /ttl must be a duration .*, but it is the number NaN/,
+    );
     expect(() => RatchetLocks.for(undefined as never)).toThrow('the class LocksStorage');
     const own: LockStore = { tryLock: async () => true, renew: async () => true, release: async () => {} };
     expect(() => new RatchetLocks(own)).toThrow('FENCING_UNSUPPORTED');

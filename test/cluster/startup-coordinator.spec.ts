@@ -45,7 +45,7 @@ describe('StartupCoordinator', () => {
   };
 
   it.each([{ worker: true }, { worker: false }])(
-    'lets one of several replicas act, from any hook, also again: %j',
+    'grants an action to one of several replicas, in any hook and repeatedly: %j',
     async (options) => {
       const replicas = await Promise.all([replica(options), replica(options), replica(options)]);
       const warmed = replicas.map((one) => one.warmed.join());
@@ -53,7 +53,7 @@ describe('StartupCoordinator', () => {
     },
   );
 
-  it('serves workers and others together; a release lets the next one act, once it is the holder’s', async () => {
+  it('is shared by workers and non-workers, and frees an action only when its holder releases it', async () => {
     const one = await replica({ worker: false });
     const other = await replica();
     expect([one.warmed, other.warmed]).toEqual([
@@ -68,7 +68,7 @@ describe('StartupCoordinator', () => {
     expect(await one.startup.tryAcquire('another', '1m')).toBe(true);
   });
 
-  it('lets the next one act when the time is over', async () => {
+  it('grants an action to the next replica when the ttl has expired', async () => {
     const one = await replica();
     await database.query("update ratchet.lease set expires_at = now() where name = 'startup:warm'");
     const other = await replica();
@@ -76,7 +76,7 @@ describe('StartupCoordinator', () => {
     expect(await one.startup.tryAcquire('warm', '1m')).toBe(false);
   });
 
-  it('can be asked in a factory of the app, before any hook', async () => {
+  it('can be used in a provider factory, before any lifecycle hook', async () => {
     const ratchet = RatchetModule.forRoot({ connection: database.url });
     const app = await apps.boot({
       imports: [ratchet],
@@ -91,7 +91,7 @@ describe('StartupCoordinator', () => {
     expect(app.get<boolean>('MAY_SEED')).toBe(true);
   });
 
-  it('names what is wrong with an action or a time', async () => {
+  it('rejects an invalid action or ttl, and names the argument', async () => {
     const { startup } = await replica();
     const code = 'INVALID_STARTUP_ACTION';
     for (const action of ['', 'x'.repeat(201), 'a\0b', null, 5] as string[]) {
@@ -103,7 +103,7 @@ describe('StartupCoordinator', () => {
     }
   });
 
-  it('is replaced by the option, and by overrideProvider', async () => {
+  it('can be replaced with the startupCoordinator option or with overrideProvider', async () => {
     class Never extends StartupCoordinator {
       override tryAcquire(): Promise<boolean> {
         return Promise.resolve(false);
@@ -126,7 +126,7 @@ describe('StartupCoordinator', () => {
     }
   });
 
-  it('always says yes in tests without a database', async () => {
+  it('grants every action in tests without a database', async () => {
     const app = await Test.createTestingModule({
       imports: [RatchetTestingModule.forRoot()],
       providers: [Warmer],

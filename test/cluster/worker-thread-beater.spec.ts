@@ -120,7 +120,7 @@ describe('WorkerThreadBeater', () => {
   let subject: Subject;
   afterEach(() => subject.beater.stop());
 
-  it('beats on a connection of its own, and brings the answers', async () => {
+  it('sends heartbeats on its own connection, and delivers the replies', async () => {
     subject = await Subject.create();
     subject.beater.update(subject.state({ running: 4 }));
     expect(await subject.next(answered)).toMatchObject({ answer: { alive: true, lost: false, notices: [] } });
@@ -132,7 +132,7 @@ describe('WorkerThreadBeater', () => {
     expect(connections).toHaveLength(1);
   });
 
-  it('ends as soon as its connection is closed', async () => {
+  it('stops as soon as its connection is closed', async () => {
     subject = await Subject.create();
     subject.beater.update(subject.state());
     await subject.next(answered);
@@ -142,7 +142,7 @@ describe('WorkerThreadBeater', () => {
     expect(performance.now() - beganMs).toBeLessThan(450);
   });
 
-  it('beats on while the main thread is blocked', async () => {
+  it('keeps sending heartbeats while the main thread is blocked', async () => {
     subject = await Subject.create();
     subject.beater.update(subject.state());
     await subject.next(answered);
@@ -154,7 +154,7 @@ describe('WorkerThreadBeater', () => {
     expect(await beatsSeen(subject.node.id)).not.toBe(before);
   });
 
-  it('beats although the main thread is blocked from the first moment on', async () => {
+  it('sends heartbeats even when the main thread is blocked from the start', async () => {
     const program = (await store.beatProgram())!;
     subject = await Subject.create({ first: await program.settings() });
     subject.beater.update(subject.state({ graceMs: 9_000 }));
@@ -164,7 +164,7 @@ describe('WorkerThreadBeater', () => {
     expect(subject.heard).toEqual([]);
   });
 
-  it('falls silent when the main thread shows no life for the stall limit, and beats again afterwards', async () => {
+  it('stops sending heartbeats when the main thread is blocked beyond the stall limit, and resumes afterwards', async () => {
     subject = await Subject.create({ stallMs: 300 });
     // The signs of life that a node gives.
     const alive = setInterval(() => subject.beater.update(subject.state()), 20);
@@ -180,7 +180,7 @@ describe('WorkerThreadBeater', () => {
     clearInterval(alive);
   });
 
-  it('beats for the next epoch as soon as it is told', async () => {
+  it('sends a heartbeat immediately when the node gets a new epoch', async () => {
     subject = await Subject.create();
     subject.beater.update(subject.state({ intervalMs: 60_000 }));
     await subject.next(answered);
@@ -197,7 +197,7 @@ describe('WorkerThreadBeater', () => {
     expect(await subject.next(answered)).toMatchObject({ answer: { alive: true } });
   });
 
-  it('does not take the answer for an epoch that was left meanwhile for one of the next', async () => {
+  it('does not mistake a late reply for the old epoch for a reply for the new epoch', async () => {
     subject = await Subject.create();
     subject.beater.update(subject.state({ graceMs: 30_000, intervalMs: 60_000 }));
     await subject.next(answered);
@@ -218,7 +218,7 @@ describe('WorkerThreadBeater', () => {
     expect(await subject.next(answered)).toMatchObject({ answer: { alive: true } });
   });
 
-  it('reports a lost connection, and opens another', async () => {
+  it('opens a new connection when its connection is terminated', async () => {
     subject = await Subject.create();
     subject.beater.update(subject.state());
     await subject.next(answered);
@@ -227,7 +227,7 @@ describe('WorkerThreadBeater', () => {
     await subject.next(answered);
   });
 
-  it('notices a connection that swallows everything, and reports it', async () => {
+  it('reports a timeout when the network drops all packets', async () => {
     const proxy = await createTcpProxy(database.url);
     const behind = createStore(proxy.url);
     try {
@@ -245,7 +245,7 @@ describe('WorkerThreadBeater', () => {
     }
   });
 
-  it('asks for a password for each connect', async () => {
+  it('calls the password function again for each connect', async () => {
     const url = new URL(database.url);
     let calls = 0;
     let onCall = (): void => {};
@@ -274,7 +274,7 @@ describe('WorkerThreadBeater', () => {
     await other.close();
   });
 
-  it('says when the node has no row, which acknowledges nothing', async () => {
+  it('reports a node without a row as not alive, and does not count that reply as an acknowledgement', async () => {
     subject = await Subject.create();
     subject.beater.update(subject.state({ node: { id: 'x', epoch: '1' } }));
     expect(await subject.next(answered)).toMatchObject({ answer: { alive: false } });
@@ -285,8 +285,8 @@ describe('WorkerThreadBeater', () => {
   });
 });
 
-describe('the acknowledgement', () => {
-  it('is of the epoch of now', async () => {
+describe('WorkerThreadBeater.acknowledgedAtMs', () => {
+  it('counts only heartbeats of the current epoch', async () => {
     const subject = await Subject.create();
     subject.beater.update(subject.state());
     await subject.next(answered);
@@ -308,14 +308,14 @@ describe('the acknowledgement', () => {
   });
 });
 
-describe('a thread that does not start', () => {
+describe('a heartbeat thread that does not start', () => {
   const url = (script: string): URL => new URL(`data:text/javascript,${script}`);
   it.each([
     ['its file is missing', new URL('./no-such-worker.mjs', import.meta.url)],
-    ['the constructor throws', new URL('http://localhost/worker.mjs')],
-    ['it ends at once', url('process.exit(1)')],
-    ['it never gets ready', url('setInterval(() => {}, 1000)')],
-  ])('%s: the main thread beats, and a renamed node goes on', async (_why, script) => {
+    ['its constructor throws', new URL('http://localhost/worker.mjs')],
+    ['it exits immediately', url('process.exit(1)')],
+    ['it never becomes ready', url('setInterval(() => {}, 1000)')],
+  ])('is replaced by the main thread, also for a new epoch, when %s', async (_why, script) => {
     const subject = await Subject.create({ script, clock: new EagerClock() });
     subject.beater.update(subject.state());
     const { answer } = (await subject.next(answered)) as { answer: BeatAnswer };
@@ -329,7 +329,7 @@ describe('a thread that does not start', () => {
     await subject.beater.stop();
   });
 
-  it('says what that means, once', async () => {
+  it('is reported once, with the consequence and the fix', async () => {
     const subject = await Subject.create({
       script: new URL('http://localhost/worker.mjs'),
       clock: new EagerClock(),
@@ -339,15 +339,17 @@ describe('a thread that does not start', () => {
     await subject.beater.stop();
     expect(subject.heard.filter((heard) => 'changed' in heard)).toEqual([
       {
-        changed: expect.stringMatching(/does not start \(.*URL.*main thread.*keep nestjs-ratchet external/),
+        changed: expect.stringMatching(
+          /cannot be started \(.*URL.*main thread.*mark nestjs-ratchet as external/,
+        ),
       },
     ]);
     expect(subject.heard.filter(failed)).toEqual([]);
   });
 });
 
-describe('a database that is away', () => {
-  it('is no reason to give the thread up', async () => {
+describe('WorkerThreadBeater, while the database is unreachable', () => {
+  it('does not fall back to the main thread', async () => {
     const subject = await Subject.create({
       settings: () => Promise.resolve({ host: '127.0.0.1', port: 1, user: 'nobody' }),
     });
@@ -363,7 +365,7 @@ describe('a database that is away', () => {
     await subject.beater.stop();
   });
 
-  it('does not hold up the stop: a connect under way is given up', async () => {
+  it('aborts a pending connect instead of delaying the stop', async () => {
     const proxy = await createTcpProxy(database.url);
     proxy.freeze();
     const url = new URL(proxy.url);
@@ -380,8 +382,8 @@ describe('a database that is away', () => {
   });
 });
 
-describe('settings that hang', () => {
-  it('are asked for once at a time, however often the thread asks', async () => {
+describe('WorkerThreadBeater, when loading the connection settings hangs', () => {
+  it('does not load the settings a second time, however often the thread requests them', async () => {
     let calls = 0;
     const subject = await Subject.create({
       settings: () => {
@@ -399,8 +401,8 @@ describe('settings that hang', () => {
   });
 });
 
-describe('the program of a store', () => {
-  it('is none when only this thread can open its connections', async () => {
+describe('PostgresJobStore.beatProgram', () => {
+  it('returns undefined when only the main thread can open the connections', async () => {
     const engine = clientConfigOf({ url: database.url, extra: { stream: () => undefined } });
     const other = createStore(database.url, { engine });
     expect(await other.beatProgram()).toBeUndefined();

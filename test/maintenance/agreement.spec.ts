@@ -8,7 +8,7 @@ import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';
 import { createStore } from '../support/store.js';
 
-describe('the sweep of every minute', () => {
+describe('the maintenance sweep', () => {
   let database: TestDatabase;
   let store: PostgresJobStore;
   beforeAll(async () => {
@@ -21,7 +21,7 @@ describe('the sweep of every minute', () => {
     await database.drop();
   });
 
-  it('puts right which priorities are switched off, when a node came or went unnoticed', async () => {
+  it('corrects the disabled priorities of lanes after a node joined or left unnoticed', async () => {
     const row = { host: 'test', pid: 1, version: '0', handlers: [] };
     const node = await store.registerNode({ ...row, id: 'a', lanes: ['mail'], disabled: { mail: [0] } });
     await database.query(`update ratchet.lane set disabled = '{3}' where name = 'mail'`);

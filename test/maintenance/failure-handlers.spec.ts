@@ -44,7 +44,7 @@ describe('failure handlers that no node has any more', () => {
       ({ job_name }) => job_name,
     );
 
-  it('are forgotten after a day without a node, and not before', async () => {
+  it('are unregistered after a day without a node, and not earlier', async () => {
     const node = await register('gone', ['a', 'b']);
     await register('stays', ['b']);
     await store.removeNode(node);
@@ -55,7 +55,7 @@ describe('failure handlers that no node has any more', () => {
     expect(await known()).toEqual(['b']);
   });
 
-  it('the day begins when the last node leaves, however long that one ran', async () => {
+  it('are kept for a day after the last node leaves, however long that node ran', async () => {
     const node = await register('long', ['a']);
     store.travel(72 * HOUR_MS);
     expect(await store.forgetFailureHandlers(24 * HOUR_MS)).toEqual([]);
@@ -66,7 +66,7 @@ describe('failure handlers that no node has any more', () => {
     expect(await store.forgetFailureHandlers(24 * HOUR_MS)).toEqual(['a']);
   });
 
-  it('maintenance does it under a lease, and says which', async () => {
+  it('are unregistered by a maintenance task, which logs the job name', async () => {
     await store.removeNode(await register('gone', ['invoice.send']));
     const node = await register('other', []);
     store.travel(25 * HOUR_MS);
@@ -91,7 +91,7 @@ describe('failure handlers that no node has any more', () => {
     expect(await done).toMatchObject({ outcome: 'done' });
     await maintenance.stop();
     expect(lines).toEqual([
-      expect.stringMatching(/^no node has had an @OnJobFailure handler of "invoice.send"/),
+      expect.stringMatching(/^No node has had an @OnJobFailure handler for job "invoice.send"/),
     ]);
     expect(await known()).toEqual([]);
   });

@@ -43,7 +43,7 @@ describe('maintenance', () => {
     return { task: new LeasedTask(parts), events, errors };
   }
 
-  it('one node does the work, the other passes', async () => {
+  it('runs a task on one node while the other node skips it', async () => {
     let release: () => void = () => {};
     const held = new Promise<void>((resolve) => (release = resolve));
     let began: () => void = () => {};
@@ -65,7 +65,7 @@ describe('maintenance', () => {
     expect(await done).toMatchObject({ outcome: 'done' });
   });
 
-  it('keeps the lease between its rounds when told so, and gives it up when it stops', async () => {
+  it('keeps the lease of a task between rounds when keepMs is set, and releases it on stop', async () => {
     const events = new EngineEvents();
     const outcomes: string[] = [];
     events.on('maintenance', ({ outcome }) => outcomes.push(outcome));
@@ -86,7 +86,7 @@ describe('maintenance', () => {
     expect(await database.query('select 1 from ratchet.lease')).toEqual([]);
   });
 
-  it('a round that fails is told, gives up its lease, and the next one comes', async () => {
+  it('reports a failed round, releases the lease, and runs the next round', async () => {
     const clock = new FakeClock();
     let rounds = 0;
     const failing = task(
@@ -113,7 +113,7 @@ describe('maintenance', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('renews its lease while it works, and calls the round off when it has lost it', async () => {
+  it('renews the lease during a round, and aborts the round when the lease is lost', async () => {
     const clock = new FakeClock();
     let began: () => void = () => {};
     const begun = new Promise<void>((resolve) => (began = resolve));
@@ -143,12 +143,14 @@ describe('maintenance', () => {
     while (clock.pending === 0) await new Promise((resolve) => setImmediate(resolve));
     clock.advance(100_000);
     await round;
-    expect(long.errors).toEqual([expect.objectContaining({ message: 'another node took the lease' })]);
+    expect(long.errors).toEqual([
+      expect.objectContaining({ message: 'Another node has taken over the lease.' }),
+    ]);
     expect(clock.pending).toBe(0);
     await database.query('delete from ratchet.lease');
   });
 
-  it('a stop calls the running round off, which is no news', async () => {
+  it('aborts the running round on stop without reporting an error', async () => {
     let began: () => void = () => {};
     const begun = new Promise<void>((resolve) => (began = resolve));
     const long = task(one, (signal) => {
@@ -164,7 +166,7 @@ describe('maintenance', () => {
     expect(await database.query('select 1 from ratchet.lease')).toEqual([]);
   });
 
-  it('tells of due jobs in a lane that nobody serves, once, at the second look', async () => {
+  it('warns once, at the second check, about due jobs in a lane that no node serves', async () => {
     const clock = new FakeClock();
     const events = new EngineEvents();
     const warnings: string[] = [];
@@ -206,14 +208,14 @@ describe('maintenance', () => {
     await lookAgain();
     expect(warnings).toEqual([
       expect.stringMatching(
-        /^lane "mial": 2 due jobs that no running node serves, the oldest for \d+ s: a, b; let/,
+        /^No running node serves lane "mial", which has 2 due jobs \(a, b\)\. The oldest job has been due for \d+ s\. Serve the lane/,
       ),
     ]);
     await lookAgain();
     expect(warnings).toHaveLength(1);
     await store.insert([newJob({ lane: 'mial', name: 'c' })]);
     await lookAgain();
-    expect(warnings).toEqual([warnings[0], expect.stringContaining(' a, b, c; ')]);
+    expect(warnings).toEqual([warnings[0], expect.stringContaining(' (a, b, c). ')]);
     await database.query(`update ratchet.node set lanes = '{mial}' where id = '${one.id}'`);
     await lookAgain();
     await database.query(`update ratchet.node set lanes = '{}' where id = '${one.id}'`);
@@ -225,7 +227,7 @@ describe('maintenance', () => {
     await database.query('delete from ratchet.job');
   });
 
-  it('makes partitions and retains at start', async () => {
+  it('creates partitions and runs retention at start', async () => {
     const parts = await database.query<{ part: string }>(
       `select inhrelid::regclass::text as part from pg_inherits where inhparent = 'ratchet.job_history'::regclass order by 1 desc`,
     );

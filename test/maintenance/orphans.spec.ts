@@ -2,10 +2,10 @@ import { describe, expect, it } from '@jest/globals';
 import { engineFixture } from '../postgres/engine-fixture.js';
 import { pollEvery } from '../support/poll.js';
 
-describe('claims of a bucket that was deleted', () => {
+describe('running jobs whose bucket row was deleted', () => {
   const fixture = engineFixture();
 
-  it('run again under the same id, for one crash each, and are shouted', async () => {
+  it('run again under the same id as their second execution, and an error is logged', async () => {
     const { database } = fixture;
     const stopped = await fixture.node({ nodeId: 'n1', handlers: { other: () => {} } });
     await stopped.runtime.start();
@@ -29,12 +29,14 @@ describe('claims of a bucket that was deleted', () => {
     expect(runs.sort()).toEqual(ids.map((id) => `${id} 2`).sort());
     expect(fixture.logs).toContainEqual({
       level: 'error',
-      line: expect.stringMatching(/^5 jobs found running in 5 buckets without a row: 5 to run again, 0 over/),
+      line: expect.stringMatching(
+        /^Found 5 running jobs in 5 buckets whose database row is missing\. 5 jobs will run again, and 0 jobs exceeded/,
+      ),
     });
     expect(await database.query('select 1 from ratchet.job')).toEqual([]);
   });
 
-  it('do so under the eyes of their node too, which does not accuse another process when its own row is gone', async () => {
+  it('also run again while their node is alive, and the node reports no id conflict when its own row is gone', async () => {
     const { database } = fixture;
     let runs = 0;
     const one = await fixture.node({
@@ -67,10 +69,12 @@ describe('claims of a bucket that was deleted', () => {
     await Promise.all([settled, rescued]);
     const errors = fixture.logs.filter(({ level }) => level === 'error').map(({ line }) => line);
     expect(errors).toEqual([
-      expect.stringMatching(/^2 jobs found running in 1 bucket without a row: 2 to run again/),
+      expect.stringMatching(
+        /^Found 2 running jobs in 1 bucket whose database row is missing\. 2 jobs will run again/,
+      ),
     ]);
     expect(fixture.logs.map(({ line }) => line)).toContainEqual(
-      expect.stringContaining('the row of node n2 was gone (declared dead, or deleted): it registered again'),
+      expect.stringContaining('Node n2 has registered again, because it had been declared dead or deleted'),
     );
   });
 });

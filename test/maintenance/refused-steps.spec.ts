@@ -7,7 +7,7 @@ import { createStore } from '../support/store.js';
 
 const AGES = { historyMs: 86_400_000, executionMs: 86_400_000, deadLetterMs: 86_400_000 };
 
-describe('retention, when the database refuses a part of it', () => {
+describe('retention, when the database rejects some deletes', () => {
   const apps = new Apps();
   let database: TestDatabase;
   let store: PostgresJobStore;
@@ -38,7 +38,7 @@ describe('retention, when the database refuses a part of it', () => {
     );
 
   it.each(['idempotency_key', 'notice', 'dead_letter', 'job_payload'])(
-    'drops old days although nothing can be deleted from %s',
+    'drops old partitions even though nothing can be deleted from %s',
     async (table) => {
       await database.query(
         `create trigger refuse before delete on ratchet.${table} execute function refuse()`,
@@ -49,7 +49,7 @@ describe('retention, when the database refuses a part of it', () => {
     },
   );
 
-  it('deletes the dead letters beside one that must stay, and names that one', async () => {
+  it('deletes all other dead letters when one cannot be deleted, and logs the id of that dead letter', async () => {
     const held = await hold(1);
     const told = new Promise<string>((resolve, reject) => {
       const tell = (line: string): void => {
@@ -64,7 +64,7 @@ describe('retention, when the database refuses a part of it', () => {
     expect(await deadLetters()).toEqual(held);
   });
 
-  it('gets past many that must stay, over several rounds', async () => {
+  it('deletes all other dead letters over several rounds when many cannot be deleted', async () => {
     const held = await hold(150);
     await store.retain(AGES);
     await store.retain(AGES);

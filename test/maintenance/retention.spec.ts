@@ -71,8 +71,8 @@ function retaining(...reports: Partial<RetentionReport>[]) {
   return { clock, lines, requests, maintenance, round };
 }
 
-describe('the rounds of retention', () => {
-  it('come at start and every hour, with all bounds', async () => {
+describe('the retention task', () => {
+  it('runs at start and every hour, with all retention limits', async () => {
     const { clock, requests, maintenance, round } = retaining();
     const first = round();
     maintenance.start();
@@ -87,7 +87,7 @@ describe('the rounds of retention', () => {
     await maintenance.stop();
   });
 
-  it('say what went before its time, and what the role may not do only once', async () => {
+  it('logs partitions that were dropped early, and logs missing privileges only once', async () => {
     const sql = 'alter table …;';
     const { clock, lines, maintenance, round } = retaining(
       {
@@ -106,9 +106,11 @@ describe('the rounds of retention', () => {
     await second;
     await maintenance.stop();
     expect(lines).toEqual([
-      'log retention: 1 partitions dropped, 0 dead letters and 0 payloads deleted',
-      'warn retention: history was larger than retention.historyBytes (5000000): job_history_20260101 went before the time',
-      `warn retention needs the owner of the schema; let it run:\n${sql}`,
+      'log Retention dropped 1 partition, and deleted 0 dead letters and 0 payloads.',
+      'warn The job history was larger than retention.historyBytes (5000000), so retention dropped ' +
+        'job_history_20260101 early. Raise retention.historyBytes to keep finished jobs for longer.',
+      'warn Retention cannot drop old partitions, because the database role does not own them. ' +
+        `Ask the owner of the schema to run this SQL:\n${sql}`,
     ]);
   });
 });

@@ -1,4 +1,4 @@
-/** What a worker does with the optional members of a store, and without them. */
+/** Tests how a worker uses the optional methods of a store, and that it also runs without them. */
 import { afterEach, beforeEach, describe, expect, it, jest } from '@jest/globals';
 import { withJobStore } from '../../lib/nest/job-store-adapter.js';
 import { degradations } from '../../lib/health/health-rules.js';
@@ -41,7 +41,7 @@ describe('a worker on a store without partitions', () => {
     jest.spyOn(connection.jobs, 'retain').mockResolvedValue(deleted);
     await Promise.all([taskDone('ratchet:retention'), node.runtime.start()]);
     const lines = logs.map(({ line }) => line);
-    expect(lines).toContain('retention: 2 dead letters and 1 payloads deleted');
+    expect(lines).toContain('Retention deleted 2 dead letters and 1 payload.');
     expect(lines.join()).not.toContain('partition');
     expect(node.runtime.snapshot()).not.toHaveProperty('partitions');
     expect(degradations(node.runtime.snapshot())).toEqual([]);
@@ -64,7 +64,7 @@ describe('a worker on a store without partitions', () => {
     expect(tryLock.mock.calls.map(([name]) => name)).toContain('compaction');
   });
 
-  it('lets the store repair the cause of a fault, and then records the outcome', async () => {
+  it('lets the store repair the cause of an error, and then records the outcome', async () => {
     const { queue } = connection;
     const exchange = queue.exchange.bind(queue);
     const fault = new StoreError('unavailable', 'no room', undefined);
@@ -79,11 +79,11 @@ describe('a worker on a store without partitions', () => {
   });
 });
 
-describe("an app's own JobStore", () => {
+describe('a custom JobStore', () => {
   const adapted = (methods: object): Promise<StoreConnection> =>
     withJobStore(null, methods as JobStore, standaloneContext());
 
-  it('is asked for partitions every hour, and when one is missing', async () => {
+  it('has ensurePartitions called every hour, and when a partition is missing', async () => {
     const ensurePartitions = jest.fn(async (days: number) => days);
     const connection = await adapted({ ensurePartitions });
     const upkeep = connection.upkeep!(new SystemClock(), console);
@@ -98,11 +98,15 @@ describe("an app's own JobStore", () => {
   it.each([
     ['silently when it has no beatProgram', {}, []],
     [
-      'with a warning when its beatProgram declines',
+      'with a warning when its beatProgram returns undefined',
       { beatProgram: async () => undefined },
-      [expect.stringMatching(/^the connection settings have functions.*: heartbeats are sent by the main/)],
+      [
+        expect.stringMatching(
+          /^The heartbeat cannot run in a worker thread: the connection settings contain functions.*Heartbeats are sent from the main/,
+        ),
+      ],
     ],
-  ])('beats in the main thread, %s', async (_how, methods, lines) => {
+  ])('sends heartbeats from the main thread, %s', async (_how, methods, lines) => {
     expect(await createBeater(await adapted(methods), new SystemClock(), 1_000)).toBeInstanceOf(
       MainThreadBeater,
     );

@@ -142,7 +142,7 @@ describe('behind PgBouncer in transaction mode', () => {
     expect(warnings).toEqual([expect.stringMatching(/pooler.*direct URL/)]);
   });
 
-  it('holds limits and their order across nodes, and leaves no lock in the sessions', async () => {
+  it('enforces limits and their order across nodes, and leaves no lock in the sessions', async () => {
     const Limited = defineJob<Work>('limited', {
       concurrency: { limit: 1, key: byKey },
       limits: [defineLimit('api', { concurrency: 2, rateLimit: { max: 10, duration: 200 } })],
@@ -208,7 +208,7 @@ describe('behind PgBouncer in transaction mode', () => {
     expect(warnings).toEqual([expect.stringMatching(/pooler.*direct URL/)]);
   });
 
-  it('keeps a second start of the sample out, and leaves no lock of the first', async () => {
+  it('rejects a second start of the sample, and leaves no lock after the first one closes', async () => {
     const url = await pooler({ pool_mode: 'transaction', default_pool_size: 2 });
     const start = () => openDatabase(readOptions([])!, url);
     const first = await start();
@@ -217,7 +217,7 @@ describe('behind PgBouncer in transaction mode', () => {
     await database.query(`select pg_advisory_xact_lock(hashtext('ratchet-sample'))`);
   });
 
-  it('drops old days, and leaves nothing of that', async () => {
+  it('drops old partitions, and leaves nothing in the sessions', async () => {
     const url = await pooler({ pool_mode: 'transaction', default_pool_size: 1 });
     const store = closedAfter(createStore(url));
     await store.open();
@@ -230,7 +230,7 @@ describe('behind PgBouncer in transaction mode', () => {
 });
 
 describe('behind PgBouncer in session mode', () => {
-  it('is woken by other processes', async () => {
+  it('a node receives wakeups from other processes', async () => {
     const url = await pooler({ pool_mode: 'session' });
     const node = await boot(url, { poll: pollOption('1h') });
     expect(await coordinatorOf(node)).toBe('connected');
@@ -240,7 +240,7 @@ describe('behind PgBouncer in session mode', () => {
 });
 
 describe.each(['transaction', 'session'])('behind PgBouncer in either mode: %s', (pool_mode) => {
-  it('has its settings although the start-up options are dropped', async () => {
+  it('applies the session settings even though PgBouncer drops the startup options', async () => {
     await database.query(`alter database ${database.name} set default_transaction_isolation = serializable`);
     const { session } = closedAfter(
       createStore(await pooler({ pool_mode, ignore_startup_parameters: 'options' })),
@@ -265,19 +265,19 @@ describe.each(['transaction', 'session'])('behind PgBouncer in either mode: %s',
     onWarning = () => network.refuse(false);
     const url = await pooler({ pool_mode, client_login_timeout: 1, server_login_retry: 0.2 });
     await boot(url, { worker: false });
-    expect(warnings).toEqual([expect.stringMatching(/not there yet.*08P01/)]);
+    expect(warnings).toEqual([expect.stringMatching(/not available yet.*08P01/)]);
   });
 
   it.each([
-    ['password', /login and password/],
-    ['pathname', /create the database/],
-  ] as const)('does not wait when the %s is wrong', async (part, mend) => {
+    ['password', /user name and password/],
+    ['pathname', /Create the database/],
+  ] as const)('fails the boot without waiting when the %s of the URL is wrong', async (part, mend) => {
     const url = new URL(await pooler({ pool_mode }));
     url[part] = 'wrong';
     await expect(boot(url.href)).rejects.toThrow(mend);
   });
 
-  it('acknowledges an enqueue whose answer PgBouncer has lost, and has the job once', async () => {
+  it('acknowledges an enqueue whose reply PgBouncer has lost, and stores the job once', async () => {
     const scheduler = (await boot(await pooler({ pool_mode }), { worker: false, pool: { client: 1 } })).get(
       JobScheduler,
     );
@@ -288,7 +288,7 @@ describe.each(['transaction', 'session'])('behind PgBouncer in either mode: %s',
     expect(await scheduler.count({})).toBe(2);
   });
 
-  it('knows that a claim whose answer PgBouncer has lost may stand', async () => {
+  it('reports an unknown result for a claim whose reply PgBouncer has lost', async () => {
     const store = closedAfter(createStore(await pooler({ pool_mode })));
     await store.open();
     await store.insert([newJob(), newJob()]);

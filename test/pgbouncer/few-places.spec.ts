@@ -9,8 +9,8 @@ import { until } from '../support/until.js';
 import { type PgBouncer, startPgBouncer } from './pgbouncer.js';
 
 /**
- * In session mode each connection keeps its place. The client pool, the service connection and the claimer take one each, LISTEN a
- * fourth, and none is left for the recorder.
+ * In session mode, each client connection occupies one connection of PgBouncer's pool. The client pool, the service
+ * connection and the claimer take one each, and LISTEN takes a fourth. No connection is left for recording outcomes.
  */
 const chaos = new ChaosFixture('few-places', [
   { file: 'engine-connections.ts', from: /CONNECT_TIMEOUT_MS = \w+/g, to: 'CONNECT_TIMEOUT_MS = 3_000' },
@@ -23,12 +23,15 @@ it.each([
   [3, { coordinator: 'none', poll: pollOption(100) }],
   [4, {}],
 ])(
-  'behind PgBouncer in session mode with %i places, a node under load runs each job once',
+  'behind PgBouncer in session mode with a pool of %i connections, a node under load runs each job once',
   async (places, options) => {
     pooler = await startPgBouncer(chaos.database.url, { pool_mode: 'session', default_pool_size: places });
     const small = { pool: { client: 1 }, lanes: { default: { bufferSize: 10 } } };
     const node = chaos.start({ ...options, ...small }, 'a', { url: pooler.url });
-    const warnings = (): string[] => node.log.filter((line) => line.includes('for outcomes did not come'));
+    const warnings = (): string[] =>
+      node.log.filter((line) =>
+        line.includes('Could not open an extra database connection for job outcomes'),
+      );
     const all: string[] = [];
     const load = async (): Promise<void> => {
       // The parent enqueues behind a backlog, so by the client pool, which thus keeps its place.
@@ -45,7 +48,7 @@ it.each([
   60_000,
 );
 
-it('a busy recorder gives the last place to a client that waits for it, and records on', async () => {
+it("a busy recorder gives PgBouncer's last connection to a waiting client, and keeps recording", async () => {
   pooler = await startPgBouncer(chaos.database.url, { pool_mode: 'session', default_pool_size: 2 });
   const engine = new EngineConnections(clientConfigOf(pooler.url), 1, 'busy');
   const client = new pg.Client(pooler.url);

@@ -12,13 +12,13 @@ const msOf = (dates: readonly Date[]): number[] => dates.map((date) => date.getT
 const hours = (dates: readonly Date[]): number[] =>
   dates.map((date) => (date.getTime() - dates[0]!.getTime()) / HOUR_MS);
 
-describe('a node fires what is due', () => {
+describe('firing recurring schedules', () => {
   const fixture = recurringFixture();
   beforeEach(() => {
     fixture.runs.length = 0;
   });
 
-  it('by its timer, at the planned time, each occurrence once, and tells the method which one it is', async () => {
+  it('runs each occurrence once at its planned time, and passes the occurrence to the method', async () => {
     const one = await fixture.node({
       handlers: { work: fixture.method() },
       schedules: [annotated({ id: 'tick', expression: '@every 1s' })],
@@ -45,7 +45,7 @@ describe('a node fires what is due', () => {
     ]);
   });
 
-  it('a job of a method with @Job tells of its occurrence by ctx.recurrence, an ordinary one of none', async () => {
+  it('sets ctx.recurrence for a scheduled job of a @Job method, but not for an ordinary job', async () => {
     const seen: unknown[] = [];
     const one = await fixture.node({
       handlers: { work: (payload, { recurrence }) => void seen.push([payload, recurrence]) },
@@ -73,7 +73,7 @@ describe('a node fires what is due', () => {
       [{ catchUp: 2 }, [1, 2], [1, 0], [0]],
       [{ catchUp: 9 }, [0, 1, 2], [0, 0, 0], []],
     ])(
-      'misfire %j: exactly these run, are told of these, and these are recorded',
+      'misfire %j runs the occurrences %j with the missed counts %j, and records %j as missed',
       async (misfire, run, told, missed) => {
         const schedules = [annotated({ id: 'hourly', expression: '@every 1h', misfire })];
         const before = await fixture.node({ handlers: { work: fixture.method() }, schedules });
@@ -100,7 +100,7 @@ describe('a node fires what is due', () => {
       },
     );
 
-    it('misfire skip: the next run is told of those that were missed, also when the outage is over long since', async () => {
+    it('misfire skip passes the missed count to the next run, even long after the outage', async () => {
       const schedules = [annotated({ id: 'hourly', expression: '@every 1h', misfire: 'skip' })];
       const one = await fixture.node({ handlers: { work: fixture.method() }, schedules });
       await one.runtime.start();
@@ -121,7 +121,7 @@ describe('a node fires what is due', () => {
       expect(fixture.runs[1]).toMatchObject({ missed: 0, previous: fixture.runs[0]!.scheduledFor });
     });
 
-    it('one that is on time again runs as ever, beside what the policy says', async () => {
+    it('an occurrence that is on time runs normally, in addition to what the misfire policy runs', async () => {
       const one = await fixture.node({
         handlers: { work: fixture.method() },
         schedules: [
@@ -143,7 +143,7 @@ describe('a node fires what is due', () => {
       expect([of('once'), of('catch up')]).toEqual([[3], [2, 0]]);
     });
 
-    it('a month of outage over a schedule of each second costs neither time nor rows', async () => {
+    it('catches up quickly and with few rows when a per-second schedule has missed a month', async () => {
       const one = await fixture.node({
         handlers: { work: fixture.method() },
         schedules: [annotated({ id: 'tick', expression: '@every 1s', misfire: 'once' })],
@@ -198,7 +198,7 @@ describe('a node fires what is due', () => {
       return { one, gate, failing, nextHour };
     }
 
-    it('overlap skip: the next one does not run, is recorded and told; after its end they run again', async () => {
+    it('overlap skip records and reports the next occurrence as skipped, and runs occurrences again after the job ends', async () => {
       const { one, gate, nextHour } = await busy('skip');
       const skipped = one.events.next('schedule_skipped');
       await nextHour();
@@ -217,7 +217,7 @@ describe('a node fires what is due', () => {
       expect(fixture.runs[1]).toMatchObject({ previous: first!.scheduledFor, missed: 0 });
     });
 
-    it('overlap skip: one that waits for its retry is live', async () => {
+    it('overlap skip also skips an occurrence while the job waits for a retry', async () => {
       const { one, failing, nextHour } = await busy('skip', 3);
       await one.events.next('settled', ({ outcome }) => outcome === 'retried');
       failing.fails = false;
@@ -227,7 +227,7 @@ describe('a node fires what is due', () => {
       expect((await fixture.occurrences('a')).map(({ outcome }) => outcome)).toEqual(['enqueued', 'skipped']);
     });
 
-    it('overlap allow: they run beside it', async () => {
+    it('overlap allow runs later occurrences in parallel with the job', async () => {
       const { gate, nextHour } = await busy('allow');
       await nextHour();
       await nextHour();
@@ -236,7 +236,7 @@ describe('a node fires what is due', () => {
       expect(hours(fixture.runs.map(({ scheduledFor }) => scheduledFor))).toEqual([0, 1, 2]);
     });
 
-    it('overlap queue: they run after it, one after the other, in order, each at once when the one before has ended', async () => {
+    it('overlap queue runs later occurrences in order, each as soon as the previous job has ended', async () => {
       const { one, gate, nextHour } = await busy('queue');
       for (let n = 0; n < 3; n += 1) await nextHour();
       expect((await fixture.occurrences('a')).map(({ outcome }) => outcome)).toEqual([
@@ -258,7 +258,7 @@ describe('a node fires what is due', () => {
     });
   });
 
-  it('a firing whose reply was lost is made again, and nothing runs twice', async () => {
+  it('repeats a firing whose reply was lost, and runs no occurrence twice', async () => {
     const one = await fixture.node({
       handlers: { work: fixture.method() },
       schedules: [
@@ -289,7 +289,7 @@ describe('a node fires what is due', () => {
     ]);
   });
 
-  it('a schedule whose row is broken is shown with what is wrong, and the others run', async () => {
+  it('marks a schedule with an invalid row as broken with the cause, and runs the other schedules', async () => {
     const one = await fixture.node({
       handlers: { work: fixture.method() },
       schedules: ['bad rule', 'bad zone', 'bad backoff', 'good'].map((id) =>
@@ -314,7 +314,7 @@ describe('a node fires what is due', () => {
     }
     const lines = fixture.logs.filter(({ level }) => level === 'error').map(({ line }) => line);
     expect(lines).toHaveLength(3);
-    expect(lines.join('\n')).toMatch(/the recurring schedule "bad rule" is broken/);
+    expect(lines.join('\n')).toMatch(/The recurring schedule "bad rule" is broken/);
     // From then on nobody looks at them, and a start of the node mends what its code says.
     await one.runtime.close();
     const next = await fixture.node({
@@ -325,7 +325,7 @@ describe('a node fires what is due', () => {
     expect(await fixture.row('bad rule')).toMatchObject({ fault: undefined, nextAt: expect.any(Date) });
   });
 
-  it('a schedule whose handler no node has makes its job and waits for it; the others run', async () => {
+  it('enqueues the job of a schedule whose handler no node has, and runs the other schedules', async () => {
     const one = await fixture.node({
       handlers: { work: fixture.method() },
       schedules: [

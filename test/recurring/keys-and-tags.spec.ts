@@ -34,7 +34,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
   }
 
   describe('the business key of a schedule', () => {
-    it('holds off an ordinary job while the job of an occurrence lives', async () => {
+    it('rejects an ordinary job with the same key while the job of an occurrence is live', async () => {
       const { tester, scheduler } = await boot();
       const job = await tester.fire('sync');
       await expect(scheduler.enqueue(Sync, undefined, { businessKey })).rejects.toThrow(job.id);
@@ -43,7 +43,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
     });
 
     it.each(['skip', 'queue'] as const)(
-      'when held, skips occurrences and says by whom (%s)',
+      'skips occurrences while another job holds the key, and names that job (overlap %s)',
       async (overlap) => {
         const { tester, scheduler, recurring, skipped, hold } = await boot(overlap);
         const heldBy = await hold();
@@ -60,7 +60,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
       },
     );
 
-    it('is handed on to what waits, which is skipped when another job takes it in between', async () => {
+    it('passes to a queued occurrence, which is skipped if another job takes the key first', async () => {
       const { tester, scheduler, recurring, skipped, hold } = await boot('queue');
       await recurring.trigger('sync');
       expect(await recurring.trigger('sync')).toMatchObject({ outcome: 'waiting' });
@@ -77,7 +77,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
       expect(skipped).toMatchObject([{ reason: 'key_held', heldBy }]);
     });
 
-    it("is nothing to the jobs of overlap: 'allow'", async () => {
+    it("is not used by the jobs of a schedule with overlap: 'allow'", async () => {
       const { tester, scheduler, recurring, hold } = await boot('allow');
       await recurring.trigger('sync');
       await hold();
@@ -99,14 +99,14 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
   });
 
   describe('cancelRecurringJobsByTag', () => {
-    it('names the schedules of @Recurring that stay, and what stops them', async () => {
+    it('warns about @Recurring schedules that keep running, and says how to stop them', async () => {
       const { recurring, warnings } = await boot();
       expect(await recurring.cancelRecurringJobsByTag('reports')).toBe(1);
       expect(await recurring.get('annotated')).toMatchObject({ paused: false });
       expect(warnings).toEqual([expect.stringMatching(/"annotated".*pause\(id\).*pauseAnnotated/)]);
     });
 
-    it('pauses them when it is told to', async () => {
+    it('pauses @Recurring schedules when pauseAnnotated is true', async () => {
       const { recurring, warnings } = await boot();
       expect(await recurring.cancelRecurringJobsByTag('reports', { pauseAnnotated: true })).toBe(2);
       expect(await recurring.get('annotated')).toMatchObject({ paused: true });
@@ -116,7 +116,7 @@ describe.each([new ListKit(), new DatabaseKit()])('$name', (kit) => {
     });
 
     it.each([{ pause: true }, { pauseAnnotated: 'yes' }])(
-      'refuses %j before it ends any',
+      'rejects the options %j before it cancels any schedule',
       async (options) => {
         const { recurring } = await boot();
         await expect(recurring.cancelRecurringJobsByTag('reports', options as never)).rejects.toThrow(

@@ -84,7 +84,7 @@ describe('schedules of scope node', () => {
   ): AnnotatedSchedule =>
     annotated({ expression, scope: 'node', ...overrides }, { payload: '{"cache":"prices"}' });
 
-  it('run at their times by the database, without a job, and are told', async () => {
+  it('run on time by the database clock without a stored job, and emit schedule_fired', async () => {
     const { runner, runs, times, pass, events } = scripted([every('@every 15s')]);
     const told: unknown[] = [];
     events.on('schedule_fired', (event) => told.push(event));
@@ -109,7 +109,7 @@ describe('schedules of scope node', () => {
     );
   });
 
-  it('ask the database once a minute at most, and nothing while nothing runs', async () => {
+  it('query the database at most once a minute, and not at all while nothing is due', async () => {
     const often = scripted([every('@every 5s')]);
     often.runner.start();
     await often.pass(0);
@@ -133,7 +133,7 @@ describe('schedules of scope node', () => {
     expect([nothing.asked, nothing.clock.pending]).toEqual([[], 0]);
   });
 
-  it('follow the database when its time and that of this machine drift apart', async () => {
+  it('follow the database clock when the local clock drifts away from it', async () => {
     const { runner, database, times, pass, runs } = scripted([every('@every 30s')]);
     runner.start();
     await pass(0);
@@ -147,7 +147,7 @@ describe('schedules of scope node', () => {
     expect(times()).toEqual([30, 60, 90]);
   });
 
-  it('overlap skip, queue and allow, in memory', async () => {
+  it('apply overlap skip, queue and allow in memory', async () => {
     const ids = ['skip', 'queue', 'allow'] as const;
     const { runner, runs, pass, events } = scripted(
       ids.map((id) => every('@every 10s', { id, overlap: id })),
@@ -172,7 +172,7 @@ describe('schedules of scope node', () => {
     expect(of('skip')).toHaveLength(2);
   });
 
-  it('one that fails is logged with its method, and the next one comes in its time', async () => {
+  it('log a failed run with its method, and run the next occurrence on time', async () => {
     const { runner, runs, pass, lines, events } = scripted([every('@every 10s')]);
     const ends: string[] = [];
     events.on('node_run', ({ outcome }) => ends.push(outcome));
@@ -187,13 +187,13 @@ describe('schedules of scope node', () => {
     expect(ends).toEqual(['failed', 'failed', 'succeeded']);
     expect(lines).toEqual([
       expect.stringMatching(
-        /^Test\.a: its run for .*failed; the next one comes in its time\nTypeError: no cache$/,
+        /^Test\.a: The run for .*failed .*the next run will start as scheduled\.\nTypeError: no cache$/,
       ),
       expect.stringMatching(/asked for a retry/),
     ]);
   });
 
-  it('a node that stood still runs the newest one once', async () => {
+  it('run only the newest occurrence after the node was frozen', async () => {
     const { runner, runs, pass, clock } = scripted([every('@every 10s')]);
     runner.start();
     await pass(0);
@@ -205,7 +205,7 @@ describe('schedules of scope node', () => {
     ]);
   });
 
-  it('a paused one rests, and goes on when it is resumed, without what passed meanwhile', async () => {
+  it('do not run while paused, and resume without the occurrences that passed during the pause', async () => {
     const { runner, rows, times, pass, runs } = scripted([every('@every 10s')]);
     rows.set('a', { paused: true });
     runner.start();
@@ -229,7 +229,7 @@ describe('schedules of scope node', () => {
     expect(times().length).toBe(2);
   });
 
-  it('go on while the database is away', async () => {
+  it('keep running while the database is unreachable', async () => {
     const { runner, database, times, pass, runs, faults } = scripted([every('@every 20s')]);
     runner.start();
     await pass(0);
@@ -246,7 +246,7 @@ describe('schedules of scope node', () => {
     expect(faults.at(-1)).toBe('schedules of scope node worked');
   });
 
-  it('wait for a database that is away at the start', async () => {
+  it('wait for the database when it is unreachable at start', async () => {
     const { runner, database, times, pass } = scripted([every('@every 10s')]);
     database.away = true;
     runner.start();
@@ -259,7 +259,7 @@ describe('schedules of scope node', () => {
     expect(times()).toEqual([10]);
   });
 
-  it('jitter is another on each node', async () => {
+  it('get a different jitter on each node', async () => {
     const first = scripted([every('@every 1m', { id: 'a', jitterMs: 50_000 })], 'one');
     const second = scripted([every('@every 1m', { id: 'a', jitterMs: 50_000 })], 'two');
     const began: number[] = [];
@@ -274,7 +274,7 @@ describe('schedules of scope node', () => {
     expect(Math.abs(began[0]! - began[1]!)).toBeGreaterThan(100);
   });
 
-  it('stop at any time: no further run, what waits is forgotten, and no timer is left', async () => {
+  it('start no more runs after stop, drop queued occurrences, and leave no timer', async () => {
     const { runner, runs, pass, clock } = scripted([
       every('@every 10s', { id: 'a', overlap: 'queue' }),
       every('@every 10s', { id: 'delayed', jitterMs: 9_000 }),
@@ -299,7 +299,7 @@ describe('schedules of scope node', () => {
     expect(runs.filter(({ recurrence }) => recurrence.scheduleId === 'a')).toHaveLength(1);
   });
 
-  it('one that cannot be planned keeps neither the others nor itself from running', async () => {
+  it('keep running when one schedule cannot be planned, and that schedule is retried', async () => {
     const { runner, pass, parts, runs, faults } = scripted([
       every('@every 10s', { id: 'bad' }),
       every('@every 10s', { id: 'good' }),
@@ -324,7 +324,7 @@ describe('schedules of scope node', () => {
     expect(ids()).toContain('bad');
   });
 
-  it('abort reaches what runs', async () => {
+  it('have their active runs aborted by abort()', async () => {
     const { runner, runs, pass, events } = scripted([every('@every 10s')]);
     const end = events.next('node_run');
     runner.start();

@@ -13,7 +13,7 @@ describe('a schedule of scope node, in a node', () => {
     fixture.runs.length = 0;
   });
 
-  it('runs on each node that has the method, and makes no jobs; what needs a job is refused', async () => {
+  it('runs on each node that has the method without creating jobs, and rejects enqueue and snooze', async () => {
     const refused: unknown[] = [];
     const seen: unknown[] = [];
     const refresh = fixture.method(async (payload, context: JobContext) => {
@@ -42,7 +42,7 @@ describe('a schedule of scope node, in a node', () => {
     expect(await fixture.row('cache')).toMatchObject({ nextAt: undefined, served: true });
   });
 
-  it('a drain waits for its run, and aborts it when the time is up', async () => {
+  it('makes a drain wait for its run, and is aborted when the drain times out', async () => {
     const reasons: unknown[] = [];
     let began = (): void => undefined;
     const running = new Promise<void>((resolve) => (began = resolve));
@@ -72,7 +72,7 @@ describe('a schedule of scope node, in a node', () => {
     expect(one.runtime.running).toBe(0);
   });
 
-  it('a drain ends at once when its run has ended', async () => {
+  it('lets a drain end as soon as its run has ended', async () => {
     let end = (): void => undefined;
     let began = (): void => undefined;
     const running = new Promise<void>((resolve) => (began = resolve));

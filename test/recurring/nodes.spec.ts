@@ -58,7 +58,7 @@ class Bus {
   }
 }
 
-describe('many nodes and recurring schedules', () => {
+describe('recurring schedules on several nodes', () => {
   const fixture = recurringFixture();
   const tick = annotated({
     id: 'tick',
@@ -79,7 +79,7 @@ describe('many nodes and recurring schedules', () => {
   const node = (nodeId: string, options: Parameters<typeof fixture.node>[0] = {}): Promise<Node> =>
     fixture.node({ nodeId, handlers: { work: fixture.method() }, schedules: [tick], ...options });
 
-  it('three nodes: one run for each occurrence', async () => {
+  it('three nodes run each occurrence once', async () => {
     const nodes = await Promise.all(['n1', 'n2', 'n3'].map((id) => node(id)));
     await Promise.all(nodes.map(({ runtime }) => runtime.start()));
     await fixture.ran(3);
@@ -90,7 +90,7 @@ describe('many nodes and recurring schedules', () => {
     ]);
   });
 
-  it('a node that stands still with the lease in its hand: another fires within seconds, and when it goes on nothing is run again', async () => {
+  it('another node fires within seconds when the lease holder freezes, and no occurrence runs twice when the holder resumes', async () => {
     const [frozen, other] = [await node('frozen'), await node('other', { schedules: [] })];
     await frozen.runtime.start();
     await fixture.ran(1);
@@ -113,7 +113,7 @@ describe('many nodes and recurring schedules', () => {
     expectEachOnce();
   });
 
-  it('a node that stops hands over: the other need not wait for its lease', async () => {
+  it('a stopping node releases the lease, so another node fires without waiting for it to expire', async () => {
     const bus = new Bus();
     const [first, second] = await Promise.all(
       ['first', 'second'].map((id) => node(id, { parts: { messages: new ClusterMessages(bus.wire(), id) } })),
@@ -149,7 +149,7 @@ describe('many nodes and recurring schedules', () => {
     expectEachOnce();
   });
 
-  describe('a schedule that is created elsewhere', () => {
+  describe('a schedule that another process creates', () => {
     /** In a process without an engine. */
     async function create(store: ScheduleStore, dueInMs: number): Promise<Date> {
       const now = await store.now();
@@ -160,7 +160,7 @@ describe('many nodes and recurring schedules', () => {
       return nextAt;
     }
 
-    it('without a coordinator is heard of with the next heartbeat', async () => {
+    it('is noticed with the next heartbeat when there is no coordinator', async () => {
       const one = await node('hears', { schedules: [], settings: QUICK_BEATS });
       await one.runtime.start();
       const elsewhere = createStore(fixture.database.url);
@@ -172,7 +172,7 @@ describe('many nodes and recurring schedules', () => {
       expect(fixture.runs[0]!.startedAt.getTime() - nextAt.getTime()).toBeLessThan(2_000);
     });
 
-    it('with one is heard of at once', async () => {
+    it('is noticed immediately when there is a coordinator', async () => {
       const bus = new Bus();
       const one = await node('hears', {
         schedules: [],

@@ -47,12 +47,12 @@ const hoursOf = (times: readonly Date[]): number[] => times.map((at) => (at.getT
 const runHours = ({ runs }: Firing): number[] => hoursOf(runs.map(({ at }) => at));
 const missedHours = ({ missed }: Firing): number[] => hoursOf(missed.map(({ from }) => from));
 
-describe('occurrences of a node that was there', () => {
+describe('planFiring, for late occurrences on a running node', () => {
   const second = (n: number): Date => new Date(hour(1).getTime() + n * 1_000);
   const seconds = ({ runs }: Firing): number[] =>
     runs.map(({ at }) => (at.getTime() - hour(1).getTime()) / 1_000);
 
-  it('are on time up to ten seconds late, whatever the policy, and wait for each other', () => {
+  it('treats occurrences up to ten seconds late as on time under every misfire policy, and runs them one after another', () => {
     for (const misfire of ['skip', 'once', { catchUp: 5 }] as const) {
       const firing = plan({ misfire, nextAt: second(0) }, second(3), 1_000, 60_000);
       expect(seconds(firing)).toEqual([0, 1, 2, 3]);
@@ -61,22 +61,22 @@ describe('occurrences of a node that was there', () => {
     }
   });
 
-  it('are missed when it came only after them', () => {
+  it('treats occurrences from before the node started as missed', () => {
     const firing = plan({ misfire: 'skip', nextAt: second(0) }, second(5), 1_000, 1_500);
     expect(seconds(firing)).toEqual([4, 5]);
     expect(firing.missed).toHaveLength(4);
     expect(firing.runs[0]).toMatchObject({ missed: 4 });
   });
 
-  it('are missed beyond ten seconds, however long it has been there', () => {
+  it('treats occurrences more than ten seconds late as missed, however long the node has been running', () => {
     const firing = plan({ misfire: 'once', nextAt: second(0) }, second(30), 1_000, 3_600_000);
     expect(seconds(firing)).toEqual([20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30]);
     expect(firing.runs[0]).toMatchObject({ missed: 20 });
   });
 });
 
-describe('the plan of what is due', () => {
-  it('one occurrence on time runs, and the schedule is due next at the next one', () => {
+describe('planFiring', () => {
+  it('runs an occurrence that is on time, and advances the schedule to the next occurrence', () => {
     expect(plan({}, new Date(hour(1).getTime() + 4))).toEqual({
       id: 'report',
       revision: '7',
@@ -87,7 +87,7 @@ describe('the plan of what is due', () => {
     });
   });
 
-  it('is on time for ten seconds, the last millisecond included', () => {
+  it('treats an occurrence as on time for ten seconds, including the last millisecond', () => {
     const at = (ms: number): Date => new Date(hour(1).getTime() + ms);
     expect(runHours(plan({ misfire: 'skip' }, at(MISFIRE_AFTER_MS)))).toEqual([1]);
     expect(runHours(plan({ misfire: 'skip' }, at(MISFIRE_AFTER_MS + 1)))).toEqual([]);
@@ -96,13 +96,13 @@ describe('the plan of what is due', () => {
   describe('after an outage from 0:30 to 3:30 over an hourly schedule', () => {
     const now = hour(3.5);
 
-    it('misfire skip: none runs, all three are recorded', () => {
+    it('misfire skip runs no occurrence, and records all three as missed', () => {
       const firing = plan({ misfire: 'skip' }, now);
       expect([runHours(firing), missedHours(firing)]).toEqual([[], [1, 2, 3]]);
       expect(firing.advanceTo).toEqual(hour(4));
     });
 
-    it('misfire once: the newest stands for all, and is told of the two others', () => {
+    it('misfire once runs only the newest occurrence, with a missed count of two', () => {
       const firing = plan({ misfire: 'once' }, now);
       expect(firing.runs).toMatchObject([{ at: hour(3), missed: 2 }]);
       expect(missedHours(firing)).toEqual([1, 2]);
@@ -113,38 +113,41 @@ describe('the plan of what is due', () => {
       [2, [2, 3], [1]],
       [3, [1, 2, 3], []],
       [1_000, [1, 2, 3], []],
-    ])('misfire catchUp %i: runs %j, oldest first, and the first is told of the rest', (n, runs, missed) => {
-      const firing = plan({ misfire: { catchUp: n } }, now);
-      expect([runHours(firing), missedHours(firing)]).toEqual([runs, missed]);
-      expect(firing.runs.map((run) => run.missed)).toEqual(
-        runs.map((_, index) => (index === 0 ? missed.length : 0)),
-      );
-    });
+    ])(
+      'misfire catchUp %i runs %j, oldest first, and passes the missed count to the first run',
+      (n, runs, missed) => {
+        const firing = plan({ misfire: { catchUp: n } }, now);
+        expect([runHours(firing), missedHours(firing)]).toEqual([runs, missed]);
+        expect(firing.runs.map((run) => run.missed)).toEqual(
+          runs.map((_, index) => (index === 0 ? missed.length : 0)),
+        );
+      },
+    );
   });
 
-  describe('after an outage from 0:30 to 3:00:05, so that the last is on time', () => {
+  describe('after an outage from 0:30 to 3:00:05, when the last occurrence is still on time', () => {
     const now = new Date(hour(3).getTime() + 5_000);
 
-    it('misfire skip: that one runs, and is told of the two others', () => {
+    it('misfire skip runs the last occurrence with a missed count of two', () => {
       const firing = plan({ misfire: 'skip' }, now);
       expect(firing.runs).toMatchObject([{ at: hour(3), missed: 2 }]);
       expect(missedHours(firing)).toEqual([1, 2]);
     });
 
-    it('misfire once: that one stands for all', () => {
+    it('misfire once runs only the last occurrence', () => {
       const firing = plan({ misfire: 'once' }, now);
       expect(firing.runs).toMatchObject([{ at: hour(3), missed: 2 }]);
       expect(missedHours(firing)).toEqual([1, 2]);
     });
 
-    it('misfire catchUp: it does not count as one of those', () => {
+    it('misfire catchUp does not count the last occurrence towards its limit', () => {
       const firing = plan({ misfire: { catchUp: 1 } }, now);
       expect([runHours(firing), missedHours(firing)]).toEqual([[2, 3], [1]]);
       expect(firing.runs.map(({ missed }) => missed)).toEqual([1, 0]);
     });
   });
 
-  it('those that were missed before, and of which no run was told, are told to the first run', () => {
+  it('adds earlier missed occurrences that no run has reported to the missed count of the first run', () => {
     expect(plan({ misfire: 'skip', untold: 3 }, hour(1)).runs).toMatchObject([{ missed: 3 }]);
     expect(plan({ misfire: 'once', untold: 3 }, hour(3.5)).runs).toMatchObject([{ missed: 5 }]);
     expect(plan({ misfire: { catchUp: 2 }, untold: 3 }, hour(3.5)).runs).toMatchObject([
@@ -160,18 +163,18 @@ describe('the plan of what is due', () => {
     ['skip', { catchUp: 2 }, ['wait', 'wait', 'wait']],
     ['queue', { catchUp: 2 }, ['wait', 'wait', 'wait']],
     ['allow', { catchUp: 2 }, ['run', 'run', 'run']],
-  ])('overlap %s with misfire %j', (overlap, misfire, ifBusy) => {
+  ])('plans overlap %s with misfire %j as ifBusy %j', (overlap, misfire, ifBusy) => {
     const { runs } = plan({ overlap, misfire }, hour(3));
     expect(runs.map((run) => run.ifBusy)).toEqual(ifBusy);
   });
 
-  it('with catchUp and nothing missed, overlap skip is what it is without', () => {
+  it('applies overlap skip normally with catchUp when no occurrence was missed', () => {
     expect(plan({ overlap: 'skip', misfire: { catchUp: 2 } }, hour(1)).runs).toMatchObject([
       { ifBusy: 'skip' },
     ]);
   });
 
-  it('of many missed ones the newest fifty are recorded one by one, the others as one range', () => {
+  it('records the newest 50 missed occurrences individually, and the older ones as one range', () => {
     const firing = plan({ misfire: 'skip' }, hour(1_000.5));
     expect(firing.missed).toHaveLength(51);
     expect(firing.missed[0]).toEqual({ from: hour(1), to: hour(950), count: 950 });
@@ -180,13 +183,13 @@ describe('the plan of what is due', () => {
     expect(plan({ misfire: 'skip' }, hour(51.5)).missed[0]).toEqual({ from: hour(1), to: hour(1), count: 1 });
   });
 
-  it('a rule that has come to its end is not due again', () => {
+  it('does not advance a schedule whose rule has no more occurrences', () => {
     const schedule = dueSchedule({});
     const due: DueTimes = { first: hour(1), count: 1, newest: [hour(1)], next: undefined };
     expect(planFiring(schedule, due, hour(1), () => 'job', 0).advanceTo).toBeUndefined();
   });
 
-  it('a time that the rule no longer has only moves it on', () => {
+  it('only advances the schedule when the stored time no longer matches the rule', () => {
     const due: DueTimes = { first: undefined, count: 0, newest: [], next: hour(5) };
     expect(planFiring(dueSchedule({ untold: 2 }), due, hour(1), () => 'job', 0)).toMatchObject({
       advanceTo: hour(5),
@@ -195,7 +198,7 @@ describe('the plan of what is due', () => {
     });
   });
 
-  it('holds for any outage: each due occurrence runs or is recorded, once, in order, and the counts are exact', () => {
+  it('runs or records each due occurrence once, in order and with exact counts, after any outage', () => {
     const misfires = fc.oneof<fc.Arbitrary<Misfire>[]>(
       fc.constant('skip'),
       fc.constant('once'),
@@ -245,7 +248,7 @@ describe('the plan of what is due', () => {
 });
 
 describe('jitter', () => {
-  it('is within its bounds, both included, and the same for the same occurrence', () => {
+  it('stays within its inclusive bounds, and is the same for the same occurrence', () => {
     fc.assert(
       fc.property(fc.string(), fc.date({ noInvalidDate: true }), fc.nat(86_400_000), (id, at, most) => {
         const delay = jitterOf(id, at, most);
@@ -261,7 +264,7 @@ describe('jitter', () => {
     );
   });
 
-  it('spreads: of a thousand schedules at one time, and of a thousand times of one schedule, no tenth is empty or full', () => {
+  it('spreads evenly over 1 000 schedules at one time, and over 1 000 occurrences of one schedule', () => {
     const tenths = (delays: number[]): number[] =>
       delays.reduce<number[]>(
         (counts, delay) => {

@@ -6,7 +6,7 @@ import { firedJob, scriptedParts } from './fake-schedules.js';
 
 describe('OccurrencePromoter', () => {
   it.each(Array.from({ length: 16 }, (_, microtasks) => microtasks))(
-    'looks again for who wakes it %d microtasks later, also when it is just ending',
+    'checks again when it is woken %d microtasks later, even if its current check is just ending',
     async (microtasks) => {
       const { parts, schedules } = scriptedParts();
       schedules.promotions = [[firedJob({ scheduleId: 'a' })]];

@@ -18,7 +18,7 @@ const withoutJitter = (faults: string[]): string[] =>
     line.replace(/\d+$/, (ms) => String(100 * 2 ** Math.ceil(Math.log2(Number(ms) / 100)))),
   );
 
-describe('the runner of recurring schedules', () => {
+describe('RecurringRunner', () => {
   const runners: RecurringRunner[] = [];
   afterEach(() => Promise.all(runners.splice(0).map((runner) => runner.stop())));
 
@@ -34,7 +34,7 @@ describe('the runner of recurring schedules', () => {
     return { ...all, runner, pass };
   }
 
-  it('looks at start, and then when the next one is due: no poll', async () => {
+  it('checks at start and then when the next occurrence is due, without polling', async () => {
     const { runner, schedules, pass, clock } = scripted();
     schedules.answers = [dueAnswer({ nextInMs: 60_000 })];
     runner.start();
@@ -48,7 +48,7 @@ describe('the runner of recurring schedules', () => {
     expect(clock.pending).toBe(1);
   });
 
-  it('with nothing to come it has no timer, and looks when it is told', async () => {
+  it('sets no timer when no occurrence is ahead, and checks when it is notified', async () => {
     const { runner, schedules, pass, clock, messages } = scripted();
     runner.start();
     await pass(0);
@@ -65,7 +65,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.due).toBe(3);
   });
 
-  it('fires what is due, and knows by itself when it is due next', async () => {
+  it('fires a due schedule, and computes the time of the next check without a query', async () => {
     const { runner, schedules, pass, events } = scripted();
     schedules.answers = [due('a'), dueAnswer()];
     const told = events.next('schedule_fired');
@@ -81,7 +81,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.due).toBe(2);
   });
 
-  it('wakes a stream once for all jobs, at the earliest of their times', async () => {
+  it('sends one wakeup for each lane and priority, with the earliest due time of the jobs', async () => {
     const { runner, schedules, pass, messages } = scripted();
     const woken: unknown[] = [];
     messages.onWakeup(({ lane, priority, dueInMs, behind }) =>
@@ -106,7 +106,7 @@ describe('the runner of recurring schedules', () => {
     ]);
   });
 
-  it('tells what was missed, and what was skipped and why', async () => {
+  it('reports missed occurrences, and skipped occurrences with their reason', async () => {
     const { runner, schedules, pass, events, lines } = scripted();
     const told: unknown[] = [];
     events.on('schedule_missed', (event) => told.push(event));
@@ -132,11 +132,11 @@ describe('the runner of recurring schedules', () => {
       { scheduleId: 'b', scheduledFor: NOW, reason: 'queue_full' },
     ]);
     expect(lines).toEqual([
-      expect.stringMatching(/^3 occurrences of recurring schedules passed .*: of "a"$/),
+      expect.stringMatching(/^Recurring schedules missed 3 occurrences, .*Affected schedules: "a"\.$/),
     ]);
   });
 
-  it('stands by while another node holds the lease, and asks when that would have expired', async () => {
+  it('fires nothing while another node holds the lease, and checks again when the lease would expire', async () => {
     const { runner, schedules, pass } = scripted();
     schedules.answers = [dueAnswer({ heldForMs: 2_500 }), due('a'), dueAnswer()];
     runner.start();
@@ -147,7 +147,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.firings).toHaveLength(1);
   });
 
-  it('leaves what is due to others for as long as it is told at its start', async () => {
+  it('leaves due schedules to other nodes during the delay that is passed to start()', async () => {
     const { runner, schedules, pass } = scripted();
     schedules.answers = [due('a'), dueAnswer()];
     runner.start(3_500);
@@ -157,7 +157,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.firings).toHaveLength(1);
   });
 
-  it('looks again at once when there is more, and when somebody was faster', async () => {
+  it('checks again immediately when more schedules are due, or when another node fired first', async () => {
     const { runner, schedules, pass } = scripted();
     schedules.answers = [{ ...due('a'), more: true }, due('b'), dueAnswer()];
     schedules.fires = async (firings) =>
@@ -167,7 +167,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.due).toBe(3);
   });
 
-  it('does not spin on a schedule that it can neither fire nor mark, and does not hold up others for it', async () => {
+  it('does not busy-loop on a schedule that it can neither fire nor mark, and still reacts to notifications', async () => {
     const { runner, schedules, pass, messages } = scripted();
     schedules.answers = [due('a')];
     schedules.fires = async () => [{ id: 'a', outcome: 'superseded' }];
@@ -183,7 +183,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.due).toBe(before + 1);
   });
 
-  it('a lost reply of a firing is repeated, and the lane is woken for what it may have made', async () => {
+  it('retries after the reply to a firing was lost, and wakes the lane in case jobs were created', async () => {
     const { runner, schedules, pass, messages, faults } = scripted();
     const woken: string[] = [];
     messages.onWakeup(({ lane, behind }) => woken.push(`${lane} ${String(behind)}`));
@@ -200,7 +200,7 @@ describe('the runner of recurring schedules', () => {
     expect(withoutJitter(faults)).toEqual(['recurring schedules 100', 'recurring schedules worked']);
   });
 
-  it('backs off while the database is away, whatever wakes it, and goes on when it is back', async () => {
+  it('backs off despite wakeups while the database is unreachable, and fires when it is back', async () => {
     const { runner, schedules, pass, messages, faults } = scripted();
     schedules.answers = [unknown(), unknown(), unknown(), due('a'), dueAnswer()];
     runner.start();
@@ -223,7 +223,7 @@ describe('the runner of recurring schedules', () => {
     ]);
   });
 
-  it('a broken schedule is marked and said, and holds up no other', async () => {
+  it('marks and logs broken schedules, and still fires the other schedules', async () => {
     const { runner, schedules, pass, lines, events } = scripted();
     const broken: string[] = [];
     events.on('schedule_broken', ({ scheduleId }) => broken.push(scheduleId));
@@ -255,7 +255,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.due).toBe(1);
   });
 
-  it('a schedule that fails for a reason that passes is not marked, but tried again', async () => {
+  it('retries a schedule that fails with a temporary error instead of marking it as broken', async () => {
     const { runner, schedules, pass, faults } = scripted();
     schedules.answers = [
       dueAnswer({ due: [dueSchedule({ id: 'locked' }), dueSchedule({ id: 'good' })] }),
@@ -296,7 +296,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.due).toBe(2);
   });
 
-  it('promotes what waited when a job of a schedule ends, and when the database says so', async () => {
+  it('promotes queued occurrences when a job of a schedule ends, or when the database reports them as promotable', async () => {
     const { runner, schedules, pass, events } = scripted();
     const jobs: string[] = [];
     events.on('schedule_fired', ({ jobId = '' }) => jobs.push(jobId));
@@ -322,7 +322,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.promote).toBe(4);
   });
 
-  it('jobs that nobody waits for may end as often as they like', async () => {
+  it('throttles promotion queries when many jobs end and no occurrence is queued', async () => {
     const { runner, schedules, pass, events } = scripted();
     runner.start();
     await pass(0);
@@ -334,7 +334,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.asked.promote).toBeLessThan(12);
   });
 
-  it('a promotion that fails is tried again after a pause, and by nothing else before', async () => {
+  it('retries a failed promotion after a pause, and not earlier', async () => {
     const { runner, schedules, pass, events, faults } = scripted();
     schedules.promotions = [unknown(), []];
     runner.start();
@@ -352,7 +352,7 @@ describe('the runner of recurring schedules', () => {
     ]);
   });
 
-  it('stops at any time, twice too, and leaves nothing behind', async () => {
+  it('can be stopped at any time and repeatedly, and leaves no timer or listener behind', async () => {
     const { runner, schedules, pass, clock, messages, released } = scripted();
     await runner.stop();
     runner.start();
@@ -378,7 +378,7 @@ describe('the runner of recurring schedules', () => {
     expect(released).toEqual([]);
   });
 
-  it('whoever leads hands over when it stops: it gives the lease up, and says when the next one is due', async () => {
+  it('releases the lease on stop, and notifies other nodes when the next occurrence is due', async () => {
     const { runner, schedules, pass, messages, released } = scripted();
     const told: unknown[] = [];
     schedules.answers = [due('a'), dueAnswer()];
@@ -391,7 +391,7 @@ describe('the runner of recurring schedules', () => {
     expect(told).toEqual([['#recurring', HOUR_MS - 1_000]]);
   });
 
-  it('holds up the event loop for a few milliseconds at a time', async () => {
+  it('blocks the event loop only briefly while it plans 500 late schedules', async () => {
     const { schedules, parts } = scripted();
     const many = Array.from({ length: 500 }, (_, n) =>
       dueSchedule({ id: `s${n}`, expression: '* * * * *', nextAt: new Date(NOW.getTime() - 200 * 60_000) }),
@@ -417,7 +417,7 @@ describe('the runner of recurring schedules', () => {
     expect(worst).toBeLessThan(100);
   });
 
-  it('fires in statements of a bounded size', async () => {
+  it('splits a large firing into statements of a bounded size', async () => {
     const { runner, schedules, pass } = scripted();
     const nextAt = new Date(NOW.getTime() - 600 * HOUR_MS);
     schedules.answers = [
@@ -433,7 +433,7 @@ describe('the runner of recurring schedules', () => {
     expect(schedules.firings.map((each) => each.length)).toEqual([2, 2]);
   });
 
-  it('whoever leads only to mark what is broken hands over too', async () => {
+  it('releases the lease on stop even if it took the lease only to mark a broken schedule', async () => {
     const { runner, schedules, pass, released } = scripted();
     schedules.answers = [
       dueAnswer({ broken: [{ id: 'bad row', revision: '1', fault: 'no backoff' }] }),
@@ -445,7 +445,7 @@ describe('the runner of recurring schedules', () => {
     expect(released).toEqual(['ratchet:recurring']);
   });
 
-  describe('counts that take long', () => {
+  describe('slow counts of missed occurrences', () => {
     const seconds = (count: number): Date => new Date(NOW.getTime() + count * 1_000);
     const slow = (id: string, since = seconds(-1_000_000)): ReturnType<typeof dueSchedule> =>
       dueSchedule({ id, expression: 'slow', nextAt: since });
@@ -473,7 +473,7 @@ describe('the runner of recurring schedules', () => {
       return { ...all, runner, stepsOf, fired };
     }
 
-    it('hold up no other, and are fired when they end: what was due meanwhile too', async () => {
+    it('do not delay other schedules, and fire when they end, including occurrences that became due meanwhile', async () => {
       const { runner, schedules, pass, fired, clock } = slowly();
       const due = [slow('a', seconds(-29)), dueSchedule({ id: 'b' })];
       schedules.answers = [
@@ -499,7 +499,7 @@ describe('the runner of recurring schedules', () => {
       expect(clock.pending).toBe(0);
     });
 
-    it('end when their schedule is paused or changed, told or not', async () => {
+    it('are aborted when their schedule is paused or changed, with or without a notification', async () => {
       const { runner, schedules, pass, stepsOf } = slowly();
       const due = [slow('paused'), slow('changed')];
       schedules.answers = [
@@ -525,7 +525,7 @@ describe('the runner of recurring schedules', () => {
       expect(schedules.firings.flat()).toMatchObject([{ id: 'changed', revision: '2' }]);
     });
 
-    it('are two at once: others wait for a place, and the runner does not look again and again', async () => {
+    it('run at most two at a time, and waiting counts cause no repeated checks', async () => {
       const { runner, schedules, pass, stepsOf } = slowly();
       const due = ['a', 'b', 'c'].map((id) => slow(id));
       schedules.answers = [dueAnswer({ due, more: true })];
@@ -549,7 +549,7 @@ describe('the runner of recurring schedules', () => {
       expect(schedules.asked.due).toBe(4);
     });
 
-    it('are said once when they take very long, and end when the runner stops', async () => {
+    it('are logged once when they take very long, and are aborted when the runner stops', async () => {
       const { runner, schedules, pass, stepsOf, lines, clock } = slowly();
       schedules.answers = [dueAnswer({ due: [slow('a')] })];
       runner.start();
@@ -561,7 +561,7 @@ describe('the runner of recurring schedules', () => {
       await pass(20_000);
       expect(lines).toEqual([
         expect.stringMatching(
-          /^the recurring schedule "a" .*since 2030-05-20T.*pause the schedule and resume it$/,
+          /^The recurring schedule "a" .*since 2030-05-20T.*pause the schedule and then resume it\.$/,
         ),
       ]);
       await Promise.all([runner.stop(), runner.stop()]);
@@ -572,7 +572,7 @@ describe('the runner of recurring schedules', () => {
       expect(schedules.firings).toEqual([]);
     });
 
-    it('a rule that fails far from its beginning is broken', async () => {
+    it('mark the schedule as broken when its rule throws during the count', async () => {
       const { runner, schedules, pass, parts } = scripted();
       let steps = 0;
       parts.rules.of = () =>
@@ -593,7 +593,7 @@ describe('the runner of recurring schedules', () => {
     });
   });
 
-  it('fires what it has when planning took long, before it goes on', async () => {
+  it('fires the schedules planned so far when planning takes long, and then continues', async () => {
     const { runner, schedules, pass, clock, parts } = scripted();
     const of = parts.rules.of.bind(parts.rules);
     parts.rules.of = (schedule) => {

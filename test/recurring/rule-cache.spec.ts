@@ -6,15 +6,15 @@ import { FakeClock } from '../support/fake-clock.js';
 
 const spec = (id: string, expression = '0 6 * * *', timeZone = 'UTC') => ({ id, expression, timeZone });
 
-describe('the rules of schedules', () => {
-  it('are parsed once for all schedules that say the same', () => {
+describe('RuleCache', () => {
+  it('parses a rule once for all schedules with the same expression and time zone', () => {
     const rules = new RuleCache();
     expect(rules.of(spec('a'))).toBe(rules.of(spec('b')));
     expect(rules.of(spec('a', '0 6 * * *', 'Europe/Lisbon'))).not.toBe(rules.of(spec('a')));
     expect(rules.size).toBe(2);
   });
 
-  it('are drawn from the id where they say so', () => {
+  it('derives H fields from the schedule id', () => {
     const rules = new RuleCache();
     const from = new Date(Date.UTC(2030, 0, 1));
     const firsts = ['a', 'b', 'c', 'd'].map((id) =>
@@ -24,7 +24,7 @@ describe('the rules of schedules', () => {
     expect(rules.of(spec('a', 'H H * * *')).next(from, from)!.getTime()).toBe(firsts[0]);
   });
 
-  it('are forgotten beyond a bound, those first that were not used for the longest time', () => {
+  it('evicts the least recently used rules beyond 5 000', () => {
     const rules = new RuleCache();
     const first = rules.of(spec('a', '@every 1s'));
     for (let n = 2; n <= 5_000; n += 1) rules.of(spec('a', `@every ${n}s`));
@@ -35,8 +35,8 @@ describe('the rules of schedules', () => {
   });
 });
 
-describe('the timer of schedules', () => {
-  it('is lowered only', () => {
+describe('ScheduleTimer', () => {
+  it('can only be moved to an earlier time', () => {
     const clock = new FakeClock();
     let rings = 0;
     const timer = new ScheduleTimer(clock, () => (rings += 1));
@@ -57,7 +57,7 @@ describe('the timer of schedules', () => {
     expect(clock.pending).toBe(0);
   });
 
-  it('sleeps for longer than the timers of Node can', async () => {
+  it('supports delays beyond the maximum of setTimeout', async () => {
     let rings = 0;
     const timer = new ScheduleTimer(new SystemClock(), () => (rings += 1));
     timer.lower(2 ** 31 + 1_000);

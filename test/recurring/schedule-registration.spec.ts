@@ -23,7 +23,7 @@ function annotated(spec: Partial<ScheduleSpec> & { readonly id: string }): Annot
   };
 }
 
-describe('the registration of annotated schedules', () => {
+describe('registering @Recurring schedules', () => {
   let database: TestDatabase;
   let jobs: PostgresJobStore;
   let store: PostgresScheduleStore;
@@ -67,7 +67,7 @@ describe('the registration of annotated schedules', () => {
   const setNext = (id: string, sql: string): Promise<unknown> =>
     database.query(`update ratchet.schedule set next_at = ${sql} where id = $1`, [id]);
 
-  it('a new one is due at its next time, and not before', async () => {
+  it('makes a new schedule due at its next occurrence, and not earlier', async () => {
     const { lines, told } = await register([annotated({ id: 'hourly' })]);
     const { nextAt, anchor, lastAt } = await row('hourly');
     const now = await store.now();
@@ -77,16 +77,16 @@ describe('the registration of annotated schedules', () => {
     expect(now.getTime() - anchor.getTime()).toBeLessThan(10_000);
     expect(lastAt).toBeUndefined();
     expect(told).toEqual({ created: ['hourly'], changed: [], unchanged: 0 });
-    expect(lines).toEqual(['1 recurring schedule of this node; 1 new: "hourly"']);
+    expect(lines).toEqual(['This node registered 1 recurring schedule. 1 schedule is new: "hourly".']);
   });
 
-  it('an interval counts from the registration', async () => {
+  it('starts an interval at the time of the registration', async () => {
     await register([annotated({ id: 'often', expression: '@every 90m' })]);
     const { nextAt, anchor } = await row('often');
     expect(nextAt!.getTime() - anchor.getTime()).toBe(90 * 60_000);
   });
 
-  it('an unchanged one is left alone, so that what passed meanwhile is seen', async () => {
+  it('leaves an unchanged schedule alone, so that missed occurrences are still detected', async () => {
     const one = annotated({
       id: 'hourly',
       misfire: { catchUp: 3 },
@@ -104,7 +104,7 @@ describe('the registration of annotated schedules', () => {
     expect(await row('hourly')).toEqual(before);
   });
 
-  it('a change of what it does is written in place, and when it is due stays', async () => {
+  it('updates a schedule in place and keeps its due time when its times have not changed', async () => {
     await register([annotated({ id: 'hourly' })]);
     await setNext('hourly', "next_at - interval '5 hours'");
     const before = await row('hourly');
@@ -117,14 +117,14 @@ describe('the registration of annotated schedules', () => {
       }),
     ]);
     expect(told).toEqual({ created: [], changed: ['hourly'], unchanged: 0 });
-    expect(lines).toEqual(['1 recurring schedule of this node; 1 changed: "hourly"']);
+    expect(lines).toEqual(['This node registered 1 recurring schedule. 1 schedule is changed: "hourly".']);
     const after = await row('hourly');
     expect(after).toMatchObject({ name: 'Every hour', overlap: 'queue', createdAt: before.createdAt });
     expect([after.nextAt, after.anchor]).toEqual([before.nextAt, before.anchor]);
     expect(after.revision).not.toBe(before.revision);
   });
 
-  it('one with other times is due by these from now on: nothing runs because of the deploy', async () => {
+  it('applies changed times from now on, so nothing runs because of the deploy', async () => {
     await register([annotated({ id: 'hourly' })]);
     await setNext('hourly', "next_at - interval '5 hours'");
     await register([annotated({ id: 'hourly', timeZone: 'Asia/Kolkata' })]);
@@ -137,23 +137,26 @@ describe('the registration of annotated schedules', () => {
   it.each<[string, Partial<ScheduleSpec>]>([
     ['disabled', { enabled: false }],
     ['of scope node', { scope: 'node' }],
-  ])('one that is %s is never due, and begins afresh when it is not any more', async (_what, off) => {
-    await register([annotated({ id: 'a', ...off })]);
-    expect((await row('a')).nextAt).toBeUndefined();
-    await register([annotated({ id: 'a' })]);
-    expect((await row('a')).nextAt!.getTime()).toBeGreaterThan((await store.now()).getTime());
-    await register([annotated({ id: 'a', ...off })]);
-    expect((await row('a')).nextAt).toBeUndefined();
-  });
+  ])(
+    'never makes a schedule due while it is %s, and starts it from now when that changes',
+    async (_what, off) => {
+      await register([annotated({ id: 'a', ...off })]);
+      expect((await row('a')).nextAt).toBeUndefined();
+      await register([annotated({ id: 'a' })]);
+      expect((await row('a')).nextAt!.getTime()).toBeGreaterThan((await store.now()).getTime());
+      await register([annotated({ id: 'a', ...off })]);
+      expect((await row('a')).nextAt).toBeUndefined();
+    },
+  );
 
-  it('a paused one stays paused, whatever is changed', async () => {
+  it('keeps a paused schedule paused when its definition changes', async () => {
     await register([annotated({ id: 'a' })]);
     await store.mark('a', (await row('a')).revision, { kind: 'paused' });
     await register([annotated({ id: 'a', expression: '*/5 * * * *' })]);
     expect(await row('a')).toMatchObject({ paused: true, nextAt: undefined, expression: '*/5 * * * *' });
   });
 
-  it('one that was removed begins afresh', async () => {
+  it('starts a removed schedule from now when it is declared again', async () => {
     await register([annotated({ id: 'a' })]);
     await setNext('a', "next_at - interval '5 hours'");
     await store.sweep(0);
@@ -164,7 +167,7 @@ describe('the registration of annotated schedules', () => {
     expect(nextAt!.getTime()).toBeGreaterThan((await store.now()).getTime());
   });
 
-  it('a broken one is mended by what the code says', async () => {
+  it('repairs a broken schedule from the definition in the code', async () => {
     await register([annotated({ id: 'a' })]);
     await database.query(`update ratchet.schedule set expression = 'broken', backoff = '7' where id = 'a'`);
     await store.mark('a', (await row('a')).revision, { kind: 'broken', fault: 'no rule' });
@@ -173,17 +176,19 @@ describe('the registration of annotated schedules', () => {
     expect((await row('a')).nextAt!.getTime()).toBeGreaterThan((await store.now()).getTime());
   });
 
-  it('the id of one that was created in code is refused, and both are named', async () => {
+  it('rejects the id of a schedule that RecurringScheduler created, and names both schedules', async () => {
     const spec = scheduleSpec({ id: 'digest', name: 'Digest of Ann', origin: 'api', owner: undefined });
     await store.write([{ spec, revision: undefined, anchor: new Date(), nextAt: undefined }]);
     await expect(register([annotated({ id: 'digest', owner: 'ReportJobs.daily' })])).rejects.toMatchObject({
       code: 'RECURRING_SCHEDULE_ID_TAKEN',
-      message: expect.stringMatching(/ReportJobs\.daily: the schedule "digest" \("Digest of Ann"\)/),
+      message: expect.stringMatching(
+        /ReportJobs\.daily: The id "digest" is already used by the schedule "Digest of Ann"/,
+      ),
     });
     expect(await row('digest')).toMatchObject({ origin: 'api', name: 'Digest of Ann' });
   });
 
-  it('twenty nodes at once come to one schedule each, also when they change it', async () => {
+  it('creates and changes each schedule once when twenty nodes register at the same time', async () => {
     const ids = Array.from({ length: 30 }, (_, n) => `s${n}`);
     const all = (overrides: Partial<ScheduleSpec>): AnnotatedSchedule[] =>
       ids.map((id) => annotated({ id, ...overrides }));
@@ -205,7 +210,7 @@ describe('the registration of annotated schedules', () => {
     }
   });
 
-  it('a lost reply of the write is no matter', async () => {
+  it('creates the schedule once when the reply to the write is lost', async () => {
     let lost = false;
     const flaky = new Proxy(store, {
       get(target, key) {
@@ -225,7 +230,7 @@ describe('the registration of annotated schedules', () => {
     expect((await store.list({ limit: 10 })).length).toBe(1);
   });
 
-  it('gives up when others write something else again and again', async () => {
+  it('fails with a retryable error when other nodes keep writing conflicting definitions', async () => {
     const contended = {
       byIds: () => Promise.resolve({ now: new Date(), schedules: [] }),
       write: () => Promise.resolve(['conflict']),
@@ -236,12 +241,12 @@ describe('the registration of annotated schedules', () => {
     });
   });
 
-  it('asks nothing for a process without schedules', async () => {
+  it('does not query the store in a process without schedules', async () => {
     const nobody = {} as unknown as ScheduleStore;
     expect(await register([], nobody)).toEqual({ lines: [], told: undefined });
   });
 
-  it('says of a schedule whose class seems to be renamed what happens, and the mend', async () => {
+  it('warns once, with the fix, when the class of a schedule seems to have been renamed', async () => {
     const daily = { expression: '0 6 * * *' };
     await register([
       annotated({ id: 'ReportJobs.daily', owner: 'ReportJobs.daily', ...daily }),
@@ -254,7 +259,9 @@ describe('the registration of annotated schedules', () => {
       annotated({ id: 'a.hourly', owner: 'a.hourly', ...daily }),
     ]);
     expect(lines).toHaveLength(2);
-    expect(lines[1]).toMatch(/"a.daily" is new, and "ReportJobs.daily".*give its @Recurring an id/);
+    expect(lines[1]).toMatch(
+      /new recurring schedule "a.daily" .* as "ReportJobs.daily".*set id: "ReportJobs.daily" in the @Recurring/,
+    );
     // Said once: from then on it is no news.
     expect((await register([annotated({ id: 'a.daily', owner: 'a.daily', ...daily })])).lines).toHaveLength(
       1,

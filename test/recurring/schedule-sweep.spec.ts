@@ -14,7 +14,7 @@ const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 const CONVERGENCE_MS = 5 * MINUTE_MS;
 
-describe('schedules whose annotation is gone', () => {
+describe('the sweep of schedules whose @Recurring decorator is gone', () => {
   const fixture = recurringFixture();
   beforeEach(() => {
     fixture.runs.length = 0;
@@ -33,7 +33,7 @@ describe('schedules whose annotation is gone', () => {
     };
   }
 
-  it('go only when no node has had them for the convergence window: those of the old version may live on', async () => {
+  it('removes a schedule only after no node has declared it for the convergence window', async () => {
     const handlers = { work: fixture.method() };
     const before = await fixture.node({ nodeId: 'before', handlers, schedules: [old, kept] });
     await before.runtime.start();
@@ -52,7 +52,9 @@ describe('schedules whose annotation is gone', () => {
     expect(await look(HOUR_MS)).toBeUndefined();
     expect(await look(HOUR_MS + CONVERGENCE_MS - 1_000)).toBeUndefined();
     expect(await look(HOUR_MS + CONVERGENCE_MS + 1_000)).toBeInstanceOf(Date);
-    expect(lines).toEqual([expect.stringMatching(/^1 recurring schedule removed.*: "old"$/)]);
+    expect(lines).toEqual([
+      expect.stringMatching(/^Removed 1 recurring schedule .*: "old"\. Its waiting jobs were canceled\.$/),
+    ]);
     expect(await fixture.row('kept')).toMatchObject({ removedAt: undefined, nextAt: expect.any(Date) });
     // It never fires again, whatever passes.
     const looked = after.events.next('schedules_looked', ({ due }) => due > 0);
@@ -63,7 +65,7 @@ describe('schedules whose annotation is gone', () => {
     expect(fixture.runs.map(({ id }) => id)).toEqual(['kept']);
   });
 
-  it('come back with the node that had them, when it was only cut off; what others have changed meanwhile stays', async () => {
+  it('is undone when a cut-off node registers again, and changes that other nodes made meanwhile are kept', async () => {
     const handlers = { work: fixture.method() };
     const one = await fixture.node({ nodeId: 'one', handlers, schedules: [old, kept] });
     await one.runtime.start();
@@ -82,7 +84,7 @@ describe('schedules whose annotation is gone', () => {
     expect(await fixture.row('old')).toMatchObject({ removedAt: undefined });
   });
 
-  it('never those that were created in code', async () => {
+  it('never removes a schedule that RecurringScheduler created', async () => {
     const one = await fixture.node({ handlers: { work: fixture.method() } });
     await one.runtime.start();
     const store = fixture.schedules(one);
@@ -99,7 +101,7 @@ describe('schedules whose annotation is gone', () => {
     expect(lines).toEqual([]);
   });
 
-  it('are looked for by the maintenance, with the other sweeps, and occurrences are forgotten with the history', async () => {
+  it('runs as part of maintenance, and retention later deletes the occurrences with the history', async () => {
     const one = await fixture.node({ handlers: { work: fixture.method() }, schedules: [old] });
     await one.runtime.start();
     await fixture.away('old', '1 second');

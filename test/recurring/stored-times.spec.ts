@@ -13,7 +13,7 @@ afterAll(async () => {
   await database.drop();
 });
 
-it('a next time that was stored by another reading of the text is neither shown, nor run, nor missed', async () => {
+it('a next time that an older release stored for the same cron expression is not shown, run or recorded as missed', async () => {
   const web = await apps.boot({
     imports: [RatchetModule.forRoot({ connection: database.url, worker: false })],
   });

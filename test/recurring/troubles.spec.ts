@@ -10,7 +10,7 @@ const SECOND_MS = 1_000;
 const HOUR_MS = 3_600_000;
 const QUICK_BEATS = { heartbeat: { baseMs: 300, graceMs: 1_500, stallMs: 300_000 } };
 
-describe('recurring schedules in trouble', () => {
+describe('recurring schedules under failures', () => {
   const fixture = recurringFixture();
   const tick = annotated({
     id: 'tick',
@@ -31,7 +31,7 @@ describe('recurring schedules in trouble', () => {
   const node = (nodeId: string, options: Parameters<typeof fixture.node>[0] = {}): Promise<Node> =>
     fixture.node({ nodeId, handlers: { work: fixture.method() }, schedules: [tick], ...options });
 
-  describe('the clock of a node', () => {
+  describe('a wrong clock on a node', () => {
     const WITHOUT_DATE = [
       'hrtime',
       'nextTick',
@@ -48,7 +48,7 @@ describe('recurring schedules in trouble', () => {
     it.each([
       ['an hour fast', HOUR_MS],
       ['an hour slow', -HOUR_MS],
-    ])('that is %s changes nothing, nor does setting it right', async (_what, offsetMs) => {
+    ])('does not affect the occurrences when it is %s, or when it is changed', async (_what, offsetMs) => {
       const real = Date.now();
       const since = performance.now();
       const reallyNow = (): number => Math.round(real + performance.now() - since);
@@ -68,7 +68,7 @@ describe('recurring schedules in trouble', () => {
     });
   });
 
-  it('a node whose heartbeats are not acknowledged fires nothing, and goes on when they are', async () => {
+  it('a node fires nothing while its heartbeats are not acknowledged, and resumes afterwards', async () => {
     const one = await node('cut off', { settings: QUICK_BEATS });
     await one.runtime.start();
     await fixture.ran(1);
@@ -88,7 +88,7 @@ describe('recurring schedules in trouble', () => {
     expectEachOnce();
   });
 
-  it('a node that others declared dead goes on firing under its next name', async () => {
+  it('a node that was declared dead keeps firing after it registers again', async () => {
     const one = await node('zombie', { settings: QUICK_BEATS });
     await one.runtime.start();
     await fixture.ran(1);
@@ -100,7 +100,7 @@ describe('recurring schedules in trouble', () => {
     expectEachOnce();
   });
 
-  it('an outage of the database heals: what passed is caught up on, with a line a second at most', async () => {
+  it('missed occurrences are caught up after a database outage, with at most one log line a second', async () => {
     const own = createStore(fixture.database.url);
     await own.open();
     let away: StoreError | undefined;

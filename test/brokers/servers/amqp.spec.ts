@@ -40,7 +40,7 @@ describeBroker({
   },
 });
 
-it('takes options and a plain connection, and says when that will not come back', async () => {
+it('AmqpCoordinator accepts options and a plain connection, and logs that a closed plain connection never reconnects', async () => {
   const proxy = parties.closing(await createTcpProxy(server.url));
   const connection = (await connect(proxy.url)).on('error', () => {});
   const party = await parties.add(new AmqpCoordinator(connection)).is('connected');
@@ -54,11 +54,11 @@ it('takes options and a plain connection, and says when that will not come back'
   await until(() => parties.lines.some((line) => /^error: .*never reconnects/.test(line)));
   expect(party.coordinator.health()).toMatchObject({
     state: 'down',
-    detail: expect.stringContaining('give a URL'),
+    detail: expect.stringContaining('pass a URL'),
   });
 });
 
-it('makes its exchange again when somebody has deleted it', async () => {
+it('AmqpCoordinator creates its exchange again after the exchange was deleted', async () => {
   const party = await parties.add(new AmqpCoordinator(server.url, QUICK)).is('connected');
   const channel = await parties.closing(await connect(server.url)).createChannel();
   await channel.deleteExchange('ratchet.ratchet');

@@ -1,4 +1,4 @@
-/** What holds for every broker, with every client. */
+/** The tests that every broker coordinator must pass, with each of its client packages. */
 import { describe, expect, it } from '@jest/globals';
 import { Test, type TestingModule } from '@nestjs/testing';
 import {
@@ -41,9 +41,9 @@ interface Subject {
 
 /** The brokers' files run side by side. Latency comes first and chaos last, to keep them apart. */
 export function describeBroker(subject: Subject): void {
-  describe('in an app', () => describeApps(subject));
+  describe('a broker coordinator in an app', () => describeApps(subject));
   describeClients(subject);
-  describe('in chaos', () => describeChaos(subject));
+  describe('a broker coordinator in a chaos run', () => describeChaos(subject));
 }
 
 function waysOf({ clients }: Subject) {
@@ -101,7 +101,7 @@ function describeClients(subject: Subject): void {
   }
 
   it.each(Object.entries(clients))(
-    'ignores what else is sent with %s, and leaves that client open',
+    "a coordinator with the app's %s client ignores unknown messages, and leaves the client open on close",
     async (_way, open) => {
       const client = parties.closing(await open(server.url));
       const party = await parties.add(new Coordinator(client.source)).is('connected');
@@ -109,7 +109,9 @@ function describeClients(subject: Subject): void {
       for (const text of ['', '\0{', 'null', 'x'.repeat(200_000)])
         await client.publish('ratchet.ratchet', text);
       await hearEachOther([party, other]);
-      expect(parties.lines.filter((line) => line.includes('no message of this version'))).toHaveLength(2);
+      expect(
+        parties.lines.filter((line) => line.includes('this version of Ratchet does not recognize')),
+      ).toHaveLength(2);
       await party.coordinator.close();
       const messages = [{ kind: 'wakeup', lane: 'by hand', priority: 2, source: 'a' }];
       await client.publish('ratchet.ratchet', JSON.stringify({ v: 1, from: 'app', messages }));
@@ -117,7 +119,7 @@ function describeClients(subject: Subject): void {
     },
   );
 
-  it('finds a black hole, and comes back after it', async () => {
+  it('a broker coordinator detects a network that drops all packets, and reconnects afterwards', async () => {
     const proxy = parties.closing(await createTcpProxy(server.url));
     const all = await oneOfEach(subject, proxy.url, QUICK);
     await allAre(all, 'connected');
@@ -137,7 +139,7 @@ function describeClients(subject: Subject): void {
     expect(all.filter(({ catchUps }) => catchUps < 2)).toEqual([]);
   });
 
-  it('leaves no socket open when it is closed in a black hole', async () => {
+  it('a broker coordinator leaves no socket open when it is closed while the network drops all packets', async () => {
     const proxy = parties.closing(await createTcpProxy(server.url));
     const party = await parties.add(new Coordinator(proxy.url)).is('connected');
     proxy.freeze();
@@ -147,27 +149,30 @@ function describeClients(subject: Subject): void {
     await until(() => proxy.connections() === 0);
   });
 
-  it('tells of a wrong password, and does not show it', async () => {
+  it('a broker coordinator logs a wrong password without showing the password', async () => {
     const url = Object.assign(new URL(server.url), { password: 'hunter2' });
     const { coordinator } = await parties.add(new Coordinator(url)).is('down');
     expect(parties.lines).toEqual([
-      expect.stringMatching(/^warn: not listening .* check the user, the password/),
+      expect.stringMatching(/^warn: Not listening .* Check the user name, the password/),
     ]);
     expect(JSON.stringify([parties.lines, coordinator.health()])).not.toContain('hunter2');
   });
 
-  it.each([true, false])('tells of a channel that its user may not use (worker: %s)', async (worker) => {
-    for (const [, open] of waysOf(subject)) {
-      const coordinator = new Coordinator(parties.closing(await open(server.url)).source, {
-        channel: 'other',
-      });
-      coordinator.serve({ schema: 'ratchet', worker });
-      await parties.add(coordinator).is('down');
-      expect(parties.lines.splice(0)).toEqual([expect.stringContaining('their permissions')]);
-    }
-  });
+  it.each([true, false])(
+    'a broker coordinator logs that its user has no permission for the channel (worker: %s)',
+    async (worker) => {
+      for (const [, open] of waysOf(subject)) {
+        const coordinator = new Coordinator(parties.closing(await open(server.url)).source, {
+          channel: 'other',
+        });
+        coordinator.serve({ schema: 'ratchet', worker });
+        await parties.add(coordinator).is('down');
+        expect(parties.lines.splice(0)).toEqual([expect.stringContaining("the user's permissions")]);
+      }
+    },
+  );
 
-  it('keeps schemas and channels apart, and takes a URL in other spellings', async () => {
+  it('a broker coordinator keeps schemas and channels apart, and accepts a URL with whitespace and an upper-case scheme', async () => {
     const url = ` ${server.url.replace(/^\w+/, (scheme) => scheme.toUpperCase())}\r\n`;
     const of = (schema: string, channel?: string): Promise<Party> => {
       const coordinator = new Coordinator({ url }, { channel });
@@ -243,14 +248,14 @@ function describeApps({ server, parties, Coordinator }: Subject): void {
     expect(broker).toBeLessThanOrEqual(Math.max(10, 2 * notify));
   }, 60_000);
 
-  it('boots and works while the broker is away, shows it in health, and closes with the app', async () => {
+  it('boots and runs jobs while the broker is unreachable, reports the outage in health, and closes with the app', async () => {
     const proxy = parties.closing(await createTcpProxy(server.url));
     proxy.refuse(true);
     const apps = await cluster({ poll: { min: 500, max: 500 }, coordinator: coordinatorByUrl(proxy.url) });
     const health = () => apps.worker.get(RatchetHealthIndicator).isReady().ratchet;
     const broker = expect.stringContaining(` at ${new URL(proxy.url).host}`);
     await apps.party.is('down');
-    await until(() => parties.lines.some((line) => line.startsWith('warn: not sending')));
+    await until(() => parties.lines.some((line) => line.startsWith('warn: Not sending')));
     await apps.runOne();
     expect(health()).toMatchObject({ status: 'up', coordinator: 'down', broker, degraded: [broker] });
     proxy.refuse(false);
@@ -276,7 +281,7 @@ function describeChaos(subject: Subject): void {
       60_000,
     );
 
-  it('three nodes lose and double nothing while the server restarts, and every client comes back', async () => {
+  it('three nodes run each job exactly once while the broker restarts, and every client reconnects', async () => {
     const bystanders = await oneOfEach(subject, server.url, { pingInterval: 200 });
     const restart = async (): Promise<void> => {
       await Promise.all(bystanders.map((one) => one.hears('mail')));

@@ -35,7 +35,7 @@ describeBroker({
   clients: { '@nats-io/transport-node': clientBy(connect), nats: clientBy(connectOld) },
 });
 
-it('takes options, and a list of servers of which one is away', async () => {
+it('NatsCoordinator accepts options, and a server list in which one server is unreachable', async () => {
   const away = parties.closing(await createTcpProxy(server.url));
   away.refuse(true);
   const party = await parties
@@ -45,7 +45,7 @@ it('takes options, and a list of servers of which one is away', async () => {
   await party.hears('mail');
 });
 
-it('gives up the socket of a server that never greets', async () => {
+it('NatsCoordinator closes its socket on close when the server never sends a greeting', async () => {
   const silent = parties.closing(createServer().listen(0, '127.0.0.1'));
   await once(silent, 'listening');
   const url = `nats://127.0.0.1:${(silent.address() as AddressInfo).port}`;
@@ -60,7 +60,7 @@ it('gives up the socket of a server that never greets', async () => {
 });
 
 it.each([{}, { tls: undefined }, { tls: false }])(
-  'does not go on without TLS where the URL asks for it (%p)',
+  'NatsCoordinator does not connect without TLS when the URL requires TLS (%p)',
   async (options) => {
     const { coordinator } = await parties
       .add(new NatsCoordinator({ url: server.url.replace('nats', 'tls'), ...options }))
@@ -70,7 +70,7 @@ it.each([{}, { tls: undefined }, { tls: false }])(
 );
 
 it.each([connect, connectOld])(
-  'refuses a connection without echo, and tells of one that has given up (%#)',
+  'NatsCoordinator rejects a connection with noEcho, and logs a permanently closed connection (%#)',
   async (open) => {
     const deaf = parties.closing(await open({ ...optionsOf(server.url), noEcho: true }));
     expect(() => new NatsCoordinator(deaf)).toThrow('a connection with noEcho');

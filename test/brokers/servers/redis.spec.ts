@@ -43,7 +43,7 @@ it.each([
   ['ioredis', () => ({ host, port: server.port })],
   ['ioredis with sentinels', () => ({ name: 'main', sentinels: [{ host, port: sentinel.port }] })],
   ['redis', () => ({ socket: { host, port: server.port } })],
-])('takes the options of %s', async (_name, address) => {
+])('RedisCoordinator accepts the options of %s', async (_name, address) => {
   const party = await parties
     .add(new RedisCoordinator({ ...address(), username: USER, password: PASSWORD }))
     .is('connected');
@@ -55,14 +55,14 @@ it.each([
   ['3', {}],
   ['3', { socket: {} }],
   ['undefined', {}],
-])('does not select the database /%s (%j)', async (database, options) => {
+])('RedisCoordinator does not select the database /%s from the URL (%j)', async (database, options) => {
   const url = `${server.url}/${database}`;
   const party = await parties.add(new RedisCoordinator({ url, ...options })).is('connected');
   parties.add(new RedisCoordinator(server.url)).wake('mail');
   await party.hears('mail');
 });
 
-it('keeps the password out of what the client says of wrong options', () => {
+it('RedisCoordinator removes the password from the error with which the client rejects its options', () => {
   const make = () =>
     new RedisCoordinator({ url: 'redis://me:hunter2@host?password=hunter2', socket: { tls: true } });
   expect(make).toThrow(/INVALID_OPTION.*tls/);
@@ -74,28 +74,33 @@ it.each([
   ['redis', { socket: {} }],
   ['rediss', {}],
   ['rediss', { socket: {} }],
-])('gives up the socket of a server that never answers (%s, %j)', async (scheme, options) => {
-  const proxy = parties.closing(await createTcpProxy(server.url));
-  proxy.freeze();
-  const { coordinator } = parties.add(
-    new RedisCoordinator({ url: proxy.url.replace('redis', scheme), ...options }, { timeout: '1h' }),
-  );
-  await proxy.connected();
-  expect(coordinator.health().broker).toBe(`Redis at ${new URL(proxy.url).host}`);
-  await coordinator.close();
-  await until(() => proxy.connections() === 0);
-});
+])(
+  'RedisCoordinator closes its socket on close when the server never replies (%s, %j)',
+  async (scheme, options) => {
+    const proxy = parties.closing(await createTcpProxy(server.url));
+    proxy.freeze();
+    const { coordinator } = parties.add(
+      new RedisCoordinator({ url: proxy.url.replace('redis', scheme), ...options }, { timeout: '1h' }),
+    );
+    await proxy.connected();
+    expect(coordinator.health().broker).toBe(`Redis at ${new URL(proxy.url).host}`);
+    await coordinator.close();
+    await until(() => proxy.connections() === 0);
+  },
+);
 
-it('refuses the clients that it cannot duplicate, and says what to give', () => {
+it('RedisCoordinator rejects clients that it cannot duplicate, and says what to pass instead', () => {
   const { url, port } = server;
   for (const cluster of [
     new Cluster([{ host, port }], { lazyConnect: true }),
     createCluster({ rootNodes: [{ url }] }),
   ]) {
-    expect(() => new RedisCoordinator(cluster)).toThrow('a cluster client; give the URL');
+    expect(() => new RedisCoordinator(cluster)).toThrow(
+      'a cluster client, which is not supported. Pass the URL',
+    );
   }
   const sentinelRootNodes = [{ host, port: sentinel.port }];
   for (const client of [createSentinel({ name: 'main', sentinelRootNodes }), createClientPool({ url })]) {
-    expect(() => new RedisCoordinator(client)).toThrow('give one of createClient()');
+    expect(() => new RedisCoordinator(client)).toThrow('Pass a client from createClient()');
   }
 });

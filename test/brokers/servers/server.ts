@@ -1,4 +1,4 @@
-/** Brokers of a spec file's own: on free ports, in temporary folders, with a password. */
+/** Starts broker servers for one spec file. Each server gets a free port, a temporary folder and a password. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';

@@ -35,7 +35,7 @@ const signal: fc.Arbitrary<CoordinatorMessage> = fc.record(
 const messages = fc.array(fc.oneof(wakeup, signal), { maxLength: 60 });
 
 describe('coordinator messages', () => {
-  it('arrive as they were sent, in texts that are never too long', () => {
+  it('survive encoding and decoding, in payloads that never exceed the byte limit', () => {
     fc.assert(
       fc.property(messages, fc.integer({ min: 2_000, max: 8_000 }), (sent, maxBytes) => {
         const texts = encode({ from: 'me', messages: sent }, maxBytes);
@@ -46,14 +46,14 @@ describe('coordinator messages', () => {
     );
   });
 
-  it('that do not fit alone are left out, and the others go', () => {
+  it('are dropped when a single message exceeds the byte limit, while the others are sent', () => {
     const long: CoordinatorMessage = { kind: 'cancel', source: 'a'.repeat(200), jobId: 'j' };
     const short: CoordinatorMessage = { kind: 'cancel', source: 'a', jobId: 'j' };
     const texts = encode({ from: 'me', messages: [short, long, short] }, 150);
     expect(texts.flatMap((one) => decode(one)!.messages)).toEqual([short, short]);
   });
 
-  it('are none, whatever somebody else writes to the channel', () => {
+  it('are never decoded from arbitrary strings on the channel', () => {
     fc.assert(
       fc.property(fc.oneof(fc.string(), fc.json()), (noise) => {
         expect(decode(noise)).toBeUndefined();
@@ -82,14 +82,14 @@ describe('coordinator messages', () => {
     null,
     'wakeup',
     [],
-  ])('are checked field by field: %j is left out', (message) => {
+  ])('are validated field by field, so %j is dropped', (message) => {
     expect(readMessage(message)).toBeUndefined();
     const good = { kind: 'cancel', source: 'a', jobId: 'j' };
     const text = JSON.stringify({ v: 1, from: 'x', messages: [message, good] });
     expect(decode(text)?.messages).toEqual([good]);
   });
 
-  it.each([0, -1, Number.NaN, null, 'soon'])('a due time of %p is now', (dueInMs) => {
+  it.each([0, -1, Number.NaN, null, 'soon'])('are due immediately when dueInMs is %p', (dueInMs) => {
     const message = { kind: 'wakeup', lane: 'x', priority: 2, source: 'a', dueInMs, behind: 'yes' };
     expect(readMessage(message)).toEqual({ kind: 'wakeup', lane: 'x', priority: 2, source: 'a' });
   });

@@ -34,11 +34,11 @@ async function pass(clock: FakeClock, ms: number): Promise<void> {
 }
 
 describe('ListenConnection', () => {
-  it('notices silence within 30 seconds', () => {
+  it('detects a silent connection within 30 seconds', () => {
     expect(LISTEN_TIMING.probeEveryMs + LISTEN_TIMING.replyMs).toBeLessThan(30_000);
   });
 
-  it('tries again after 200 ms at first, and ever more slowly up to every 10 seconds', async () => {
+  it('retries a failed connect after 200 ms at first, and backs off to every 10 seconds', async () => {
     const { connection, attempts, clock } = refused();
     connection.start();
     connection.start();
@@ -56,7 +56,7 @@ describe('ListenConnection', () => {
     await connection.close();
   });
 
-  it('leaves no timer at the close, and does not start again', async () => {
+  it('leaves no timer after close, and cannot be started again', async () => {
     const { connection, attempts, clock } = refused();
     connection.start();
     await settled();
@@ -69,7 +69,7 @@ describe('ListenConnection', () => {
     expect(attempts()).toBe(1);
   });
 
-  it('counts settings that do not come as a failed connect, and tries again', async () => {
+  it('treats connection settings that never resolve as a failed connect, and retries', async () => {
     const clock = new FakeClock();
     const reasons: string[] = [];
     let calls = 0;
@@ -88,14 +88,14 @@ describe('ListenConnection', () => {
     });
     connection.start();
     await pass(clock, LISTEN_TIMING.replyMs + 1_000);
-    expect(reasons).toEqual([expect.stringContaining('did not come within 10000 ms')]);
+    expect(reasons).toEqual([expect.stringContaining('were not ready within 10000 ms')]);
     expect(calls).toBe(2);
     await connection.close();
     expect(clock.pending).toBe(0);
     expect(reasons).toHaveLength(1);
   });
 
-  it('closes before it began', async () => {
+  it('never connects when it was closed before it was started', async () => {
     const { connection, attempts } = refused();
     await connection.close();
     connection.start();

@@ -29,7 +29,7 @@ const wakeupOf = (lane: string): CoordinatorMessage => ({
 });
 
 describe('PendingMessages', () => {
-  it('keeps one wakeup a lane: the highest priority, the earliest time, behind if one was, told back or not', () => {
+  it('merges the wakeups of a lane into the highest priority, the earliest time and any behind flag, also after a failed send', () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(wakeup, fc.boolean()), { minLength: 1, maxLength: 30 }), (given) => {
         const pending = new PendingMessages();
@@ -52,7 +52,7 @@ describe('PendingMessages', () => {
     );
   });
 
-  it('lets time pass for what waits', () => {
+  it('subtracts the time that a wakeup has waited from its dueInMs', () => {
     const pending = new PendingMessages();
     pending.add({ kind: 'wakeup', lane: 'a', priority: 2, source: 'n', dueInMs: 500 }, 1_000);
     expect(pending.take(1_200)).toEqual([
@@ -62,14 +62,14 @@ describe('PendingMessages', () => {
     expect(pending.take(9_000)).toEqual([{ kind: 'wakeup', lane: 'a', priority: 2, source: 'n' }]);
   });
 
-  it('keeps each signal once', () => {
+  it('keeps only one copy of a repeated signal', () => {
     const pending = new PendingMessages();
     for (let time = 0; time < 3; time += 1) pending.add(signalFor(1), 0);
     pending.add({ ...signalFor(1), kind: 'ended' } as CoordinatorMessage, 0);
     expect(pending.take(0)).toHaveLength(2);
   });
 
-  it('is bounded: the oldest are forgotten, and what could not be told is the oldest', () => {
+  it('keeps at most 1 000 signals and drops the oldest, counting signals whose send failed as the oldest', () => {
     const pending = new PendingMessages();
     for (let n = 0; n < 1_500; n += 1) pending.add(signalFor(n), 0);
     const taken = pending.take(0);
@@ -83,7 +83,7 @@ describe('PendingMessages', () => {
     expect(left.at(-1)).toMatchObject({ jobId: 'j2599' });
   });
 
-  it('is bounded in lanes too', () => {
+  it('keeps wakeups for at most 1 000 lanes', () => {
     const pending = new PendingMessages();
     for (let n = 0; n < 1_500; n += 1) pending.add(wakeupOf(`lane-${n}`), 0);
     expect(pending.take(0)).toHaveLength(1_000);

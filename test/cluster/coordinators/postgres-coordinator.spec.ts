@@ -53,7 +53,7 @@ async function notifications(work: () => Promise<void>): Promise<string[]> {
 }
 
 describe('PostgresCoordinator', () => {
-  it('listens from the first listener on, on one connection of its own, and says so once', async () => {
+  it('opens one listening connection when the first listener registers, and logs nothing', async () => {
     const node = fixture.make();
     expect(node.clients).toHaveLength(0);
     expect(node.coordinator.health()).toMatchObject({ state: 'none' });
@@ -71,7 +71,7 @@ describe('PostgresCoordinator', () => {
     expect(logs).toEqual([]);
   });
 
-  it('never listens in a process without a worker, which tells others all the same', async () => {
+  it('sends wakeups but never listens in a process without a worker', async () => {
     const web = fixture.make({ worker: false });
     const worker = await fixture.listening();
     web.coordinator.registerSignalListener(() => undefined);
@@ -82,7 +82,7 @@ describe('PostgresCoordinator', () => {
     expect(await fixture.database.query(LISTENERS)).toHaveLength(1);
   });
 
-  it('tells outside every transaction: one that is open elsewhere holds nothing up', async () => {
+  it('delivers a wakeup while another transaction is open', async () => {
     const [a, b] = [fixture.make(), await fixture.listening()];
     const other = await fixture.database.connect();
     await other.query(`begin; select pg_notify('elsewhere', 'x'); update ratchet.node set version = 'y'`);
@@ -92,7 +92,7 @@ describe('PostgresCoordinator', () => {
     await other.query('rollback');
   });
 
-  it('tells nobody where there is no other node', async () => {
+  it('sends no notification when there is no other node', async () => {
     const alone = fixture.make({ nodeId: 'somebody-else' });
     const sent = await notifications(async () => {
       alone.coordinator.notifyNewWork(2, 'alone', 'mail');
@@ -107,7 +107,7 @@ describe('PostgresCoordinator', () => {
     expect(sentByTwo).toHaveLength(1);
   });
 
-  it('keeps schemas apart', async () => {
+  it('does not deliver a wakeup to a node of another schema', async () => {
     const other = fixture.store('other');
     await other.open();
     const there = await fixture.listening({ store: other });
@@ -120,7 +120,7 @@ describe('PostgresCoordinator', () => {
     expect(lanes).toEqual([]);
   });
 
-  it('has a channel for each schema, also where the name is too long', () => {
+  it('uses a distinct channel for each schema, even when the name must be shortened', () => {
     expect(channelOf('ratchet')).toBe(CHANNEL);
     const long = ['x'.repeat(63), `${'x'.repeat(62)}y`, 'ü'.repeat(31), `${'ü'.repeat(30)}xy`].map(channelOf);
     for (const name of long) {
@@ -141,7 +141,7 @@ describe('PostgresCoordinator', () => {
     await hears;
   });
 
-  it('ignores what somebody else notifies, with one line, whatever its number', async () => {
+  it('ignores any number of unknown notifications, and logs one warning', async () => {
     // In earnest: an answer behind a storm takes longer than these tests would wait.
     const node = await fixture.listening({ timing: {} });
     const heardLanes: string[] = [];
@@ -157,7 +157,7 @@ describe('PostgresCoordinator', () => {
     expect(lines(/ignored/)).toHaveLength(1);
   });
 
-  it('tells a thousand signals of long names in payloads that PostgreSQL takes', async () => {
+  it('splits 1 000 signals with long names into payloads that PostgreSQL accepts', async () => {
     const [a, b] = [fixture.make(), await fixture.listening()];
     const ids = new Set<string>();
     b.coordinator.registerSignalListener((signal) => {
@@ -191,24 +191,26 @@ describe('PostgresCoordinator, when its connection is lost', () => {
     const speaker = fixture.make();
     speaker.coordinator.notifyNewWork(2, 'a', 'after');
     await hears;
-    expect(lines(/^not listening on channel ratchet:ratchet \(/)).toHaveLength(1);
-    expect(lines(/^listening on channel ratchet:ratchet again, after \d+\.\d s/)).toHaveLength(1);
+    expect(lines(/^This node is not listening for wakeups on channel ratchet:ratchet \(/)).toHaveLength(1);
+    expect(lines(/^Listening on channel ratchet:ratchet again, after an outage of \d+\.\d s/)).toHaveLength(
+      1,
+    );
     expect(await fixture.database.query(LISTENERS)).toHaveLength(1);
   }
 
-  it('notices a backend that was terminated', async () => {
+  it('reconnects after its backend was terminated', async () => {
     const node = await fixture.listening();
     await recovers(node, () =>
       fixture.database.query(`select pg_terminate_backend(pid) from (${LISTENERS}) as listeners`),
     );
   });
 
-  it('notices an UNLISTEN * by hand', async () => {
+  it('reconnects after a manual UNLISTEN *', async () => {
     const node = await fixture.listening();
     await recovers(node, () => node.clients[0]!.query('unlisten *'));
   });
 
-  it('notices a network that swallows everything, without a FIN', async () => {
+  it('reconnects after the network dropped all packets without closing the socket', async () => {
     const proxy = await createTcpProxy(fixture.database.url);
     const store = createStore(proxy.url);
     const node = await fixture.listening({ store });
@@ -222,7 +224,7 @@ describe('PostgresCoordinator, when its connection is lost', () => {
     await proxy.close();
   });
 
-  it('notices one that begins to swallow while it connects', async () => {
+  it('reconnects after the network dropped all packets during the connect', async () => {
     const proxy = await createTcpProxy(fixture.database.url);
     proxy.freeze();
     const store = createStore(proxy.url);
@@ -239,7 +241,7 @@ describe('PostgresCoordinator, when its connection is lost', () => {
     await proxy.close();
   });
 
-  it('comes back after a server that was away, and logs no more than one line a second meanwhile', async () => {
+  it('reconnects after the server was unreachable, and logs at most two lines during the outage', async () => {
     const node = await fixture.listening();
     await recovers(
       node,
@@ -255,7 +257,7 @@ describe('PostgresCoordinator, when its connection is lost', () => {
     );
   });
 
-  it('survives an error that has no words, and settings that cannot be had', async () => {
+  it('reports the error code when loading the connection settings fails with an empty message', async () => {
     const store = createStore(fixture.database.url, {
       engine: () => Promise.reject(Object.assign(new Error(''), { code: 'EVAULT' })),
     });
@@ -273,28 +275,31 @@ describe('PostgresCoordinator, behind a pooler', () => {
     [{ ownPid: true }, 'connected'],
     [{ ownPid: true, deaf: true }, 'down'],
     [{ deaf: true }, 'down'],
-  ] as const)('is connected only when it has heard itself: %j is %s', async (habits, state) => {
-    const pooler = await createFakePooler(fixture.database.url, habits);
-    const node = fixture.make({
-      store: createStore(pooler.url),
-      ...(state === 'connected' && { timing: {} }),
-    });
-    const first = Promise.race([node.next('connected'), node.next('down')]);
-    node.coordinator.registerWakeupListener(() => undefined);
-    const health = await first;
-    await node.coordinator.close();
-    await node.store.close();
-    await pooler.close();
-    expect(health.state).toBe(state);
-  });
+  ] as const)(
+    'is connected only if its test notification arrives: with %j it is %s',
+    async (habits, state) => {
+      const pooler = await createFakePooler(fixture.database.url, habits);
+      const node = fixture.make({
+        store: createStore(pooler.url),
+        ...(state === 'connected' && { timing: {} }),
+      });
+      const first = Promise.race([node.next('connected'), node.next('down')]);
+      node.coordinator.registerWakeupListener(() => undefined);
+      const health = await first;
+      await node.coordinator.close();
+      await node.store.close();
+      await pooler.close();
+      expect(health.state).toBe(state);
+    },
+  );
 });
 
-describe('PostgresCoordinator, at the close', () => {
+describe('PostgresCoordinator, on close', () => {
   it.each([
     ['the database answers', () => undefined],
     ['the database refuses', () => fixture.network.refuse()],
     ['the database is silent', () => fixture.network.swallow()],
-  ])('leaves nothing behind when %s', async (_state, harm) => {
+  ])('leaves no connection open when %s', async (_state, harm) => {
     const node = await fixture.listening();
     harm();
     for (let n = 0; n < 100; n += 1) node.coordinator.notifyNewWork(2, 'a', `lane-${n}`);
@@ -322,7 +327,7 @@ describe('PostgresCoordinator, at the close', () => {
     while ((await sessions()).length > 0) await nextTick();
   });
 
-  it('tells what is pending one last time', async () => {
+  it('sends its pending wakeups', async () => {
     const [a, b] = [fixture.make(), await fixture.listening()];
     const hears = nextWakeup(b, 'second');
     a.coordinator.notifyNewWork(2, 'a', 'first');

@@ -48,12 +48,12 @@ describe('Publisher', () => {
     bench = new Bench();
   });
 
-  it('sends the first at the end of the tick, with all that the tick asked for', async () => {
+  it('sends the first message at the end of the tick, together with all messages of that tick', async () => {
     await bench.add('a', 'b', 'a');
     expect(bench.sent).toEqual([['b', 'a']]);
   });
 
-  it('sends at most once in 20 ms, and nothing is left behind', async () => {
+  it('sends at most once in 20 ms, and loses no message', async () => {
     await bench.add('a');
     await bench.add('b');
     await bench.pass(19);
@@ -67,7 +67,7 @@ describe('Publisher', () => {
     expect(bench.sent).toHaveLength(3);
   });
 
-  it('rests only briefly after a message that came alone, but not after several that became one', async () => {
+  it('pauses only briefly after a single message, but for the full interval after several merged messages', async () => {
     bench = new Bench({ loneIntervalMs: 2 });
     await bench.add('a');
     for (const [restMs, ...lanes] of [
@@ -83,7 +83,7 @@ describe('Publisher', () => {
     }
   });
 
-  it('never sends two at a time', async () => {
+  it('does not start a send while another send is in progress', async () => {
     let done = (): void => {};
     bench.answer = () => new Promise((resolve) => (done = resolve));
     await bench.add('a');
@@ -96,7 +96,7 @@ describe('Publisher', () => {
     expect(bench.sent).toEqual([['a'], ['b']]);
   });
 
-  it('after a failure waits ever longer, keeps what was not told, and says it once', async () => {
+  it('backs off after a failed send, keeps the unsent messages, and reports the failure once', async () => {
     bench.answer = () => Promise.reject(new Error('away'));
     await bench.add('a');
     await bench.add('b');
@@ -118,7 +118,7 @@ describe('Publisher', () => {
     expect(bench.sent).toHaveLength(total);
   });
 
-  it('sends what is pending once more at the close, and nothing afterwards', async () => {
+  it('sends the pending messages on close, and nothing afterwards', async () => {
     await bench.add('a');
     await bench.add('b');
     await bench.publisher.close();
@@ -129,14 +129,14 @@ describe('Publisher', () => {
     expect(bench.clock.pending).toBe(0);
   });
 
-  it('closes while the transport is away', async () => {
+  it('closes without leaving a timer while the transport is unreachable', async () => {
     bench.answer = () => Promise.reject(new Error('away'));
     await bench.add('a');
     await bench.publisher.close();
     expect(bench.clock.pending).toBe(0);
   });
 
-  it('survives a send that throws', async () => {
+  it('reports a send that throws synchronously as a failure', async () => {
     bench.answer = () => {
       throw new Error('broken');
     };

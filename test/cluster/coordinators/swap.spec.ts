@@ -54,7 +54,7 @@ async function tells(
   expect(hub.receivers.size).toBe(0);
 }
 
-describe('a coordinator of the app’s own', () => {
+describe('a custom coordinator', () => {
   it.each([
     ['a class', { coordinator: MemoryCoordinator, imports: [HubModule] }],
     ['useClass', { coordinator: { useClass: MemoryCoordinator }, imports: [HubModule] }],
@@ -69,13 +69,13 @@ describe('a coordinator of the app’s own', () => {
       },
     ],
     ['a factory that injects nothing', { coordinator: { useFactory: () => new MemoryCoordinator(hub) } }],
-  ])('is given by %s', async (_how, extras) => {
+  ])('delivers wakeups when it is provided by %s', async (_how, extras) => {
     await tells((rest, providers) =>
       apps.boot({ imports: [RatchetModule.forRoot(settings({ ...extras, ...rest }))], providers }),
     );
   });
 
-  it('is given beside a factory of options', async () => {
+  it('delivers wakeups when it is provided in forRootAsync', async () => {
     await tells((rest, providers) => {
       const ratchet = RatchetModule.forRootAsync({
         useFactory: () => settings(rest),
@@ -86,7 +86,7 @@ describe('a coordinator of the app’s own', () => {
     });
   });
 
-  it('is given by overrideProvider in a test', async () => {
+  it('delivers wakeups when it is provided by overrideProvider in a test', async () => {
     await tells((rest, providers) =>
       apps.boot({ imports: [RatchetModule.forRoot(settings(rest))], providers }, (builder) =>
         builder
@@ -97,23 +97,28 @@ describe('a coordinator of the app’s own', () => {
   });
 });
 
-describe('no coordinator', () => {
+describe('NoCoordinator', () => {
   it.each([
     ['the class', NoCoordinator],
     ['useClass', { useClass: NoCoordinator }],
-  ])('is chosen by %s: nothing listens, and the boot line says so', async (_how, coordinator) => {
-    const lines: string[] = [];
-    const collector = {
-      log: (line: unknown) => void lines.push(String(line)),
-      warn: () => {},
-      error: () => {},
-    };
-    const app = await apps.boot(
-      { imports: [RatchetModule.forRoot(settings({ coordinator }))], providers: [MailJobs] },
-      (builder) => builder.setLogger(collector),
-    );
-    expect(app.get(ClusterCoordinator).health()).toEqual({ state: 'none' });
-    expect(await database.query(LISTENERS)).toEqual([]);
-    expect(lines.join('\n')).toMatch(/schema ratchet, NoCoordinator, \d+ connections of its own/);
-  });
+  ])(
+    'opens no listening connection and is named in the boot log when it is chosen by %s',
+    async (_how, coordinator) => {
+      const lines: string[] = [];
+      const collector = {
+        log: (line: unknown) => void lines.push(String(line)),
+        warn: () => {},
+        error: () => {},
+      };
+      const app = await apps.boot(
+        { imports: [RatchetModule.forRoot(settings({ coordinator }))], providers: [MailJobs] },
+        (builder) => builder.setLogger(collector),
+      );
+      expect(app.get(ClusterCoordinator).health()).toEqual({ state: 'none' });
+      expect(await database.query(LISTENERS)).toEqual([]);
+      expect(lines.join('\n')).toMatch(
+        /schema ratchet and the coordinator NoCoordinator\. It opens \d+ dedicated connections/,
+      );
+    },
+  );
 });

@@ -89,7 +89,7 @@ describe('a job that is enqueued on one node and run by another', () => {
     expect(p50).toBeLessThan(200);
   });
 
-  it('is told of a delay: it starts when it is due', async () => {
+  it('starts when it is due if it has a delay, without a poll', async () => {
     const runner = await listeningNode();
     const enqueuer = await boot({ worker: false });
     const started = new Promise<number>((resolve) => {
@@ -100,7 +100,7 @@ describe('a job that is enqueued on one node and run by another', () => {
     expect((await started) - beganMs).toBeGreaterThanOrEqual(399);
   });
 
-  it('is canceled by another process: its signal is aborted at once', async () => {
+  it('has its signal aborted immediately when another process cancels it', async () => {
     const runner = await listeningNode();
     const enqueuer = await boot({ worker: false });
     const started = new Promise<void>((resolve) => {
@@ -116,7 +116,7 @@ describe('a job that is enqueued on one node and run by another', () => {
     expect(performance.now() - beganMs).toBeLessThan(1_000);
   });
 
-  it('is found by the catch-up when it was told while nobody listened', async () => {
+  it('starts after the reconnect if its wakeup was sent while the node was not listening', async () => {
     const runner = await listeningNode();
     const enqueuer = await boot({ worker: false });
     const started = new Promise<void>((resolve) => {

@@ -51,7 +51,7 @@ function field(min: number, max: number, ...more: string[]): fc.Arbitrary<string
   return fc.array(fc.oneof(base, stepped), { minLength: 1, maxLength: 3 }).map((items) => items.join(','));
 }
 
-describe('cron texts beside the package cron, which @nestjs/schedule uses', () => {
+describe('cron expressions, compared with the cron package that @nestjs/schedule uses', () => {
   const dates = ['*', '*/1', '1/1', '1-31', '1-15,16-31', '*,5', '*/2', '1-29', '1-30', '1', '1,1'];
   const weekdays = ['*', '*/1', '0-6', '1-7', '0-7', 'sun-SAT', '1-5,6,7', '*/2', '1-5', '0,7', '5-7,0'];
   const drawn = fc.tuple(
@@ -73,7 +73,7 @@ describe('cron texts beside the package cron, which @nestjs/schedule uses', () =
       'other spellings',
       ['@DAILY', '@Weekdays', ' 0\t9 * * 1-5\r\n', '*/15,30 * * * *', '0 0 31 2 1', '0 0 31 2 0-6'],
     ],
-    ['drawn texts', fc.sample(drawn, { numRuns: 300, seed: 1 }).map((fields) => fields.join(' '))],
+    ['random expressions', fc.sample(drawn, { numRuns: 300, seed: 1 }).map((fields) => fields.join(' '))],
   ])('are due at the same times: %s', async (_, texts) => {
     const recurring = await adopt('@daily');
     const differing: string[] = [];
@@ -82,7 +82,7 @@ describe('cron texts beside the package cron, which @nestjs/schedule uses', () =
   });
 
   it.each(['*/90 * * * *', '0 5-9/48,12 * * *', '0 0 0 */45 */24 *', '0 0 * * mon/14', '0 9 * * MON *'])(
-    'adoptCron takes %j, which hardly means what it seems to, as that does',
+    'adoptCron reads the misleading expression %j in the same way as the cron package',
     async (text) => {
       const recurring = await adopt(text);
       const { expression } = (await recurring.get('adopted'))!;
@@ -91,7 +91,7 @@ describe('cron texts beside the package cron, which @nestjs/schedule uses', () =
   );
 
   it.each(['H H H * *', '0 0 L * *', '0 0 * * FRIL', '@EVERY 15s'])(
-    'reads %j in any letter case',
+    'accept %j in any letter case',
     async (text) => {
       const recurring = await adopt('@daily');
       expect(await ours(recurring, text)).not.toBe('refused');
@@ -116,7 +116,7 @@ describe('a @Cron without a zone', () => {
     ['JST-9', 'Etc/GMT-9'],
     ['GMT+3', 'Etc/GMT+3'],
     ['Europe/Paris', 'Europe/Paris'],
-  ])('with TZ=%j is read in %s', async (tz, timeZone) => {
+  ])('uses the time zone of the process: TZ=%j gives %s', async (tz, timeZone) => {
     env['TZ'] = tz;
     expect(await (await adopt('0 6 * * *')).get('adopted')).toMatchObject({ timeZone });
   });

@@ -52,7 +52,7 @@ const shuffled = fc.sample(fc.shuffledSubarray(ZONES, { minLength: 60, maxLength
 const drawn = shuffled[0]!.filter((zone) => changesOf(zone).length > 0).slice(0, DRAWN);
 const changes = [...new Set([...KINDS, ...drawn])].flatMap(changesOf);
 
-describe('next, against the slow oracle', () => {
+describe('next() of a cron rule agrees with the slow oracle', () => {
   it.each(changes)('%s, three days around the change of %s, minute by minute', (zone, change) => {
     const at = Date.parse(change);
     const oracle = new SlowOracle(zone, at - 1.5 * DAY, at + 1.5 * DAY);
@@ -79,7 +79,7 @@ describe('next, against the slow oracle', () => {
     );
   });
 
-  it('from any instant: later, and the same as in sequence', () => {
+  it('from any starting instant, and always returns a later time', () => {
     const oracle = new SlowOracle(
       'America/New_York',
       Date.parse('2026-10-31T00:00Z'),
@@ -101,7 +101,7 @@ describe('next, against the slow oracle', () => {
     );
   });
 
-  it('misfires are counted as the oracle counts them', async () => {
+  it('in the count of missed occurrences', async () => {
     for (const [zone, change] of changes.slice(0, 8)) {
       const at = Date.parse(change);
       const oracle = new SlowOracle(zone, at - 1.5 * DAY, at + 1.5 * DAY);
@@ -119,7 +119,7 @@ describe('next, against the slow oracle', () => {
   });
 });
 
-describe('the oracle finds fault', () => {
+describe('the slow oracle detects the errors', () => {
   const around = (change: string) =>
     new SlowOracle('America/New_York', Date.parse(change) - DAY, Date.parse(change) + DAY);
   const theirs = (expression: string): Pick<RecurrenceRule, 'next'> => ({
@@ -127,13 +127,13 @@ describe('the oracle finds fault', () => {
       CronExpressionParser.parse(expression, { tz: 'America/New_York', currentDate: after }).next().toDate(),
   });
 
-  it('with cron-parser alone, which runs 02:30 at 03:30', () => {
+  it('of plain cron-parser, which runs 02:30 at 03:30', () => {
     expect(disagreement(around('2026-03-08T07:00Z'), '30 2 * * *', theirs('30 2 * * *'))).toBe(
       '"30 2 * * *" in America/New_York after 2026-03-07T07:30:00.000Z: 2026-03-08T07:30:00.000Z, the oracle says 2026-03-08T07:00:00.000Z',
     );
   });
 
-  it('with a rule that skips an occurrence, or has one too many', () => {
+  it('of a rule that skips an occurrence or has an extra occurrence', () => {
     const oracle = around('2026-11-01T06:00Z');
     const rule = (expression: string) => parseRule(expression, 'America/New_York', { hashSeed: 'test' });
     expect(disagreement(oracle, '30 1 * * *', rule('30 * * * *'))).toContain('the oracle says');

@@ -6,7 +6,7 @@ const rule = parseRule({ every: '90m' }, 'America/New_York', { hashSeed: 'test' 
 const next = (after: Date) => rule.next(after, anchor)?.toISOString();
 
 describe('an interval', () => {
-  it('is due at the anchor and whole intervals, never at the anchor itself', () => {
+  it('is due at whole intervals after the anchor, but never at the anchor itself', () => {
     expect(next(new Date('2020-01-01T00:00:00Z'))).toBe('2026-03-08T07:30:00.250Z');
     expect(next(new Date(anchor.getTime() - 1))).toBe('2026-03-08T07:30:00.250Z');
     expect(next(anchor)).toBe('2026-03-08T07:30:00.250Z');
@@ -23,7 +23,7 @@ describe('an interval', () => {
     }
   });
 
-  it('has an end, and refuses what is no date', () => {
+  it('has no occurrence after the largest date, and rejects an invalid date', () => {
     expect(next(new Date(8.64e15))).toBeUndefined();
     expect(() => rule.next(new Date(Number.NaN), anchor)).toThrow(RangeError);
     expect(() => rule.next(anchor, new Date(Number.NaN))).toThrow(RangeError);

@@ -8,7 +8,7 @@ const HOURLY = rule('0 * * * *');
 const anchor = at('01-01T00:00:00');
 
 describe('occurrencesUntil', () => {
-  it('counts from the first to the end, both included, and keeps the newest', async () => {
+  it('counts from the first occurrence to the end of the period inclusive, and keeps the newest occurrences', async () => {
     const missed = await occurrencesUntil(HOURLY, at('05-05T10:00:00'), at('05-05T13:00:00'), anchor, 2);
     expect(missed).toEqual({
       count: 4,
@@ -22,7 +22,7 @@ describe('occurrencesUntil', () => {
     [1, ['12']],
     [3, ['10', '11', '12']],
     [9, ['10', '11', '12']],
-  ])('keeps %d', async (keep, hours) => {
+  ])('keeps at most the %d newest occurrences', async (keep, hours) => {
     const newest = hours.map((hour) => at(`05-05T${hour}:00:00`));
     for (const source of ['0 * * * *', { every: '1h' }] as const) {
       const missed = await occurrencesUntil(
@@ -36,7 +36,7 @@ describe('occurrencesUntil', () => {
     }
   });
 
-  it('counts nothing when the first is yet to come', async () => {
+  it('counts nothing when the first occurrence is after the end of the period', async () => {
     const [first, until] = [at('05-05T10:00:00'), at('05-05T09:59:59')];
     for (const source of ['0 * * * *', { every: '1h' }] as const) {
       expect(await occurrencesUntil(rule(source), first, until, anchor, 5)).toEqual({
@@ -47,7 +47,7 @@ describe('occurrencesUntil', () => {
     }
   });
 
-  it('counts intervals of years at once', async () => {
+  it('counts decades of a one-second interval in under a second', async () => {
     const started = performance.now();
     const [first, until] = [new Date('1990-01-01T00:00:01Z'), new Date('2026-01-01T00:00:00.500Z')];
     const missed = await occurrencesUntil(
@@ -65,7 +65,7 @@ describe('occurrencesUntil', () => {
     expect(performance.now() - started).toBeLessThan(1_000);
   });
 
-  it('goes on from a first occurrence that is off the grid of the intervals', async () => {
+  it("continues on the interval's grid after a first occurrence that is off the grid", async () => {
     const missed = await occurrencesUntil(
       rule({ every: '1h' }),
       at('05-05T10:20:00'),
@@ -80,7 +80,7 @@ describe('occurrencesUntil', () => {
     });
   });
 
-  it('counts a rule of each second over three hours with the event loop running, in well under a second of CPU', async () => {
+  it('counts three hours of a per-second rule in under a second of CPU, and yields to the event loop in long counts', async () => {
     const secondly = rule('* * * * * *', 'America/New_York');
     let turns = 0;
     const ticker = setInterval(() => (turns += 1), 1);
@@ -98,7 +98,7 @@ describe('occurrencesUntil', () => {
     expect(turns).toBeGreaterThan(3);
   });
 
-  it('stops between two slices when its signal says so', async () => {
+  it('stops between two slices of work when its signal is aborted', async () => {
     const controller = new AbortController();
     const counting = occurrencesUntil(
       ...([
@@ -124,7 +124,7 @@ describe('occurrencesUntil', () => {
     ).rejects.toThrow('over');
   });
 
-  it('refuses dates that are none', async () => {
+  it('rejects invalid dates', async () => {
     const none = new Date(Number.NaN);
     await expect(occurrencesUntil(HOURLY, none, anchor, anchor, 1)).rejects.toThrow(RangeError);
     await expect(occurrencesUntil(HOURLY, anchor, none, anchor, 1)).rejects.toThrow(RangeError);

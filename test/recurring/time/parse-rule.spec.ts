@@ -23,7 +23,7 @@ function refusal(source: unknown, ...zone: readonly unknown[]): string {
 }
 
 describe('parseRule', () => {
-  it('takes every CronExpression of @nestjs/schedule', () => {
+  it('accepts every CronExpression of @nestjs/schedule', () => {
     const expressions = Object.values(CronExpression);
     expect(expressions.length).toBeGreaterThan(50);
     for (const expression of expressions) {
@@ -44,12 +44,12 @@ describe('parseRule', () => {
     ['@hourly', '2026-05-05T13:00:00.000Z'],
     ['@minutely', '2026-05-05T12:35:00.000Z'],
     ['@secondly', '2026-05-05T12:34:57.000Z'],
-  ])('takes the alias %s', (alias, due) => {
+  ])('accepts the alias %s', (alias, due) => {
     expect(next(alias)).toBe(due);
     expect(parse(alias).expression).toBe(alias);
   });
 
-  it('keeps the text of the user, and reads it again as the same rule', () => {
+  it("keeps the user's spelling of an expression, which parses to the same rule again", () => {
     const rule = parse('  0 30  9 * JAN-jun mon-FRI\n');
     expect(rule).toMatchObject({
       expression: '0 30  9 * JAN-jun mon-FRI',
@@ -69,14 +69,14 @@ describe('parseRule', () => {
     [{ every: '3650d' }, '@every 3650d', 315_360_000_000],
     ['@every 15s', '@every 15s', 15_000],
     [' @every  1000ms ', '@every 1s', 1_000],
-  ])('takes the interval %j', (source, expression, everyMs) => {
+  ])('accepts the interval %j', (source, expression, everyMs) => {
     const rule = parse(source, 'Europe/Lisbon');
     expect(rule).toMatchObject({ expression, everyMs, timeZone: 'Europe/Lisbon' });
     expect(parse(rule.expression).everyMs).toBe(everyMs);
   });
 
   it.each(['H H H H(1-28) H *', 'H/20 H(2-4),H(14-16) * * H'])(
-    'draws %j as stored schedules have it: as cron-parser does',
+    'resolves H in %j as cron-parser does, so that stored schedules keep their times',
     (text) => {
       const theirs = CronExpressionParser.parse(text, {
         hashSeed: OPTIONS.hashSeed,
@@ -87,7 +87,7 @@ describe('parseRule', () => {
     },
   );
 
-  it('draws H from the seed: equal on all nodes, other for other schedules, in every month', () => {
+  it('derives H from the seed: the same on all nodes, different between schedules, and valid in every month', () => {
     const dues = (seed: string) => {
       const rule = parseRule('H H(2-4) H * *', 'UTC', { hashSeed: seed });
       return rule.next(new Date('2026-01-01T00:00:00Z'), EPOCH)?.toISOString();
@@ -102,90 +102,97 @@ describe('parseRule', () => {
   });
 
   it.each([
-    ['', 'is empty; give a cron text such as "0 6 * * *", or { every: "15s" }'],
+    ['', 'is empty. Use a cron expression such as "0 6 * * *", or an interval such as { every: "15s" }'],
     ['  ', '"  " is empty'],
-    ['0 0 * * FRI-MON', 'has the weekday "FRI-MON": a range runs upwards; write "FRI-SAT,SUN-MON"'],
-    ['0 0 * * SAT-SUN', 'write "SAT,SUN"'],
-    ['0 0 * * wed,Saturday-Sunday', 'write "wed,SAT,SUN"'],
-    ['0 0 * * Monday-Friday', 'a name has three letters; write "MON-FRI"'],
-    ['0 0 * * Tues#2', 'write "TUE#2"'],
-    ['0 0 1 November-feb *', 'write "NOV-DEC,JAN-FEB"'],
-    ['0 22-4/2 * * *', 'write "22,0,2,4"'],
-    ['0 0 * * Mo', 'allowed: 0 to 7, or SUN, MON,'],
-    ['0 22-4 * * *', 'has the hour "22-4": a range runs upwards; write "22-23,0-4"'],
-    ['0 0 * * a\0\x1b\x7f', 'has the weekday "a\\u0000\\u001b\\u007f"'],
-    ['* *', '"* *" has 2 fields; a cron text has 5'],
-    ['* * *', '"* * *" has 3 fields; a cron text has 5'],
-    ['* * * *', '"* * * *" has 4 fields; a cron text has 5'],
-    ['* * * * * * *', '"* * * * * * *" has 7 fields; a cron text has 5'],
-    ['15s', 'an interval is { every: "15s" }'],
-    ['0 0 31 2 *', '"0 0 31 2 *" never occurs: none of its months has that day'],
+    [
+      '0 0 * * FRI-MON',
+      'has an invalid weekday field "FRI-MON". A range must go from low to high. Use "FRI-SAT,SUN-MON"',
+    ],
+    ['0 0 * * SAT-SUN', 'Use "SAT,SUN"'],
+    ['0 0 * * wed,Saturday-Sunday', 'Use "wed,SAT,SUN"'],
+    ['0 0 * * Monday-Friday', 'A name must have three letters. Use "MON-FRI"'],
+    ['0 0 * * Tues#2', 'Use "TUE#2"'],
+    ['0 0 1 November-feb *', 'Use "NOV-DEC,JAN-FEB"'],
+    ['0 22-4/2 * * *', 'Use "22,0,2,4"'],
+    ['0 0 * * Mo', 'Use the numbers 0 to 7, or the names SUN, MON,'],
+    ['0 22-4 * * *', 'has an invalid hour field "22-4". A range must go from low to high. Use "22-23,0-4"'],
+    ['0 0 * * a\0\x1b\x7f', 'has an invalid weekday field "a\\u0000\\u001b\\u007f"'],
+    ['* *', '"* *" has 2 fields, but a cron expression must have 5'],
+    ['* * *', '"* * *" has 3 fields, but a cron expression must have 5'],
+    ['* * * *', '"* * * *" has 4 fields, but a cron expression must have 5'],
+    ['* * * * * * *', '"* * * * * * *" has 7 fields, but a cron expression must have 5'],
+    ['15s', 'For an interval, use { every: "15s" }'],
+    ['0 0 31 2 *', '"0 0 31 2 *" never occurs, because none of its months has that day'],
     ['0 0 30 2 *', 'never occurs'],
     ['0 0 0 31 4,6,9,11 *', 'never occurs'],
-    ['0 0 * * 4#1.5', 'after # stands which of the month, 1 to 5'],
-    ['0 0 1 * 4#6', 'after # stands which of the month, 1 to 5'],
-    ['60 * * * *', 'has the minute "60": Constraint error, got value 60 expected range 0-59'],
-    ['* 24 * * *', 'has the hour "24"'],
-    ['* * 0 * *', 'has the day of month "0"'],
-    ['* * * 13 *', 'has the month "13"'],
-    ['* * * * 8', 'has the weekday "8"'],
-    ['61 * * * * *', 'has the second "61"'],
-    ['*/0 * * * *', 'has the minute "*/0"'],
+    ['0 0 * * 4#1.5', 'The # must be followed by a single number from 1 to 5'],
+    ['0 0 1 * 4#6', 'The # must be followed by a single number from 1 to 5'],
+    ['60 * * * *', 'has an invalid minute field "60". Constraint error, got value 60 expected range 0-59'],
+    ['* 24 * * *', 'has an invalid hour field "24"'],
+    ['* * 0 * *', 'has an invalid day of month field "0"'],
+    ['* * * 13 *', 'has an invalid month field "13"'],
+    ['* * * * 8', 'has an invalid weekday field "8"'],
+    ['61 * * * * *', 'has an invalid second field "61"'],
+    ['*/0 * * * *', 'has an invalid minute field "*/0"'],
     [
       '*/90 * * * *',
-      'a step of 90 leaves the first value alone; an interval of any length is { every: "90m" }',
+      'A step of 90 is larger than the range of the field, so only the first value would match. ' +
+        'For a longer period, use an interval such as { every: "90m" }',
     ],
-    ['5-1 * * * *', 'has the minute "5-1"'],
-    ['0 0 * * monday', 'has the weekday "monday": a name has three letters; write "MON"'],
-    ['0 0 15W * *', 'has the day of month "15W"'],
-    ['0 0 * * L', 'has the weekday "L"'],
-    ['1,,2 * * * *', 'has the minute "1,,2"'],
-    ['0 0 * * 1,3#2', 'has the weekday "1,3#2"'],
-    ['a b c d e', 'has the minute "a"'],
-    ['@dayly', 'is no alias; did you mean "@daily"?'],
-    ['@reboot', 'is no alias; allowed: @yearly, '],
-    ['@every', 'is no interval; an interval is a duration from 1s to 3650d'],
-    ['@every 15', 'is no interval'],
-    ['@every 1h30', 'is no interval'],
-    ['@every15s', 'is no alias'],
-    ['@every 999ms', 'is too often; an interval is a duration from 1s to 3650d'],
-    [{ every: 0 }, 'is too often'],
-    [{ every: -5 }, 'is no interval'],
-    [{ every: Number.NaN }, '{ every: NaN } is no interval'],
-    [{ every: Infinity }, 'is no interval'],
-    [{ every: '3651d' }, 'is too rare'],
-    [{ every: '1M' }, 'is no interval'],
-    [{ every: undefined }, 'is no interval'],
-    [{ every: '15s', cron: '* * * * *' }, 'has "cron" beside "every"'],
-    [{ evry: '15s' }, 'is no schedule; allowed: a cron text, or { every: "15s" }'],
-    [[], 'is no schedule'],
-    [new Date(0), 'is no schedule'],
-    [undefined, 'is no schedule'],
-    [null, 'is no schedule'],
-    [15, 'is no schedule'],
-  ])('refuses %j', (source, text) => {
+    ['5-1 * * * *', 'has an invalid minute field "5-1"'],
+    ['0 0 * * monday', 'has an invalid weekday field "monday". A name must have three letters. Use "MON"'],
+    ['0 0 15W * *', 'has an invalid day of month field "15W"'],
+    ['0 0 * * L', 'has an invalid weekday field "L"'],
+    ['1,,2 * * * *', 'has an invalid minute field "1,,2"'],
+    ['0 0 * * 1,3#2', 'has an invalid weekday field "1,3#2"'],
+    ['a b c d e', 'has an invalid minute field "a"'],
+    ['@dayly', 'is not a known alias. Did you mean "@daily"?'],
+    ['@reboot', 'is not a known alias. The aliases are @yearly, '],
+    ['@every', 'is not a valid interval. An interval must be a duration from 1s to 3650d'],
+    ['@every 15', 'is not a valid interval'],
+    ['@every 1h30', 'is not a valid interval'],
+    ['@every15s', 'is not a known alias'],
+    ['@every 999ms', 'is too short. An interval must be a duration from 1s to 3650d'],
+    [{ every: 0 }, 'is too short'],
+    [{ every: -5 }, 'is not a valid interval'],
+    [{ every: Number.NaN }, '{ every: NaN } is not a valid interval'],
+    [{ every: Infinity }, 'is not a valid interval'],
+    [{ every: '3651d' }, 'is too long'],
+    [{ every: '1M' }, 'is not a valid interval'],
+    [{ every: undefined }, 'is not a valid interval'],
+    [{ every: '15s', cron: '* * * * *' }, 'has the unknown key "cron". An interval has only the key "every"'],
+    [
+      { evry: '15s' },
+      'is not a valid schedule. Use a cron expression, or an interval such as { every: "15s" }',
+    ],
+    [[], 'is not a valid schedule'],
+    [new Date(0), 'is not a valid schedule'],
+    [undefined, 'is not a valid schedule'],
+    [null, 'is not a valid schedule'],
+    [15, 'is not a valid schedule'],
+  ])('rejects %j', (source, text) => {
     expect(refusal(source)).toContain(text);
   });
 
   it.each([
-    ['Europe/Lisbom', '"Europe/Lisbom" is no IANA time zone; did you mean "Europe/Lisbon"?'],
-    ['lisbon', '"lisbon" is no IANA time zone; did you mean "Europe/Lisbon"?'],
-    ['New York', 'did you mean "America/New_York"?'],
-    [' Europe/Paris', 'did you mean "Europe/Paris"?'],
-    ['Mars/Olympus', '"Mars/Olympus" is no IANA time zone; give a name'],
-    ['', '"" is empty; give an IANA time zone such as "Europe/Lisbon", or leave it out'],
-    ['+02:00', '"+02:00" is an offset, which knows no daylight saving; give an IANA time zone'],
-    ['+02:00', 'or "Etc/GMT-2" for just that offset'],
-    ['UTC-5', 'or "Etc/GMT+5" for just that offset'],
-    ['Etc/Unknown', 'a process whose TZ is empty'],
+    ['Europe/Lisbom', '"Europe/Lisbom" is not an IANA time zone. Did you mean "Europe/Lisbon"?'],
+    ['lisbon', '"lisbon" is not an IANA time zone. Did you mean "Europe/Lisbon"?'],
+    ['New York', 'Did you mean "America/New_York"?'],
+    [' Europe/Paris', 'Did you mean "Europe/Paris"?'],
+    ['Mars/Olympus', '"Mars/Olympus" is not an IANA time zone. Use a name'],
+    ['', '"" is empty. Use an IANA time zone such as "Europe/Lisbon", or leave the option out'],
+    ['+02:00', '"+02:00" is an offset, which does not follow daylight saving time. Use an IANA time zone'],
+    ['+02:00', 'or use "Etc/GMT-2" if you want this fixed offset'],
+    ['UTC-5', 'or use "Etc/GMT+5" if you want this fixed offset'],
+    ['Etc/Unknown', 'when the environment variable TZ is empty'],
     ['+05:30', 'is an offset'],
-    ['BST', 'is an abbreviation, which may mean several zones'],
+    ['BST', 'is an abbreviation, which can mean several time zones'],
     ['pst', 'is an abbreviation'],
-    [undefined, 'undefined is no IANA time zone'],
-    [null, 'null is no IANA time zone'],
-    [2, '2 is no IANA time zone'],
-    [{}, '{} is no IANA time zone'],
-  ])('refuses the time zone %j', (zone, text) => {
+    [undefined, 'undefined is not an IANA time zone'],
+    [null, 'null is not an IANA time zone'],
+    [2, '2 is not an IANA time zone'],
+    [{}, '{} is not an IANA time zone'],
+  ])('rejects the time zone %j', (zone, text) => {
     expect(refusal('0 6 * * *', zone)).toContain(text);
     expect(refusal({ every: '1h' }, zone)).toContain(text);
   });
@@ -197,7 +204,7 @@ describe('parseRule', () => {
     ).toEqual(['Europe/Lisbon', 'UTC', 'Asia/Kolkata', 'Asia/Calcutta', 'US/Pacific', 'Etc/GMT-2', 'EST']);
   });
 
-  it('keeps messages short', () => {
+  it('keeps error messages short for very long input', () => {
     for (const much of ['1,'.repeat(5_000), `${'1,'.repeat(600)}2 * * * *`, '@'.repeat(5_000)]) {
       expect(refusal(much).length).toBeLessThan(400);
     }

@@ -1,6 +1,6 @@
 /**
- * What the contract of recurring schedules says, in the dumbest way that can be checked by eye: each step of real time is
- * looked at, with the wall clock read from Intl. It shares nothing with lib/, and must not.
+ * A slow reference implementation of cron rules, simple enough to check by reading. It visits every minute or second of
+ * real time and reads the local time from Intl. Tests compare lib/ with it, so it must not share any code with lib/.
  */
 
 const NAMES = [

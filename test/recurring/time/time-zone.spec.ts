@@ -15,7 +15,7 @@ describe('TimeZone', () => {
     ['Africa/Monrovia', '1971-12-01', '1972-02-01'],
     ['Europe/Lisbon', '2199-01-01', '2200-01-01'],
     ['UTC', '2026-01-01', '2026-02-01'],
-  ])('knows the offset of each half hour of %s from %s to %s', (name, from, until) => {
+  ])('returns the correct offset for each half hour in %s from %s to %s', (name, from, until) => {
     const zone = TimeZone.named(name);
     const [start, end] = [second(from), second(until)];
     for (let at = start; at < end; at += 1_800) {
@@ -25,7 +25,7 @@ describe('TimeZone', () => {
     }
   });
 
-  it('covers time without holes, and knows each change from both sides', () => {
+  it('returns adjacent spans that agree on each clock change', () => {
     const zone = TimeZone.named('America/New_York');
     let span = zone.spanAt(second('2025-01-01'));
     const changes: [string, number][] = [];
@@ -46,7 +46,7 @@ describe('TimeZone', () => {
     ]);
   });
 
-  it('says what the clocks have reached, and when they first reach a wall time', () => {
+  it('returns the latest local time reached at an instant, and the first instant that reaches a local time', () => {
     const zone = TimeZone.named('America/New_York');
     const reached = (text: string) => new Date(zone.reached(second(text)) * 1_000).toISOString();
     const first = (text: string) => new Date(zone.firstReaching(second(text)) * 1_000).toISOString();

@@ -13,8 +13,8 @@ const expressionAndTime = day.chain((from) => {
   return fc.tuple(fc.oneof(about, withSeconds(about)), fc.constant(from));
 });
 
-describe('the wall times of an expression', () => {
-  it('are those of cron-parser, where no clock changes', () => {
+describe('the local times of a cron expression', () => {
+  it('equal those of cron-parser in a zone without clock changes', () => {
     let compared = 0;
     fc.assert(
       fc.property(expressionAndTime, ([expression, from]) => {
@@ -38,7 +38,7 @@ describe('the wall times of an expression', () => {
     expect(compared).toBeGreaterThan(400);
   });
 
-  it('match exactly when the slow matcher says so', () => {
+  it('match exactly when the slow oracle matches', () => {
     fc.assert(
       fc.property(
         expressionAndTime,
@@ -57,8 +57,8 @@ describe('the wall times of an expression', () => {
   });
 });
 
-describe('the calendar', () => {
-  it('is that of Date', () => {
+describe('the calendar functions', () => {
+  it('agree with Date', () => {
     fc.assert(
       fc.property(fc.integer({ min: -800_000, max: 3_000_000 }), (number) => {
         const date = new Date(number * 86_400_000);
