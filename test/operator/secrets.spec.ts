@@ -235,7 +235,7 @@ describe('a name that looks like a secret', () => {
     await operator.act({ kind: 'pause', filter }, { actor: 'ann', via: 'dashboard' });
     await until(() => apps.lines(/dead letter/).length > 0);
     for (const text of [explanation.sentence, shown?.error, ...apps.lines(/failed/)])
-      expect(text).toMatch(/step "token:refresh" failed .*bad password:\[redacted\]/);
+      expect(text).toMatch(/[Ss]tep "token:refresh" failed .*bad password:\[redacted\]/);
     expect(apps.lines(/^Job "password:reset" \(/)).toHaveLength(2);
     expect(apps.lines(/name "a" or "password:reset", businessKey "token:7"/)).toHaveLength(1);
   });
