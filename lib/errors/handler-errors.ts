@@ -14,7 +14,10 @@ export class InvalidJobDefinitionError extends RatchetError {
     /** The path of the invalid option, or `name` if the name of the job is invalid. */
     readonly key: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
+     * "cannot be combined with …").
+     */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -29,8 +32,8 @@ export class DuplicateHandlerError extends RatchetError {
   /**
    * @param first - The method that was found first, such as `MailJobs.send`.
    * @param second - The other method.
-   * @param options - `hint` is a clause that starts with "and". It continues the sentence that names both methods.
-   * `ofFailure` is true for two `@OnJobFailure` methods.
+   * @param options - `hint` is extra text that starts with "and". The message shows it after "… is already handled by
+   * MailJobs.send,". `ofFailure` is true if both methods are `@OnJobFailure` methods.
    */
   constructor(
     job: string,
@@ -97,7 +100,10 @@ export class TransientHandlerError extends RatchetError {
 export class JobDecoratorMisplacedError extends RatchetError {
   override readonly code = 'JOB_DECORATOR_MISPLACED';
 
-  /** @param problem - Completes a sentence whose subject is the decorator. A fix may follow. */
+  /**
+   * @param problem - The text that follows the decorator's name in the message. It says what is wrong, and may say how
+   * to fix it.
+   */
   constructor(owner: string, decorator: string, problem: string) {
     super(`JOB_DECORATOR_MISPLACED: ${owner}: ${decorator} ${withFullStop(problem)}`);
   }
@@ -130,7 +136,7 @@ export class CronNotAdoptableError extends RatchetError {
     /** The unsupported option of `@Cron`, such as `initialDelay`. */
     readonly option: string,
     readonly value: unknown,
-    /** The reason and the fix. The message ends with them, as a sentence of their own. */
+    /** The last sentence of the message, which says why the option is not supported and what to do instead. */
     mend: string,
   ) {
     super(

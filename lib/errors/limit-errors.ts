@@ -17,7 +17,10 @@ export class InvalidLimitError extends RatchetError {
     /** The path of the invalid argument or option. */
     readonly path: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
+     * "cannot be combined with …").
+     */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -109,7 +112,7 @@ export class DuplicateLimitError extends RatchetError {
 export class LimitsUnsupportedError extends RatchetError {
   override readonly code = 'LIMITS_UNSUPPORTED';
 
-  /** @param who - The job, handler or service that uses limits. The message starts with this name. */
+  /** @param who - The name of the job, handler or service that uses limits. The message starts with this name. */
   constructor(who: string) {
     super(
       `LIMITS_UNSUPPORTED: ${who}: Cluster-wide limits need a store with limits, but this app's store or jobStore ` +

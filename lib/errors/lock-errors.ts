@@ -9,7 +9,10 @@ export class InvalidLockArgumentError extends RatchetError {
   constructor(
     readonly argument: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
+     * "cannot be combined with …").
+     */
     readonly allowed: string,
   ) {
     super(`INVALID_LOCK_ARGUMENT: RatchetLocks: ${argument} ${wrongValue(value, allowed)}`);

@@ -13,7 +13,10 @@ export class InvalidRecurrenceError extends RatchetError {
     /** Identifies the schedule, by its class and method or by its id. */
     readonly owner: string,
     readonly value: unknown,
-    /** The problem and its fix. This completes a sentence whose subject is the value, such as `never occurs`. */
+    /**
+     * The text that follows the invalid value in the message, such as `never occurs`. It says what is wrong and how to
+     * fix it.
+     */
     readonly problem: string,
     options?: { cause?: unknown },
   ) {
@@ -33,8 +36,8 @@ export class InvalidTimeZoneError extends RatchetError {
     readonly owner: string,
     readonly value: unknown,
     /**
-     * The problem and its fix. This completes a sentence whose subject is the value, such as
-     * `is not an IANA time zone.`
+     * The text that follows the invalid value in the message, such as `is not an IANA time zone.` It says what is wrong
+     * and how to fix it.
      */
     readonly problem: string,
     options?: { cause?: unknown },
@@ -53,7 +56,10 @@ export class InvalidRecurringOptionError extends RatchetError {
     /** The path of the option, such as `misfire.catchUp`. */
     readonly option: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
+     * "cannot be combined with …").
+     */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -69,7 +75,7 @@ export class RecurringPayloadError extends RatchetError {
     /** The decorated method, such as `ReportJobs.daily`. */
     readonly owner: string,
     readonly scheduleId: string,
-    /** The message of the error in `cause`. It follows the first sentence unchanged. */
+    /** Why the payload was rejected. This is the message of the error in `cause`, and is appended unchanged. */
     problem: string,
     options: { cause: unknown },
   ) {
@@ -88,7 +94,7 @@ export class DuplicateScheduleError extends RatchetError {
     readonly scheduleId: string,
     first: string,
     second: string,
-    /** The decorator that the fix refers to: `@Recurring` or `@Cron`. */
+    /** The decorator that the advice in the message names: `@Recurring` or `@Cron`. */
     decorator = '@Recurring',
   ) {
     super(

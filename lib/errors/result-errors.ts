@@ -1,7 +1,9 @@
 /**
- * The errors of waiting for the result of a job. Most are thrown by lib/client/results. docs/errors.md must list every
- * code. Redaction finds the job name in the messages of `JobFailedError` and `JobCanceledError` by the form
- * `CODE: name: job id `, so that form must not change (see support/logging/redact-error.ts and
+ * The errors that can occur while waiting for the result of a job. Most are thrown by lib/client/results.
+ * docs/errors.md must list every code.
+ *
+ * The messages of `JobFailedError` and `JobCanceledError` must keep starting with `CODE: name: job id `. The code that
+ * hides sensitive data in errors relies on that form to find the job's name (see support/logging/redact-error.ts and
  * admin/operator/redaction.ts).
  */
 import { RatchetError } from './ratchet-error.js';
@@ -108,7 +110,10 @@ export class InvalidResultOptionError extends RatchetError {
   constructor(
     readonly option: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
+     * "cannot be combined with …").
+     */
     readonly allowed: string,
     options?: { cause?: unknown; call?: 'result' | 'watch' },
   ) {

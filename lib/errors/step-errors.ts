@@ -19,7 +19,10 @@ export class InvalidStepError extends RatchetError {
     /** The path of the invalid value. */
     readonly path: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
+     * "cannot be combined with …").
+     */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -101,7 +104,7 @@ export class StepsChangedError extends RatchetError {
   constructor(
     owner: string,
     readonly step: string,
-    /** The verb phrase between the handler's name and "the recorded step X", such as `no longer reaches`. */
+    /** The words that complete the message "<handler> … the recorded step X", such as `no longer reaches`. */
     how: string,
     /** How long the replay waited for a parallel branch to reach the step, in milliseconds. */
     waitedMs?: number,
@@ -115,7 +118,8 @@ export class StepsChangedError extends RatchetError {
 }
 
 /**
- * Returns the advice for a step that a slow parallel branch did not reach in time, as a sentence without its full stop.
+ * Returns advice for an error message, for the case that a parallel branch of a handler was too slow to reach a
+ * recorded step during a replay. The sentence has no full stop.
  */
 export const slowBranchMend = (waitedMs: number): string =>
   `If the step is in a parallel branch that needs more than ${waitedMs / 1_000} s to reach it, ` +
@@ -148,9 +152,11 @@ export class StepsUnsupportedError extends RatchetError {
   override readonly code = 'STEPS_UNSUPPORTED';
 
   constructor(
-    /** The subject of the message, such as `ctx.step`. */
+    /** The feature that was used, such as `ctx.step`. The message starts with this name. */
     call: string,
-    /** Completes the sentence that starts with `call`. A fix may follow. */
+    /**
+     * The text that follows `call` in the message. It says why the feature is not available, and may say what to do.
+     */
     why = "needs a store with steps, but this app's store or jobStore has none. Use another store.",
   ) {
     super(`STEPS_UNSUPPORTED: ${call} ${withFullStop(why)}`);

@@ -8,8 +8,8 @@ export class StoreCapabilityError extends RatchetError {
   readonly code = 'STORE_UNSUPPORTED';
 
   /**
-   * @param feature - The feature that the app used, as a noun phrase, such as `the option transaction`.
-   * @param part - The missing capability, as a noun that follows "a store with", such as `transactions`.
+   * @param feature - The feature that the app used, such as `the option transaction`.
+   * @param part - What the store lacks, such as `transactions`. The message shows it after "a store with".
    */
   constructor(store: string, feature: string, part: string) {
     super(

@@ -41,7 +41,7 @@ export class EmbeddedMissingError extends RatchetError {
 export class EmbeddedFolderError extends RatchetError {
   override readonly code = 'EMBEDDED_FOLDER';
 
-  /** @param problem - Completes the sentence "The folder X …". A fix may follow. */
+  /** @param problem - Completes the sentence "The folder X …", and may go on to say how to fix the problem. */
   constructor(folder: string, problem: string, cause?: unknown) {
     super(
       `EMBEDDED_FOLDER: Embedded PostgreSQL cannot start. The folder "${folder}" ${withFullStop(problem)}`,
@@ -147,7 +147,10 @@ export class InvalidClassSchemaError extends RatchetError {
     /** The invalid argument: `class`, `options`, or the name of one option. */
     readonly key: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The part of the message that says which values are valid (such as "a string") or which rule was broken (such as
+     * "cannot be combined with …").
+     */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {

@@ -96,8 +96,8 @@ export function listWithCounts(names: readonly string[]): string {
 }
 
 /**
- * Returns the `allowed` argument of `wrongValue` for an unknown key. The result suggests the most similar known key, or
- * else lists all known keys.
+ * Returns the text that says that an option name is unknown, to pass to `wrongValue` as `allowed`. The text suggests
+ * the most similar known name, or else lists all known names.
  */
 export function unknownKey(key: string, keys: readonly string[]): string {
   const near = nearest(key, keys);
@@ -121,14 +121,15 @@ export function describeValue(value: unknown): string {
 }
 
 /**
- * Returns the part of a message that follows the name of a rejected argument. `allowed` has one of three forms:
+ * Returns the part of an error message that follows the name of a rejected argument. The result depends on how
+ * `allowed` starts:
  *
- * - A description of the valid values, optionally followed by sentences with a hint. `a number. Zero turns it off.`
- *   gives `must be a number, but it is the string "x". Zero turns it off.`
- * - A sentence without its subject that starts with "cannot", "must", "needs" or "has", for a conflict or a special
- *   rule. `cannot be combined with businessKey.` gives `"buffered" cannot be combined with businessKey.`
- * - A sentence without its subject that starts with "is". This form is about the key, so the value is not shown,
- *   because the value could be a password.
+ * - If `allowed` starts with "cannot", "must", "needs" or "has", it states a rule, which is shown after the value. For
+ *   example, `cannot be combined with businessKey.` gives `"buffered" cannot be combined with businessKey.`
+ * - If `allowed` starts with "is", the argument's name is the problem, as in `is not a known key.` The value is then
+ *   not shown, because it could be a password.
+ * - Otherwise `allowed` describes the valid values, and may end with a hint. For example,
+ *   `a number. Zero turns it off.` gives `must be a number, but it is the string "x". Zero turns it off.`
  */
 export function wrongValue(value: unknown, allowed: string): string {
   if (allowed.startsWith('is ')) return withFullStop(allowed);

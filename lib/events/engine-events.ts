@@ -2,9 +2,6 @@
  * Declares the engine's internal events and their emitter, and the debug points at which a test can pause the engine.
  * The worker, the client and the schedules emit these events. `RatchetEvents`, the metrics and the tests listen to
  * them.
- * An exchange is one request that settles finished jobs or claims new ones. A stream is the pending jobs of one lane
- * and one priority, in due order. A probe is a query for pending jobs that lie before the scan cursor, where claims
- * would miss them.
  */
 
 import { neverThrowing } from '../support/logging/line-logger.js';
@@ -56,7 +53,10 @@ export interface EngineEventMap {
     readonly buckets: number;
     readonly recovered: number;
     readonly failed: number;
-    /** The number of jobs that were claimed ahead and may never have started. Absent if there are none. */
+    /**
+     * The number of rescued jobs that had been claimed before a slot was free, and may never have started. Absent if
+     * there are none.
+     */
     readonly unbegun?: number;
   };
   /** A rescue moved a job to the dead letter. */
@@ -77,7 +77,7 @@ export interface EngineEventMap {
   /** The database replied to a heartbeat. */
   beat: { readonly node: string; readonly alive: boolean; readonly nodes: number };
   /**
-   * The node lost its lease, because no heartbeat was acknowledged within the grace period, or it got the lease back.
+   * The node lost or regained its lease. The lease is lost when no heartbeat is acknowledged within the grace period.
    * The node may claim jobs only while `held` is true.
    */
   lease: { readonly node: string; readonly held: boolean };
@@ -98,7 +98,7 @@ export interface EngineEventMap {
   fallback_looked: { readonly node: string; readonly starving: readonly string[] };
   /** This process changed the status of a bucket, for example while draining or rescuing it. */
   bucket: { readonly bucket: string; readonly lane: string; readonly from: string; readonly to: string };
-  /** A bucket has received and processed the reply to an exchange. */
+  /** A bucket has processed the database's reply to a request that settled finished jobs or claimed new ones. */
   round_trip: EngineEventMap['turn'];
   /** @deprecated Use `round_trip`. */
   turn: {
@@ -193,14 +193,20 @@ export interface EngineEventMap {
   bucket_superseded: EngineEventMap['deposed'];
   /** @deprecated Use `bucket_superseded`. */
   deposed: { readonly bucket: string; readonly lane: string };
-  /** A bucket checked for pending jobs that lie before its scan cursors. */
+  /**
+   * A bucket checked for pending jobs that its claims would miss, because those jobs lie before the position at which
+   * the claims start to scan.
+   */
   probe: {
     readonly bucket: string;
     readonly lane: string;
     readonly streams: number;
     readonly tookMs: number;
   };
-  /** The scan cursor of one lane and priority was moved or dropped. Claims start to scan at that position (`place`). */
+  /**
+   * The position (`place`) at which claims start to scan the pending jobs of one lane and priority was moved or
+   * dropped.
+   */
   cursor_moved: EngineEventMap['floor'];
   /** @deprecated Use `cursor_moved`. */
   floor: {
@@ -286,8 +292,8 @@ const RENAMED_EVENTS: readonly (readonly [EngineEvent, EngineEvent])[] = [
 ];
 
 /**
- * Says whether a listener currently needs events. A diagnostics channel fits this interface. A channel does not
- * announce new subscribers, so `hasSubscribers` is read again for each event.
+ * Says whether a listener currently needs events. A channel of `node:diagnostics_channel` can be passed as it is. Such
+ * a channel does not announce new subscribers, so `hasSubscribers` is read again for each event.
  */
 interface Demand {
   readonly hasSubscribers: boolean;

@@ -1,7 +1,7 @@
 /**
- * An Observable that reports its subscribers' errors to a callback, also after `pipe()`. `events$` and `watch()` use
- * it. Plain RxJS rethrows such errors from a timer, as it does with errors that have no `error` callback, and that ends
- * the process. A bug in a subscriber, such as a progress bar, must not crash a worker.
+ * An Observable that passes errors thrown by its subscribers to a callback, even after `pipe()`. `events$` and
+ * `watch()` use it. Plain RxJS rethrows an error from a timer if a subscriber throws or has no `error` callback, and
+ * that ends the process. A bug in a subscriber, such as a progress bar, must not crash a worker.
  */
 import {
   Observable,

@@ -9,7 +9,10 @@ export interface MeasuredJob {
   readonly lane: string;
 }
 
-/** Counts the things that happen for every job. The metrics receive rare things as events instead. */
+/**
+ * Counts what happens to every job, such as its enqueue, start and end. The metrics learn of anything rarer from
+ * `EngineEvents` instead.
+ */
 export interface JobMeter {
   enqueued(job: MeasuredJob): void;
   started(job: MeasuredJob & { readonly priority: number }, waitedMs: number): void;

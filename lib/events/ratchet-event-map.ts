@@ -216,7 +216,10 @@ export interface JobSucceededEvent extends ExecutionEvent {
 export interface JobRetryingEvent extends ExecutionEvent {
   /** The stored error text: name, message and stack, truncated to `limits.errorBytes`. */
   readonly error: string;
-  /** The number of failures so far, including this failure. A job with steps counts from its last recorded step. */
+  /**
+   * The number of failures so far, including this failure. For a job with steps, only the failures since its last
+   * recorded step count.
+   */
   readonly failures: number;
   /** The time until the retry is due, in milliseconds. */
   readonly delayMs: number;
@@ -228,7 +231,10 @@ export interface JobRetryingEvent extends ExecutionEvent {
 export interface JobFailedEvent extends ExecutionEvent {
   /** The stored error text: name, message and stack, truncated to `limits.errorBytes`. */
   readonly error: string;
-  /** The number of failures so far, including this failure. A job with steps counts from its last recorded step. */
+  /**
+   * The number of failures so far, including this failure. For a job with steps, only the failures since its last
+   * recorded step count.
+   */
   readonly failures: number;
   /** The number of times that a node died while it was running the job. */
   readonly crashes: number;

@@ -170,8 +170,8 @@ type Bridge<N extends RatchetEventName> = (
 ) => () => void;
 
 /**
- * Says how each public event is built from internal events. A bridge is subscribed only while the public event has a
- * listener, so that the engine builds no unused events.
+ * Holds, for each public event, the function that builds it from internal events. Each function listens to the engine
+ * only while its public event has a listener, so that the engine builds no unused events.
  */
 export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'job.enqueued': (engine, emit) => engine.on('enqueued', emit),

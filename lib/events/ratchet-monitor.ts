@@ -54,7 +54,7 @@ export interface LaneSnapshot {
    * such bucket.
    */
   readonly bucket?: 'active' | 'completing' | 'ready_to_drain' | 'lost' | 'draining' | 'ready_to_delete';
-  /** How the lane's bucket polls for jobs that no wakeup has announced. Undefined if there is no bucket. */
+  /** How the lane's bucket polls the database for jobs that it was not notified of. Undefined if there is no bucket. */
   readonly poll?: {
     /**
      * The polling mode.
@@ -95,11 +95,11 @@ export interface BucketSnapshot {
   readonly status: NonNullable<LaneSnapshot['bucket']>;
   /** The number of executions whose handlers have not returned yet. */
   readonly running: number;
-  /** The number of jobs that the bucket has claimed ahead and not started yet. */
+  /** The number of jobs that the bucket has claimed in advance, and that still wait for a free slot. */
   readonly buffered: number;
   /** The number of outcomes that have not been written to the database yet. */
   readonly waiting: number;
-  /** How the bucket polls for jobs that no wakeup has announced. */
+  /** How the bucket polls the database for jobs that it was not notified of. */
   readonly poll: NonNullable<LaneSnapshot['poll']>;
 }
 
@@ -147,9 +147,9 @@ export interface HungHandlers {
   readonly count: number;
   /** The names of the jobs whose handlers hang. */
   readonly handlers: readonly string[];
-  /** The id of the job that was aborted first. */
+  /** The id of the job whose `ctx.signal` was aborted first, among the jobs whose handlers hang. */
   readonly exampleId: string;
-  /** The time since that first job was aborted, in milliseconds. */
+  /** The time since the job in `exampleId` was aborted, in milliseconds. */
   readonly sinceMs: number;
 }
 
@@ -196,8 +196,9 @@ export interface RatchetSnapshot {
     readonly transactions?: string;
   };
   /**
-   * The result of this node's last check of the history partitions: for how many days ahead they exist, and how many
-   * milliseconds ago the check ran. One node of the cluster checks every hour, so other nodes may not have this field.
+   * The job history is stored in daily table partitions, which are created in advance. `daysAhead` says for how many
+   * more days partitions exist, and `ageMs` how long ago this node checked that. Only one node of the cluster checks
+   * each hour, so other nodes may not have this field.
    */
   readonly partitions?: { readonly daysAhead: number; readonly ageMs: number };
 }

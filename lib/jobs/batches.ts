@@ -9,8 +9,8 @@ import type { EnqueueOverrides } from './enqueue-options.js';
 import type { JobStatus } from './job-status.js';
 
 /**
- * The maximum number of jobs in a batch. Most random ids end in a larger number, so `batchIdOf` can rule them out
- * without a database query.
+ * The maximum number of jobs in a batch. The id of a job in a batch ends in the job's number. The random end of other
+ * job ids is usually larger than this maximum, so `batchIdOf` can tell without a query that they belong to no batch.
  */
 export const MAX_BATCH_JOBS = 2 ** 26 - 1;
 

@@ -5,8 +5,8 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import type { JobContext } from './job-definition.js';
 
 /**
- * Jobs and steps share one storage, because up to Node 22 each active `AsyncLocalStorage` slows down every promise in
- * the process.
+ * Holds the job and the step that the current code runs in. Both share one `AsyncLocalStorage`, because up to Node 22
+ * each active instance slows down every promise in the process.
  */
 export const jobStorage = new AsyncLocalStorage<{ readonly job: JobContext; readonly step: unknown }>();
 

@@ -58,9 +58,9 @@ export interface EnqueueOverrides extends PlainAttributes, WithRetry {
   /** JSON that is stored with the job, at most 16 kB. The handler reads it from `ctx.metadata`. */
   metadata?: unknown;
   /**
-   * The key under which the job counts at its limits: a string of 1 to 200 characters, or a number. This key replaces
-   * the values that the limits' `key` functions return. If no limit has a `key` function, the definition's own
-   * `concurrency` and `rateLimit` apply to each `limitKey` separately.
+   * Groups jobs for their concurrency and rate limits, for example by customer. The key is a string of 1 to 200
+   * characters, or a number, and replaces the values that the limits' `key` functions return. If no limit has a `key`
+   * function, the definition's own `concurrency` and `rateLimit` apply to each `limitKey` separately.
    */
   limitKey?: string | number | undefined;
 }

@@ -12,8 +12,8 @@ export const ERROR_GROUP = {
    */
   varying: '[A-Za-z_.+-]*[0-9@][A-Za-z0-9@_.+-]*',
   /**
-   * The number of characters that are compared. This is less than `readLength`, because ids of different lengths make
-   * two otherwise equal lines get cut at different points.
+   * The number of characters that are compared, after ids and numbers are masked. This is less than `readLength`,
+   * because two lines that differ only in the length of their ids are cut at different words, so their ends differ.
    */
   comparedLength: 120,
   /** The number of hex digits in the hash that identifies a group. */

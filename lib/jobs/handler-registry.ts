@@ -36,8 +36,8 @@ export interface RegisteredHandler {
 /** An internal method of the job context, for the code that calls a handler through Nest's interceptors. */
 export interface StepsAwareContext {
   /**
-   * Ends the execution with this error and returns true, if the handler has used steps. Such a handler cannot be called
-   * again in the same execution. The handler can run again only in a replay.
+   * If the handler has used steps, ends the execution with this error and returns true. Such a handler cannot be called
+   * twice in one execution, and can only run again when the job is replayed.
    */
   failIfItHasSteps(error: unknown): boolean;
 }
@@ -99,8 +99,9 @@ export type BatchParent = ParentClaim & { readonly turns?: readonly Turn[] | und
 /** Creates and tracks the batches of `ctx.all`. */
 export interface ChildBatches {
   /**
-   * Validates the arguments, and returns a function that enqueues the jobs which the batch `id` does not have yet. That
-   * function resolves to false if it stopped early, because the parent lost its claim or `isOver` returned true.
+   * Validates the arguments, and returns a function that enqueues the jobs that are still missing from the batch `id`.
+   * That function resolves to false if it stopped early, because the parent job lost its claim or `isOver` returned
+   * true.
    */
   prepare(
     call: string,

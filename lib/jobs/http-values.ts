@@ -9,7 +9,9 @@ import { hasMethod } from './lazy-values.js';
 export interface HttpForm {
   /** The fields to store. If this is undefined, null is stored instead of the object. */
   readonly kept?: object;
-  /** The part that is not stored, although the application may expect it. */
+  /**
+   * The part of the HTTP object that is left out of the stored result, although the application may expect it there.
+   */
   readonly lost?: 'request' | 'body';
 }
 
@@ -43,8 +45,8 @@ function isRequest(value: object): boolean {
   const isAgent = 'freeSockets' in value && 'addRequest' in value;
   if (isAxiosConfig || isAgent) return true;
   if (!hasMethod(value, 'pipe')) return false;
-  // `_header` identifies a request of node:http or superagent, `_currentRequest` one of follow-redirects (which axios
-  // uses), and `requestUrl` one of got.
+  // Each HTTP client's request can be recognized by one property: `_header` in node:http and superagent,
+  // `_currentRequest` in follow-redirects (which axios uses), and `requestUrl` in got.
   return '_header' in value || '_currentRequest' in value || ('requestUrl' in value && 'options' in value);
 }
 

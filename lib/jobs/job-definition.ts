@@ -187,8 +187,8 @@ export abstract class JobContext<out P = unknown> {
   abstract readonly name: string;
   abstract readonly payload: P;
   /**
-   * The number of this execution, starting at 1. Executions that crashed or were released count too. So does the crash
-   * of a node that had claimed the job but not started it.
+   * The number of this execution, starting at 1. Executions that crashed or were released count too. The number also
+   * rises if a node crashes after it has claimed the job but before it has started it.
    */
   abstract readonly execution: number;
   /** The number of failures so far that count against `maxRetries`. */
@@ -471,8 +471,8 @@ export function isResultType(value: unknown): boolean {
 export type ContextFor<T, P> = [T] extends [Transactional] ? TransactionalJobContext<P> : JobContext<P>;
 
 /**
- * The context type that `@Job` checks a handler against. `transaction` is `never`, so that the handler can declare any
- * transaction type.
+ * The context type against which the compiler checks a `@Job` handler. Its `transaction` has the type `never`, so that
+ * the handler can declare any transaction type.
  */
 export type OfferedContext<T, P> = [T] extends [Transactional]
   ? ContextFor<T, P> & { readonly transaction: never }

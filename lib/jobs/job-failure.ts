@@ -142,8 +142,8 @@ export async function readFailure(
       `The upcast function or the schema did not finish within ${counted(timeoutMs, 'millisecond')}.`,
     );
   try {
-    // If an older release moved the job to the dead letter, its version may still include a marker such as
-    // `STEPS_MARK`.
+    // If an older release moved the job to the dead letter, the stored version may still include the large offset that
+    // identifies jobs with steps (such as `STEPS_MARK`). Remove that offset.
     const version = payloadVersion(job.version, definition.version);
     const read = await inTime(realTime, timeoutMs, decodePayload(definition, payload, version), timeoutError);
     return { payload: read, error, decodeError: undefined };

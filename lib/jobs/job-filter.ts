@@ -100,9 +100,9 @@ export interface WorkflowCounts {
    */
   readonly toUndo?: number;
   /**
-   * For `redrive`: the number of matching jobs that stay in the dead letter, because their batch belongs to a parent or
-   * ancestor that was undone. That parent enqueues a new batch when it is redriven. Use `redrive(id)` to run such a job
-   * anyway.
+   * For `redrive`: the number of matching jobs that would stay in the dead letter. These jobs belong to a batch whose
+   * parent job, or an ancestor of it, was undone. A redrive of that parent enqueues a new batch. Use `redrive(id)` to
+   * run such a job anyway.
    */
   readonly leftOut?: number;
 }

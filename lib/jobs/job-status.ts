@@ -43,14 +43,14 @@ export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
   cancel: LIVE_STATUSES,
   /** A running job is only marked for pausing, and is paused when its execution ends. */
   pause: ['pending', 'waiting', 'running'],
-  /** For a running job, `resume` removes the mark that `pause` has set. */
+  /** For a running job, `resume` cancels an earlier `pause` that has not taken effect yet. */
   resume: ['paused', 'running'],
   redrive: ['failed'],
   reschedule: ['pending', 'waiting', 'paused'],
 };
 
 /**
- * Counting the live jobs of a schedule stops at this number. With `overlap: 'allow'` and no worker, such jobs pile up
- * without limit.
+ * The live jobs of a schedule are counted only up to this number. With `overlap: 'allow'` and no worker, such jobs pile
+ * up without limit.
  */
 export const MAX_LIVE_COUNTED = 1_000;

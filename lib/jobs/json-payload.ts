@@ -51,8 +51,8 @@ export type JsonForm<T> = unknown extends T
       : IsError<T> extends true
         ? never
         : T extends readonly unknown[]
-          ? // A mapped array type would not work here. The compiler resolves its element type eagerly,
-            // which never ends for a recursive union.
+          ? // A mapped array type would not work here, because the compiler would expand a recursive union forever.
+            // An index signature is resolved only when it is needed.
             { readonly [index: number]: JsonForm<T[number]> }
           : T extends object
             ? {

@@ -35,8 +35,8 @@ export class JsonFault extends Error {
 export class JsonTooLarge extends Error {}
 
 /**
- * The ways in which `clean` mode can change a value. `instance` is reported for a class instance that is written field
- * by field, and the listener decides whether data was lost.
+ * The ways in which the writer can change a value in `clean` mode, where it rejects nothing. `instance` means that a
+ * class instance was written field by field. The `ChangeListener` decides whether that lost any data.
  */
 export type JsonChange =
   | 'bigint'
@@ -187,8 +187,8 @@ export class JsonWriter {
       else this.#array(value);
       return;
     }
-    // An array's own keys are its indexes and `length`, so any further key is an extra property. Holes could hide such
-    // a key from this count, but an array with holes is rejected anyway.
+    // An array's own keys are its indexes and `length`, so any further key is an extra property. A sparse array has
+    // fewer keys and could hide an extra property, but sparse arrays are rejected anyway.
     const own = Reflect.ownKeys(value);
     if (own.length > value.length + 1) {
       const extraKey = own.slice(value.length).find((key) => key !== 'length');
@@ -231,8 +231,8 @@ export class JsonWriter {
   }
 
   /**
-   * Handles a property that JSON leaves out, which `strict` mode rejects. `key` is undefined if there is no such
-   * property.
+   * Checks a property that JSON would leave out, and rejects it in `strict` mode. `key` is undefined if the value has
+   * no such property.
    */
   #checkOmittedKey(value: object, key: PropertyKey | undefined): void {
     if (key === undefined) return;
@@ -352,7 +352,8 @@ export class JsonWriter {
   }
 
   /**
-   * Handles a value that JSON cannot represent exactly. `clean` mode writes the replacement, and the other modes throw.
+   * Writes `replacement` instead of a value that JSON cannot represent exactly. Only `clean` mode does this, and the
+   * other modes throw.
    */
   #rejectOrReplace(problem: string, replacement: string): void {
     if (this.mode !== 'clean') throw new JsonFault(this.#currentPath(), problem);

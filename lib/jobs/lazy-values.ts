@@ -31,19 +31,19 @@ interface Subscribable {
   };
 }
 
-/** Describes the application's function that returned the value. */
+/** Describes the handler, step, compensation or cleanup whose return value is being resolved. */
 export interface LazySource {
   /** Names the function at the start of a message, such as `Step "charge"`. */
   readonly subject: string;
   readonly log: { warn(line: string): void };
   /**
-   * Aborting this signal unsubscribes from the Observable. Reading `signal` creates it, so it is read only for an
-   * Observable.
+   * Aborting this signal unsubscribes from the returned Observable. `signal` is a getter that creates the signal on
+   * first use, so it is read only if the function returned an Observable.
    */
   readonly abortedBy?: { readonly signal: AbortSignal };
   /**
-   * The execution whose end unsubscribes from the Observable. The promise then stays pending, because a handler that
-   * was left at a wait no longer needs the value.
+   * When this execution ends, Ratchet unsubscribes from the returned Observable. The promise of its final value then
+   * stays pending, because a handler that was suspended at a wait no longer needs the value.
    */
   readonly endedBy?: { defer(cleanup: () => unknown): void };
 }

@@ -16,8 +16,8 @@ import { type Duration, DURATION_FORMS } from '../support/input/values.js';
 import { JOB_LIMITS } from './job-rules.js';
 
 /**
- * Returns the key under which a job counts at a limit, such as a customer id. The key must be a string of 1 to 200
- * characters, or a number. The function receives the same payload as the handler.
+ * Returns the key by which a limit groups its jobs, such as a customer id. The limit applies to each key separately.
+ * The key must be a string of 1 to 200 characters, or a number. The function receives the same payload as the handler.
  */
 export type LimitKey<Payload> = KeyMethod<Payload>['key'];
 
@@ -232,9 +232,9 @@ export interface HoldOptions {
   /**
    * Which jobs are put on hold.
    *
-   * - `'key'`: the jobs that have the same key as this job. That is the key of `rateLimit`, or the key of `concurrency`
-   *   if the rate has no key. If this limit has no key, but exactly one other limit of the job has a key, that key is
-   *   put on hold.
+   * - `'key'`: the jobs that have the same key as this job. The key of the limit's `rateLimit` is used if there is one,
+   *   and otherwise the key of its `concurrency`. A limit without any key uses the key of the job's other limits,
+   *   provided that exactly one of them has a key.
    * - `'all'`: every job under the limit.
    *
    * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`

@@ -28,8 +28,9 @@ export interface Outage {
   /** The delay that the error asks for. Undefined if the error gives no time, or a time that has already passed. */
   readonly retryAfterMs: number | undefined;
   /**
-   * True if `retryAfterMs` may be far too short. An unknown SDK may mean seconds by a numeric `retryAfter`. A header of
-   * less than a second is also suspicious, because HTTP allows only whole seconds.
+   * True if `retryAfterMs` may be far too short. A numeric `retryAfter` is read as milliseconds, but an unknown SDK may
+   * mean seconds. A `Retry-After` header of less than a second is also doubtful, because HTTP allows only whole
+   * seconds.
    */
   readonly isBareNumber?: boolean;
 }
@@ -48,8 +49,8 @@ export function outageOf(error: unknown, nowMs: number): Outage | undefined {
   const retryAfter = propertyOf(error, 'retryAfter');
   const namedMs = waitMsOf(retryAfter, nowMs);
   const seconds = sdkSecondsOf(error);
-  // If an error wraps an SDK's error and has its own time, that time wins. If it only copied the SDK's number, the
-  // number still means seconds.
+  // An app's error may wrap the error of an SDK that counts in seconds. If the outer error has a different
+  // `retryAfter`, that value wins. If it only copied the SDK's number, the number still means seconds.
   if (seconds !== undefined && (namedMs === undefined || retryAfter === seconds))
     return { ...outageFor(seconds * 1_000), isBareNumber: true };
   if (namedMs !== undefined) {
@@ -101,8 +102,8 @@ function countsInSeconds(error: unknown): boolean {
   const isWorkOs = name === 'RateLimitExceededException' && propertyOf(error, 'requestID') !== undefined;
   const isClerk = propertyOf(error, 'clerkError') === true || name === 'ClerkAPIResponseError';
   const isVercelBlob = message.startsWith('Vercel Blob: ');
-  // Only the stack distinguishes this SDK's errors from an app's own. A bundled app has no package path in its stack,
-  // so the pattern also matches the name of the SDK's function.
+  // Only the stack distinguishes the errors of Vercel's queue SDK from an app's own errors. A bundled app has no
+  // package path in its stack, so the pattern also matches the name of the SDK's function.
   const isVercelQueue =
     ['TooManyRequestsError', 'MessageLockedError'].includes(name) &&
     /@vercel[/\\]queue|throwCommonHttpError/.test(stack);
@@ -110,9 +111,9 @@ function countsInSeconds(error: unknown): boolean {
 }
 
 /**
- * Returns how long to snooze a job after an outage error, in milliseconds. If the service gave no time, the job's
- * backoff applies, and grows with each consecutive outage error. From the second error on, the backoff is also the
- * minimum for a time that may be too short (`isBareNumber`).
+ * Returns how long to snooze a job after an error that says that a service is down, in milliseconds. If the service
+ * gave no retry time, the job's backoff applies, and grows with each consecutive error. If the service's time may be
+ * too short (`isBareNumber`), the job waits at least for its backoff from the second error on.
  *
  * @param sinceMs - The time since the first of the consecutive outage errors.
  * @returns undefined if the outage has lasted too long, so that the error must count as a failure.
@@ -146,8 +147,8 @@ export function waitMsOf(value: unknown, nowMs: number): number | undefined {
   if (typeof value !== 'string') return undefined;
   const text = value.trim();
   if (SECONDS.test(text)) return Number(text) * 1_000;
-  // Require a time of day, because `Date.parse` finds a date in almost any string. The header's oldest date format has
-  // no time zone but means GMT, so the zone is added below.
+  // Require a time of day, because `Date.parse` finds a date in almost any string. The oldest date format of the
+  // `Retry-After` header has no time zone but means GMT, so the zone is added below.
   if (!/\d\d:\d\d:\d\d/.test(text)) return durationMs(text);
   const atMs = Date.parse(/:\d\d \d{4}$/.test(text) ? `${text} GMT` : text);
   return Number.isNaN(atMs) ? undefined : Math.max(0, atMs - nowMs);

@@ -99,8 +99,8 @@ export async function decodePayload(
 }
 
 /**
- * Returns a hint for a validation error that says that the payload has an older version. A reader of the dead letter
- * could not see that otherwise.
+ * Returns a hint to add to a validation error if the payload has an older version than its definition. Without the
+ * hint, someone who inspects the failed job could not see that.
  */
 function olderHint(definition: JobDefinition, version: number): string {
   const how = definition.upcast ? 'It was validated after upcast.' : 'The definition has no upcast function.';
@@ -217,7 +217,7 @@ function requireUnreserved(jobName: string, value: unknown, option: string): voi
 /** The JSON text of a cleaned value. Every database accepts this text, whatever the original value was. */
 export interface CleanJson {
   readonly text: string;
-  /** The reason why the whole value was replaced by a marker, for a warning. Absent if the value was kept. */
+  /** Why a placeholder was stored instead of the value, for use in a warning. Absent if the value itself was stored. */
   readonly replaced?: string;
 }
 
@@ -232,7 +232,10 @@ export function encodeResult(value: unknown, maxBytes: number): CleanJson | unde
   return value === undefined ? undefined : clean('result', value, maxBytes);
 }
 
-/** Returns the reason why `encodeResult` replaced a result with its marker, or undefined if the result was kept. */
+/**
+ * Returns the reason why `encodeResult` stored a placeholder instead of the result, or undefined if the result itself
+ * was stored.
+ */
 export function whyNotKept(result: unknown): string | undefined {
   if (typeof result !== 'object' || result === null) return undefined;
   const { ratchet, reason, ...rest } = result as Readonly<Record<string, unknown>>;
@@ -241,8 +244,8 @@ export function whyNotKept(result: unknown): string | undefined {
 }
 
 /**
- * Prepares a stored result for callers that expect the handler's result type. A marker becomes `undefined`, and its
- * reason is returned in `resultNotKept`.
+ * Prepares a stored result for callers that expect the handler's result type. If only a placeholder was stored, for
+ * example because the result was too large, `result` is `undefined` and `resultNotKept` gives the reason.
  */
 export function keptResult(stored: unknown): { readonly result: unknown; readonly resultNotKept?: string } {
   const resultNotKept = whyNotKept(stored);

@@ -33,7 +33,7 @@ type BoxedBigInt = BigInt;
 type AnyFunction = (...parameters: never) => unknown;
 type LeftOut = AnyFunction | (abstract new (...parameters: never) => unknown) | symbol;
 
-/** The objects whose data JSON cannot see. */
+/** The objects whose content is lost in JSON, because it is not held in ordinary properties. */
 type Opaque =
   | RegExp
   | ArrayBufferLike

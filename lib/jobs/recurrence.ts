@@ -133,8 +133,8 @@ export interface ScheduleSpec {
 export interface AnnotatedSchedule {
   readonly spec: ScheduleSpec;
   /**
-   * The method name without its class. This name identifies the stored schedule after the class was renamed or
-   * minified.
+   * The method name without its class. Ratchet uses this name to recognize the stored schedule if the class is renamed
+   * or minified.
    */
   readonly method: string;
   /**

@@ -15,16 +15,16 @@ import type { WithRetry } from './retry-option.js';
 import type { Transactional } from './transactional.js';
 
 /**
- * A marker that is added to a job's stored `version` when its first step is recorded. A node never runs a job whose
- * version is newer than its own. So a release without steps never restarts such a job from the beginning, even after
- * rescuing or redriving it. Releases with steps subtract the marker.
+ * An offset that is added to a job's stored `version` when its first step is recorded. A node never runs a job whose
+ * version is newer than its own. So an old Ratchet release that does not support steps never restarts such a job from
+ * the beginning, even after rescuing or redriving it. Releases that support steps subtract the offset.
  */
 export const STEPS_MARK = 2_100_000_000;
 
 /**
- * A marker that replaces `STEPS_MARK` before a step of the job gets an idempotency key in the hashed format. Nodes of
- * schema version 11 would give that step a different key. Those nodes do not know this marker, so they treat the job as
- * a newer version and do not run it.
+ * An offset that is added to a job's stored `version`, instead of `STEPS_MARK`, before one of its steps gets a hashed
+ * idempotency key. Old nodes (schema version 11) would compute a different key for that step. They do not know this
+ * offset, so the job's version looks too new to them and they do not run the job.
  */
 export const HASHED_KEYS_MARK = 2_050_000_000;
 
@@ -34,14 +34,15 @@ export const HASHED_KEYS_MARK = 2_050_000_000;
 export const MAX_STEPS_VERSION = JOB_LIMITS.version - STEPS_MARK;
 
 /**
- * Returns the version of a job's payload, by removing any marker from the stored version. `known` is the version of the
- * job's definition, if the caller has the definition.
+ * Returns the version of a job's payload. The stored version of a job with steps includes an offset (`STEPS_MARK` or
+ * `HASHED_KEYS_MARK`), which is subtracted here. `known` is the version of the job's definition, if the caller has the
+ * definition.
  */
 export function payloadVersion(stored: number, known = 0): number {
   if (stored <= known) return stored;
   if (stored > STEPS_MARK) return stored - STEPS_MARK;
-  // If the definition's version is too high for steps, the job cannot have a marker. The stored number is then simply a
-  // newer version.
+  // If the definition's version is too high to allow steps, no offset was added to the stored version. The stored
+  // number is then simply a newer payload version.
   const own = stored - HASHED_KEYS_MARK;
   return own > 0 && Math.max(own, known) <= MAX_STEPS_VERSION ? own : stored;
 }

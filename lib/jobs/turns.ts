@@ -25,25 +25,27 @@ export interface Turn {
  */
 export interface JobTurns {
   readonly turns: readonly Turn[];
-  /** How the job is ordered at its first limit, `turns[0]`. */
+  /** Whether the job must start in enqueue order. Only the job's first limit, `turns[0]`, enforces that order. */
   readonly order: LimitOrder;
 }
 
 /**
- * A woken job with this many executions may be waiting in a loop, perhaps for a job that is queued behind it. Migration
- * 14 contains this number.
+ * A job that resumes after a wait normally starts before the other jobs of its limit. After this many executions it
+ * sometimes loses that advantage, because it may be polling in a loop for a job that is queued behind it. The SQL of
+ * migration 14 contains this number.
  */
 export const LOOP_EXECUTIONS = 10;
 
 /**
- * Woken jobs normally start before the backlog. In one of every 4 admissions, woken jobs that could starve the backlog
- * lose that advantage. Migration 14 contains this number.
+ * Under a limit, jobs that resume after a wait normally start before the other queued jobs. One in every 4 times that
+ * permits are handed out, resumed jobs that could starve the others lose that advantage. The SQL of migration 14
+ * contains this number.
  */
 export const FAIR_ROUND_EVERY = 4;
 
 /**
- * Returns the key under which a job is put on hold. This is the rate's key, or the concurrency's key if all jobs share
- * the rate.
+ * Returns the key that decides whether a hold on a limit applies to a job. This is the job's `rateLimit` key, or its
+ * `concurrency` key if all jobs share the rate.
  */
 export function holdKeyOf({ key, rateKey }: Pick<Turn, 'key' | 'rateKey'>): string {
   return rateKey || key;
@@ -116,8 +118,8 @@ export function coversLimits(definition: JobDefinition, turns: readonly Turn[] =
 }
 
 /**
- * Returns, for the concurrency key and the rate key of a limit, whether that key is empty for every job of the
- * definition.
+ * Says whether all jobs of the definition share this limit's `concurrency` (`key`) and its `rateLimit` (`rateKey`),
+ * instead of being counted separately for each key.
  */
 export function sharedKeysOf(
   definition: JobDefinition,
@@ -129,8 +131,8 @@ export function sharedKeysOf(
 }
 
 /**
- * Sorts a job's limits, because a job keeps its order only at the first limit. Ordered limits with a key come first,
- * then ordered limits without a key, and then the rest in their given order.
+ * Sorts a job's limits, because only the first limit can make jobs start in enqueue order. Ordered limits with a key
+ * come first, then ordered limits without a key, and then the rest in their given order.
  */
 export function sortLimits(limits: readonly LimitDefinition[]): LimitDefinition[] {
   const rank = ({ concurrency }: LimitDefinition): number =>
@@ -143,8 +145,8 @@ function mayHaveOwnKey(definition: JobDefinition, limit: LimitDefinition): boole
 }
 
 /**
- * Returns the key functions for the concurrency and the rate. If the definition omits one of the two parts, that part
- * uses the other's key function, so that it can still be added at run time.
+ * Returns the key functions of a limit's `concurrency` and `rateLimit`. If the limit has only one of these settings,
+ * its key function is returned for both, so that the missing setting can still be added at run time.
  */
 function keyFunctionsOf({
   concurrency,

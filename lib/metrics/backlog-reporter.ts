@@ -100,8 +100,8 @@ export class BacklogReporter {
       this.#heldUntilMs = held ? requestedAtMs + leaseMs : 0;
       return held ? statistics.backlog() : undefined;
     });
-    // Skip the limits if there is no backlog. Either another process holds the lease, or the database failed and a
-    // warning has already been logged.
+    // Do not read the limits if the backlog was not read. Either another process holds the lease, or the database
+    // failed and a warning has already been logged.
     this.#figures.limits =
       limits && this.#figures.backlog && (await this.#attempt('the limits', () => this.#list(limits)));
   }

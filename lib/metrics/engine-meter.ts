@@ -185,7 +185,8 @@ export class EngineMeter implements JobMeter {
     for (const limit of limits ?? []) {
       const label = this.#limit(limit.name);
       for (const state of ['running', 'waiting'] as const) limitJobs.of(label, state).value += limit[state];
-      // Only job counts can be summed over the limits in `_other`. The remaining gauges describe a single limit.
+      // The label `_other` combines several limits, and only their job counts can be summed. The remaining gauges
+      // describe a single limit, so skip them.
       if (label === OTHER) continue;
       limitConcurrency.of(label).value = limit.concurrency ?? 0;
       limitStarts.of(label).value = limit.rateLimit?.max ?? 0;

@@ -141,7 +141,7 @@ const MODULE = 'RatchetMetricsModule';
 /**
  * Creates the error for an option whose problem only shows when the option is used, such as a port that is taken.
  *
- * @param problem - A sentence without its subject. The message puts `option` before it.
+ * @param problem - The text that follows the option's name in the message.
  */
 export function optionError(option: string, problem: string, cause?: unknown): InvalidOptionError {
   return new InvalidOptionError([{ option, problem }], { cause }, MODULE);

@@ -1,7 +1,7 @@
 /**
  * Adds the metrics to a prom-client registry, which formats them for Prometheus. `Telemetry` calls `register`.
  * Ratchet uses its own collectors instead of prom-client's metric classes. Those classes hash the labels for every
- * measurement, and their histograms do not accept ready bucket counts.
+ * measurement, and their histograms cannot take buckets that are already counted.
  */
 import { optionError, type PrometheusRegistry } from './metrics-options.js';
 import type { Collection, Histogram, Instrument, Value } from './series.js';

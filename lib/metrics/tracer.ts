@@ -112,7 +112,8 @@ export class SpanTracer implements JobTracer {
     result.then(
       (replies) => {
         // The result holds the store's reply for each job, unless the call was buffered and did not wait for the store.
-        // The id is set again, because the reply for a job with a key may name a job that already existed.
+        // The span's job id is set again, because an enqueue with a business or idempotency key may return an existing
+        // job.
         const all = [replies].flat() as { readonly id?: string; readonly outcome?: string }[];
         const { id, outcome } =
           (all.length === 1 ? all[0] : all.find((reply) => REFUSALS.has(reply.outcome))) ?? {};

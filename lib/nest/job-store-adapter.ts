@@ -1,7 +1,7 @@
 /**
- * Adapts between a `Store` and the public class `JobStore`, in both directions, for store-providers.ts. An app can
- * inject `JobStore` with any store. An app that replaces `JobStore` must keep working, though without the features that
- * need other parts of a store.
+ * Converts a `Store` to the public class `JobStore` and back, for store-providers.ts. An app can inject `JobStore`
+ * whichever store it uses. An app that provides its own `JobStore` must keep working, but loses the features that
+ * `JobStore` does not cover, such as limits.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
@@ -108,8 +108,8 @@ function partsOf(jobStore: JobStore): StoreConnection {
 }
 
 /**
- * True if jobs with limits may be enqueued. For a custom `JobStore`, its `features` decide: this node cannot enforce
- * the limits, but other nodes may be able to run those jobs.
+ * True if jobs with limits may be enqueued. With a custom `JobStore`, that depends on its `features.limits`. This node
+ * cannot enforce the limits then, but other nodes may be able to run those jobs.
  */
 export function acceptsLimits({ name, limits, jobs }: StoreConnection): boolean {
   return name === ADAPTED ? jobs.features?.limits === true : limits !== undefined;

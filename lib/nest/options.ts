@@ -194,8 +194,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   heartbeat?:
     | {
         /**
-         * The base time between two heartbeats. Ratchet adjusts the interval to the size and backlog of the cluster.
-         * The result is at most a third of `grace`, and at least 5 seconds unless that third is shorter.
+         * The base time between two heartbeats. Ratchet adjusts the interval to the size and backlog of the cluster,
+         * but keeps it between 5 seconds and a third of `grace`. If a third of `grace` is less than 5 seconds, that
+         * third is used.
          *
          * @defaultValue `'10s'`
          */
@@ -263,15 +264,15 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   intake?:
     | {
         /**
-         * The maximum number of jobs in the buffer. When the buffer is full, `enqueue` waits for space. Once the same
-         * number of jobs is waiting too, further calls are rejected.
+         * The maximum number of jobs in the buffer. When the buffer is full, `enqueue` waits for space. If this many
+         * jobs are also waiting for space, further calls are rejected.
          *
          * @defaultValue `10_000`
          */
         bufferedJobs?: number | undefined;
         /**
          * The maximum size of the payloads and metadata in the buffer, in bytes. When the buffer is full, `enqueue`
-         * waits for space. Once the same amount is waiting too, further calls are rejected.
+         * waits for space. If the jobs that wait for space also reach this size, further calls are rejected.
          *
          * @defaultValue `16_000_000`
          */
@@ -438,9 +439,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         timeZone?: string | undefined;
         /**
-         * When no live node has had a `@Recurring` decorator in its code for this long, Ratchet removes the schedule.
-         * Choose a time that is longer than a rolling deploy, in which old and new nodes run side by side. The maximum
-         * is 30 days.
+         * Ratchet removes a schedule once its `@Recurring` decorator has been missing from the code of all live nodes
+         * for this long. Choose a time that is longer than a rolling deploy, in which old and new nodes run side by
+         * side. The maximum is 30 days.
          *
          * @defaultValue `'5m'`
          */

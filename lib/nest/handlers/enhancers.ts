@@ -97,8 +97,9 @@ export class HandlerEnhancers {
   }
 
   /**
-   * Returns a call that builds the enhancer chain once and reuses it. The chain is built at the first call, when the
-   * app has registered all its global enhancers. The chain is rebuilt if the method is replaced, for example by a spy.
+   * Returns a function that builds the chain of guards and interceptors once and reuses it. The chain is built at the
+   * first call, when the app has registered all its global ones. The chain is rebuilt if the method is replaced, for
+   * example by a spy.
    */
   #sharedCall(host: HandlerMethod): CallMethod {
     const { instance, key } = host;
@@ -111,10 +112,10 @@ export class HandlerEnhancers {
   }
 
   /**
-   * Returns a call that builds the enhancer chain for each execution, as request-scoped and transient providers
-   * require.
+   * Returns a function that builds the chain of guards and interceptors anew for each execution, as request-scoped and
+   * transient providers require.
    *
-   * @param extra - The enhancers that Nest does not create together with the instance of the handler.
+   * @param extra - The guards and interceptors that Nest does not create together with the instance of the handler.
    */
   #perExecutionCall(host: HandlerMethod, isStatic: boolean, extra: readonly ProviderWrapper[]): CallMethod {
     const { wrapper, instance } = host;

@@ -46,9 +46,9 @@ export function subscribingCreator(creator: ExternalContextCreator, owner: strin
 }
 
 /**
- * One call of a handler through its interceptors. An abort does not unsubscribe while the handler's own promise is
- * pending. The slot must stay occupied until then, and an interceptor must not release a lock while the handler still
- * runs.
+ * One call of a handler through its interceptors. If the job is aborted, the interceptors' Observable stays subscribed
+ * until the handler's own promise has settled. The slot must stay occupied until then, and an interceptor must not
+ * release a lock while the handler still runs.
  */
 class Interception {
   readonly #source: LazySource;

@@ -1,6 +1,6 @@
 /**
- * Finds the methods of a class that have a mark, which is the metadata that `@Job`, `@OnJobFailure` and `@Recurring`
- * store (see marks.ts). `JobExplorer` calls this for each provider and controller.
+ * Finds the methods of a class that are decorated with `@Job`, `@OnJobFailure` or `@Recurring`, by reading the metadata
+ * that those decorators store (see marks.ts). `JobExplorer` calls this for each provider and controller.
  */
 import 'reflect-metadata';
 import { HandlerHiddenError } from '../../errors/handler-errors.js';
@@ -78,8 +78,8 @@ function jobMark(location: MethodLocation): JobMark | undefined {
 }
 
 /**
- * Returns the `@Recurring` metadata of a method. A method may have several `@Recurring` decorators. Another decorator
- * between them that replaces the method hides only the lower ones, so each declaration is checked.
+ * Returns the metadata of all `@Recurring` decorators on a method. If another decorator between them replaces the
+ * method, only the `@Recurring` decorators below it are lost. So each declaration is checked separately.
  */
 function recurringMark(location: MethodLocation): RecurringMark | undefined {
   const onFunction = markOnFunction<RecurringMark>(RECURRING_MARK, location);

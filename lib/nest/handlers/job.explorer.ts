@@ -204,8 +204,8 @@ function addHandler(handlers: Map<string, FoundHandler>, handler: FoundHandler):
 }
 
 /**
- * True if both are the same method of the same instance. An instance appears under two tokens if a factory returns a
- * provider that it injected, and must not count as a duplicate.
+ * True if both are the same method of the same instance, which must not count as a duplicate handler. Discovery finds
+ * an instance twice if a factory provider returns another provider that it injected.
  */
 function isSameMethod(one: MethodLocation, other: MethodLocation): boolean {
   return one.instance === other.instance && one.key === other.key;

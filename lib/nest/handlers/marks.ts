@@ -30,7 +30,7 @@ export interface JobMark {
 /** The metadata key of a `JobMark`. `Symbol.for` gives every copy of the package the same key. */
 export const JOB_MARK = Symbol.for('nestjs-ratchet:job');
 
-/** Returns the decorator of a mark as error messages show it, such as `@Job("invoice.send")`. */
+/** Returns the `@Job` or `@OnJobFailure` decorator as error messages show it, such as `@Job("invoice.send")`. */
 export function decoratorOf({ definition, failureOf }: Pick<JobMark, 'definition' | 'failureOf'>): string {
   return failureOf ? `@OnJobFailure("${failureOf.name}")` : `@Job("${definition.name}")`;
 }

@@ -205,8 +205,8 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
 }
 
 /**
- * Appends declarations to the metadata of a function, or of a prototype and key. Another decorator may replace the
- * method, and discovery detects that by comparing the metadata in those two places.
+ * Appends `@Recurring` declarations to the metadata of either the method's function or its prototype. The metadata is
+ * stored in both places, so that discovery can compare them and notice if another decorator replaced the method.
  */
 function appendMark(mark: RecurringMark, holder: object, key?: string | symbol): void {
   const earlier = (
