@@ -48,24 +48,27 @@ describe('recurring schedules under failures', () => {
     it.each([
       ['an hour fast', HOUR_MS],
       ['an hour slow', -HOUR_MS],
-    ])('does not affect the occurrences when it is %s, or when it is changed', async (_what, offsetMs) => {
-      const real = Date.now();
-      const since = performance.now();
-      const reallyNow = (): number => Math.round(real + performance.now() - since);
-      jest.useFakeTimers({ doNotFake: [...WITHOUT_DATE], now: real + offsetMs });
-      try {
-        const one = await node('wrong');
-        await one.runtime.start();
-        await fixture.ran(1);
-        jest.setSystemTime(reallyNow() - offsetMs);
-        await fixture.ran(3);
-        await one.runtime.close();
-      } finally {
-        jest.useRealTimers();
-      }
-      expectEachOnce();
-      expect(Math.abs(times()[0]! - real)).toBeLessThan(60_000);
-    });
+    ])(
+      'a wrong node clock does not affect the occurrences, even if the clock is changed (%s)',
+      async (_what, offsetMs) => {
+        const real = Date.now();
+        const since = performance.now();
+        const reallyNow = (): number => Math.round(real + performance.now() - since);
+        jest.useFakeTimers({ doNotFake: [...WITHOUT_DATE], now: real + offsetMs });
+        try {
+          const one = await node('wrong');
+          await one.runtime.start();
+          await fixture.ran(1);
+          jest.setSystemTime(reallyNow() - offsetMs);
+          await fixture.ran(3);
+          await one.runtime.close();
+        } finally {
+          jest.useRealTimers();
+        }
+        expectEachOnce();
+        expect(Math.abs(times()[0]! - real)).toBeLessThan(60_000);
+      },
+    );
   });
 
   it('a node fires nothing while its heartbeats are not acknowledged, and resumes afterwards', async () => {
