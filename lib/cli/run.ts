@@ -23,7 +23,9 @@ import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag
 import { Session } from './session.js';
 import { aligned, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
 
-/** The parts of the process that `run` uses. Tests pass their own implementation. */
+/**
+ * The access to the process that `run` needs, such as its output and environment. Tests pass their own implementation.
+ */
 export interface Terminal {
   readonly env: NodeJS.ProcessEnv;
   readonly out: (text: string) => void;

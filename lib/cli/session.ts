@@ -151,8 +151,8 @@ export class Session {
 
   async #connect(): Promise<Database> {
     const timeoutMs = this.flags.read('timeout', TIMEOUT) ?? TIMEOUT_MS;
-    // The pool's timeout is slightly longer than ours. The user then sees our message instead of the driver's, and
-    // closing the pool still takes little time.
+    // The pool's connect timeout is slightly longer than the command's own timeout, so that the user sees our error
+    // message instead of the driver's. A much longer timeout would delay closing the pool.
     const opened = await migrationsAt(this.#url, this.schema, timeoutMs + 100);
     this.#opened.push(opened);
     const { migrations } = opened;

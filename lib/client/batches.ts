@@ -113,8 +113,8 @@ export class Batches implements ChildBatches {
     const request = readBatchRequest(call, definition, payloads, options, []);
     return (id, parent, isOver) =>
       this.#send(id, request, parent, isOver).catch((error: unknown) => {
-        // Unwrap these errors, so that the parent job treats them like any other database outage. The parent's next
-        // execution reads how many jobs were saved, and continues from there.
+        // Throw the underlying database error, so that the parent job treats it like any other database outage. The
+        // parent's next execution reads how many jobs were saved, and continues from there.
         throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
           ? error.cause
           : error;
@@ -240,8 +240,8 @@ export class Batches implements ChildBatches {
   }
 
   /**
-   * True if the batch no longer accepts jobs, for example after failing fast. In that case a rejected chunk is not
-   * an error of the caller.
+   * True if the batch no longer accepts jobs, for example because it was stopped after a job failed. It is then not the
+   * caller's mistake if the store rejects further jobs.
    */
   async #isStopped(id: string, transaction: unknown): Promise<boolean> {
     return transaction === undefined && (await this.parts.store.batch(id))?.status !== 'sending';

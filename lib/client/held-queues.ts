@@ -1,8 +1,8 @@
 /**
- * Rejects children of `ctx.all` that could never start. `Batches` calls this before inserting a chunk of children.
- * A parent keeps its position in an ordered key queue while waiting for its children. A descendant in the same queue
- * would wait for the parent, which is a deadlock. Only the first limit of a job is checked, because a waiting job holds
- * no position at its other limits.
+ * Rejects child jobs of `ctx.all` that could never start. `Batches` calls this before inserting a chunk of children.
+ * With an ordered limit, jobs that have the same key queue up, and a parent keeps its position while it waits for its
+ * children. A child in the same queue would wait for its parent, which is a deadlock. Only the first limit of a job is
+ * checked, because a waiting job holds no position at its other limits.
  */
 import { InvalidStepError } from '../errors/step-errors.js';
 import { batchIdOf } from '../jobs/batches.js';
@@ -11,8 +11,8 @@ import type { NewJob } from '../store/new-job.js';
 import type { WaitGraph } from '../store/wait-graph.js';
 
 /**
- * Throws if a child would join the ordered key queue of its parent or of another ancestor. The store is queried only if
- * a child is ordered and the parent also belongs to a batch.
+ * Throws if a child job has the same key at an ordered limit as its parent or another ancestor, because the two jobs
+ * would wait for each other. Further ancestors are looked up in the store only if the parent itself belongs to a batch.
  *
  * @throws InvalidStepError
  */

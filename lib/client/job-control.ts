@@ -42,8 +42,8 @@ export type ControlStore = Pick<
 type CanceledJob = Pick<ControlledJob, 'id' | 'name' | 'lane' | 'undoing'> & { readonly claimSeq?: string };
 
 /**
- * How often an action tries to change a locked job. Each try waits briefly for the lock. A row that is still locked
- * after all tries is held by a long transaction, so the action throws `JobRowHeldError`.
+ * How many times an action tries to change a locked job. Each try waits briefly for the lock. A row that is still
+ * locked after all tries is held by a long transaction, so the action throws `JobRowHeldError`.
  */
 const MAX_TRIES = 5;
 
@@ -265,8 +265,8 @@ function isClaimed({ claimSeq }: ControlledJob): boolean {
 }
 
 /**
- * Returns the timing hint for a wakeup. A `runAt` gives no due time in the hint, because only the database's clock may
- * be compared with `runAt`. The woken node queries the next due time instead.
+ * Returns the hint that tells a woken node when the changed jobs are due. A `runAt` is not converted to a delay,
+ * because this process's clock may differ from the database's. The woken node queries the next due time instead.
  */
 function hintOf(action: ControlAction): WakeupHint {
   return action.kind === 'reschedule' && !action.runAt && action.delayMs > 0

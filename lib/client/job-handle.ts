@@ -89,8 +89,8 @@ export function handlesOf(
   for (const [index, job] of jobs.entries()) {
     const answer = inserted[index];
     if (answer?.outcome !== 'held') continue;
-    // The holder may be another job of this same call. That job was not saved either, so the error names the indexes of
-    // the two items instead of a job id.
+    // The business key may be held by another job of this same call. That job was not saved either, so the error names
+    // the indexes of the two items instead of a job id.
     const holderIndex = jobs.findIndex(({ id }) => id === answer.holder);
     if (holderIndex >= 0)
       throw new BusinessKeyHeldError(job.businessKey ?? '', undefined, false, [holderIndex, index]);

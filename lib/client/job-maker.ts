@@ -79,8 +79,8 @@ export class JobMaker {
   readonly #defaults = new WeakMap<JobDefinition, EnqueueSettings>();
 
   /**
-   * The placeholder definitions that `definitionByName` created. The limits of such a job are unknown here, because
-   * only the node that runs the job has the real definition.
+   * The placeholder definitions that `definitionByName` created for jobs without a handler in this process. The limits
+   * of such a job are unknown here, because only the node that runs the job has the real definition.
    */
   readonly #placeholders = new WeakSet<JobDefinition>();
 
@@ -142,8 +142,8 @@ export class JobMaker {
     const given = itemsOf(name, items);
     const { payloadBytes } = this.options;
     const common = this.#settings(definition, shared, ['transaction', 'durability']);
-    // Retries can be given as `retry`, or as `maxRetries` and `backoff`. An item inherits the parsed values, and can
-    // therefore override either form. All other shared options are inherited unparsed.
+    // Retries can be given as `retry`, or as `maxRetries` and `backoff`. Each item inherits the shared retry settings
+    // after parsing, so that it can override them in either form. All other shared options are inherited unparsed.
     const { maxRetries, backoff } = common;
     const inherited = { ...this.#defaultSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];
@@ -259,7 +259,8 @@ export class JobMaker {
     let settings = this.#defaults.get(definition);
     if (!settings) {
       settings = { lane: definition.lane, priority: rankOf(definition.priority), tags: [], delayMs: 0 };
-      // With a placeholder definition, the real definition is unknown and may have `history: 'drop'`.
+      // A job that is enqueued by name may have only a placeholder definition here. Its real definition is unknown, and
+      // may have `history: 'drop'`.
       if (definition.history === 'drop' || this.#placeholders.has(definition))
         settings = { ...settings, mayDropHistory: true };
       this.#defaults.set(definition, settings);

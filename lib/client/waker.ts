@@ -1,7 +1,7 @@
 /**
  * Wakes the jobs that wait for a signal or a batch, once the signal or the end of the batch is committed.
  * `Batches`, `sendSignal` and the code that ends jobs notify the waker after their commits, but only to save time. If a
- * process dies before that notification, the periodic sweep of any worker wakes the jobs.
+ * process dies before that notification, every worker also runs a periodic check (the sweep) that wakes the jobs.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { batchIdOf } from '../jobs/batches.js';
@@ -14,17 +14,26 @@ import { Loop } from '../support/timing/loop.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import type { JobControl } from './job-control.js';
 
-/** The interval of the sweep that wakes waiting jobs and ends finished batches. */
+/** The interval of the sweep, the periodic task that wakes waiting jobs and ends finished batches. */
 const SWEEP_MS = 1_000;
-/** How often the sweep checks whether any job waits or any batch is open. If not, the sweep does nothing else. */
+/**
+ * How often the waker checks whether any job waits or any batch is open. If there are none, its other periodic queries
+ * are skipped.
+ */
 const USAGE_CHECK_MS = 30_000;
-/** The delays between attempts to wake a job whose row is locked. After the last attempt, the sweep takes over. */
+/**
+ * The delays between attempts to wake a job whose row is locked. If the last attempt fails too, the periodic check for
+ * waiting jobs wakes the job later.
+ */
 const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 10, 20, 50, 100, 200];
 const CLOSE_MS = 1_000;
 
 export class Waker extends Loop {
   static readonly #logger = loggerOf('RatchetSteps');
-  /** The periodic sweep. The sweep is started only in a process that runs a worker. */
+  /**
+   * The periodic task that wakes waiting jobs and ends finished batches. It is started only in a process that runs a
+   * worker.
+   */
   readonly sweep: PeriodicTask;
   readonly #batches = new Set<string>();
   readonly #stopping = new Map<string, Promise<void>>();
@@ -58,7 +67,10 @@ export class Waker extends Loop {
     this.poke();
   };
 
-  /** Call this when a job starts to wait, to activate the sweep without waiting for the next `isInUse` query. */
+  /**
+   * Call this when a job starts to wait. It turns on the periodic check for jobs to wake, without waiting for the next
+   * `isInUse` query.
+   */
   readonly used = (): void => {
     this.#isInUse = true;
   };

@@ -68,7 +68,8 @@ export class LaneWatch implements OnApplicationBootstrap {
   readonly #unknownLanes = new Map<string, string>();
   readonly #lines: Throttle;
   /**
-   * The unserved lanes that the last sweep found. Each value lists the job names that were logged for the lane, if any.
+   * The lanes in which the last `sweep()` found due jobs but no node. Each value lists the job names that were logged
+   * for the lane, if any.
    */
   #waiting = new Map<string, string | undefined>();
   #starving: readonly string[] = [];
@@ -140,7 +141,10 @@ export class LaneWatch implements OnApplicationBootstrap {
     return { now, still };
   }
 
-  /** Logs a warning that this node has opened a fallback bucket for `lane`, with the waiting jobs and the fix. */
+  /**
+   * Logs a warning that this node has started to run the jobs of `lane` as a fallback, because no node serves that
+   * lane. The warning lists the waiting jobs and the fix.
+   */
   logFallback(lane: string, { streams, served }: StarvingAnswer): void {
     const laneStreams = streams.filter((stream) => stream.lane === lane);
     this.#parts.logger.warn(fallbackLine(lane, laneStreams, served));

@@ -63,7 +63,10 @@ export abstract class StartupCoordinator {
 const ACTION_LENGTH = 200;
 /** The prefix of the lease names, which keeps the app's task names from colliding with Ratchet's own leases. */
 const PREFIX = 'startup:';
-/** The exclusive upper bound for a random epoch. It is within the range that `randomInt` accepts. */
+/**
+ * The exclusive upper bound for the random number that `processRef` uses in place of a node's epoch. It is within the
+ * range that `randomInt` accepts.
+ */
 const EPOCHS = 2 ** 47;
 
 /**

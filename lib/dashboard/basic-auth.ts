@@ -10,7 +10,8 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import type { DashboardGuardFunction } from './guard.js';
 
 /**
- * Matches the strings that a template string, a missing `await`, a shell or Kubernetes produces for a missing value.
+ * Matches strings such as `undefined`, `[object Promise]` or `${PASSWORD}`. A template string, a missing `await`, a
+ * shell or Kubernetes produces these when the real value is missing.
  */
 const PLACEHOLDER = /^(?:undefined|null|NaN|false|\[object \w+\]|\$\{\w+\}|\$\(\w+\)|""|'')$/i;
 /** Matches an unexpanded variable such as `$OPS_PASSWORD`, whose name shows that it is not a real password. */

@@ -1,7 +1,7 @@
 /**
- * Decides who may view the dashboard and who may run actions. This file has the public types of an app's guard, and the
- * gate: a wrapper around the guard that `DashboardHandler` calls for each request. A request is allowed only if the
- * guard returns a user name.
+ * Decides who may view the dashboard and who may run actions. This file has the public types of an app's guard, and
+ * wraps that guard in a `Gate` function, which `DashboardHandler` calls for each request. A request is allowed only if
+ * the guard returns a user name.
  */
 import type { IncomingHttpHeaders } from 'node:http';
 import { describeError } from '../errors/describe-error.js';
@@ -117,8 +117,8 @@ export function takesNoArgument(
 }
 
 /**
- * The gate for a dashboard without a guard. It accepts only direct requests from localhost, so that a production server
- * without NODE_ENV is not open to everyone, either directly or through its proxy.
+ * The access check for a dashboard without a guard. It accepts only direct requests from localhost, so that a
+ * production server without NODE_ENV is not open to everyone, either directly or through its proxy.
  */
 export const thisMachineOnly: Gate = ({ raw: { socket, headers } }) => {
   const isLoopback = /^(::1$|(::ffff:)?127\.)/.test(socket.remoteAddress ?? '');

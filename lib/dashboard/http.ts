@@ -93,7 +93,8 @@ export function isExactSpelling(asked: string | undefined, route: string): boole
   if (asked.includes('//')) return false;
   const askedSegments = asked.split('/');
   for (const segment of route.split('/').slice(1).reverse()) {
-    // An optional part or a wildcard can match any number of segments, so the segments before it cannot be paired.
+    // Segments are compared from the end. An optional part or a wildcard can match any number of segments, so the
+    // comparison has to stop there.
     if (/[{}*]/.test(segment)) return true;
     const given = askedSegments.pop();
     if (!segment.includes(':') && given !== segment && given !== encodeURI(segment)) return false;

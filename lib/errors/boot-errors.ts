@@ -110,7 +110,7 @@ export class InvalidStartupActionError extends RatchetError {
   constructor(
     readonly argument: 'action' | 'ttl',
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /** The valid values, such as `a string`, or the rule that was broken, such as `cannot be empty`. */
     readonly allowed: string,
   ) {
     super(`INVALID_STARTUP_ACTION: ${argument} ${wrongValue(value, allowed)}`);

@@ -18,7 +18,7 @@ export class InvalidJobFilterError extends RatchetError {
     /** The path of the invalid value, such as `status[1]` or `created.from` in the filter, or `options.limit`. */
     readonly path: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /** The valid values, such as `a string`, or the rule that was broken, such as `cannot be empty`. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -34,7 +34,10 @@ export class InvalidActionError extends RatchetError {
     /** The invalid field of the action, such as `kind`, `id` or `lane`. */
     readonly path: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The valid values as a noun phrase (`a string`), or the broken rule as a phrase that starts with a verb
+     * (`must be a string`).
+     */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -124,7 +127,10 @@ export class InvalidBucketArgumentError extends RatchetError {
     /** The invalid argument, such as `lane`, `from` or `options.priority`. */
     readonly argument: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /**
+     * The valid values as a noun phrase (`a string`), or the broken rule as a phrase that starts with a verb
+     * (`must be a string`).
+     */
     readonly allowed: string,
   ) {
     super(`INVALID_BUCKET_ARGUMENT: ${call}: ${argument} ${wrongValue(value, allowed)}`);

@@ -1,7 +1,8 @@
 /**
  * Removes credentials from URLs. `describeError` applies this to every error before the error is stored or logged.
- * Removed text cannot be restored, so this file removes only certain credentials. Guesses belong in `redactSecrets`,
- * which changes only the displayed text. The input is untrusted, so every pattern must run in linear time.
+ * Removed text cannot be restored, so this file removes only text that is clearly a credential. Text that only looks
+ * like a secret is left to `redactSecrets`, which changes only what is displayed. The input is untrusted, so every
+ * pattern must run in linear time.
  */
 
 export const REDACTED = '[redacted]';

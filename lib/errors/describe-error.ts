@@ -67,7 +67,9 @@ export function errorText(error: unknown): string {
   return lines.join('\n');
 }
 
-/** Returns the name, the first 500 characters of the message, and the code of an error, for a log line. */
+/**
+ * Returns a short description of an error for a log line: its name, its message (cut to 500 characters) and its code.
+ */
 export function errorHeadline(error: unknown): string {
   const { name, message, code } = describeError(error);
   return `${name}: ${message.slice(0, 500)}${code === undefined || message.includes(code) ? '' : ` [${code}]`}`;

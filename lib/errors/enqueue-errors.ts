@@ -14,11 +14,12 @@ export class InvalidEnqueueOptionError extends RatchetError {
     /** The path of the option, such as `backoff.delay`. */
     readonly option: string,
     readonly value: unknown,
-    /** The valid values as a noun phrase, or the broken rule as a sentence without its subject. */
+    /** The valid values, such as `a string`, or the rule that was broken, such as `cannot be empty`. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    // Without a valid definition or name, the caller passes the name of the method as `jobName`.
+    // If the definition or name itself is invalid, there is no job name. `jobName` then holds the name of the method
+    // that was called.
     const isMethod = /^(enqueue|enqueueNamed|handle)$/.test(jobName) && /^(definition|name)$/.test(option);
     const subject = isMethod ? `${jobName}()` : `Job ${showValue(jobName)}`;
     super(`INVALID_ENQUEUE_OPTION: ${subject}: ${option} ${wrongValue(value, allowed)}`, options);

@@ -55,8 +55,8 @@ export interface ActionOutcome extends WorkflowCounts {
   /** True if a preview estimated `matched`, because there were too many jobs to count. */
   readonly estimated?: boolean;
   /**
-   * The cutoff time of a dashboard preview. The page sends it back with the action, so that newer jobs are not
-   * affected.
+   * The time at which a dashboard preview was made. The dashboard sends this time back with the confirmed action, so
+   * that jobs newer than the preview are not affected.
    */
   readonly asOf?: string;
   /** The number of jobs, lanes, buckets, schedules or limits that were changed. Absent in a preview. */
@@ -96,7 +96,8 @@ function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
   input.object(['kind', 'filter', 'asOf']);
   const asOf = given['asOf'] === undefined ? defaultAsOf : timeAt(Date.now())(input.at('asOf'));
   const filter = readFilterText(given['filter'], asOf?.getTime());
-  // Validate the filter before the cutoff time is added. With that extra condition, an empty filter would be accepted.
+  // Validate the filter before the cutoff time (`asOf`) is added to it. Afterwards, an empty filter would have one
+  // condition, and would wrongly be accepted.
   readActionFilter(kind, jobActionOf(kind), filter);
   return asOf ? { kind, filter: excludeNewerJobs(kind, filter, asOf), asOf } : { kind, filter };
 }

@@ -26,7 +26,8 @@ const rulesAt = (nowMs: number) => ({
   priority: listOf(wordOf(JOB_PRIORITIES), splitWords),
   tag: listOf(readExact),
   businessKey: accept.oneOrMore(readExact),
-  // The filter by limit name is called `under`, because `limit` is the page size in flags and query strings.
+  // The filter for a limit's name is called `under`, because `limit` already means the page size in flags and query
+  // strings.
   under: single(readExact),
   limitKey: (input: Input) =>
     input.beside('under') === undefined
@@ -46,7 +47,7 @@ const rulesAt = (nowMs: number) => ({
 export type FilterKey = keyof ReturnType<typeof rulesAt>;
 
 /**
- * Converts a typed filter to a `JobFilter`.
+ * Converts a filter that a person entered as text to a `JobFilter`.
  *
  * @param given - An object with a string, or an array of strings, for any `FilterKey`.
  * @param nowMs - The time from which a relative time such as `2h` counts back.
@@ -136,7 +137,7 @@ export function timeAt(nowMs: number): InputRule<Date> {
     if (agoMs !== undefined && text !== '0') return new Date(Math.max(0, nowMs - agoMs));
     const [, day = '', time = '00:00', hours = '+00', minutes = '00'] = TIME.exec(text) ?? [];
     const date = new Date(`${day}T${time}${hours.replace(' ', '+')}:${minutes}`);
-    // The day is compared after parsing, because JavaScript turns 30 February into a day in March.
+    // Check that parsing did not change the day, because JavaScript silently turns 30 February into a day in March.
     const isReal = day !== '' && date.getTime() >= 0 && new Date(day).toISOString().startsWith(day);
     return isReal
       ? date

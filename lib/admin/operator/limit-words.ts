@@ -23,7 +23,10 @@ export const CAUSE_LABELS: Readonly<Record<WaitingForLimit['cause'], string>> = 
   claim: 'allowed to start, not claimed yet',
 };
 
-/** The text that follows the label from `CAUSE_WORDS` if the job's `waitingFor` has `keptBy`. */
+/**
+ * Shown after the label from `CAUSE_LABELS` if a job waits for a permit that an aborted handler still holds
+ * (`waitingFor.keptBy`).
+ */
 export const KEPT_PERMIT_LABEL = 'a handler is still running after its timeout or cancel';
 
 /** Formats a duration without rounding, in the form that a user would type, such as `90s`. */

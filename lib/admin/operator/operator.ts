@@ -108,8 +108,8 @@ export class Operator {
       kind: action.kind,
       sentence: cleanText(sentence),
     });
-    // A failure to record the start is ignored here. `#record` writes the entry again afterwards, and logs a warning if
-    // that fails.
+    // Record that a bulk action has started. A failure of this write is ignored, because `#record` writes the same
+    // entry again after the action, and logs a warning if that fails.
     if ('filter' in action)
       await this.#parts.log?.record(id, toEvent(startedSentence(action))).catch(() => undefined);
     try {
@@ -132,8 +132,8 @@ export class Operator {
   async actions(options?: { readonly limit?: number | undefined }): Promise<readonly LoggedAction[]> {
     const { limit } = readPage('actions', options);
     const { log } = this.#parts;
-    // Actions skip `redact`. They quote only names, lanes, tags and keys, and the hook would mistake a name such as
-    // `auth:login` for a secret.
+    // Recorded actions are not passed to the `redact` hook. They contain only names, lanes, tags and keys, and the hook
+    // would mistake a name such as `auth:login` for a secret.
     if (log) return await log.latest(limit);
     const problem =
       "keeps no list of actions. Read them in the app's log, or listen to the event operator.acted.";
@@ -186,8 +186,8 @@ export class Operator {
   }
 
   /**
-   * Replaces each error that a sentence quotes with its redacted form, so that the sentence cannot reveal what the hook
-   * hides.
+   * Redacts the error messages that are quoted in a job's explanation. Otherwise the explanation could reveal text that
+   * the `redact` hook hides elsewhere.
    */
   async #redactQuotedErrors(
     given: string,

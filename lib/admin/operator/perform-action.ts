@@ -160,8 +160,8 @@ const NOW = { delay: 0 } as const;
 /** The maximum number of values that a sentence lists for one filter condition. */
 const MAX_LISTED_VALUES = 5;
 /**
- * If a cancel or abandon is estimated to affect fewer jobs than this, the preview counts exactly. A sample can miss
- * that many jobs, and "about 0 jobs" would be misleading before an irreversible action.
+ * The preview of a cancel or abandon counts the jobs exactly if the estimate is below this number. An estimate is based
+ * on a sample and can miss this many jobs, and "about 0 jobs" would be misleading before an irreversible action.
  */
 const MIN_ESTIMATED_JOBS = 10_000;
 
@@ -192,8 +192,8 @@ export async function previewAction(
 }
 
 /**
- * Counts the affected jobs with steps exactly, even if the total is estimated. A sample could miss the few jobs that
- * would charge or refund a customer.
+ * Counts exactly how many jobs with steps a cancel or redrive would affect, even if the total is only estimated. An
+ * estimate could miss the few jobs whose steps would charge or refund a customer.
  */
 async function countWorkflows(
   { store }: Services,
@@ -231,7 +231,8 @@ export async function performAction(
       ...(leftOut > 0 && { leftOut }),
     };
   }
-  // Build the note first. If its query failed after the action, a completed action would be reported as failed.
+  // Build the note about steps before performing the action. The note needs a query, and if that query failed
+  // afterwards, a completed action would be reported as failed.
   const note = await stepsNote(services, action);
   const result = await actOnTarget(services, action);
   if (result === true) return { sentence: doneSentence(action) + note, changed: 1 };

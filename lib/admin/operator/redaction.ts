@@ -66,8 +66,8 @@ export class Redaction {
   }
 
   /**
-   * Redacts one field. Data that Ratchet copied from another job passes the hook twice: first with the name of that
-   * job, and then with `name`.
+   * Redacts one field. Data that Ratchet copied from another job, such as a quoted error, is passed to the `redact`
+   * hook twice: first with the name of that other job, and then with `name`.
    */
   #redactField(value: unknown, field: RedactContext['field'], name: string | undefined): unknown {
     const failedJob = name?.endsWith(FAILURE_SUFFIX) ? name.slice(0, -FAILURE_SUFFIX.length) : undefined;
@@ -87,8 +87,8 @@ export class Redaction {
     if (!isPlainObject(stored) || !isPlainObject(stored['job'])) return this.#redactValue(stored, context);
     const shown = this.#redactValue(this.of(stored, failedJob), context);
     if (!isPlainObject(shown) || !isPlainObject(shown['job'])) return shown;
-    // The default hook mistakes a name such as `password:reset` for a secret, so values that were changed exactly as
-    // the default would change them are restored. Any other change by the app's hook is kept.
+    // The default redaction mistakes a name such as `password:reset` for a secret. Restore such a value if the hook
+    // returned the same result as the default redaction. If the app's hook made a different change, keep that change.
     for (const key of ['name', 'lane', 'businessKey', 'tags']) {
       const original = stored['job'][key];
       if (JSON.stringify(shown['job'][key]) === JSON.stringify(redactSecrets(original)))
@@ -101,11 +101,11 @@ export class Redaction {
     if (value === undefined || value === null) return value;
     const shown = this.#callHook(value, context);
     if (typeof value !== 'string' || DATA_FIELDS.includes(context.field)) return shown;
-    // If the hook changed the string exactly as the default would, a more precise redaction is used instead. It keeps
-    // the names that the default mistakes for secrets.
+    // If the hook returned the same result as the default redaction (`redactSecrets`), use the more precise redaction
+    // below instead. The default would also hide harmless names such as `password:reset`.
     if (shown === value || shown !== redactSecrets(value)) return shown;
-    // A sentence contains only Ratchet's own words, names, and errors or queries that were redacted when the sentence
-    // was built.
+    // The `sentence` field needs little redaction. Ratchet writes that text itself, and any error or query that the
+    // text quotes has already been redacted.
     return context.field === 'sentence' ? withoutUrlCredentials(value) : redactErrorText(value);
   }
 

@@ -31,12 +31,13 @@ export interface TimelineEntry {
   /** True if the compensation of this step has succeeded. */
   readonly undone?: true;
   /**
-   * The result of a step, or the payload of the signal that ended a wait. A long value is cut to the start of its JSON.
+   * The result of a step, or the payload of the signal that ended a wait. A long value is replaced by its truncated
+   * JSON.
    */
   readonly value?: unknown;
   /** The signals and timers of an open wait, or the time of the next attempt of a step that is being retried. */
   readonly waits?: readonly StepWait[];
-  /** The key of the branch that ended a wait. */
+  /** If the job waited for one of several signals or timers, the key of the one that ended the wait. */
   readonly endedBy?: string;
   /** The batch that the step waits for. `counts` is `undefined` if the counts are unknown. */
   readonly batch?: { readonly id: string; readonly counts: BatchCounts | undefined };

@@ -11,7 +11,10 @@ import type { Clock } from '../../support/timing/clock.js';
  */
 const COST_FACTOR = 500;
 const MAX_CACHE_MS = 30_000;
-/** The first run of a query counts as taking at most this long, because it also includes connecting and cold caches. */
+/**
+ * The duration of a query's first run is capped at this value when the cache time is calculated. The first run is
+ * unusually slow, because it has to connect and the database's caches are cold.
+ */
 const FIRST_COST_MS = 2;
 const MAX_ENTRIES = 100;
 
@@ -45,8 +48,8 @@ export class QueryCache {
     result.then(
       () => {
         const nowMs = this.clock.monotonicMs();
-        // Use the shorter of the last two durations, so that one slow query does not keep old data on a page for a long
-        // time.
+        // Base the cache time on the faster of the query's last two runs, so that a single slow run does not keep old
+        // data in the cache for long.
         const costMs = Math.min(entry.costMs, nowMs - startedMs);
         entry.untilMs = nowMs + Math.min(costMs * COST_FACTOR, MAX_CACHE_MS);
         entry.costMs = nowMs - startedMs;

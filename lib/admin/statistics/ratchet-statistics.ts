@@ -165,8 +165,9 @@ export class RatchetStatistics {
 }
 
 /**
- * Fills in the backlog for points that have no sample, because a point can be shorter than the sampling interval. The
- * last sample is reused for up to two intervals.
+ * Fills the gaps in the backlog values of a time series. A point can cover less time than the interval at which the
+ * backlog is measured, and then has no value. Such a point reuses the last value, unless that value is more than two
+ * intervals old.
  */
 function withBacklogBetweenSamples(points: readonly SeriesPoint[], stepMs: number): SeriesPoint[] {
   let backlog: number | undefined;

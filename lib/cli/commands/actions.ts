@@ -33,8 +33,9 @@ type Targets = Partial<Record<Target, readonly [kind: Action['kind'], meaning: s
 /** The number of jobs that a preview lists. */
 const PREVIEW_JOB_COUNT = 5;
 /**
- * The options for `session.app` in commands that change something. With a single connection, the wakeup for the nodes
- * is sent on the connection that is already open. Otherwise the command could end while a second connection is opening.
+ * The options for `session.app` in commands that change something. The pool has a single connection, so that the wakeup
+ * for the nodes reuses the open connection. With a larger pool, the command could exit while the wakeup still waits for
+ * a new connection.
  */
 export const ACTION_APP_OPTIONS = { connections: 1 };
 

@@ -61,8 +61,8 @@ async function listJobs({
 }
 
 /**
- * Repeats the search until the page is full or `SEARCH_MS` has passed. A single search reads only a few thousand jobs,
- * so a filter that rarely matches would otherwise give the user many empty pages.
+ * Repeats the search until the page is full or `MAX_SEARCH_MS` has passed. A single search reads only a few thousand
+ * jobs, so a filter that rarely matches would otherwise give the user many empty pages.
  */
 async function search(operator: Operator, filter: JobFilter, options: FindOptions): Promise<SearchPage> {
   const { limit } = readPage('jobs', options);

@@ -202,8 +202,8 @@ async function actOnLimit(
 }
 
 /**
- * Calls `use` with the limit's name as typed. If no limit has that name, tries again with the only known name that
- * differs just in letter case or surrounding white space. Lane names are matched by the same rule.
+ * Calls `use` with the limit name that the user typed. If no limit has that name, but exactly one matches when letter
+ * case and surrounding white space are ignored, calls `use` again with the matching name.
  */
 async function withLimitName<T>(typed: string, use: (name: string) => Promise<T>): Promise<T> {
   try {

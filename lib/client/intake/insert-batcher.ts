@@ -37,8 +37,8 @@ export interface InsertBatcherSettings {
 }
 
 /**
- * Calls that may share an insert: either all calls without a parent, or all children of one claim. Children of
- * different claims are kept apart, because a lost claim rejects the whole insert.
+ * Enqueue calls that may share an insert: either all calls without a parent job, or all calls from one execution of a
+ * parent. Different parents are kept apart, because the whole insert is rejected if a parent has lost its claim.
  */
 type Queue = WaitingCall[];
 

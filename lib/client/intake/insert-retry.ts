@@ -27,14 +27,17 @@ const JITTER = 0.2;
 const MAX_RETRY_TIME_MS = 1_500;
 
 /**
- * The time after which an attempt without a reply counts as in doubt: the jobs may or may not be saved. This is longer
- * than the store's own timeouts. The deadline matters on the app's connections, whose driver may wait forever.
+ * If an insert gets no reply within this time, it counts as in doubt: the jobs may or may not be saved. The store's own
+ * timeouts are shorter. This deadline is for connections from the app's pool, whose driver may wait forever.
  */
 const DEADLINE_MS = 60_000;
 
 /** The number of job ids that are looked up in parallel after a lost reply. */
 const PARALLEL_LOOKUPS = 4;
-/** Above this number, jobs with idempotency keys are inserted again instead of being looked up individually. */
+/**
+ * After a lost reply, if more than this many jobs with idempotency keys may be unsaved, they are inserted again instead
+ * of being looked up one by one.
+ */
 const MAX_LOOKUPS = 100;
 
 /** Makes an insert retry until the database is available again, however long the outage lasts. */
@@ -80,8 +83,9 @@ export class InsertRetry {
       } catch (error) {
         const kind = faultKindOf(error);
         if (kind === 'unknown') doubt ??= { error };
-        // After a lost reply, `bad_row` may mean a duplicate id: the lost attempt committed just after our lookup.
-        // Retry in that case. If `bad_row` comes again after a second lookup, the row really is invalid.
+        // If the reply to an earlier attempt was lost, `bad_row` may only mean a duplicate id: that attempt committed
+        // just after we looked for its jobs. So look for the jobs again and retry. If `bad_row` persists, the row
+        // really is invalid.
         const isTemporary =
           kind === 'rolled_back' ||
           kind === 'unavailable' ||
@@ -109,13 +113,16 @@ export class InsertRetry {
   async #insertMissing(jobs: readonly NewJob[], clash: boolean): Promise<readonly Inserted[]> {
     const missing = await this.#findMissing(jobs, clash);
     if (missing.length === 0) return jobs.map(({ id }) => ({ outcome: 'created', id }));
-    // Two kinds of jobs can look missing although the lost attempt committed. A repeat of an idempotency key has no row
-    // of its own, and sending the repeat again is harmless. A job with `history: 'drop'` may already have run and been
-    // deleted. That job is inserted again, which at-least-once delivery allows.
+    // A job can look missing although the earlier attempt, whose reply was lost, did commit. Inserting it again is
+    // acceptable in both possible cases:
+    // - The job repeats an idempotency key, and so has no row of its own. The key prevents a duplicate.
+    // - The job has `history: 'drop'`, and has already run and been deleted. At-least-once delivery allows a second
+    //   run.
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map(({ id }, index) => [id, recognizeOwnJob(id, answers[index])]));
-    // A job can be skipped (`left_out`) only because another job of the call found its own key taken by the lost
-    // attempt. Both jobs were committed by that attempt, so `left_out` counts only if a job was really rejected.
+    // The store skips a job (`left_out`) when another job of the insert is rejected. If that other job only conflicted
+    // with its own row from the earlier attempt, then that attempt saved both jobs. So report `left_out` only if a job
+    // was really rejected.
     const refused = [...inserted.values()].some(
       ({ outcome }) => outcome === 'held' || outcome === 'disabled',
     );
@@ -126,9 +133,10 @@ export class InsertRetry {
   }
 
   /**
-   * Returns the jobs that must be sent again after a lost reply. An insert is atomic, so one lookup covers all jobs
-   * that a commit would certainly have created. The last such job is used, because it is the least likely to have run
-   * and been deleted already. After a duplicate id (`clash`), every job is looked up.
+   * Returns the jobs that must be sent again after the reply to an insert was lost. An insert is atomic, so looking up
+   * one job shows whether the insert committed. The last job that a commit would certainly have created is used,
+   * because it is the least likely to have been deleted already. After a duplicate id error (`clash`), every job is
+   * looked up.
    */
   async #findMissing(jobs: readonly NewJob[], clash: boolean): Promise<readonly NewJob[]> {
     if (clash) return await this.#lookUpEach(jobs);
@@ -176,8 +184,8 @@ function hasIdempotencyKey({ idempotencyKey }: NewJob): boolean {
 }
 
 /**
- * Converts the result to `created` if the job's key is held by that same job. This shows that the attempt whose reply
- * was lost did commit.
+ * Converts the result of a repeated insert to `created` if the job conflicts only with itself. In that case the earlier
+ * attempt did commit, and only its reply was lost.
  */
 function recognizeOwnJob(id: string, answer: Inserted | undefined): Inserted {
   const isOwnJob =

@@ -1,8 +1,6 @@
 /**
- * The intake is the entry point through which enqueued jobs reach the store. `JobScheduler`, `ctx.enqueue`, batches and
- * signals call the intake.
- * Events and wakeups are sent only after the commit. A wakeup is sent per stream, which means the pending jobs of one
- * lane and one priority.
+ * `Intake` saves newly enqueued jobs to the store. `JobScheduler`, `ctx.enqueue`, batches and signals all call it.
+ * Events and wakeups are sent only after the commit, with one wakeup for each lane and priority that got a job.
  */
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
@@ -48,7 +46,7 @@ export interface JobTaker {
 export interface IntakeOptions {
   readonly store: Pick<JobRecords, 'insert' | 'get'>;
   readonly messages: ClusterMessages;
-  /** Receives the events and metrics for new jobs, whenever the intake learns of a commit. */
+  /** Receives the events and metrics for new jobs after the jobs are committed. */
   readonly events: EngineEvents;
   readonly transactions: Transactions;
   /** The module option `transaction`, which returns the transaction of the calling code, if any. */
@@ -64,8 +62,8 @@ export interface IntakeOptions {
 }
 
 /**
- * How long `close()` waits for buffered jobs. This is short, because the preceding drain has already waited for these
- * jobs.
+ * How long `close()` waits for buffered jobs to be saved. This is short, because the shutdown has already waited for
+ * these jobs while the node drained.
  */
 const LAST_FLUSH_MS = 1_000;
 const SILENT: LineLogger = { log: () => undefined, warn: () => undefined, error: () => undefined };
@@ -171,8 +169,8 @@ export class Intake {
   }
 
   /**
-   * Returns a handle that is tied to the current transaction. A call that writes several times passes this handle to
-   * each write, so that all writes go to the same transaction. See `Transactions.pin`.
+   * Returns a handle that is tied to the caller's current transaction. An operation with several writes passes this
+   * handle to each write, so that all writes go to the same transaction. See `Transactions.pin`.
    */
   pin(transaction: unknown): unknown {
     if (!this.transactions.pin) return transaction;
@@ -314,8 +312,9 @@ export class Intake {
     joined.afterCommit(() => committed());
     const inserted = await this.#store.insert(jobs, joined.transaction);
     committed = () => this.#afterCommit(jobs, inserted, performance.now() - startedAt);
-    // `follow` detects a rollback to a savepoint, but costs a query. Call `follow` only if events or metrics would
-    // otherwise report a job that does not exist. A needless wakeup is harmless, and costs only one empty poll.
+    // `follow` detects if the insert is undone by a rollback to a savepoint, but costs a query. Call it only if there
+    // are event listeners or metrics, which must not report a job that does not exist. A wakeup for such a job is
+    // harmless, and costs only one empty poll.
     const [created] =
       joined.follow && (this.#events.meter || hasEnqueueListeners(this.#events))
         ? unclaimedJobs(jobs, inserted)
@@ -388,14 +387,15 @@ function enqueuedEvent(job: NewJob, nowMs: number): JobEnqueuedEvent {
 }
 
 /**
- * A commit that comes this long after its insert counts as late. In the meantime, claims may have moved their scan
- * cursor past the job's due time, so the wakeup tells the nodes to scan from further back.
+ * A commit that comes this long after its insert counts as late. Nodes scan for jobs in order of due time, and may have
+ * passed the job while it was still invisible. The wakeup for a late commit therefore tells them to scan from an
+ * earlier time.
  */
 const LATE_COMMIT_MS = 100;
 
 /**
- * `runAt` is compared with this process's clock, which may be wrong. If a job is due within this time, the wakeup
- * carries no due time, and the woken node queries the database instead.
+ * The largest error that is expected in this process's clock. If a job's `runAt` is less than this far in the future,
+ * the job may already be due. Its wakeup then carries no due time, and the woken node queries the database instead.
  */
 const MAX_CLOCK_SKEW_MS = 3_600_000;
 

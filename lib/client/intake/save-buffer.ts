@@ -157,7 +157,8 @@ export class SaveBuffer {
       return await inserts.insert(jobs, { signal, failed });
     } catch (cause) {
       const kind = faultKindOf(cause);
-      // These errors would have been retried without the abort, so report the jobs as abandoned.
+      // Errors of these kinds are normally retried. If the retries were aborted, report the jobs as abandoned instead
+      // of throwing the database error.
       const isCutOff = signal.aborted && (kind === 'unavailable' || kind === 'rolled_back');
       throw isCutOff ? new EnqueueAbandonedError({ cause }) : cause;
     }

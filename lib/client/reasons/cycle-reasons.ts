@@ -52,8 +52,8 @@ function describe(cycle: WaitCycle): string {
 }
 
 /**
- * Picks the link at which to break the cycle. A queue that a pause can unblock is preferred, because a pause loses no
- * work.
+ * Picks which wait in a deadlock the user is advised to break. A wait in an ordered queue that can be ended by pausing
+ * a job is preferred, because pausing loses no work.
  */
 function linkToBreak(cycle: WaitCycle): WaitLink | undefined {
   const queues = cycle.filter(({ limit }) => limit !== undefined);

@@ -1,6 +1,6 @@
 /**
- * Implements `JobScheduler.explain` and `JobScheduler.diagnose`. Reads the facts from the store and applies the rules
- * in this folder to them.
+ * Implements `JobScheduler.explain` and `JobScheduler.diagnose`. Reads the state of jobs and nodes from the store, and
+ * applies the rules in this folder to that state.
  */
 import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';

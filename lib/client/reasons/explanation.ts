@@ -26,7 +26,7 @@ interface Delay {
 interface AtStep extends Pick<Delay, 'obstacle'> {
   /** The name of the wait that `sentence` describes. */
   readonly step: string;
-  /** When that wait started, if the store knows the time. */
+  /** When the job started to wait at `step`, if the store knows the time. */
   readonly since?: Date | undefined;
   /** All open waits of the job, as in the job's `waitingFor`. */
   readonly waits: readonly StepWait[];
@@ -38,7 +38,10 @@ interface End {
   readonly executions: number;
 }
 
-/** The reasons that apply to all jobs with the same name, version, lane and priority. Each is also a finding code. */
+/**
+ * The reasons that block all jobs with the same name, version, lane and priority, such as a missing handler. `diagnose`
+ * also uses these names as the codes of its findings.
+ */
 export interface ObstacleData {
   lane_paused: { lane: string; pausedAt: Date };
   no_node: LastHandler;
@@ -69,8 +72,8 @@ export interface ReasonData extends ObstacleData {
   /** `runningMs` is absent if the node claimed the job in advance and has not yet reported that the job started. */
   running: { node: string; runningMs?: number | undefined; execution: number; pauseRequested: boolean };
   /**
-   * The job waits for a signal. `until` is when the wait times out. If `removedBefore` is set, a signal that was sent
-   * before that time would have ended the wait, but is no longer stored.
+   * The job waits for a signal. `until` is when the wait times out. If `removedBefore` is set, signals that were sent
+   * before that time have been deleted, so the job may have missed its signal.
    */
   signal: AtStep & {
     signal: string;

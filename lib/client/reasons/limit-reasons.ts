@@ -13,7 +13,10 @@ import { msBetween, quoted, roundedDuration } from '../../store/findings/words.j
 
 type LimitAndKey = Pick<WaitingForLimit, 'limit' | 'key'>;
 
-/** Returns `undefined` if the job's limits would let it start. The later rules for due jobs then apply. */
+/**
+ * Explains why a limit holds the job back. Returns `undefined` if the job's limits would let it start, so that the next
+ * rule in reasons.ts is tried.
+ */
 export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | undefined {
   if (waitingFor?.reason !== 'limit') return undefined;
   const words = describeCause(waitingFor, now);
@@ -26,7 +29,10 @@ export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | u
   );
 }
 
-/** Extends the sentence for permits that are kept by handlers that still run after a timeout or cancel. */
+/**
+ * Extends the explanation if the job needs a permit that is held by a handler that still runs after its timeout or
+ * cancel.
+ */
 function describeKeptPermits(
   { keptBy = [], cause, until }: WaitingForLimit,
   sentence: string,
@@ -135,7 +141,10 @@ const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`
 const resumeAdvice = (limit: string): string =>
   `To resume the limit, run ${commandOn('resume-limit', limit)}.`;
 
-/** Returns the advice for a blocked queue. The text starts in the middle of a sentence. */
+/**
+ * Returns the advice for a queue that a failed job is blocking. The text starts in lower case, because the caller
+ * supplies the start of the sentence.
+ */
 const unblockAdvice = (line: LimitAndKey, failedId: string): string =>
   `fix the cause and run ${command('redrive', failedId)}. ` +
   `To let the later jobs continue without the failed job, run ${commandOn('unblock-limit', line.limit, ...keyFlag(line))}.`;

@@ -1,7 +1,8 @@
 /**
  * Works out which nodes can run a job, and which of them have a free slot. Used by the rules of `explain` and
  * `diagnose`.
- * These functions mirror how workers claim jobs and assign slots, but use only the facts in the store.
+ * These functions mirror how workers claim jobs and assign slots, but use only the data that the store has about each
+ * node.
  */
 import { payloadVersion } from '../../jobs/steps.js';
 import type { ClusterFacts, NodeFacts, Work } from '../../store/reason-store.js';
@@ -60,8 +61,8 @@ export function disables({ disabled = {} }: NodeFacts, { lane, priority }: Work)
 
 /**
  * Returns why a node starts no jobs although it still sends heartbeats, as a clause that can follow "because".
- * While the event loop is blocked, the heartbeat thread keeps sending the last stats, so their age shows how long the
- * block has lasted.
+ * While a node's event loop is blocked, its heartbeat thread keeps sending the same old node stats. The age of those
+ * stats shows how long the block has lasted.
  */
 export function stallOf({ vitals, vitalsAt, heartbeatAt }: NodeFacts): string | undefined {
   if (!vitals || !vitalsAt) return undefined;

@@ -1,5 +1,5 @@
 /**
- * Collects the facts for `explain` through the public store interfaces only. Used for custom stores that have no
+ * Reads the data that `explain` needs, using only the public store interfaces. Used for custom stores that have no
  * `ReasonStore`, and by the test kit. Those interfaces provide neither slot usage nor node stats, so a due job that
  * some node can run is always reported as `queued`.
  */

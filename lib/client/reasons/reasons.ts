@@ -2,8 +2,8 @@
  * The rules that explain the state of a job. Called by examiner.ts for `explain`, and by job-findings.ts for
  * `diagnose`.
  * `REASONS` is an ordered list and the first matching rule wins, so each rule can assume that no earlier rule matched.
- * Rules only read the facts that they are given. A new feature that holds jobs back needs a rule here and an entry in
- * `ReasonData`.
+ * Rules only read their arguments, and never query the store. A new feature that holds jobs back needs a rule here and
+ * an entry in `ReasonData`.
  */
 import { counted, nearest } from '../../errors/wording.js';
 import { listItem } from '../../support/input/list-text.js';
@@ -160,8 +160,8 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
   }
   const claim = `${job.id}/${job.claimSeq}`;
   const awaitsTransaction = owner.vitals?.awaitingTransaction?.includes(claim);
-  // If a job was claimed in advance, the store has neither its start time nor its current execution. The node's stats
-  // have the run time instead.
+  // If a node claimed the job before it had a free slot, the store does not know when the job started. Use the run time
+  // that the node reported with its heartbeat instead.
   const reportedMs = owner.vitals?.runningMs[claim];
   const runningMs = begunAt
     ? msBetween(begunAt, now)
@@ -363,7 +363,8 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
       nodes,
     };
   }
-  // No fallback bucket opens while any node serves the lane and priority, even if that node lacks the handler.
+  // Normally a node opens a fallback bucket to run the jobs of a lane that no node serves. That does not happen while
+  // any node serves the lane and priority, even if that node lacks the handler.
   const others = idsOf(live.filter((node) => serves(node, job)));
   const fallback =
     others.length > 0 || withVersion.every(isDrained)

@@ -135,8 +135,8 @@ function sleeping(facts: JobFacts, waits: readonly StepWait[], [timer]: readonly
 }
 
 /**
- * Explains a job whose steps are being undone. An undo can run, wait or be blocked like any job, so that reason
- * (`meanwhile`) is included.
+ * Explains a job whose steps are being undone. An undo can run, wait or be blocked like any job, so the explanation
+ * includes the current state of the undo (`meanwhile`).
  */
 export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): Because {
   const { beganAt: since, error } = steps?.undo ?? {};
@@ -159,8 +159,8 @@ export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): 
 }
 
 /**
- * True if the job's error says that its undo failed. The store writes that prefix for a failure or crash during an
- * undo, and `UndoFailedError` has it for a failed compensation.
+ * True if the job's error starts with "undo failed: ". The store adds that prefix after a failure or crash during an
+ * undo. `UndoFailedError` uses the same prefix for a failed compensation.
  */
 export const hasFailedUndo = ({ error = '' }: JobFacts['job']): boolean =>
   /^(?:(?:\S+ )?UNDO_FAILED: )?undo failed: /.test(error);

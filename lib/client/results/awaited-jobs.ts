@@ -16,7 +16,10 @@ import { whyNotKept } from '../../jobs/payload-codec.js';
 import type { EndedJob } from '../../store/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
-/** A call of `result()` or a subscription to `watch()`. The wait finishes with a call to one of the four methods. */
+/**
+ * A caller that waits for a job, through `result()` or `watch()`. The wait finishes when `end`, `miss`, `abandon` or
+ * `fail` is called.
+ */
 export interface Awaiter {
   /** True if a missing job may still appear, for example because its transaction is open or its insert is buffered. */
   readonly expectsArrival: boolean;
@@ -122,8 +125,8 @@ const MAX_WATCHED_INTERVAL_MS = 250;
 export interface Poll {
   readonly ids: readonly string[];
   /**
-   * The number of urgent ids at the start of `ids`. An id is urgent if it is newly awaited or its job was reported as
-   * ended.
+   * The number of ids at the start of `ids` that are polled ahead of the regular schedule, because a caller has just
+   * started to wait for the job or the job was reported as ended.
    */
   readonly urgentCount: number;
   /** True if the store must search all of its jobs, because an earlier, cheaper search did not find these ids. */
@@ -146,7 +149,7 @@ export class PollPlanner {
   readonly #awaited = new Set<string>();
   readonly #urgent = new Set<string>();
   readonly #missing = new Set<string>();
-  /** The ids of the current round that have not been polled yet. */
+  /** The awaited ids that have not been polled yet in the current pass over all ids. */
   #round: string[] = [];
   #roundDueMs = 0;
   #intervalMs = FIRST_INTERVAL_MS;
@@ -168,7 +171,7 @@ export class PollPlanner {
     this.#missing.delete(id);
   }
 
-  /** Marks an id as urgent, so that it is polled as soon as possible. */
+  /** Marks a job id to be polled as soon as possible, ahead of the regular schedule. */
   markUrgent(id: string): void {
     if (this.#awaited.has(id)) this.#urgent.add(id);
   }
@@ -189,7 +192,8 @@ export class PollPlanner {
   next(nowMs: number): Poll {
     this.#pollStartedMs = nowMs;
     this.#pauseUntilMs = nowMs + MIN_GAP_MS;
-    // Polls for missing ids alternate with polls for urgent ids, so that neither kind can starve the other.
+    // Alternate between polls for ids that were not found earlier (`#missing`) and polls for ids that need a quick
+    // reply (`#urgent`), so that neither kind can starve the other.
     const everywhere = this.#missing.size > 0 && (!this.#lastEverywhere || this.#urgent.size === 0);
     this.#lastEverywhere = everywhere;
     if (everywhere) return { ids: take(this.#missing, MAX_IDS_PER_POLL), urgentCount: 0, everywhere };
@@ -222,7 +226,10 @@ export class PollPlanner {
     this.#roundDueMs = Math.min(this.#roundDueMs, nowMs + FIRST_INTERVAL_MS);
   }
 
-  /** Returns the urgent ids, followed by as many ids of the current round as fit. Starts a new round if one is due. */
+  /**
+   * Returns the ids for the next poll: first the ids in `hurried`, and then as many as fit from the regular pass over
+   * all awaited ids. Starts a new pass if one is due.
+   */
   #fillFromRound(hurried: readonly string[], nowMs: number): string[] {
     const ids = [...hurried];
     if (this.#round.length === 0 && nowMs >= this.#roundDueMs) this.#startRound(nowMs);
@@ -255,11 +262,14 @@ function take(ids: Set<string>, maxCount: number): string[] {
   return taken;
 }
 
-/** A wait is announced only after this time, because the first polls find jobs that end sooner. */
+/**
+ * Other nodes are asked to report a job's end only after a caller has waited this long. The first polls find the jobs
+ * that end sooner.
+ */
 const ANNOUNCE_AFTER_MS = 200;
 /**
- * Announcements stop above this number of awaited jobs, so that they do not flood the cluster. The jobs are still
- * polled every second.
+ * While more than this many jobs are awaited, other nodes are not asked to report their ends, because the messages
+ * would flood the cluster. The jobs are still polled every second.
  */
 const MAX_ANNOUNCED_JOBS = 100;
 
@@ -268,7 +278,7 @@ const MAX_ANNOUNCED_JOBS = 100;
  * end then sends a notification. Each job is announced once, and nothing is announced while many jobs are awaited.
  */
 export class AwaitAnnouncer {
-  /** The awaited jobs that have not been announced yet, with the start time of each wait, oldest first. */
+  /** The awaited jobs that other nodes have not been told about yet, with the start time of each wait, oldest first. */
   readonly #unannounced = new Map<string, number>();
   readonly #announced = new Set<string>();
   readonly #alarm: Alarm;

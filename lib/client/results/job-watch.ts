@@ -67,7 +67,10 @@ export class Watcher implements Awaiter {
     private readonly handlers: Pick<HandlerRegistry, 'find'> | undefined,
   ) {}
 
-  /** The change marker of the last state that this watcher received. The store uses it to leave out unchanged jobs. */
+  /**
+   * A value that identifies the last job state that this watcher received. A poll passes it to the store, which leaves
+   * the job out of the reply if the state is unchanged.
+   */
   get mark(): string | undefined {
     return this.#last?.mark;
   }

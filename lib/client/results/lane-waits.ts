@@ -9,7 +9,7 @@ import { laneSettings } from '../../settings/lanes.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { Clock } from '../../support/timing/clock.js';
 
-/** The facts about an awaited job that are known without a database query. */
+/** The name and lane of an awaited job, if they are known without a database query. */
 export interface KnownJob {
   readonly name: string;
   readonly lane: string;
@@ -17,7 +17,7 @@ export interface KnownJob {
 
 type Runner = Pick<JobContext, 'name' | 'lane'>;
 
-/** The minimum time between two errors that say that waiting handlers hold all slots. */
+/** The minimum time between two log lines about the deadlock in which waiting handlers hold all slots. */
 const MIN_LOG_GAP_MS = 60_000;
 /** The key under which waits are counted for the whole node, because all lanes share the node's slots. */
 const NODE = Symbol('node');

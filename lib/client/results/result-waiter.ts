@@ -70,7 +70,7 @@ export interface ResultWaiterParts {
   readonly onFirstWait?: () => void;
 }
 
-/** The job whose result is awaited, with the facts that its handle knows about it. */
+/** The job whose result is awaited, as far as its handle knows it without a database query. */
 export interface AwaitedJob {
   readonly id: string;
   readonly about?: KnownJob | undefined;
@@ -382,8 +382,9 @@ export class ResultWaiter {
       const watchers = all.filter((awaiter) => awaiter instanceof Watcher);
       if (watchers.length === 0) continue;
       awaiters.watchers.set(id, watchers);
-      // The newest watcher's marker is safe to use for all: that watcher has either no state yet or the same state as
-      // the others.
+      // The store leaves a job out of the reply if its state still matches `mark`. The newest watcher's `mark` is safe
+      // to use for all watchers of the job, because that watcher has either no state yet or the same state as the
+      // others.
       awaiters.marks.set(id, watchers.at(-1)?.mark);
     }
     return awaiters;
@@ -413,12 +414,13 @@ export class ResultWaiter {
 }
 
 /**
- * The awaiters at the time when a poll was sent. The reply may be out of date for other awaiters: a transaction can
- * commit the job while the poll is in flight, and a watcher that subscribes in that time needs a newer state.
+ * The callers that were already waiting when a poll was sent. The reply may be out of date for callers that start to
+ * wait later, because a job can be committed or changed while the poll is in flight.
  */
 interface PollAwaiters {
   /**
-   * For each job, the awaiters that do not expect the job to appear later. These awaiters fail if the job is not found.
+   * For each job, the waiting callers that expect the job to be saved already. These callers get an error if the job is
+   * not found.
    */
   readonly decided: Map<string, readonly Awaiter[]>;
   readonly watchers: Map<string, readonly Watcher[]>;

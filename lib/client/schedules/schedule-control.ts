@@ -427,8 +427,8 @@ function patchedSpec(
 }
 
 /**
- * Applies a new payload or job to the template. A patch may name the current job only to type its payload, so the other
- * job settings are replaced only if the job name changes.
+ * Applies a new payload or job definition to the schedule's job template. A caller may pass the current definition
+ * again just to get a typed payload, so the other job settings are replaced only if the job name changes.
  */
 function withJob(
   template: JobTemplate,

@@ -68,8 +68,8 @@ export interface RecurringScheduleInfo {
     readonly priority: JobPriority;
     readonly payload: unknown;
     /**
-     * `undefined` means that the job's definition on the node that runs the job decides. This also applies to `backoff`
-     * and `timeoutMs`.
+     * The retry limit of the schedule's jobs. If this value, `backoff` or `timeoutMs` is `undefined`, the setting comes
+     * from the job's definition on the node that runs the job.
      */
     readonly maxRetries: number | undefined;
     readonly backoff: ResolvedBackoff | undefined;

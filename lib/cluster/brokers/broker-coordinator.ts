@@ -98,8 +98,8 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   serve(host: BrokerHost): void {
     this.#host = host;
     if (!this.#link || !this.#isOpen()) return;
-    // A provider of the app has already registered a listener, which opened a link before the schema was known. Drop
-    // that link, so that the next link uses the right channel.
+    // A provider of the app has already registered a listener, which opened a connection before the schema was known.
+    // The default channel name depends on the schema, so drop that connection and let a new one open.
     this.#connectionHealth.setHealth({ state: 'connecting' });
     this.#link.lose();
   }
@@ -121,8 +121,8 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   }
 
   /**
-   * Sends the strings to the broker, and waits for the next connection during an outage. The outage is logged
-   * elsewhere. Only this one batch waits here, while later messages are merged in a buffer of limited size.
+   * Sends the strings to the broker. During an outage, this method waits for the next connection instead of rejecting,
+   * because the outage is logged elsewhere. Later messages are meanwhile merged in a buffer of limited size.
    */
   protected override async broadcast(texts: readonly string[]): Promise<void> {
     this.connect();
@@ -160,7 +160,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
     }
   }
 
-  /** Opens a link and pings it regularly. Returns after the link has been lost and closed. */
+  /** Opens a connection to the broker and pings it regularly. Returns after the connection has been lost and closed. */
   async #keepLink(): Promise<void> {
     const host = this.#host;
     const { schema, worker } = host;

@@ -79,8 +79,8 @@ export class Link {
   }
 
   /**
-   * Returns a signal for the `signal` option of a socket. When the link closes, the signal is aborted after all
-   * resources that were registered later have been closed.
+   * Returns an abort signal for the `signal` option of a socket. Resources are closed in reverse order, so the signal
+   * is aborted only after everything that was registered after this call has been closed.
    */
   closeSignal(): AbortSignal {
     const closed = new AbortController();
@@ -97,8 +97,9 @@ export class Link {
   }
 
   /**
-   * Sends a test message and, if the link listens, waits for it to come back. A dead socket or a dropped subscription
-   * looks the same as a quiet channel, so only an echo proves that the link works.
+   * Sends a test message and, if this process subscribes to the channel, waits for the message to come back. A dead
+   * socket or a dropped subscription looks the same as a quiet channel, so only an echo proves that the connection
+   * works.
    */
   async ping(): Promise<void> {
     const echo = new Promise<void>((resolve) => (this.#onEcho = resolve));

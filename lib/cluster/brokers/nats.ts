@@ -95,8 +95,8 @@ function fromConnection(connection: Connection): Broker {
     name: brokerName('NATS', connection.getServer() || undefined),
     open(link) {
       if (connection.isClosed()) throw new PermanentlyClosed(CLOSED_MESSAGE);
-      // Watch the connection only once, for all links. A connection never removes its status listeners, so one listener
-      // per link would leak.
+      // Add only one status listener to the app's connection, although a new `Link` is opened after each outage. A NATS
+      // connection never removes its status listeners, so one listener per `Link` would leak.
       if (!current) watchStatus(connection, () => current ?? link);
       current = link;
       return Promise.resolve(join(connection, link));

@@ -146,7 +146,8 @@ export class PendingMessages {
   }
 
   /**
-   * Puts back the messages of a failed send. They go before any newer messages, so they are dropped first at the limit.
+   * Puts back the messages of a failed send. They go before any newer messages, so they are the first to be dropped if
+   * too many messages are pending.
    */
   putBack(messages: readonly CoordinatorMessage[], nowMs: number): void {
     const since = this.take(nowMs);
