@@ -34,10 +34,7 @@ export class InvalidActionError extends RatchetError {
     /** The invalid field of the action, such as `kind`, `id` or `lane`. */
     readonly path: string,
     readonly value: unknown,
-    /**
-     * The valid values as a noun phrase (`a string`), or the broken rule as a phrase that starts with a verb
-     * (`must be a string`).
-     */
+    /** The valid values, such as `a string`, or the rule that was broken, such as `cannot be empty`. */
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
@@ -127,10 +124,7 @@ export class InvalidBucketArgumentError extends RatchetError {
     /** The invalid argument, such as `lane`, `from` or `options.priority`. */
     readonly argument: string,
     readonly value: unknown,
-    /**
-     * The valid values as a noun phrase (`a string`), or the broken rule as a phrase that starts with a verb
-     * (`must be a string`).
-     */
+    /** The valid values, such as `a string`, or the rule that was broken, such as `cannot be empty`. */
     readonly allowed: string,
   ) {
     super(`INVALID_BUCKET_ARGUMENT: ${call}: ${argument} ${wrongValue(value, allowed)}`);
