@@ -1,8 +1,9 @@
 /**
- * The claimer is the loop that claims jobs for all buckets of a node, when a bucket or a wakeup triggers a round. It
+ * The claimer is the loop that claims jobs for all buckets of a node, whenever a bucket or a wakeup triggers it. It
  * sends exchanges (requests for jobs without limits) and admissions (requests for jobs with limits).
- * After a lost reply, the bucket must be compared with the database before the next claim. Otherwise the jobs in the
- * lost reply would stay claimed and not run.
+ *
+ * After a lost reply, the bucket's claims must be compared with the database before the next claim. Otherwise the jobs
+ * in the lost reply would stay claimed and never run.
  */
 import { setImmediate } from 'node:timers';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
@@ -45,15 +46,16 @@ export interface ClaimerParts extends NodeBasics {
 }
 
 /**
- * In each round, every bucket that may have work and has capacity sends a claim, and these claims run concurrently. A
- * bucket without free slots does not poll. An idle bucket waits for a wakeup, the next due job or the next poll.
+ * Each time this loop runs, every bucket that may have work and has capacity sends a claim, and these claims run
+ * concurrently. A bucket without free slots does not poll. An idle bucket waits for a wakeup, the next due job or the
+ * next poll.
  */
 export class Claimer extends Loop {
   #unregister: (() => void)[] = [];
   #rounds = 0;
   /**
-   * Incremented whenever a limit may have been paused, held or lowered. The claimer compares this counter to detect a
-   * change while an admission was in flight.
+   * Incremented whenever a limit may have been paused, held or lowered. The claimer compares this counter before and
+   * after a request for jobs with limits, to detect that a limit changed in between.
    */
   #limitChanges = 0;
   readonly #insertWarning = new Throttle();
@@ -94,7 +96,8 @@ export class Claimer extends Loop {
   wake(hint: WakeupHint = {}, lane?: string): void {
     for (const bucket of this.buckets) {
       if (lane !== undefined && bucket.ref.lane !== lane) continue;
-      // A pause or a drain sends a wakeup with `behind`, so the buffered jobs may no longer be allowed to start.
+      // Pausing or draining sends a wakeup with the `behind` flag. The jobs that were claimed ahead may then no longer
+      // be allowed to start, so they must be checked again.
       if (hint.behind) bucket.buffer.doubt();
       bucket.wake(hint);
     }
@@ -112,8 +115,8 @@ export class Claimer extends Loop {
   }
 
   /**
-   * Inserts new jobs as already claimed by this node, if the node can start all of them now. `JobTaker` in
-   * `client/intake/intake.ts` describes the result.
+   * Inserts new jobs as already claimed by this node, and resolves to true if they were committed. Returns `undefined`
+   * if the node cannot start all of them now. Rejects only if the result of the commit is unknown.
    */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined {
     const bucket = this.parts.queue.insertClaimed && this.#bucketFor(jobs);
@@ -121,8 +124,8 @@ export class Claimer extends Loop {
   }
 
   /**
-   * Wakes the buckets of all lanes if a permit may have become free, because a limit can span lanes. That is the case
-   * after a wakeup for `LIMITS_LANE`, and after a rescue or release, whose wakeups have `behind` set.
+   * Wakes the buckets of all lanes if a permit may have become free, because a limit can span lanes. A permit may be
+   * free after a wakeup for `LIMITS_LANE`, and after a wakeup with the `behind` flag, which a rescue or release sends.
    */
   #wakeForLimits({ lane, behind }: Wakeup): void {
     if (lane !== LIMITS_LANE && !behind) return;
@@ -139,8 +142,8 @@ export class Claimer extends Loop {
     const buckets = [...this.buckets];
     const requests: Promise<void>[] = [];
     let restMs = Infinity;
-    // Rotate the order of the buckets, because the first bucket gets the free slots and may claim a suspect (a job that
-    // was running in repeated crashes).
+    // Rotate the order of the buckets to be fair. The first bucket gets the free slots, and the chance to claim a
+    // suspect (a job that was running in repeated crashes).
     for (const bucket of [...buckets.splice(this.#rounds % buckets.length), ...buckets]) {
       const next = this.#serve(bucket);
       if (typeof next === 'number') restMs = Math.min(restMs, next);
@@ -169,20 +172,21 @@ export class Claimer extends Loop {
     if (poll.mayHaveWork) {
       const want = Math.min(bucket.freeSlots, MAX_JOBS_PER_CLAIM);
       const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MAX_JOBS_PER_CLAIM - want);
-      // Do not claim more jobs than the outbox has capacity for. Such jobs could not start and would only wait.
+      // The outbox holds the outcomes that are not written yet, and no job starts while it is full. So do not claim
+      // more jobs than it has capacity for.
       const fits = buffer.size + want + wantAhead <= outbox.capacity;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
     if (bucket.hasUnconfirmedStarts && bucket.mayAdmit) return this.#confirmStarts(bucket);
-    // After a failed request, send a check even if no slot is free. Otherwise the node would not learn that the
+    // After a failed request, query the database even if no slot is free. Otherwise the node would not learn that the
     // database works again.
     return claimFailures.count > 0 ? this.#check(bucket) : bucket.rest(nowMs);
   }
 
   /**
-   * Claims up to `want` jobs for free slots and `wantAhead` jobs for the buffer. On a node with limits, an admission
-   * claims jobs with limits first. It leaves slots free for jobs without limits that come earlier in claim order, and a
-   * normal claim then fills those slots.
+   * Claims up to `want` jobs for free slots and `wantAhead` jobs for the buffer. A node with limits sends two requests.
+   * The first (the admission) claims jobs with limits, but leaves slots free for jobs without limits that should run
+   * earlier. The second request fills those slots.
    */
   async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
     const { suspects, limits, clock } = this.parts;
@@ -241,7 +245,7 @@ export class Claimer extends Loop {
     });
   }
 
-  /** Sends an admission that claims no jobs, only to confirm that the jobs of the previous admission have started. */
+  /** Confirms to the database that the jobs with limits from the previous request have started. Claims no new jobs. */
   async #confirmStarts(bucket: WorkerBucket): Promise<void> {
     bucket.beginRequest(0, false);
     await this.#admit(bucket, {});
@@ -253,8 +257,8 @@ export class Claimer extends Loop {
     const { buffer } = bucket;
     bucket.beginRequest(0, false);
     await this.#send(bucket, { check: buffer.beginCheck() }, this.#exchange, ({ gone, owned }, nowMs) => {
-      // Releasing a job with a pending pause makes it paused. For a claim that is no longer held, the fence ignores the
-      // release.
+      // If a user has asked to pause one of these jobs, the release pauses it. Releasing a claim that this node no
+      // longer holds is harmless, because the database ignores that release.
       if (owned) bucket.releaseUnstarted(buffer.checked(gone, nowMs));
     });
     bucket.endRequest();
@@ -290,8 +294,8 @@ export class Claimer extends Loop {
   }
 
   /**
-   * Returns a bucket that can start all of these jobs now. Returns `undefined` if there is none, or if the jobs could
-   * overtake older ones, because the lane may have waiting jobs or a poll is due.
+   * Returns a bucket that can start all of these jobs now, or `undefined` if there is none. A bucket does not qualify
+   * if its lane may have waiting jobs or a poll is due, because the new jobs could then overtake older ones.
    */
   #bucketFor(jobs: readonly NewJob[]): WorkerBucket | undefined {
     const { handlers, clock } = this.parts;
@@ -366,14 +370,15 @@ export class Claimer extends Loop {
 type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: number };
 
 /**
- * Returns the request for jobs without limits that fills the capacity left by an admission. Returns `undefined` if no
- * capacity is left, or if no job without limits is due.
+ * Returns the request for jobs without limits, which fills the capacity that is left after claiming jobs with limits.
+ * Returns `undefined` if no capacity is left, or if no job without limits is due.
  */
 function remainingRequest<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked): Asked | undefined {
   const { claimed, cutOff, pendingInMs = Infinity } = admission;
   const begun = claimed.filter((job) => job.begun).length;
   const want = asked.want - begun;
-  // An admission that was cut off may have left a job that waits for a slot. Claiming ahead would overtake that job.
+  // If the request for jobs with limits stopped early (`cutOff`), such a job may still be waiting for a slot. Do not
+  // claim other jobs ahead, because they would overtake that job.
   const wantAhead = cutOff ? 0 : asked.wantAhead - (claimed.length - begun);
   if (pendingInMs > 0 || want + wantAhead === 0) return undefined;
   return { ...asked, want, wantAhead, suspect: asked.suspect && !claimed.some((job) => Suspects.is(job)) };

@@ -80,7 +80,8 @@ export class LateOutcomes {
     const after =
       cause === 'canceled' ? 'the job was canceled' : `its claim ${claimSeq} was ${cause ?? 'closed'}`;
     const kept = recorded ? 'is only noted on the execution' : 'is not stored';
-    // Without a cause, use the debug level: a timeout was already logged, and a release is normal at every deploy.
+    // If the job was neither canceled nor lost, it timed out or was released. Use the debug level then, because a
+    // timeout was already logged, and a release is normal at every deploy.
     this.#logger[cause ? 'log' : 'debug'](
       `The handler of job ${jobId} ended with the outcome "${outcome}" after ${after}. ` +
         `This outcome does not change the job, and ${kept}.`,

@@ -1,6 +1,6 @@
 /**
- * The services that many parts of a node share, supplied by `assemble-worker.ts`. Each part picks the services that it
- * needs by name.
+ * The services that many classes of the worker share, supplied by `assemble-worker.ts`. Each class picks the services
+ * that it needs by name.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';

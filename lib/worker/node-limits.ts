@@ -26,8 +26,8 @@ import { faultDelayMs, retry } from '../support/timing/retry.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**
- * If this node has not reused a freed permit by the next admission, or within this time, the other nodes are woken to
- * use the permit.
+ * After this node frees a permit, its next claim may reuse it. If that claim does not, or does not come within this
+ * time, the other nodes are woken to use the permit.
  */
 const OFFER_AFTER_MS = 3;
 /**
@@ -35,7 +35,7 @@ const OFFER_AFTER_MS = 3;
  * handlers on this node do not have.
  */
 const CHECK_INTERVAL_MS = 30_000;
-/** A warning is logged when this many admissions in a row could not get their lock. */
+/** A warning is logged when this many requests for jobs with limits in a row could not get their database lock. */
 const BUSY_ADMISSIONS_BEFORE_WARNING = 3;
 
 const RELEASE = 'release of kept permits';
@@ -55,7 +55,10 @@ export interface NodeLimitsParts extends Pick<
 }
 
 export class NodeLimits {
-  /** True if each claim of this node begins with an admission. Once true, it never becomes false again. */
+  /**
+   * True if each claim of this node begins with a request for jobs with limits. Once true, it never becomes false
+   * again.
+   */
   isActive: boolean;
   readonly task: PeriodicTask;
   readonly #declared: readonly DeclaredLimit[];
@@ -64,7 +67,10 @@ export class NodeLimits {
   readonly #freed = new Map<string, number>();
   readonly #offer: Alarm;
   readonly #warnedNames = new Throttle();
-  /** Claims that may still keep permits that must be released. The first entries may be in a request in flight. */
+  /**
+   * The ended claims whose permits the database may still count as taken, and that must be released. The request for
+   * the first entries may already be in flight.
+   */
   readonly #toRelease: ClaimRef[] = [];
   readonly #stop = new AbortController();
   #holdsInFlight = 0;
@@ -99,8 +105,8 @@ export class NodeLimits {
   }
 
   /**
-   * False while a handler's call of `ctx.limit().hold()` is being written. An admission could overtake that write, and
-   * start a job that the hold is meant to stop.
+   * False while a handler's call of `ctx.limit().hold()` is being written. A request for jobs with limits could
+   * overtake that write, and start a job that the hold is meant to stop.
    */
   get mayAdmit(): boolean {
     return this.#holdsInFlight === 0;
@@ -144,15 +150,18 @@ export class NodeLimits {
   }
 
   /**
-   * Frees the permits that a claim has kept after a cancellation or timeout, once the handler is no longer running. The
-   * call is harmless if the claim has kept no permits.
+   * Frees the permits of a canceled or timed-out job, once its handler is no longer running. The call is harmless if
+   * the permits are already free.
    */
   releaseKept({ id, claimSeq }: ClaimRef): void {
     if (!this.isActive || this.#stop.signal.aborted) return;
     if (this.#toRelease.push({ id, claimSeq }) === 1) void inOwnContext(() => this.#sendReleases());
   }
 
-  /** Stops releasing kept permits. The remaining ones become free when the node's buckets are removed. */
+  /**
+   * Stops releasing the permits of canceled or timed-out jobs. The remaining permits become free when the node's
+   * buckets are removed.
+   */
   stop(): void {
     this.#stop.abort();
   }
@@ -193,8 +202,8 @@ export class NodeLimits {
   }
 
   /**
-   * Checks for jobs that wait for limits although the handler on this node has no limits. If there are any, the node
-   * starts to send admissions, because otherwise the jobs would wait forever.
+   * Checks for jobs that wait for limits although their handler on this node has no limits. If there are any, the node
+   * starts to request jobs with limits too, because otherwise those jobs would wait forever.
    */
   async #checkForUnknownLimits(): Promise<void> {
     const { store, handlers, logger, wake } = this.parts;
@@ -212,7 +221,7 @@ export class NodeLimits {
     }
   }
 
-  /** Releases the kept permits of all queued claims, and retries after errors. Never rejects. */
+  /** Releases the permits of all claims in `#toRelease`, and retries after errors. Never rejects. */
   async #sendReleases(): Promise<void> {
     const { store, clock, faults, messages } = this.parts;
     const { signal } = this.#stop;

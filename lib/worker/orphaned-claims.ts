@@ -36,8 +36,8 @@ export class OrphanedClaims {
   }
 
   /**
-   * Finds and adopts the bucket's orphaned claims. This counts as the bucket's request in flight, so the bucket cannot
-   * get new claims during the comparison. Never rejects.
+   * Finds the jobs that the database has assigned to the bucket without the node knowing, and takes them on. This
+   * counts as the bucket's request in flight, so the bucket cannot get new claims during the search. Never rejects.
    */
   async adopt(bucket: WorkerBucket): Promise<void> {
     const { clock, events, logger } = this.parts;
@@ -88,8 +88,8 @@ export class OrphanedClaims {
 
   /**
    * Scans all buckets for orphaned claims, as a safety net that runs once a minute. The buckets keep claiming
-   * meanwhile, so a job that was only just claimed can look orphaned. For that reason, a job must appear in two queries
-   * in a row before the claimer is asked to pause and call `adopt`.
+   * meanwhile, so a job that was only just claimed can look orphaned. For that reason, the claimer is asked to call
+   * `adopt` only if a job looks orphaned in two queries in a row.
    */
   async #scan(): Promise<void> {
     const buckets = [...this.all];

@@ -27,8 +27,8 @@ const WAIT_AGAIN_MS = 30_000;
 /** The backoff for outcomes of locked jobs while no request may wait for the locks. */
 const LOCKED_BACKOFF: RetryPace = { firstMs: 20, maxMs: 1_000, jitter: 0 };
 /**
- * An outcome that fails alone with a possibly temporary error is tried this many times before it counts as
- * unrecordable.
+ * If writing an outcome in a request of its own fails with a possibly temporary error, the write is tried this many
+ * times. After that, the outcome counts as impossible to record.
  */
 const TRIES_ALONE = 5;
 /**
@@ -37,11 +37,12 @@ const TRIES_ALONE = 5;
  */
 const GENERAL_ERROR_RETRY_MS = 5 * 60_000;
 /**
- * A rejected outcome is first replaced by a failure that includes the database's error, and then by a failure without
- * it. If both replacements are rejected too, the outcome is parked.
+ * If the database rejects an outcome, it is replaced by a failure that includes the database's error, and then by a
+ * failure without it. If both replacements are rejected too, the outcome is parked: set aside and retried once a
+ * minute.
  */
 const REFUSALS_BEFORE_PARKING = 2;
-/** A parked outcome is tried again at this interval. */
+/** An outcome that the database keeps rejecting is set aside (parked), and tried again at this interval. */
 export const PARKED_MS = 60_000;
 
 const UNRECORDABLE = 'The outcome could not be recorded';
@@ -95,10 +96,13 @@ export interface Outcome {
 interface Refusals {
   /** The number of successful batches at the time when this outcome was first part of a failed batch. */
   readonly since: number;
-  /** How often the outcome has failed alone with an error that may be temporary. */
+  /** How often the outcome was sent on its own and failed with an error that may be temporary. */
   tries: number;
   firstTryMs: number | undefined;
-  /** How often the outcome has failed alone because of the server's state. This count only sets the backoff. */
+  /**
+   * How often the outcome was sent on its own and failed because of a problem of the database server, such as a full
+   * disk. This count only sets the backoff.
+   */
   serverFaults: number;
   /** How often the outcome, or the failure that replaced it, was rejected permanently. */
   count: number;
@@ -107,7 +111,7 @@ interface Refusals {
 export interface Batch {
   /**
    * A `split` batch is a part of a batch that failed because of a rejected outcome. A `locked` batch has outcomes that
-   * were skipped too often, so the request waits for the row locks.
+   * the database has repeatedly skipped because their jobs were locked, so its request waits for the row locks.
    */
   readonly kind: 'usual' | 'split' | 'locked';
   /** A batch has at most one outcome for each job, because the reply identifies outcomes by job id. */
@@ -133,11 +137,17 @@ export class Outbox {
   readonly #sent = new Set<Batch>();
   /** Outcomes of locked jobs, each with the time of its next try. */
   readonly #locked = new Map<Outcome, number>();
-  /** Outcomes that failed alone with a possibly temporary error, each with the time of its next try. */
+  /**
+   * Outcomes that were sent on their own and failed with a possibly temporary error, each with the time of its next
+   * try.
+   */
   readonly #backingOff = new Map<Outcome, number>();
-  /** Outcomes that the database has rejected in every form, each with the time of its next try. */
+  /**
+   * Outcomes that the database has rejected even after they were replaced by a plain failure, each with the time of its
+   * next try.
+   */
   readonly #parked = new Map<Outcome, number>();
-  /** Outcomes that have been parked at least once and are still not recorded. */
+  /** Outcomes that have been in `#parked` at least once and are still not recorded. */
   readonly #stuck = new Set<Outcome>();
   readonly #progress = new Map<string, ProgressReport>();
   /**
@@ -309,8 +319,8 @@ export class Outbox {
   }
 
   /**
-   * Schedules another try for an outcome that failed alone with a possibly temporary error. Returns false if the
-   * outcome has no tries left.
+   * Schedules another try for an outcome that was sent on its own and failed with a possibly temporary error. Returns
+   * false if the outcome has no tries left.
    *
    * If the error might affect all outcomes (`mayBeGeneral`), the tries go on for `GENERAL_ERROR_RETRY_MS`, unless
    * another outcome of the same kind has been recorded in the meantime.
@@ -327,7 +337,8 @@ export class Outbox {
   }
 
   /**
-   * Schedules another try for an outcome that failed alone because of the server's state. These tries have no limit.
+   * Schedules another try for an outcome that failed because of a problem of the database server, such as a full disk.
+   * These tries have no limit.
    */
   waitForServer(outcome: Outcome, nowMs: number): void {
     const refused = this.#refusalsOf(outcome);
@@ -339,9 +350,9 @@ export class Outbox {
   }
 
   /**
-   * Replaces an outcome that cannot be recorded with a failure of the job. If the database has rejected the failure
-   * too, the outcome is parked, or its job is released when the bucket is closing. Returns true if the outcome was
-   * parked for the first time.
+   * Replaces an outcome that cannot be recorded with a failure of the job. If the database has rejected that failure
+   * too, the outcome is parked: set aside and retried once a minute. If the bucket is closing, the job is released
+   * instead. Returns true if the outcome was parked for the first time.
    */
   giveUp(outcome: Outcome, reason: string, nowMs: number): boolean {
     const { id, claimSeq } = outcome.job;
@@ -408,8 +419,8 @@ export class Outbox {
     this.#parked.set(outcome, nowMs + PARKED_MS);
     if (this.#stuck.has(outcome)) return false;
     this.#stuck.add(outcome);
-    // A parked outcome no longer counts towards the byte limit, because the result was dropped. A suspect's parked
-    // outcome may never be recorded, so it must not block other suspects either.
+    // The job's result was dropped, so the outcome no longer counts towards the byte limit. The outcome may never be
+    // recorded, so it must also stop blocking other suspects (jobs that were running in repeated crashes).
     this.#discount(outcome);
     return true;
   }

@@ -22,7 +22,7 @@ export interface Pace {
   readonly waitMs: number | undefined;
 }
 
-/** The facts, other than time, that the poll interval depends on. */
+/** The state of the bucket and the node that the poll interval depends on. */
 export interface PollSituation {
   readonly claiming: boolean;
   readonly freeSlots: number;
@@ -30,7 +30,7 @@ export interface PollSituation {
   readonly wakeupsExpected: boolean;
 }
 
-/** A burst ends after this many polls that found no job. */
+/** After a wakeup or other activity, a bucket polls quickly (a burst) until this many polls have found no job. */
 const BURST_POLLS = 3;
 /** The fraction of the interval that is random, so that nodes that were woken together do not keep polling together. */
 const JITTER = 0.1;
@@ -129,8 +129,8 @@ export interface PollResult {
 }
 
 /**
- * Tracks whether a bucket should claim. It should after a wakeup, after a claim that left due jobs, when a known job
- * becomes due, and at the latest when the poll interval is over.
+ * Tracks whether a bucket should claim. A claim is needed after a wakeup, after a claim that left due jobs, and when a
+ * known job becomes due. At the latest, it is needed when the poll interval is over.
  *
  * A wakeup that arrives during a claim stays valid after the reply, because the claim may not have seen the new job.
  * Only relative delays are used, so the clocks of the node and the database are never compared.

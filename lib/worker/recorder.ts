@@ -1,6 +1,8 @@
 /**
- * The recorder is the loop that writes the outcomes and progress of a node's jobs, when a bucket triggers a round. It
- * takes batches from each bucket's outbox and sends each batch as a single request (an exchange).
+ * The recorder is the loop that writes the outcomes and progress of a node's jobs, whenever a bucket triggers it. It
+ * takes batches from each bucket's outbox of unwritten outcomes, and sends each batch as a single request (an
+ * exchange).
+ *
  * No outcome may be dropped before the database has replied, and a rejected outcome must not hold up the others.
  */
 import type { WorkerSettings } from '../settings/worker-settings.js';
@@ -28,11 +30,14 @@ import type { NodeBasics } from './node-basics.js';
  */
 const FAILURES_BEFORE_SUSPICION = 4;
 /**
- * If a request that inserts jobs takes this long, claims may have moved the scan cursors past the new jobs before the
- * commit.
+ * If a request that inserts jobs takes this long, claims may already start their scans beyond the new jobs when these
+ * are committed. The wakeup must then tell the buckets to check the earlier positions again.
  */
 const SLOW_EXCHANGE_MS = 100;
-/** The name of the error that the node's health shows while the database rejects an outcome in every form. */
+/**
+ * The name of the error that the node's health shows while the database rejects an outcome, and also the failures that
+ * replace it.
+ */
 const STUCK = 'recording of an outcome';
 
 export interface RecorderParts extends Pick<
@@ -50,11 +55,15 @@ export interface RecorderParts extends Pick<
 }
 
 /**
- * In each round, every bucket sends the outcomes that it has collected since the last round, and these requests run
- * concurrently. There is no batching timer: batches grow with the load, and a single outcome is sent at once.
+ * Each time this loop runs, every bucket sends the outcomes that it has collected since the last time, and these
+ * requests run concurrently. There is no batching timer: batches grow with the load, and a single outcome is sent at
+ * once.
  */
 export class Recorder extends Loop {
-  /** Buckets with a batch in flight outside the rounds. Such a bucket sends nothing more until that batch is done. */
+  /**
+   * The buckets that have a slow batch in flight, which the loop does not wait for. Such a bucket sends nothing more
+   * until that batch is done.
+   */
   readonly #busyOutsideRounds = new Set<WorkerBucket>();
 
   constructor(
@@ -79,7 +88,9 @@ export class Recorder extends Loop {
     return writes.length > 0 ? Promise.all(writes) : restMs;
   }
 
-  /** Sends a batch outside the rounds, because its request may take seconds and must not delay other buckets. */
+  /**
+   * Sends a batch without making the loop wait, because its request may take seconds and must not delay other buckets.
+   */
   async #recordOutsideRounds(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const comesFirst = batch.kind !== 'locked';
     if (comesFirst) this.#busyOutsideRounds.add(bucket);
@@ -163,8 +174,8 @@ export class Recorder extends Loop {
   }
 
   /**
-   * Finds out which outcomes were committed by a request whose reply was lost. The rest of the batch is sent in the
-   * next round.
+   * Finds out which outcomes were committed by a request whose reply was lost. The rest of the batch is sent the next
+   * time the loop runs.
    */
   async #lookUp(bucket: WorkerBucket, batch: Batch, unknown: readonly Outcome[]): Promise<void> {
     const { events, clock } = this.parts;
@@ -240,8 +251,9 @@ export class Recorder extends Loop {
   }
 
   /**
-   * Wakes this bucket and other nodes, once for the whole batch, if jobs were released. Releases that were reported as
-   * lost count too, because the release of a job that never started leaves no record that a lookup could find.
+   * Wakes this bucket and other nodes, once for the whole batch, if jobs were released. A release counts even if the
+   * database reported its claim as lost. An earlier try may have released the job, which leaves no record if the job
+   * never started.
    */
   #wakeAfterReleases(bucket: WorkerBucket, outcomes: readonly Outcome[]): void {
     if (outcomes.some(({ settlement, commit }) => settlement.outcome === 'released' && commit === 'answered'))

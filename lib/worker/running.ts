@@ -1,6 +1,7 @@
 /**
- * Tracks the running jobs of a bucket, and emits the execution events. `WorkerBucket` starts jobs here. Outcomes go to
- * the outbox and wait there for the recorder.
+ * Tracks the running jobs of a bucket, and emits the execution events. `WorkerBucket` starts jobs here. Their outcomes
+ * wait in the bucket's `Outbox` until `Recorder` writes them to the database.
+ *
  * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
  */
 import { RenewedMap } from '../support/collections/renewed-map.js';
@@ -44,7 +45,7 @@ export interface RunningParts extends Pick<NodeBasics, 'clock' | 'events'> {
 }
 
 export interface RunningListener {
-  /** Called when an outcome or a progress report was added to the outbox. */
+  /** Called when an outcome or a progress report was queued for writing to the database. */
   readonly onReport: () => void;
   /** Called when the transaction of a transactional job with limits has opened, and the handler was called. */
   readonly onLateStart: () => void;
@@ -190,8 +191,8 @@ export class RunningJobs implements ExecutionListener {
   }
 
   /**
-   * Releases the permits that were kept for a handler that has now ended. If the job's outcome is not written yet, the
-   * recorder releases them later.
+   * Releases the permits of a canceled or timed-out job whose handler has now ended. If the job's outcome is not
+   * written yet, `Recorder` releases them later.
    */
   #handlerEnded(execution: Execution): void {
     const state = this.#claims.get(execution);
@@ -225,8 +226,8 @@ export class RunningJobs implements ExecutionListener {
 }
 
 /**
- * Returns the outcome that releases a claim. The text names a shutdown, because the text is stored only for started
- * jobs, and started jobs are normally released by a node that shuts down.
+ * Returns the outcome that releases a claim. Its error message always says that the node shut down. The message is
+ * stored only for jobs that have started, and a shutdown is the usual reason to release those.
  */
 export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Settlement {
   return { id, claimSeq, outcome: 'released', error: `Node ${node.id} shut down, so the job was released.` };

@@ -117,7 +117,7 @@ export class RatchetRuntime
   #opening: Promise<void> = Promise.resolve();
   #startFault: string | undefined;
   /**
-   * How long the app's startup has waited for a node that is not open yet. An `app.close()` may have waited just as
+   * How long the app's startup has waited for a node that is still starting. An `app.close()` may have waited just as
    * long, so this time is subtracted from the drain timeout.
    */
   #bootWaitMs = 0;
@@ -187,7 +187,8 @@ export class RatchetRuntime
     const inTime = await within(clock, settings.drainTimeoutMs + BOOT_OVERTIME_MS, starting);
     if (this.#state === 'starting') {
       this.#bootWaitMs = clock.monotonicMs() - beganMs;
-      // An `app.close()` that was waiting for the startup follows at once. Any later drain gets its full timeout.
+      // If an `app.close()` was waiting for the startup, it follows at once. So forget the time spent waiting soon
+      // afterwards, to give any later drain its full timeout.
       clock.timer(BOOT_OVERTIME_MS, () => (this.#bootWaitMs = 0), true);
     }
     if (inTime) return starting;
@@ -382,7 +383,7 @@ export class RatchetRuntime
     void signals.hurried.then(() => {
       if (deadline.leftMs > 0) deadline.moveTo(0);
     });
-    // If the node is still starting, the start ends at its next step. Wait briefly for that.
+    // If the node is still starting, it gives up at its next startup step. Wait briefly for that.
     await deadline.wait(this.#opening, STEP_LIMITS.opening);
     void node.stopTimers();
     this.#step('timers', beganMs);

@@ -16,7 +16,10 @@ export interface BucketSlots {
   /** Reserves up to `max` free slots until `unreserve` is called, and returns how many it reserved. */
   reserve(max: number): number;
   unreserve(count: number): void;
-  /** Takes a slot, even if none is free, because an orphaned claim that the node has adopted must still run. */
+  /**
+   * Takes a slot, even if none is free. A job whose claim the node discovers only later, after a lost reply, must still
+   * run.
+   */
   take(): void;
   release(): void;
   /**
@@ -250,7 +253,10 @@ export class Suspects {
   #running = 0;
   #claimInFlight = false;
 
-  /** @param onFree - Called when no suspect is running any more, so that any bucket may claim the next one. */
+  /**
+   * @param onFree - Called when no suspect (a job that was running in repeated crashes) is running any more, so that
+   * any bucket may claim the next one.
+   */
   constructor(private readonly onFree: () => void) {}
 
   static is(job: Pick<ClaimedJob, 'crashes'>): boolean {
@@ -258,8 +264,8 @@ export class Suspects {
   }
 
   /**
-   * Returns true if the caller's claim may include one suspect. Only one claim at a time gets this permission, and only
-   * while no suspect is running. The caller must then call `endClaim`.
+   * Returns true if the caller's claim may include one suspect (a job that was running in repeated crashes). Only one
+   * claim at a time gets this permission, and only while no suspect is running. The caller must then call `endClaim`.
    */
   beginClaim(): boolean {
     if (this.#running > 0 || this.#claimInFlight) return false;
@@ -267,7 +273,7 @@ export class Suspects {
     return true;
   }
 
-  /** Notes that the claim that was allowed to include a suspect has ended. */
+  /** Notes that the claim for which `beginClaim` returned true has ended. */
   endClaim(): void {
     this.#claimInFlight = false;
   }

@@ -1,9 +1,10 @@
 /**
  * Decides where a bucket's claims start to scan each stream (the pending jobs of one lane and priority, in due order).
- * Claims normally start at the head, but two things there can slow down every claim: dead index entries (`ScanCursors`)
- * and jobs that this node has no handler for (`PassOver`).
- * Each bucket has one `StreamCursors`, which runs the background queries for both. A probe is the query that finds the
- * oldest runnable job of a stream. A job before a cursor must always be found again.
+ * Claims normally start at the head of the stream. But dead index entries there can slow down every claim, and so can
+ * jobs that this node has no handler for. `ScanCursors` skips the former, and `PassOver` skips the latter.
+ *
+ * Each bucket has one `StreamCursors`, which runs the background queries for both. One of these queries, the probe,
+ * finds the oldest runnable job of a stream, so that a job that claims have skipped is always found again.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -23,24 +24,33 @@ import { Alarm } from '../support/timing/clock.js';
 import { Suspects } from './slots.js';
 import type { NodeBasics } from './node-basics.js';
 
-/** A probe that is faster than this did not have to read past many dead index entries. */
+/**
+ * A probe (the query for the oldest runnable job) that is faster than this did not have to read past many dead index
+ * entries.
+ */
 export const FAST_PROBE_MS = 1;
-/** A scan cursor is set after this many slow probes in a row. */
+/**
+ * After this many slow probes (queries for the oldest runnable job) in a row, claims start to skip the dead index
+ * entries.
+ */
 const SLOW_PROBES_BEFORE_CURSOR = 2;
 const MIN_PROBE_INTERVAL_MS = 1_000;
 /**
- * Each claimed job leaves a dead index entry. After this many jobs, a bucket without scan cursors probes without
- * waiting for `MIN_PROBE_INTERVAL_MS`.
+ * Each claimed job leaves a dead index entry. After this many jobs, a bucket that does not skip such entries yet
+ * measures their cost with a probe query, without waiting for `MIN_PROBE_INTERVAL_MS`.
  */
 const JOBS_BEFORE_PROBE = 3_000;
-/** The pause after a probe is at least this many times its duration, so probes use at most about 5 % of the time. */
+/**
+ * The pause after a probe (the query for the oldest runnable job) is at least this many times its duration, so probes
+ * use at most about 5 % of the time.
+ */
 const INTERVAL_BY_DURATION = 20;
 
 export type Positions = Partial<Record<PriorityRank, StreamPlace>>;
 
 /**
- * The scan cursors (`floors`) that a claim uses. `generation` rises whenever a probe moves a cursor back, so that a
- * claim that was sent earlier cannot move the cursor forward again.
+ * The positions at which a claim starts to scan (`floors`). `generation` is a counter that rises whenever a position is
+ * moved back to a skipped job. It keeps a claim that was sent earlier from moving the position forward again.
  */
 export interface CursorsInUse {
   readonly floors: Positions;
@@ -63,8 +73,8 @@ interface Stream {
   /** The position at which claims start to scan, or `undefined` if they start at the head of the stream. */
   cursor: StreamPlace | undefined;
   /**
-   * The position that claims had reached when the cursor was moved back. Probes read up to here, so that they can move
-   * the cursor forward again.
+   * The position that claims had reached when `cursor` was moved back. The query for skipped jobs reads up to here, so
+   * that `cursor` can move forward again when none are left.
    */
   highWaterMark: StreamPlace | undefined;
   slowInRow: number;
@@ -123,7 +133,10 @@ export class ScanCursors {
     }
   }
 
-  /** Requests a probe as soon as possible, because a job before a scan cursor may have become claimable. */
+  /**
+   * Requests a probe (the query for the oldest runnable job) as soon as possible, because a job may have become
+   * claimable before the position at which claims start.
+   */
   behind(): void {
     if (this.#hasCursor()) this.#behind = true;
   }
@@ -132,8 +145,8 @@ export class ScanCursors {
   nextProbeInMs(nowMs: number): number | undefined {
     if (this.#probing || this.#streams.size === 0) return undefined;
     const since = nowMs - this.#lastEndMs;
-    // Even an urgent probe waits as long as the last probe took, so that probes use the connection at most half of the
-    // time.
+    // Even when a probe query is needed at once, wait as long as the last one took, so that these queries use the
+    // connection at most half of the time.
     if (this.#behind) return Math.max(0, this.#lastTookMs - since);
     if (!this.#claimedSinceProbe && !this.#hasCursor()) return undefined;
     const minMs = this.#jobsSinceProbe >= JOBS_BEFORE_PROBE && !this.#hasCursor() ? 0 : MIN_PROBE_INTERVAL_MS;
@@ -218,20 +231,20 @@ function entries(places: Positions): [PriorityRank, StreamPlace][] {
 }
 
 /**
- * Claims skip the jobs that this node cannot run for at most this long, unless a new scan from the head of the streams
- * confirms them.
+ * A scan finds the jobs that this node cannot run, and claims then skip those jobs for at most this long. After that, a
+ * new scan must start from the oldest pending job.
  */
 export const PASS_OVER_MS = 30_000;
 /** Every claim is followed within this time by a scan for jobs that this node cannot run. */
 const SCAN_INTERVAL_MS = 1_000;
 /**
- * The shortest interval between scans, used when claims get fewer jobs than requested while jobs that this node cannot
- * run are in the way.
+ * The shortest interval between two scans for jobs that this node cannot run. It applies when such jobs are in the way
+ * and claims get fewer jobs than requested.
  */
 const MIN_SCAN_INTERVAL_MS = 100;
 /**
- * A scan from the head of the streams is repeated only after this many times the scan's duration. Until then, further
- * scans continue from the last position.
+ * A full scan for jobs that this node cannot run is repeated only after this many times its duration. Until then, each
+ * scan continues where the previous scan ended.
  */
 const RESCAN_FACTOR = 20;
 
@@ -262,8 +275,8 @@ export class PassOver {
   }
 
   /**
-   * Returns the time for the scan that follows a claim. A full claim needs a scan too, because a single stream may have
-   * filled the claim while another stream is blocked.
+   * Returns when to scan again, after a claim, for jobs that this node cannot run. The scan is needed even if the claim
+   * got all the jobs it asked for, because one priority may have filled the claim while another is blocked.
    */
   nextScanAtMs(short: boolean): number {
     return this.#lastScanMs + (short ? this.#gapAfterShortMs : SCAN_INTERVAL_MS);
@@ -327,15 +340,17 @@ export interface StreamCursorsParts extends Pick<
   readonly passedOver: Throttle;
 }
 
-/** Combines `ScanCursors` and `PassOver` for a bucket, and sends the probes and scans apart from the claims. */
+/**
+ * Combines `ScanCursors` and `PassOver` for a bucket, and sends their background queries separately from the claims.
+ */
 export class StreamCursors {
   readonly #cursors = new ScanCursors();
   readonly #passOver = new PassOver();
   readonly #probeAlarm: Alarm;
   readonly #scanAlarm: Alarm;
   /**
-   * Set while claims have not been followed by a scan yet. The value is `short` if any such claim got fewer jobs than
-   * requested.
+   * Set from a claim until the next scan for jobs that this node cannot run. The value is `short` if any claim since
+   * the last scan got fewer jobs than requested.
    */
   #pendingScan: 'short' | 'full' | undefined;
   /** True if the last scan found no jobs in the way that this node cannot run. */
@@ -364,7 +379,8 @@ export class StreamCursors {
     const floors = { ...own, ...this.#passOver.positions(this.#nowMs()) };
     const floorIds: Partial<Record<PriorityRank, string>> = {};
     for (const [priority, last] of this.#lastClaimed) {
-      // The last claimed id is valid only until a probe finds a job before the cursor, which raises `generation`.
+      // The id of the last claimed job is no longer a valid start position once a skipped job was found before it.
+      // `generation` rises when that happens.
       if (this.#isClear && last.place === own[priority] && last.generation === generation)
         floorIds[priority] = last.id;
     }

@@ -23,7 +23,7 @@ const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, inde
 );
 
 /**
- * Maps the link to a view to the findings that the user can inspect or fix in that view. Findings that must be fixed in
+ * For the URL of each view, the findings that the user can inspect or fix in that view. Findings that must be fixed in
  * the database or in the app have no link.
  */
 const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {

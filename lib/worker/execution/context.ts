@@ -45,7 +45,7 @@ import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
 
-/** Holds a limit, so that no job with this key starts under the limit for `forMs` milliseconds. */
+/** Blocks one key of a limit: no job with this key starts under the limit for `forMs` milliseconds. */
 export type HoldLimit = (name: string, key: string, forMs: number) => Promise<void>;
 
 /** The dependencies that all contexts of a node share. */
@@ -375,9 +375,9 @@ export class ExecutionContext
   }
 
   /**
-   * Returns the error that stopped the handler, if a step call was rejected because the execution ended. Such a handler
-   * may no longer report progress or enqueue children. Code inside a step that is still running may do both, and gets
-   * undefined.
+   * Returns the error with which a step call was rejected because the execution ended, if any. After such an error, the
+   * handler may no longer report progress or enqueue children. Returns undefined inside a step that is still running,
+   * because that step may still do both.
    */
   #stopReason(): Error | undefined {
     const reason = this.#owner.steps?.stopReason;
@@ -532,8 +532,8 @@ export class ExecutionProgress {
   }
 
   /**
-   * Stops progress reports permanently. Either the settlement carries the last value, or this node no longer holds the
-   * claim.
+   * Stops progress reports permanently. They are no longer needed, because the last value is saved with the job's
+   * outcome, or this node has lost the claim.
    */
   stop(): void {
     this.#stopped = true;

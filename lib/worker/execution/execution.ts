@@ -83,8 +83,8 @@ export interface ExecutionListener {
    */
   decided(execution: Execution, settlement: Settlement): void;
   /**
-   * Called when the handler has ended, perhaps long after a timeout. `late` is the handler's outcome, if no settlement
-   * carried it.
+   * Called when the handler has ended, perhaps long after a timeout. `late` is the handler's result or error, if it
+   * came too late to become the job's outcome.
    */
   ended(execution: Execution, late: LateOutcome | undefined): void;
 }
@@ -344,8 +344,8 @@ export class Execution {
   }
 
   /**
-   * True if the job has step records. The first record adds a large mark to the job's version, and only that mark can
-   * make the version of a claimed job higher than the version of its handler.
+   * True if the job has step records. Writing the first record adds a very large number to the job's version. Nothing
+   * else can make the version of a claimed job higher than the version of its handler.
    */
   #hasRecords(): boolean {
     return this.job.version > this.handler.definition.version && this.job.version > HASHED_KEYS_MARK;
@@ -619,8 +619,8 @@ export class Execution {
   }
 
   /**
-   * Returns the late outcome of a handler whose execution is already closed. The retry policy is not called, because
-   * the job has moved on.
+   * Returns the outcome of a handler that ended too late, for example after a timeout or abort. The retry policy is not
+   * called, because this outcome no longer changes the job.
    */
   #lateOutcomeOf(end: HandlerEnd): LateOutcome {
     const { job } = this;

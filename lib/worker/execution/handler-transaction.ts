@@ -56,7 +56,7 @@ export class HandlerTransaction {
 
   constructor(private readonly parts: HandlerTransactionParts) {}
 
-  /** The parts of the transaction that the handler's context needs. */
+  /** The members of the transaction that the handler's `ctx` needs. */
   get begun(): Pick<AppTransaction, 'handle' | 'manager' | 'isStrict'> {
     return this.parts.transaction;
   }
@@ -137,9 +137,9 @@ export class HandlerTransaction {
   }
 
   /**
-   * Returns true if the handler's error should not use a retry. That is the case for a failure that the store can
-   * repair, which a handler can run into when it enqueues a child. Only a few errors in a row are excused. Called after
-   * the rollback.
+   * Returns true if the handler's error should not use a retry. This applies to database errors that the store can
+   * repair, which a handler can get when it enqueues a child job. It applies only a few times in a row for each job.
+   * Called after the rollback.
    */
   async excuses(error: unknown): Promise<boolean> {
     const { excusedTries, job } = this.parts;
@@ -269,7 +269,7 @@ const MAX_TRACKED_JOBS = 1_000;
 export class ExcusedTries {
   readonly #tries = new Map<string, number>();
 
-  /** Counts one more excused try. Returns false if the job has used up its excused tries. */
+  /** Counts one more failure that uses no retry. Returns false if the job has already had too many of them in a row. */
   take(jobId: string): boolean {
     const tries = (this.#tries.get(jobId) ?? 0) + 1;
     this.#tries.delete(jobId);

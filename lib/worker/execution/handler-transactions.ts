@@ -32,7 +32,9 @@ import { TransactionTrouble } from './transaction-trouble.js';
  */
 const RESERVED_CONNECTIONS = 2;
 const MIN_POOL_SIZE = RESERVED_CONNECTIONS + 1;
-/** While the pool has no writable connection, a search of the whole pool starts at most once in this time. */
+/**
+ * While the pool has no writable connection, this is the minimum time between two searches of the whole pool for one.
+ */
 const SEARCH_GAP_MS = 1_000;
 
 /** The methods that executions need. Without a database, the test kit provides only `begin`. */
@@ -161,7 +163,7 @@ export class HandlerTransactions implements OnModuleInit {
 
   /**
    * Starts a transaction, and tries the pool's other connections if the first is read-only. After a failover, every
-   * connection may still lead to the old primary. The source discards each read-only connection that it finds.
+   * connection may still lead to the old primary. Each read-only connection that is found is discarded.
    */
   async #beginOnPrimary(
     source: AppTransactions,

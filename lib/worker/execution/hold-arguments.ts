@@ -1,7 +1,7 @@
 /**
  * Validates the arguments of `ctx.limit().hold()` for `ExecutionContext`. The duration is often a `Retry-After` header
- * from another server. So no header value may cause an error, or hold a limit for longer than the job itself would
- * snooze.
+ * from another server. So a bad header value must not cause an error, and must not hold a limit for longer than the job
+ * itself would snooze.
  */
 import { InvalidLimitError } from '../../errors/limit-errors.js';
 import { showValue } from '../../errors/wording.js';
@@ -66,9 +66,9 @@ export function readHold(
       );
     return { ...target, call, forMs };
   }
-  // A value that may be a header is capped at a day, and other values at a year. A number comes from the app, and may
-  // be meant for a monthly quota. A header can look like '300d', but existing apps pass '7d' without a scope and rely
-  // on the full duration.
+  // A duration that may come from a `Retry-After` header is capped at a day, and any other duration at a year. A number
+  // comes from the app, and may be meant for a monthly quota. A string such as '7d' could be a header, but without a
+  // `scope` it is trusted, because existing apps rely on the full duration.
   const mayBeHeader = typeof duration === 'string' && scope !== undefined;
   const maxMs = mayBeHeader || durationMs(duration) === undefined ? MAX_OUTAGE_MS : YEAR_MS;
   if (askedMs <= maxMs) return { ...target, call, forMs: Math.round(askedMs) };

@@ -69,9 +69,9 @@ export class LogKeeper {
   readonly #faults: FaultLog;
   /** Maps the name of each job with `history: 'drop'` to the data that must be deleted after a success. */
   readonly #dropping = new Map<string, Set<keyof Leftovers>>();
-  /** The buffered lines of each execution, which the next round of writes will send. */
+  /** The buffered lines of each execution, which the next flush will write. */
   #waiting = new Map<KeptLog, Tail>();
-  /** The jobs whose logs or step records the next round of writes will delete. */
+  /** The jobs whose logs or step records the next flush will delete. */
   #toDelete: Leftovers = { logs: [], steps: [] };
   /** The size of all lines that are buffered or being written. */
   #bufferedBytes = 0;
@@ -131,10 +131,7 @@ export class LogKeeper {
     });
   }
 
-  /**
-   * Resolves when every line logged so far is written or dropped. Only one round of writes runs at a time. Never
-   * rejects.
-   */
+  /** Resolves when every line logged so far is written or dropped. Only one flush runs at a time. Never rejects. */
   flush(): Promise<void> {
     this.#nextRound.clear();
     if (!this.#roundIsQueued) {

@@ -22,7 +22,7 @@ const WARN_EVERY_MS = 10_000;
 
 const UNCONFIRMED = 'the node could not confirm its claim on the job or its last write';
 
-/** The parts of the execution that the setback affects. */
+/** The data and helpers of an execution that could not continue because of the database. */
 export interface Affected {
   readonly job: ClaimedJob;
   readonly outcome: SettlementMaker;
@@ -48,9 +48,9 @@ export class Setbacks {
   }
 
   /**
-   * Settles an execution whose claim seems to be lost, or whose commit has an unknown result. The check of the claim
-   * may have run on an old primary, so the job is released anyway, and the fence on the real primary decides. If this
-   * happens twice or more in a row, the job pauses.
+   * Settles an execution whose claim seems to be lost, or whose commit has an unknown result. The claim may have been
+   * checked on an old primary after a failover, and may still be valid. So the job is released, which the real primary
+   * ignores if the claim is lost. If this happens twice or more in a row, the job's next run is delayed.
    */
   lostClaim(affected: Affected): Settlement {
     const { job, outcome, log } = affected;

@@ -31,7 +31,10 @@ export class TransactionTrouble {
     return this.ageMs < FORGET_AFTER_MS ? this.#last?.message : undefined;
   }
 
-  /** The time since the last failure. Infinity once a later transaction has passed the stage that failed. */
+  /**
+   * The time since the last failure. Infinity once a later transaction has succeeded at the point where that one
+   * failed.
+   */
   get ageMs(): number {
     return this.clock.monotonicMs() - (this.#last?.atMs ?? -Infinity);
   }

@@ -38,12 +38,12 @@ export interface Beater {
    * database found that node alive. The value is current even right after the main thread was blocked.
    */
   readonly acknowledgedAtMs: number | undefined;
-  /** Sends a heartbeat immediately, for when the node has news or needs a fresh reply. */
+  /** Sends a heartbeat immediately, for when the node has a change to report or needs a fresh reply. */
   beatNow(): void;
   stop(): Promise<void>;
 }
 
-/** The part that all warnings about a missing or failing heartbeat thread share. */
+/** The text that all warnings about a missing or failing heartbeat thread share. */
 export const MAIN_THREAD_WARNING =
   'Heartbeats are sent from the main thread instead, so this node will look dead to other nodes ' +
   'if a handler blocks the event loop for longer than heartbeat.grace.';

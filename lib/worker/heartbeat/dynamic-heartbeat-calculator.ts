@@ -3,7 +3,7 @@
  * report call this. The interval is never more than a third of the grace period.
  */
 
-/** The facts about the cluster and the node on which the heartbeat interval depends. */
+/** The cluster size and the node's backlog, on which the heartbeat interval depends. */
 export interface HeartbeatConditions {
   /** The number of nodes in the cluster, including this node. */
   readonly nodes: number;

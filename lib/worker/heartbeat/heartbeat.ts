@@ -19,7 +19,7 @@ export interface NodeLoad {
   /** The number of running executions, plus the due jobs that the node knows of. */
   readonly backlog: number;
   readonly vitals?: BeatVitals;
-  /** True if the node's stats (`vitals`) have news that should not wait for the next regular heartbeat. */
+  /** True if the node's stats (`vitals`) have a change that should not wait for the next regular heartbeat. */
   readonly urgent?: boolean;
 }
 
@@ -40,8 +40,8 @@ export interface HeartbeatListener {
   /** Reports whether an operator has drained the node. Called after each heartbeat that found the node alive. */
   cordoned(yes: boolean): void;
   /**
-   * Reports that a schedule is due in `inMs` milliseconds. The value is also 0 when a waiting occurrence can become a
-   * job.
+   * Reports that a schedule is due in `inMs` milliseconds. `inMs` is 0 if a schedule is due now, or if an occurrence
+   * that had to wait can now become a job.
    */
   scheduled(inMs: number): void;
   /** Reports that other nodes have declared this node dead, and are rescuing its jobs. */

@@ -44,11 +44,12 @@ const RUNNING = 1;
 const LAG = 2;
 const INTERVAL = 3;
 /**
- * This cell describes the last acknowledged heartbeat. The lower bits hold the time at which it was sent, and the upper
- * bits hold the number of the node's identity (`naming`). Sharing a cell lets the thread write both atomically.
+ * This cell of the shared memory describes the last acknowledged heartbeat. The lower bits hold the time at which it
+ * was sent. The upper bits hold how often the node's epoch had changed by then (`naming`). Using one cell lets the
+ * thread write both values atomically.
  */
 const ACKNOWLEDGED = 4;
-/** This cell holds the start number of the last thread that started running. */
+/** Thread starts are numbered. This cell of the shared memory holds the number of the last thread that began to run. */
 const STARTED = 5;
 const CELLS = 6;
 const TIME_BITS = 44n;
@@ -65,8 +66,8 @@ const MAX_FAILED_STARTS = 3;
  */
 const PERMANENT_START_ERRORS = /MODULE_NOT_FOUND|ERR_ACCESS_DENIED/;
 /**
- * A warning is logged after the main thread has replaced this many failed heartbeats in a row. A single success proves
- * nothing about the worker thread, because an outage may just have ended.
+ * A warning is logged after the main thread has successfully resent this many heartbeats in a row that failed in the
+ * worker thread. One such case does not prove that the worker thread is broken, because an outage may just have ended.
  */
 const WARN_AFTER_COVERED = 3;
 /**

@@ -18,8 +18,8 @@ import type { NodeBasics } from '../node-basics.js';
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 /**
- * How long a node keeps the lease after a sweep. This is slightly less than the sweep interval, so that if this node
- * dies, the lease has expired by the time the next sweep is due.
+ * How long a node keeps the lease after running the sweeps (the maintenance checks that run every minute). This is
+ * slightly less than a minute, so that if this node dies, the lease has expired by the time the next run is due.
  */
 const SWEEP_LEASE_KEEP_MS = 0.9 * MINUTE_MS;
 
@@ -71,7 +71,8 @@ export class Maintenance {
       },
       { name: 'ratchet:failure-handlers', everyMs: HOUR_MS, work: () => this.#forgetFailureHandlers() },
       {
-        // All sweeps share one lease, which one node keeps between runs, so that idle nodes send few queries.
+        // The checks that run every minute share one lease. One node keeps it between runs, so that idle nodes send few
+        // queries.
         name: 'ratchet:sweeps',
         everyMs: MINUTE_MS,
         keepMs: SWEEP_LEASE_KEEP_MS,

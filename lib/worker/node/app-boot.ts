@@ -21,7 +21,7 @@ export class AppBoot {
   #onOver: (() => void) | undefined;
   readonly #reminders: (() => void)[] = [];
 
-  /** Logs a warning unless the app is initialized soon, which calls `forgetReminders`. */
+  /** Schedules a warning for the case that the app is not initialized soon. `forgetReminders` cancels the warning. */
   expectInit(clock: Clock, events: EngineEvents, logger: LineLogger): void {
     const warn = (): void => {
       this.forgetReminders();

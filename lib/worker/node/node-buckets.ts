@@ -1,7 +1,7 @@
 /**
- * Opens, replaces and removes the buckets of one node, for `WorkerNode` and `FallbackBuckets`. At shutdown it also
- * stops the claimer and the recorder, the two loops that claim jobs and record outcomes for all buckets. A fallback
- * bucket is a temporary extra bucket that is not part of the node's plan.
+ * Opens, replaces and removes the buckets of one node: its regular buckets for `WorkerNode`, and temporary extra
+ * buckets for `FallbackBuckets`. At shutdown it also stops the claimer and the recorder, the two loops that claim jobs
+ * and record outcomes for all buckets.
  */
 import { uuidv7 } from 'uuidv7';
 import type { NodeRegistry } from '../../store/node-registry.js';
@@ -39,15 +39,15 @@ export interface NodeBucketsParts extends Pick<
   readonly beatNow: () => void;
 }
 
-/** One entry in the node's plan of buckets. When the entry's bucket ends, a new bucket replaces it. */
+/** One of the buckets that the node is configured to have. When that bucket ends, a new bucket replaces it. */
 interface PlanEntry extends PlannedBucket {
   readonly name: string;
   readonly bufferSize: number;
 }
 
 /**
- * Keeps one bucket open for each entry in the node's plan. A bucket is replaced when another node takes it over or an
- * operator drains it. Fallback buckets are opened and closed in addition to the plan. A bucket that has ended is
+ * Keeps the node's configured buckets (its plan) open. A bucket is replaced when another node takes it over or an
+ * operator drains it. Temporary fallback buckets are opened and closed in addition to these. A bucket that has ended is
  * removed once it is idle.
  */
 export class NodeBuckets implements FallbackHost {
@@ -93,8 +93,8 @@ export class NodeBuckets implements FallbackHost {
   }
 
   /**
-   * Opens a bucket for each entry in the plan. On a drained node, the buckets are opened in the background after the
-   * undrain. Rejects in the same cases as `StoreRetries.until`.
+   * Opens the node's configured buckets. On a drained node, the buckets are opened in the background after the undrain.
+   * Rejects if the node stops, or if an error that retrying cannot fix occurs during the app's startup.
    */
   async openAll(): Promise<void> {
     for (const { lane, planned, bufferSize } of this.parts.lanes) {
@@ -116,7 +116,7 @@ export class NodeBuckets implements FallbackHost {
     for (const bucket of this.members) bucket.hold(held);
   }
 
-  /** Takes from a heartbeat's reply whether an operator has drained the node. */
+  /** Stores whether an operator has drained the node, as reported in a heartbeat's reply. */
   setDrainedByHand(drained: boolean): void {
     this.#drainedByHand = drained;
     if (!drained) this.#endWaitForUndrain();
@@ -276,8 +276,8 @@ export class NodeBuckets implements FallbackHost {
     }
     bucket.close();
     this.members.delete(bucket);
-    // A lost bucket gets one attempt, because the node that took it over removes it too. For the node's own bucket,
-    // retry, so that a temporary failure does not leave the bucket behind.
+    // If another node has taken the bucket over, try the removal only once, because that node removes the bucket too.
+    // Otherwise retry, so that a temporary failure does not leave the bucket behind.
     const removal =
       bucket.state === 'lost'
         ? this.#removeOnce(row)

@@ -1,7 +1,6 @@
 /**
- * Collects the node stats (`vitals`) that each heartbeat carries: facts that only this node knows, such as hung
- * handlers and the load of the pool. `WorkerNode` calls this about once a second. Collecting makes no requests, and
- * adds no work to the path of a job.
+ * Collects the node stats (`vitals`) that each heartbeat carries, such as hung handlers and the load of the connection
+ * pool. `WorkerNode` calls this about once a second. Collecting makes no requests, and does not slow down jobs.
  */
 import { describeError } from '../../errors/describe-error.js';
 import { jsonText } from '../../jobs/json-writer.js';

@@ -11,7 +11,7 @@ import type { ServedLane } from '../../settings/lanes.js';
 import type { ClusterCoordinator } from '../../store/cluster-coordinator.js';
 import type { WorkerBucket } from '../bucket.js';
 
-/** The parts of a snapshot that `WorkerNode` supplies. */
+/** The fields of a snapshot that `WorkerNode` supplies. */
 export type NodeReport = Pick<
   RatchetSnapshot,
   'heartbeat' | 'eventLoop' | 'slots' | 'lanes' | 'buckets' | 'blocked' | 'hung' | 'faults' | 'partitions'

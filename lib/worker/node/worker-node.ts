@@ -69,7 +69,10 @@ export interface WorkerNodeParts extends NodeBasics {
   /** Undefined if the node has no handlers. */
   readonly fallback: FallbackBuckets | undefined;
   readonly upkeep: StoreUpkeep | undefined;
-  /** Wakes jobs whose signal or finished batch was never announced. Undefined if the store does not support steps. */
+  /**
+   * A periodic task that wakes waiting jobs which missed the wakeup for their signal or finished batch. Undefined if
+   * the store does not support steps.
+   */
   readonly sweep: PeriodicTask | undefined;
   readonly createMaintenance: (node: NodeRef) => Maintenance;
   readonly intake: WorkerIntake;

@@ -18,7 +18,10 @@ export interface Answer {
 
 export interface RecordedAnswer {
   readonly no: number;
-  /** True if the handler may never ask for this answer again. Later answers then do not wait for this one. */
+  /**
+   * True if the handler may never call this step or wait again. Later results are then delivered without waiting for
+   * this one.
+   */
   readonly isOptional: boolean;
 }
 
@@ -27,7 +30,10 @@ interface Slot {
   answer?: Answer;
 }
 
-/** After this many answers in one tick, a replay yields to the event loop, so that it does not block the node. */
+/**
+ * After delivering this many step results in one tick, a replay yields to the event loop, so that it does not block the
+ * node.
+ */
 const MAX_ANSWERS_PER_TICK = 200;
 
 /** The real `process.nextTick`, saved at import time, before a test can replace it with a fake timer. */
@@ -35,10 +41,11 @@ const nextTick = process.nextTick.bind(process);
 
 export class Answers {
   /**
-   * The undelivered answers by number. They are inserted in ascending order, so the first entry is the next to deliver.
+   * The results of steps and waits that the handler has not received yet, by their number in the delivery order. They
+   * are inserted in ascending order, so the first entry is the next to deliver.
    */
   readonly #slots = new Map<number, Slot>();
-  /** The answers that have no position in the order. They are delivered before all numbered answers. */
+  /** The results that have no number in the delivery order. They are delivered before all numbered results. */
   readonly #unordered: Answer[] = [];
   #lastNo = 0;
   #recordedCount = 0;
@@ -47,20 +54,28 @@ export class Answers {
   #state: 'resting' | 'pausing' | 'loading' | 'closed' = 'resting';
   #pausesInTick = 0;
 
-  /** @param onRest - Called whenever no further answer can be delivered for the moment. */
+  /** @param onRest - Called whenever no further result can be delivered to the handler for the moment. */
   constructor(private readonly onRest: () => void) {}
 
-  /** True if an answer is being written, loaded or delivered, so that progress does not depend on the handler. */
+  /**
+   * True if the result of a step or wait is being written, loaded or delivered, so that progress does not depend on the
+   * handler.
+   */
   get isFlowing(): boolean {
     return this.#state !== 'closed' && (this.#state !== 'resting' || this.#reservedCount > 0);
   }
 
-  /** True if an answer is ready but held back, because the handler has not asked for an earlier answer yet. */
+  /**
+   * True if a result is ready but held back, because the handler has not yet called a step or wait whose result comes
+   * earlier.
+   */
   get isHolding(): boolean {
     return this.#state === 'resting' && this.#readyCount > 0 && this.#first()?.kind === 'recorded';
   }
 
-  /** True if the replay still has recorded answers to deliver, not counting optional answers. */
+  /**
+   * True if the replay still has recorded results to deliver, not counting those that the handler may never ask for.
+   */
   get hasRecorded(): boolean {
     return this.#recordedCount > 0;
   }
@@ -79,8 +94,8 @@ export class Answers {
   }
 
   /**
-   * Returns the number for an answer that is about to be written. Later answers are held back until `give` or `drop` is
-   * called with this number.
+   * Returns the number in the delivery order for a result that is about to be written. Later results are held back
+   * until `give` or `drop` is called with this number.
    */
   reserve(): number {
     this.#lastNo += 1;
@@ -90,7 +105,7 @@ export class Answers {
     return this.#lastNo;
   }
 
-  /** Frees a reserved number whose answer will never be delivered, so that later answers can proceed. */
+  /** Frees a number from `reserve` whose result will never be delivered, so that later results can proceed. */
   drop(no: number | undefined): void {
     const slot = no === undefined ? undefined : this.#slots.get(no);
     if (no === undefined || slot?.kind !== 'new') return;
@@ -98,7 +113,10 @@ export class Answers {
     this.#giveNext();
   }
 
-  /** Queues an answer for delivery. Returns false if `close` was called, so that the handler gets no more answers. */
+  /**
+   * Queues the result of a step or wait for delivery. Returns false after `close`, when the handler gets no more
+   * results.
+   */
   give(no: number | undefined, answer: Answer): boolean {
     if (this.#state === 'closed') return false;
     const slot = no === undefined ? undefined : this.#slots.get(no);
@@ -114,8 +132,8 @@ export class Answers {
   }
 
   /**
-   * Stops waiting for the handler to ask for the remaining recorded answers. If the handler asks for such an answer
-   * later, the answer is delivered immediately.
+   * Stops enforcing the recorded order of results. If the handler later calls a recorded step or wait, it gets the
+   * result immediately.
    */
   giveUpOrder(): void {
     for (const [no, slot] of this.#slots) if (slot.kind !== 'new' && !slot.answer) this.#remove(no, slot);
@@ -167,9 +185,9 @@ export class Answers {
   }
 
   /**
-   * Delays the next answer until all pending promise callbacks have run. A `process.nextTick` that is queued from a
-   * promise callback runs right after those callbacks. On a busy node, that is much faster than one `setImmediate` for
-   * each answer. After `MAX_ANSWERS_PER_TICK` answers, delivery resumes from `setImmediate` instead.
+   * Delays the delivery of the next result until all pending promise callbacks have run. A `process.nextTick` that is
+   * queued from a promise callback runs right after those callbacks. On a busy node, that is much faster than one
+   * `setImmediate` for each result. After `MAX_ANSWERS_PER_TICK` results, delivery resumes from `setImmediate` instead.
    */
   #pause(): void {
     this.#state = 'pausing';

@@ -1,7 +1,6 @@
 /**
  * Runs and retries the function of a step or a compensation, until its result or its last failure is recorded.
- * `JobSteps` calls this for steps, and `Undo` for compensations. "Busy work" is work that the execution must wait for
- * before it ends (see `Replay.busy`).
+ * `JobSteps` calls this for steps, and `Undo` for compensations.
  */
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
@@ -65,7 +64,7 @@ class AttemptContext implements StepContext {
 const MAX_MESSAGE_BYTES = 2_000;
 /**
  * The share of the job's timeout that an execution may spend sleeping between the attempts of its steps. Once this
- * share is used up, the job leaves its handler and frees its slot until the next attempt is due.
+ * share is used up, the execution ends and frees its slot, and the job continues when the next attempt is due.
  */
 const MAX_PAUSE_SHARE_OF_TIMEOUT = 0.1;
 
@@ -101,8 +100,9 @@ export class Attempts {
   }
 
   /**
-   * Runs the step until it succeeds or fails permanently, and returns its final record. The record's `answerNo` is
-   * reserved, so the caller must pass it to `Answers.give` or `Answers.drop`.
+   * Runs the step until it succeeds or fails permanently, and returns its final record. The caller must pass the
+   * record's `answerNo` to `Answers.give` or `Answers.drop`, because the results of later steps are held back until
+   * then.
    *
    * @throws Halt if the execution ends first.
    */
@@ -359,9 +359,9 @@ export class Attempts {
         code: code && cleanText(code, 200),
         earlier,
       });
-      // A failed step gets a new number, so that a redrive can tell the steps that started after the failure, and may
-      // depend on it, from the steps that only ran in parallel. A step whose earlier success must still be undone keeps
-      // its number, because the number sets the order of the undo.
+      // Records are numbered in the order in which their steps started, but a failed step gets a new number. A redrive
+      // can then tell which steps started after the failure and may depend on it. The exception is a step whose earlier
+      // success must still be undone, because its number sets the order of the undo.
       const no = earlier ? record.no : replay.records.nextNo();
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
       log.warn(

@@ -22,7 +22,8 @@ export class BatchSteps {
   ) {}
 
   /**
-   * Enqueues the child jobs, waits for the batch to end, and returns its final record with a reserved `answerNo`.
+   * Enqueues the child jobs, waits for the batch to end, and returns its final record. The caller must pass the
+   * record's `answerNo` to `Answers.give` or `Answers.drop`.
    *
    * @throws Halt if the execution ends first.
    */

@@ -5,8 +5,8 @@
 import { RatchetError } from '../../errors/ratchet-error.js';
 
 /**
- * The handler called a wait inside a transaction of the app. A job leaves its handler at a wait, so the transaction
- * would never end.
+ * The handler called a wait inside a transaction of the app. A wait ends the execution without returning to the
+ * handler, so the transaction would never end.
  */
 export class WaitInTransactionError extends RatchetError {
   override readonly code = 'WAIT_IN_TRANSACTION';

@@ -8,8 +8,8 @@ import { setImmediate } from 'node:timers';
 import { realTime } from '../../support/timing/clock.js';
 
 /**
- * Selects the calls that are rejected when the execution stops. All other calls are parked. Calls inside a transaction
- * of the app are always rejected, because the transaction would otherwise stay open forever.
+ * Selects the `ctx` calls that are rejected when the execution stops. The promises of all other calls never settle.
+ * Calls inside a transaction of the app are always rejected, because the transaction would otherwise stay open forever.
  */
 export type Rejected = 'all calls' | 'steps' | 'calls in a transaction';
 
@@ -20,13 +20,16 @@ export interface CallKind {
 }
 
 /**
- * Limits a handler that catches every rejection and calls `ctx` again. After this many rounds of rejections, the
+ * Slows down a handler that catches every rejection and calls `ctx` again. After this many rejections in a row, the
  * execution ends without waiting for the handler, and the next rejection is delayed by `PAUSE_MS`. The limit doubles
  * after each pause. So a loop over a list still reaches its `finally`, while an endless loop does not hog the CPU.
  */
 const FIRST_ROUNDS = 20;
 const PAUSE_MS = 5_000;
-/** Calls are parked after this many rounds. No job can have more steps than this, so the loop is probably endless. */
+/**
+ * After this many rejections in a row, the promises of the handler's further calls never settle. No job can have more
+ * steps than this, so the handler is probably in an endless loop.
+ */
 const MAX_ROUNDS = 10_000;
 
 export class Call<T = unknown> {
@@ -46,12 +49,12 @@ export type AnyCall = Pick<Call, 'kind' | 'reject'> & { readonly promise: Promis
 
 export class HandlerCalls {
   /**
-   * True once a halted call has been rejected. The handler's own result or error then no longer decides the job's
-   * outcome.
+   * True once a call has been rejected because the execution stopped. The handler's own result or error then no longer
+   * decides the job's outcome.
    */
   hasRejected = false;
   hasParked = false;
-  /** The monotonic time at which a call inside a transaction was last answered. Starting a wait resets this field. */
+  /** The monotonic time at which a call inside a transaction last got its result. Starting a wait resets this field. */
   answeredInTransactionMs = -Infinity;
   readonly #pending = new Set<AnyCall>();
   #halted: AnyCall[] = [];
@@ -61,7 +64,8 @@ export class HandlerCalls {
   #spoiled: Map<unknown, Promise<void>> | undefined;
 
   /**
-   * @param onRound - Called after halted calls have been rejected or parked.
+   * @param onRound - Called each time that pending calls of a stopped execution have been rejected or left pending
+   * forever.
    * @param spoil - Makes the commit of a transaction fail. Called before a call inside that transaction is rejected.
    */
   constructor(
@@ -73,7 +77,7 @@ export class HandlerCalls {
     return this.#stop !== undefined;
   }
 
-  /** True if some calls are about to be rejected or parked. */
+  /** True if some calls have been passed to `halt`, which has not processed them yet. */
   get isHalting(): boolean {
     return this.#halted.length > 0;
   }
@@ -90,7 +94,7 @@ export class HandlerCalls {
     return [...this.#pending].some(({ kind }) => kind.transaction !== undefined);
   }
 
-  /** The error with which halted calls are rejected. Undefined until the first rejection. */
+  /** The error with which calls are rejected after the execution has stopped. Undefined until the first rejection. */
   get rejection(): Error | undefined {
     return this.#stop?.reason;
   }
@@ -124,8 +128,8 @@ export class HandlerCalls {
   }
 
   /**
-   * Rejects or parks a call that will get no answer. This happens in a later tick of the event loop, so that a handler
-   * that catches the error and calls again cannot block the node.
+   * Rejects a call that will get no result, or parks it, so that its promise never settles. This happens in a later
+   * tick of the event loop, so that a handler that catches the error and calls again cannot block the node.
    */
   halt(call: AnyCall): void {
     if (!this.#pending.delete(call) || this.#halted.push(call) > 1) return;

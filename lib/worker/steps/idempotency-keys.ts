@@ -1,7 +1,8 @@
 /**
  * Creates the idempotency keys for the steps of one job. `Attempts` calls this. A key must be valid in an HTTP header,
  * must be unique to its step, and must never change between attempts, because a changed key could charge a customer
- * twice. A job restarts when it is redriven after a complete undo. There are two formats:
+ * twice. The keys change only when the job restarts, which means that it is redriven after a complete undo. There are
+ * two formats:
  *
  * - A readable key is `<job id>:<step name>`. If an older release has restarted the job, the key ends with
  *   `:<restarts>`.
@@ -25,8 +26,8 @@ export class IdempotencyKeys {
   ) {}
 
   /**
-   * Returns the step's idempotency key. The result is a promise only if the job must first be marked for hashed keys.
-   * Call this inside `Replay.busy`, before the step's first record is written.
+   * Returns the step's idempotency key. The result is a promise only if the store must first record that this job uses
+   * hashed keys. Call this inside `Replay.busy`, before the step's first record is written.
    */
   keyOf(name: string): string | Promise<string> {
     const { records } = this.replay;
@@ -38,7 +39,10 @@ export class IdempotencyKeys {
     return keptKeys ? hashed : (this.#marking ??= this.#mark()).then(() => hashed);
   }
 
-  /** Marks the job for hashed keys. Steps that an older release has already started keep their readable keys. */
+  /**
+   * Records that the job uses hashed keys, so that nodes of older releases no longer claim it. Steps that an older
+   * release has already started keep their readable keys.
+   */
   #mark(): Promise<void> {
     const { records } = this.replay;
     const keptKeys = records.openSteps().filter((name) => !HEADER_SAFE.test(name));

@@ -121,7 +121,7 @@ export class JobSteps {
    * Called when the handler has returned or thrown.
    *
    * @param isSnoozed - True if the handler called `ctx.snooze`, and so may have returned before it reached all its
-   * records.
+   * recorded steps.
    */
   handlerEnded(end: HandlerEnd, isSnoozed: boolean): void {
     if (this.#undo) return this.#undo.handlerEnded(end);
@@ -272,8 +272,8 @@ export class JobSteps {
     const callKind = { isWait: kind === 'wait' || kind === 'batch', transaction };
     const scope = this.parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
-    // A call inside a step must throw below instead of being parked. The execution waits for that step, which would
-    // then never end.
+    // In a stopped execution, a call may get a promise that never settles. A call from inside a step must throw below
+    // instead, because the execution waits for that step, which would otherwise never end.
     if (replay.calls.isStopped && !outer) {
       this.#warnings.handlerContinued(`called ctx.${method}`);
       return this.#refuse(callKind);
@@ -333,13 +333,14 @@ export class JobSteps {
     return undefined;
   }
 
-  /** Answers a call from its record, in the recorded order. */
+  /** Gives a call the result that is stored in its record. Results are delivered in the recorded order. */
   #answerFromRecord<T>(request: Request, record: StepRecord, answerOf: AnswerOf<T>): Promise<T> {
     const { calls } = this.#replay;
     if (this.#undo?.hasSeenEnough) return calls.open<T>(request).promise;
     if (record.answerNo === undefined && !this.#loader?.isPiecewise && record.unloadedBytes === undefined) {
-      // Records from older releases have no answer number. Answer after the same number of microtasks as those releases
-      // did, so that parallel branches interleave as they did before the upgrade.
+      // Records from older releases do not store the order of their results (`answerNo`). Deliver the result after the
+      // same number of microtasks as those releases did, so that parallel branches interleave as they did before the
+      // upgrade.
       const ready =
         record.kind === 'step' || record.kind === 'batch' ? Promise.resolve().then() : Promise.resolve();
       return ready.then(() => answerOf(record));
@@ -350,7 +351,7 @@ export class JobSteps {
   }
 
   /**
-   * Starts the work for a call that has no recorded answer. If `work` rejects, the execution ends, and the handler does
+   * Starts the work for a call that has no recorded result. If `work` rejects, the execution ends, and the handler does
    * not get that error. The error is not recorded, so a `catch` block could take a path that the next replay does not
    * take.
    */
@@ -399,9 +400,9 @@ export class JobSteps {
   }
 
   /**
-   * Decides and records the result of `ctx.changed`. The result is false if the handler cannot reach its remaining
-   * records without that result, because older code must then have passed this line already. A parallel branch may just
-   * be slow, so the first such call waits up to `graceMs` before it decides.
+   * Decides and records the result of `ctx.changed`. If recorded steps remain that the handler cannot reach while this
+   * call is pending, older code must have passed this line already, and the result is false. A parallel branch may just
+   * be slow to reach its steps, so the first such call waits up to `graceMs` before it decides.
    */
   async #recordChange(name: string): Promise<StepRecord> {
     const replay = this.#replay;
@@ -413,7 +414,8 @@ export class JobSteps {
       value: String(isNew),
     };
     if (isNew) return replay.writeAnswer(record);
-    // A false result is delivered ahead of answers that are already recorded, so it gets no answer number.
+    // A false result must reach the handler before the results that are already recorded, so it gets no number in the
+    // delivery order (`answerNo`).
     this.#wasStartedByOlderCode = true;
     await replay.write({ records: [record] });
     return record;

@@ -198,9 +198,9 @@ class Queue<Input extends ClaimRef, Answer> {
     }
     this.#sent = [];
     this.#waiting.unshift(...again);
-    // Call `setImmediate` now, before the jobs that got a reply can end and wake the recorder. The journal's next round
-    // trip then goes out first, with step records that running jobs are waiting for. The outcomes follow, and the
-    // database writes them while the node handles the next replies.
+    // Call `setImmediate` now, before the jobs that got a reply can end and queue their outcomes. The next step
+    // records, which running jobs are waiting for, are then sent before those outcomes. The database writes the
+    // outcomes while the node processes the next replies.
     await new Promise(setImmediate);
   }
 }

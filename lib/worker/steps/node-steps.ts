@@ -18,8 +18,8 @@ export interface NodeSteps {
   readonly surrounding: SurroundingTransactions;
   readonly largeReplays: LargeReplays;
   /**
-   * Called when a job starts to wait. The node must then sweep for signals whose sender failed to wake the waiting
-   * jobs.
+   * Called when a job starts to wait. The node must then check periodically for signals whose sender failed to wake the
+   * waiting jobs.
    */
   readonly onWait: () => void;
   /** The executions that have work in progress (see `Replay.busy`). */
@@ -34,7 +34,8 @@ export interface NodeSteps {
    */
   readonly graceMs: number;
   /**
-   * A step whose retry is due within this time keeps the job's slot. For a longer delay, the job leaves its handler.
+   * If a step's retry is due within this time, the job waits in its slot. For a longer delay, the execution ends, and
+   * the job is replayed when the retry is due.
    */
   readonly inPlaceMs: number;
 }

@@ -29,8 +29,8 @@ const READ_AHEAD_MS = 250;
 const MIN_SIGNALS_AHEAD = 10;
 const MAX_SIGNALS_AHEAD = 1_000;
 /**
- * After a step inside a transaction has ended, the job waits this long before it leaves its handler. This gives that
- * branch of the handler time to commit and to reach its next step.
+ * After a step inside a transaction has ended, a wait in another branch of the handler does not end the execution for
+ * this long. This gives the step's branch time to commit and to reach its next step.
  */
 const COMMIT_MS = 1_000;
 /**
@@ -59,7 +59,10 @@ export class OpenWaits {
   #readAhead: ReadAhead | undefined;
   #signalsAhead = MIN_SIGNALS_AHEAD;
 
-  /** @param onLeave - Called with the names of the open waits, just before the job leaves its handler. */
+  /**
+   * @param onLeave - Called with the names of the open waits, just before the execution ends to let the job wait
+   * without a slot.
+   */
   constructor(
     private readonly parts: OpenWaitsParts,
     private readonly replay: Replay,
@@ -100,8 +103,8 @@ export class OpenWaits {
   }
 
   /**
-   * Resolves with the final record of a wait that is already written. Never resolves if the job leaves its handler
-   * first. Do not call this inside `Replay.busy`, because the job could then never leave.
+   * Resolves with the final record of a wait that is already written. Never resolves if the execution ends first. Do
+   * not call this inside `Replay.busy`, because the execution could then not end and free its slot during the wait.
    */
   ended(name: string): Promise<StepRecord> {
     const record = this.replay.records.get(name);

@@ -27,8 +27,8 @@ export interface Round {
    */
   readonly restarts: number;
   /**
-   * The ranges of record numbers that came after a record which a redrive has reset. The handler may take a different
-   * path after the redrive, so it does not have to reach these records again.
+   * The ranges of record numbers that the handler need not reach in a replay. These records came after a step that a
+   * redrive has reset, and the handler may take a different path after the redrive.
    */
   readonly optional: readonly (readonly [after: number, upTo: number])[];
   /**
@@ -37,8 +37,8 @@ export interface Round {
    */
   readonly hashesAllKeys?: boolean;
   /**
-   * The steps that an older release had already started, and that therefore keep their readable idempotency keys. Only
-   * set once the job is marked for hashed keys.
+   * The steps that an older release had already started, and that therefore keep their unhashed idempotency keys. Only
+   * set once the job has switched to hashed keys.
    */
   readonly keptKeys?: readonly string[];
 }
@@ -64,8 +64,9 @@ export class Records {
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
-    // An older release ignores the answer numbers when it replays, and the steps that it adds depend on the order that
-    // it used instead. So drop the numbers of all records that ended before the last record from an older release.
+    // `answerNo` stores the order in which the handler received its results. An older release ignores that order when
+    // it replays, and the steps that it adds depend on the order that it used instead. So drop `answerNo` from all
+    // records that ended before the last record from an older release.
     const unorderedUntil = Math.max(0, ...loaded.filter(isOfOlderRelease).map(({ endedAt = 0 }) => endedAt));
     const lastWaitNo = Math.max(
       0,
@@ -125,8 +126,8 @@ export class Records {
   }
 
   /**
-   * Returns the recorded answers in the order in which a replay must deliver them. A step that was rolled back is
-   * included, because it runs again and its new result takes the same position.
+   * Returns the recorded results of steps and waits, in the order in which a replay must deliver them. A step that was
+   * rolled back is included, because it runs again and its new result takes the same position.
    */
   recordedAnswers(): { readonly answers: RecordedAnswer[]; readonly lastNo: number } {
     const { round } = this;
@@ -194,10 +195,12 @@ export class Records {
   }
 
   /**
-   * Returns the record with which to answer a step when the handler is replayed for an undo, or undefined if the step
-   * gets no answer. A rolled back step whose second run has not succeeded is answered with its first result, unless the
-   * handler caught the second run's failure. The handler then follows its original path, which leads to the later
-   * compensations.
+   * Returns the record whose result a step gets when the handler is replayed for an undo, or undefined if the step gets
+   * no result.
+   *
+   * A step may have succeeded, been rolled back, and then run again without success. Such a step gets its first result,
+   * so that the handler follows its original path to the later compensations. But if the handler caught the second
+   * run's failure, the step gets that failure.
    */
   answerInUndo(record: StepRecord): StepRecord | undefined {
     const { earlier } = attemptNoteOf(record);
@@ -361,8 +364,8 @@ function isOptional({ no }: StepRecord, { optional }: Round): boolean {
 }
 
 /**
- * Returns true if an older release wrote the record. The current release gives every answer a number, except a false
- * result of `ctx.changed`.
+ * Returns true if an older release wrote the record. The current release stores an `answerNo` with every result, except
+ * a false result of `ctx.changed`.
  */
 function isOfOlderRelease(record: StepRecord): boolean {
   return (

@@ -11,8 +11,8 @@ const MAX_HELD_LINES = 100;
 export class RepeatedLines {
   #held: (() => void)[] = [];
   /**
-   * True from the start of a replay with an open wait until the handler gets a new answer. An earlier execution has run
-   * all code up to that wait, including the code after the last recorded answer.
+   * True from the start of a replay with an open wait until the handler gets a result that was not recorded before. An
+   * earlier execution has run all code up to that wait, including the code after the last recorded result.
    */
   #awaitsNewAnswer: boolean;
 
@@ -35,7 +35,7 @@ export class RepeatedLines {
     this.#held.length = 0;
   }
 
-  /** Called when the handler gets an answer that no earlier execution has received. */
+  /** Called when a step or wait gives the handler a result that no earlier execution has received. */
   onNewAnswer(): void {
     if (this.#awaitsNewAnswer) this.forget();
     this.#awaitsNewAnswer = false;

@@ -1,13 +1,12 @@
 /**
  * Controls one execution of a job with steps: when new work may start, and how the execution ends. `JobSteps` creates
- * it. An answer is what a call such as `ctx.step` resolves or rejects with (see answers.ts). The execution has four
- * phases:
+ * it. The execution has four phases:
  *
- * - Catching up: New work waits until the handler has reached all its records. If the handler never does, its code has
- *   changed, and the job fails.
- * - Running: The execution cannot end while work inside `busy` is in progress, even if the handler ends.
- * - Ending: The first end decides the outcome. No new work starts, and unanswered calls are rejected or parked (see
- *   handler-calls.ts).
+ * - Catching up: New work waits until the handler has reached all its recorded steps. If the handler never does, its
+ *   code has changed, and the job fails.
+ * - Running: The execution cannot end while work that was passed to `busy` is in progress, even if the handler ends.
+ * - Ending: The first reason to end decides the outcome, and no new work starts. The handler's pending `ctx` calls
+ *   either reject or never settle (see handler-calls.ts).
  * - Over: No work is in progress, and a handler whose calls were rejected has had time to clean up. `onEnd` is called.
  */
 import { setImmediate } from 'node:timers';
@@ -32,7 +31,7 @@ export type HandlerEnd = { readonly result: unknown } | { readonly error: unknow
 /** How an execution with steps ends. */
 export type ReplayEnd =
   | HandlerEnd
-  /** The job leaves its handler at a wait or a long retry. */
+  /** The execution ends at a wait or a long retry delay, and the job continues later in a replay. */
   | { readonly left: 'waiting' }
   /**
    * The claim is lost, or the node does not know what was written. The job is released, and the next replay reads the
@@ -151,8 +150,8 @@ export class Replay {
   }
 
   /**
-   * True if no work is in progress and no answer is being delivered, so that only the end of a wait can continue the
-   * handler.
+   * True if no work is in progress and no result is being delivered, so that the handler can continue only when a wait
+   * ends.
    */
   get isIdle(): boolean {
     return (
@@ -161,8 +160,8 @@ export class Replay {
   }
 
   /**
-   * True if open waits may end now. The end of a wait is a new answer, so it normally must wait until the handler has
-   * reached all records.
+   * True if open waits may end now. The end of a wait gives the handler a new result, so it is normally delayed until
+   * the handler has reached all recorded steps.
    */
   get mayEndWaits(): boolean {
     return this.records.firstUnreached === undefined || this.#rerunCount > 0 || this.records.isUndoing;
@@ -177,8 +176,8 @@ export class Replay {
   }
 
   /**
-   * Ends the execution without waiting for the handler's result. Pending calls that are not parked reject with
-   * `reason`, or else with an `ExecutionEndedError`.
+   * Ends the execution without waiting for the handler's result. Those of the handler's pending `ctx` calls that must
+   * reject do so with `reason`, or else with an `ExecutionEndedError`. The others never settle.
    */
   end(end: ReplayEnd, reason?: Error): void {
     const isLost = 'left' in end && end.left === 'lost';
@@ -224,9 +223,10 @@ export class Replay {
   }
 
   /**
-   * Rejects or parks a call that will get no answer. Normally this is delayed until all running steps have ended,
-   * because the handler could otherwise end its transaction while a step is still writing. After an abort, a call
-   * outside a transaction is not delayed, because a running step may ignore the abort for a long time.
+   * Rejects a call that will get no result, or parks it, so that its promise never settles. Normally this is delayed
+   * until all running steps have ended, because the handler could otherwise end its transaction while a step is still
+   * writing. After an abort, a call outside a transaction is not delayed, because a running step may ignore the abort
+   * for a long time.
    */
   halt(call: AnyCall): void {
     const waitsForOthers = !this.#isAborted || call.kind.transaction !== undefined;
@@ -264,7 +264,7 @@ export class Replay {
       .map((other) => (other.#idle ??= new Waiters()).wait());
   }
 
-  /** Resolves at the next change of state, for example when the handler calls a step, receives its answers, or ends. */
+  /** Resolves at the next change of state, for example when the handler calls a step, receives results, or ends. */
   whenChanged(): Promise<void> {
     return (this.#progress ??= new Waiters()).wait();
   }
@@ -275,7 +275,7 @@ export class Replay {
     this.#progress?.notify();
     if (!record) return undefined;
     this.#stall?.clear();
-    // Continue in a microtask, so that the caller can first queue the recorded answer or start the step.
+    // Continue in a microtask, so that the caller can first queue the recorded result or start the step.
     void Promise.resolve().then(() => this.#afterRecordReached());
     return record;
   }
@@ -351,8 +351,8 @@ export class Replay {
   }
 
   /**
-   * Returns the ended record with its answer number. The caller must pass that number to `answers.give` or
-   * `answers.drop`.
+   * Returns the ended record with an `answerNo`, its position in the order in which the handler receives results. The
+   * caller must pass that number to `answers.give` or `answers.drop`.
    */
   numbered(record: StepRecord): StepRecord {
     // A rolled back step keeps its original number. Later steps depended on the original order, and other systems have
@@ -365,7 +365,10 @@ export class Replay {
     };
   }
 
-  /** Writes a record that the handler will get as an answer, and returns the record with its answer number. */
+  /**
+   * Writes a record whose result the handler will receive. Returns the record with its position in the delivery order
+   * (`answerNo`).
+   */
   async writeAnswer(record: StepRecord, rest: Omit<Write, 'records'> = {}): Promise<StepRecord> {
     const numbered = this.numbered(record);
     try {
@@ -406,7 +409,7 @@ export class Replay {
   }
 
   /**
-   * Ends the execution with the handler's own result or error. Steps that are still running deliver their answers.
+   * Ends the execution with the handler's own result or error. Steps that are still running deliver their results.
    * After an error, the next step of each remaining branch rejects, so that the branch can clean up.
    */
   #endByHandler(end: HandlerEnd): void {
@@ -437,8 +440,9 @@ export class Replay {
   }
 
   /**
-   * Called when the handler has not reached its next record within `graceMs`. Tries the least harmful fix first: answer
-   * pending `ctx.changed` calls with false, or else give up the recorded order, or else fail the job.
+   * Called when the handler has not reached its next recorded step within `graceMs`. Tries the least harmful fix first.
+   * If `ctx.changed` calls are pending, they resolve to false. Otherwise results that are held back are delivered out
+   * of their recorded order. If neither applies, the job fails.
    */
   #stalled(): void {
     const { firstUnreached: firstUnmet } = this.records;

@@ -17,8 +17,8 @@ export class StepWarnings {
   #hasLeft = false;
   #answerCount = 0;
   /**
-   * For each signal and key, the name of the latest wait, and the number of new answers that the handler had received
-   * when that wait started.
+   * For each signal and key, the name of the latest wait, and how many results the handler had received when that wait
+   * started. Results that are replayed from records are not counted.
    */
   #signalWaits: Map<string, { readonly name: string; readonly answerCount: number }> | undefined;
 
@@ -64,8 +64,9 @@ export class StepWarnings {
   }
 
   /**
-   * Called when the job leaves its handler at these waits. Warns that a long retry skips `catch` and `finally`. Calls
-   * inside a transaction need no warning, because they reject, so those blocks do run.
+   * Called when the execution ends at these waits. Warns that a step's long retry delay ends the execution without
+   * running the handler's `catch` and `finally` blocks. Calls inside a transaction need no warning, because they
+   * reject, so those blocks do run.
    */
   leftAt(waits: readonly string[]): void {
     const { records, calls } = this.replay;
@@ -82,8 +83,8 @@ export class StepWarnings {
   }
 
   /**
-   * Called when the handler returns, throws or calls `ctx` after a stop. Warns if the job has already left the handler,
-   * because async work outside any step must then still have been running.
+   * Called when the handler returns, throws or calls `ctx` after the execution has stopped. Warns if the execution had
+   * ended at a wait, because the handler must then still have been running async work outside any step.
    */
   handlerContinued(what: string): void {
     if (!this.#hasLeft) return;

@@ -37,8 +37,8 @@ export class Undo {
   /** The names of the steps that must be undone, but that the replay has not reached yet. */
   readonly #missing: Set<string>;
   /**
-   * True after crashes. The handler's own code may be what crashes the process, so the replay stops at the last step
-   * that must be undone.
+   * True if the job was running in crashes. The handler's own code may be what crashes the process, so the replay stops
+   * at the last step that must be undone.
    */
   readonly #stopsReplayEarly: boolean;
   #handlerEnd: HandlerEnd | undefined;
@@ -62,7 +62,9 @@ export class Undo {
     );
   }
 
-  /** True if the replay must stop early and has found all compensations. The handler then gets no further answers. */
+  /**
+   * True if the replay must stop early and has found all compensations. The handler then gets no further step results.
+   */
   get hasSeenEnough(): boolean {
     return this.#stopsReplayEarly && this.#missing.size === 0;
   }
@@ -82,7 +84,7 @@ export class Undo {
 
   /**
    * Notes that a branch of the handler cannot continue, because it has called a step or wait that has no recorded
-   * answer.
+   * result.
    */
   blocked(): void {
     this.#isBlocked = true;
@@ -163,13 +165,13 @@ export class Undo {
   }
 
   /**
-   * Ends the replayed handler by rejecting its unanswered steps. This rolls back a transaction around those steps, and
-   * frees locks that a compensation may need.
+   * Ends the replayed handler by rejecting its pending step calls. This rolls back a transaction around those steps,
+   * and frees locks that a compensation may need.
    */
   async #endHandler(): Promise<void> {
     const { replay } = this;
     const { calls } = replay;
-    // Let the handler run from its last answer up to its next `ctx` call.
+    // Let the handler run from the last result that it received up to its next `ctx` call.
     await new Promise(setImmediate);
     this.#haltIfEnding();
     replay.answers.close();
