@@ -129,7 +129,7 @@ export interface RatchetExtrasInput extends Omit<RatchetExtras, 'isGlobal'> {
   isGlobal?: boolean | string | undefined;
 }
 
-/** Maps the option name of each port to its injection token. */
+/** Maps the option name of each replaceable part (port), such as `jobStore`, to its injection token. */
 export const PORT_TOKENS = {
   coordinator: ClusterCoordinator,
   jobStore: JobStore,
@@ -144,7 +144,10 @@ export const PORT_TOKENS = {
 
 export type PortOf<K extends keyof RatchetPorts> = InstanceType<(typeof PORT_TOKENS)[K] & Type>;
 
-/** Returns the provider for a port: the app's replacement if there is one, and otherwise `fallback`. */
+/**
+ * Returns the provider for a replaceable part (a port): the app's replacement if there is one, and otherwise
+ * `fallback`.
+ */
 export function portProvider<K extends keyof RatchetPorts>(
   ports: RatchetPorts,
   port: K,
@@ -158,8 +161,8 @@ export function portProvider<K extends keyof RatchetPorts>(
 }
 
 /**
- * True if Ratchet's module created the instance of a port, and must therefore close it. An instance from `useValue` or
- * `useExisting` belongs to the app, and the app closes it.
+ * True if Ratchet's module created the instance of a replaceable part (a port), and must therefore close it. An
+ * instance from `useValue` or `useExisting` belongs to the app, and the app closes it.
  */
 export function isCreatedByModule(override: PortOverride<unknown> | undefined): boolean {
   return (
@@ -237,7 +240,7 @@ export const OPEN_STORE = Symbol('ratchet: open store');
 export const NODE_ID = Symbol('ratchet: node id');
 
 /**
- * The token of the parts that `RatchetRuntime` is built from. The test kit builds a second runtime from these parts.
+ * The token of the dependencies of `RatchetRuntime`. The test kit builds a second runtime from the same dependencies.
  */
 export const WORKER_PARTS = Symbol('ratchet: engine parts');
 

@@ -96,8 +96,8 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
 }
 
 /**
- * Returns the providers of the ports (replaceable parts) that do not come from the store. Each is the app's own or the
- * default.
+ * Returns the providers of the replaceable parts (ports) that do not come from the store, such as the clock. Each
+ * provider is the app's replacement, or else Ratchet's default.
  */
 function portProviders(ports: RatchetPorts): Provider[] {
   return [
@@ -293,8 +293,8 @@ function enqueueProviders(): Provider[] {
   ];
 }
 
-// The dependencies of four services. The test kit builds its own versions of these services from the same lists and
-// functions.
+// Each list names the dependencies of one service, which a function below builds or configures. The test kit reuses the
+// lists and the functions to build its own versions of these services.
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
@@ -349,8 +349,8 @@ function transactionsOf({ name, transactions }: StoreConnection): Transactions {
 }
 
 /**
- * Returns a `ReasonStore`, which explains why a job is waiting, for a store that has none of its own. The reasons are
- * derived from the other parts of the store.
+ * Returns a `ReasonStore`, which explains why a job is waiting, for a store that does not supply one. This fallback
+ * gets its data from the store's ordinary queries.
  */
 export function portReasons(
   { store: { jobs, waitGraph }, buckets }: Services<['store', 'buckets']>,

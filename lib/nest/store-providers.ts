@@ -38,8 +38,8 @@ const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as c
 
 export function storeProviders(ports: RatchetPorts): Provider[] {
   /**
-   * Returns the provider of a port whose default is a part of the store. The provider does not wait for the store to
-   * open, because one of the app's custom ports may inject this port.
+   * Returns the provider of a port (a part of Ratchet that the app can replace) whose default comes from the store. The
+   * provider does not wait for the store to open, because one of the app's replacements may inject this port.
    *
    * The provider also injects `JobStore`, because Nest reports only direct dependency cycles. Without that, a custom
    * `jobStore` that injects this port would hang the boot without an error.

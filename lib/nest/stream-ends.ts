@@ -21,8 +21,9 @@ export class StreamEnds implements BeforeApplicationShutdown {
   ) {}
 
   /**
-   * Starts to end the streams, but does not await that. Otherwise, the HTTP server would keep accepting requests for
-   * the whole drain. Errors are ignored, because they must not fail the shutdown.
+   * Starts to complete `events$` and the `watch()` Observables, but does not wait for the result. Waiting would keep
+   * the HTTP server accepting requests for the whole drain. Errors are ignored, because they must not fail the
+   * shutdown.
    */
   beforeApplicationShutdown(): void {
     this.#end().catch(() => undefined);

@@ -29,8 +29,8 @@ import {
 import { providerWithServices, type Services } from './services.js';
 
 /**
- * The services that the worker is built from. The list has the replaceable parts (ports), and the services that the
- * worker shares with the rest of the app.
+ * The services that the worker is built from. Some can be replaced by the app, and the worker shares others with the
+ * rest of the app.
  */
 const WORKER_SERVICES = [
   'options',

@@ -34,13 +34,16 @@ import {
 export const LEASE_MS = 3_000;
 /** A node without the lease checks again this long after the lease is due to expire. */
 const STAND_BY_MS = 50;
-/** The maximum number of schedules in one round. Reading them and writing their firings both block the event loop. */
+/**
+ * The maximum number of due schedules that are read and fired together, in one round. Both reading and firing them
+ * block the event loop.
+ */
 const MAX_SCHEDULES = 250;
 /** The maximum number of occurrences in one request to the store. A single schedule may have 1,000 to catch up on. */
 const MAX_RUNS = 1_000;
 /**
- * The time limit for planning in one round. After it, the schedules planned so far are fired, so that many moderately
- * slow schedules do not add up to a long delay.
+ * The time limit for deciding which occurrences of the due schedules run. After this time, the schedules that are ready
+ * are fired, so that many moderately slow schedules do not add up to a long delay.
  */
 const PLAN_MS = 500;
 /**
@@ -49,28 +52,34 @@ const PLAN_MS = 500;
  */
 const SLICE_MS = 2;
 /**
- * The maximum time between rounds while occurrences are being counted in the background. Each round extends the lease,
- * so that no other node repeats the count. It also detects a pause whose wakeup was lost.
+ * The maximum time between two checks for due schedules while overdue occurrences are being counted in the background.
+ * Each check extends this node's lease, so that no other node repeats the count. The check also notices if the schedule
+ * was paused and the notification was lost.
  */
 const COUNTING_CHECK_MS = 2_000;
 /**
- * During a long backlog, schedules that were skipped because of contention are retried after this many rounds without
- * new contention.
+ * A schedule that another process has locked or changed is skipped while more schedules are due. It is tried again
+ * after this many consecutive checks (rounds) without a new conflict.
  */
 const SKIP_ROUNDS = 10;
 
 export interface RoundResult {
   /** True if this node holds the lease for firing schedules. */
   readonly leads: boolean;
-  /** True if more schedules are due than this round handled, so another round should follow immediately. */
+  /**
+   * True if some due schedules have not been fired yet, so the next check for due schedules should follow immediately.
+   */
   readonly more: boolean;
-  /** True if some schedules may still be due, because another process changed or locked them during this round. */
+  /**
+   * True if some schedules may still be due, because another process changed or locked them while this node tried to
+   * fire them.
+   */
   readonly contended: boolean;
   /** True if a queued occurrence (`overlap: 'queue'`) can now become a job. */
   readonly promotable: boolean;
   /**
-   * The time until the next round. If undefined, no round is needed until a wakeup or a heartbeat reports a due
-   * schedule.
+   * The time until the next check for due schedules. If undefined, no check is needed until a wakeup or a heartbeat
+   * reports a due schedule.
    */
   readonly nextInMs: number | undefined;
 }
@@ -84,18 +93,21 @@ export interface DueRoundParts extends Pick<
   readonly broken: BrokenSchedules;
   /** Aborts the counts of due occurrences that run in the background. */
   readonly signal: AbortSignal;
-  /** Requests another round, because a background count has ended and its schedule can be fired. */
+  /**
+   * Requests another check for due schedules. It is called when a schedule's overdue occurrences have been counted in
+   * the background, so that the schedule can be fired.
+   */
   readonly requestRound: () => void;
 }
 
-/** The problems and unfinished work that one round collects while it runs. */
+/** The problems and unfinished work that are collected during one round of reading and firing due schedules. */
 interface Findings {
   readonly broken: BrokenSchedule[];
-  /** The ids of the schedules that were not fired in this round and may still be due, for example because of a lock. */
+  /** The ids of the schedules that could not be fired and may still be due, for example because of a lock. */
   readonly contended: string[];
   /** True if the occurrences of a due schedule are being counted in the background, or are waiting to be counted. */
   counting: boolean;
-  /** True if planning ran out of time, so the remaining schedules must wait for the next round. */
+  /** True if planning the occurrences took too long, so the remaining schedules must wait for the next check. */
   ranOutOfTime: boolean;
 }
 
@@ -113,8 +125,8 @@ export class DueRound {
   readonly #refused: OccurrenceCounter;
   readonly #counts: LongCounts;
   /**
-   * The ids of contended schedules, which are left out of the query while more schedules are due. Otherwise, schedules
-   * locked by an open transaction could fill every result.
+   * The ids of the schedules that another process had locked or changed. They are left out of the query while more
+   * schedules are due. Otherwise, schedules locked by an open transaction could fill every result.
    */
   readonly #skipped = new Set<string>();
   #uncontendedRounds = 0;
@@ -127,8 +139,8 @@ export class DueRound {
   }
 
   /**
-   * Runs one round. Rejects if a database request fails, but still reports the occurrences that were fired before the
-   * failure. `signal` stops the round between two requests.
+   * Reads the due schedules once and fires them. Rejects if a database request fails, but still reports the occurrences
+   * that were fired before the failure. `signal` stops the work between two requests.
    */
   async run(node: NodeRef, signal: AbortSignal): Promise<RoundResult> {
     const { store, clock, events, broken } = this.#parts;
@@ -165,14 +177,15 @@ export class DueRound {
     const nextInMs = findings.counting ? Math.min(ownNextInMs ?? Infinity, COUNTING_CHECK_MS) : ownNextInMs;
     events.emit('schedules_looked', { due: due.length, held: false, nextInMs });
     if (!allMarked) findings.contended.push(...findings.broken.map(({ id }) => id));
-    // If every returned schedule is still being counted, an immediate next round would only return the same schedules.
+    // If the occurrences of every returned schedule are still being counted, do not query again immediately. The query
+    // would only return the same schedules.
     const more = findings.ranOutOfTime || (answer.more && firings.length + findings.broken.length > 0);
     const leads = due.length + answer.broken.length > 0;
     return { leads, ...this.#skipContended(findings.contended, more), promotable, nextInMs };
   }
 
   #skipContended(ids: readonly string[], isMoreDue: boolean): Pick<RoundResult, 'more' | 'contended'> {
-    // A store may ignore `except` and return the same contended schedules again. Stop in that case, to avoid an endless
+    // A store may ignore `except` and return the same locked schedules again. Stop in that case, to avoid an endless
     // loop.
     const more = isMoreDue && !ids.some((id) => this.#skipped.has(id));
     for (const id of ids) this.#skipped.add(id);
@@ -182,7 +195,7 @@ export class DueRound {
     return { more, contended };
   }
 
-  /** Resolves when no count is running in the background. Call this after aborting `signal`. */
+  /** Resolves when no occurrences are being counted in the background. Call this after aborting `signal`. */
   whenIdle(): Promise<void> {
     return this.#counts.whenIdle();
   }

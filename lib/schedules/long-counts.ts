@@ -1,6 +1,7 @@
 /**
  * Counts the due occurrences of schedules for `DueRound`, and moves slow counts to the background. A count is slow if,
- * for example, a schedule is due every second and has not fired for years. A slow count must never hold up a round.
+ * for example, a schedule is due every second and has not fired for years. A slow count must never delay the firing of
+ * other schedules.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { showValue } from '../errors/wording.js';
@@ -10,14 +11,17 @@ import { type Clock, within } from '../support/timing/clock.js';
 import type { DueTimes, FiringPlanner } from './occurrence-planner.js';
 
 /**
- * A round waits up to `WAIT_MS` for one count, and up to `TOTAL_WAIT_MS` for all counts together. Waiting longer would
- * delay the other schedules.
+ * Each check for due schedules waits up to `WAIT_MS` for one schedule's occurrences to be counted, and up to
+ * `TOTAL_WAIT_MS` for all schedules together. Waiting longer would delay the other schedules.
  */
 const WAIT_MS = 50;
 const TOTAL_WAIT_MS = 250;
-/** The maximum number of counts in the background. Each count uses all the event loop time that it can get. */
+/**
+ * The maximum number of schedules whose occurrences are counted in the background at the same time. Each count uses all
+ * the event loop time that it can get.
+ */
 const MAX_BACKGROUND_COUNTS = 2;
-/** A count that runs longer than this is logged as a warning. */
+/** A warning is logged if counting the occurrences of one schedule takes longer than this. */
 const WARN_AFTER_MS = 5_000;
 
 export interface LongCountsParts {
@@ -26,11 +30,13 @@ export interface LongCountsParts {
   readonly planner: Pick<FiringPlanner, 'count'>;
   /** Aborts all counts. */
   readonly signal: AbortSignal;
-  /** Requests another round, because a background count has ended, or a waiting count can now start. */
+  /**
+   * Requests another check for due schedules, because a background count has ended, or a waiting count can now start.
+   */
   readonly onEnded: () => void;
 }
 
-/** A count that took longer than the round was willing to wait. */
+/** A count of a schedule's due occurrences that was too slow to wait for, and is therefore done in the background. */
 interface LongCount {
   readonly key: string;
   readonly nextAt: Date;
@@ -50,11 +56,11 @@ interface Run {
 
 /**
  * Counts the due occurrences of schedules. A slow count continues in the background while other schedules fire, with at
- * most two such counts at a time. After the count ends, the next round adds the occurrences that became due meanwhile,
- * and fires the schedule.
+ * most two such counts at a time. After the count ends, the next check for due schedules adds the occurrences that
+ * became due meanwhile, and fires the schedule.
  *
  * A count is valid for only one revision and one due time of its schedule. Changing, pausing or firing the schedule
- * aborts the count. A schedule that is waiting for a background slot must not cause a busy loop of rounds.
+ * aborts the count. While a schedule waits for its count to start, the node must not query the database in a busy loop.
  */
 export class LongCounts {
   readonly #parts: LongCountsParts;
@@ -73,8 +79,8 @@ export class LongCounts {
   }
 
   /**
-   * Starts a round with the due schedules from the database. Aborts the count of each schedule that is no longer due,
-   * or whose revision or due time has changed.
+   * Call this after each query for due schedules. Stops counting the occurrences of each schedule that is no longer
+   * due, or whose revision or due time has changed.
    */
   begin({ due, more }: Pick<DueAnswer, 'due' | 'more'>): void {
     this.#waitMs = TOTAL_WAIT_MS;
@@ -107,7 +113,7 @@ export class LongCounts {
     const waits = known !== undefined && known.counted === undefined;
     if (waits && this.#isFull) return undefined;
     const run = this.#start(schedule, now, known?.counted);
-    // Do not wait for a count that is already known to be slow, because an earlier round has waited for it.
+    // Do not wait for a count that is already known to be slow, because an earlier call has waited for it.
     await this.#wait(run.ended, waits ? 0 : WAIT_MS);
     if (run.outcome) {
       if ('error' in run.outcome) throw run.outcome.error;
@@ -150,8 +156,8 @@ export class LongCounts {
   }
 
   /**
-   * Waits for a count to end, within the round's remaining wait time. If no time is left, this still waits for one tick
-   * of the event loop, because most counts end within that tick.
+   * Waits for a count to end, for at most the time that is left of `TOTAL_WAIT_MS`. If no time is left, this still
+   * waits for one tick of the event loop, because most counts end within that tick.
    */
   async #wait(ended: Promise<void>, maxMs: number): Promise<void> {
     const { clock } = this.#parts;
@@ -165,7 +171,7 @@ export class LongCounts {
     this.#waitMs -= clock.monotonicMs() - sinceMs;
   }
 
-  /** Lets a slow count continue in the background, and stores its result for a later round. Never rejects. */
+  /** Lets a slow count continue in the background, and stores its result for a later call of `times`. Never rejects. */
   async #continueInBackground(id: string, long: LongCount, run: Run): Promise<void> {
     const { clock, onEnded } = this.#parts;
     long.run = run;

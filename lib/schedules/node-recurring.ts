@@ -23,8 +23,8 @@ export interface NodeRecurringParts extends RecurringParts {
 }
 
 /**
- * How long a newly started node leaves firing to older nodes. This is longer than the lease of a node that has just
- * been killed, so an older node can take over first.
+ * How long a newly started node waits before it fires schedules, so that older nodes go first. The wait is longer than
+ * the lease for firing, so an older node can take over even if the lease holder has just been killed.
  */
 const NEWCOMER_YIELDS_MS = LEASE_MS + 500;
 /** Nodes that started within this time of each other count as equally old. */

@@ -97,8 +97,8 @@ export class NodeSchedule {
   }
 
   async #follow(run: NodeRun, at: Date): Promise<void> {
-    // Wait for whichever comes first. An aborted run never gets a settlement, and a run that timed out gets its
-    // settlement before the handler ends.
+    // Wait for the outcome (`settlement`) or the end of the handler, whichever comes first. An aborted run never gets
+    // an outcome, and a run that timed out gets its outcome before the handler ends.
     const settlement = await Promise.race([run.settlement, run.ended.then(() => undefined)]);
     this.#report(at, settlement?.outcome ?? 'aborted', settlement?.error);
     await run.ended;

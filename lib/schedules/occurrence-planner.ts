@@ -12,8 +12,8 @@ import type { RuleCache } from './time/recurrence-rule.js';
 
 /**
  * An occurrence that is fired more than this long after its due time is missed. Within this time, the newest due
- * occurrence is always on time. Older occurrences are on time only if this node was already running when they became
- * due, and was just waiting for the database or for the lease of a dead node.
+ * occurrence is always on time. An older occurrence is on time only if this node was already running when it became
+ * due. The node was then only delayed, for example by a slow database or by a dead node's lease.
  */
 export const MISFIRE_AFTER_MS = 10_000;
 /**
@@ -38,8 +38,9 @@ export interface DueTimes {
 }
 
 /**
- * Returns how many of the newest due occurrences `planFiring` needs: the occurrences that run, the missed occurrences
- * that are recorded individually, and one more for the end of the missed range.
+ * Returns how many of the newest due occurrences `planFiring` needs. It needs those that run, and the missed ones that
+ * are recorded individually. Older missed occurrences are recorded as one range, so it needs one more as the end of
+ * that range.
  */
 export function occurrencesToKeep(misfire: Misfire): number {
   return maxLateRuns(misfire) + MAX_ON_TIME + MISSED_ONE_BY_ONE + 1;
@@ -57,7 +58,7 @@ export function occurrencesToKeep(misfire: Misfire): number {
  *
  * Occurrences that are fired together would have run one after another if they had been fired in time. So with
  * `overlap: 'skip'`, they wait for each other instead of being skipped. Catch-up runs also wait for an earlier live
- * job. The first run gets the number of missed occurrences that have no run of their own.
+ * job. The `missed` field of the first run says how many missed occurrences were dropped.
  *
  * @param upMs - How long this node has been checking for due schedules.
  */

@@ -14,16 +14,16 @@ import type { RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'recurring schedules';
 /**
- * This many consecutive contended rounds are repeated without a delay. Any more suggest that a schedule is locked for a
- * long time, so the runner backs off.
+ * If a schedule cannot be fired because another process has locked or changed it, the runner retries immediately, up to
+ * this many times in a row. More conflicts suggest a long-held lock, so the runner then backs off.
  */
 const MAX_IMMEDIATE_RETRIES = 5;
 
 /**
- * Decides when this node checks for due schedules. The runner does not poll. It learns the next due time from its own
- * last round, from each heartbeat reply, and from the wakeup for a changed schedule. At that time every node checks,
- * and the node that gets the lease fires the schedules. The other nodes check again when the lease expires, so a node
- * that dies delays schedules by at most one lease.
+ * Decides when this node runs a round, which reads the due schedules and fires them. The runner does not poll. It
+ * learns the next due time from its own last round, from each heartbeat reply, and from the wakeup for a changed
+ * schedule. At that time every node checks, and the node that gets the lease fires the schedules. The other nodes check
+ * again when the lease expires, so a node that dies delays schedules by at most one lease.
  *
  * The runner is always in one of these states:
  * - Waiting: the timer is set for the next due time, if there is one.
@@ -47,7 +47,7 @@ export class RecurringRunner {
   #checking: Promise<void> | undefined;
   #again = false;
   #failures = 0;
-  /** The number of consecutive rounds that met a locked or concurrently changed schedule. */
+  /** The number of consecutive checks for due schedules that found a schedule locked or changed by another process. */
   #contended = 0;
   #notBeforeMs = 0;
   /** The time until which this node may still hold the lease, on the monotonic clock. */
@@ -71,7 +71,7 @@ export class RecurringRunner {
     this.#timer = new ScheduleTimer(parts.clock, () => this.#check());
   }
 
-  /** @param yieldMs - How long to wait before the first round, so that other nodes can fire the due schedules first. */
+  /** @param yieldMs - How long to wait before the first check, so that other nodes can fire the due schedules first. */
   start(yieldMs = 0): void {
     if (this.#started || this.#stopped) return;
     this.#started = true;
@@ -82,8 +82,8 @@ export class RecurringRunner {
       messages.onWakeupOf(RECURRING_LANE, ({ dueInMs }) => this.dueIn(dueInMs ?? 0)),
       messages.onCatchUp(() => this.dueIn(0)),
       events.on('schedule_job_ended', () => this.#promoter.wake()),
-      // A job that failed in a rescue may have belonged to a schedule. The event does not say, so wake the promoter
-      // anyway.
+      // A job that a rescue moved to the dead letter may have belonged to a schedule, whose next queued occurrence can
+      // now become a job. The event does not name the schedule, so always check for such occurrences.
       events.on('rescued', ({ failed }) => {
         if (failed > 0) this.#promoter.wake();
       }),
@@ -92,7 +92,7 @@ export class RecurringRunner {
     this.dueIn(0);
   }
 
-  /** Requests a round in `ms` milliseconds, because a schedule may be due then. */
+  /** Requests a check for due schedules in `ms` milliseconds, because a schedule may be due then. */
   dueIn(ms: number): void {
     if (!this.#active) return;
     this.#timer.lower(Math.max(ms, this.#notBeforeMs - this.#parts.clock.monotonicMs()));
@@ -120,7 +120,7 @@ export class RecurringRunner {
 
   /**
    * Stops the runner and clears its timers. If this node holds the lease, releases the lease and wakes the other nodes.
-   * Resolves when no request or count is still running.
+   * Resolves when no database request is in flight and no occurrences are being counted.
    */
   async stop(): Promise<void> {
     if (this.#stopped) {
@@ -155,7 +155,7 @@ export class RecurringRunner {
     this.#checking ??= this.#rounds().finally(() => (this.#checking = undefined));
   }
 
-  /** Runs rounds until no further round is requested. Never rejects. */
+  /** Checks for due schedules and fires them, repeating until no further check is requested. Never rejects. */
   async #rounds(): Promise<void> {
     while (this.#again && this.#active) {
       this.#again = false;
@@ -206,8 +206,8 @@ export class RecurringRunner {
 /** The maximum number of queued occurrences that one request turns into jobs. */
 const MAX_PROMOTED = 500;
 /**
- * The pause after a request that promoted nothing. Without a pause, every ending job of a schedule would cause a
- * request, although most schedules never queue an occurrence.
+ * The pause after a request that turned no queued occurrence into a job. Without a pause, every ending job of a
+ * schedule would cause a request, although most schedules never queue an occurrence.
  */
 const REST_MS = 20;
 
@@ -217,8 +217,8 @@ type PromoterParts = Pick<RecurringParts, 'store' | 'clock' | 'events' | 'faults
 
 /**
  * Promotes queued occurrences (`overlap: 'queue'`), which means creating their jobs once the schedule has no live job.
- * The promoter is woken when a job of a schedule ends on this node, or when a round reports an occurrence that can be
- * promoted.
+ * The promoter is woken when a job of a schedule ends on this node, or when a check for due schedules finds an
+ * occurrence that can be promoted.
  *
  * Only one request is in flight at a time, and any wakeups that arrive meanwhile cause one more request.
  */

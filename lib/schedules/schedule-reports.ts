@@ -78,8 +78,8 @@ export class OccurrenceReport {
   }
 
   /**
-   * Wakes the nodes after the reply to a firing was lost. Any of these templates may have become a job, so each of
-   * their lanes and priorities gets a wakeup.
+   * Wakes the nodes when the database's reply to firing some schedules was lost. Any of the schedules may have created
+   * a job, so a wakeup is sent for the lane and priority of each job template.
    */
   replyLost(templates: Iterable<Pick<JobTemplate, 'lane' | 'priority'>>): void {
     const streams = new Map([...templates].map((each) => [`${each.priority}${each.lane}`, each]));
@@ -87,8 +87,8 @@ export class OccurrenceReport {
   }
 
   /**
-   * Sends a wakeup for a new job. A job that is already due has its planned time as its due time, and claims may have
-   * scanned past that time. `behind` makes the nodes scan from an earlier position.
+   * Sends a wakeup for a schedule's new job. If the job is already due, its due time lies in the past, and nodes may
+   * have moved on to later jobs. `behind` makes the nodes search from an earlier due time.
    */
   #wake(lane: string, priority: PriorityRank, dueInMs: number): void {
     this.parts.messages.newWork(lane, priority, dueInMs > 0 ? { dueInMs } : { behind: true });

@@ -39,7 +39,8 @@ export const BUCKET_TRANSITIONS: readonly BucketTransition[] = [
   // The rescuing node could not release all of the jobs, or is shutting down.
   { from: 'draining', to: 'lost', by: 'drainer' },
   { from: 'draining', to: 'ready_to_delete', by: 'owner' },
-  // This change is only reported. In the database, one statement deletes the bucket while it is `draining`.
+  // This status change is reported, but never stored. In the database, one statement deletes the bucket while it is
+  // `draining`.
   { from: 'draining', to: 'ready_to_delete', by: 'drainer' },
   // The owner is shutting down and has removed its node row, but could not finish draining this bucket.
   ...(['active', 'completing', 'ready_to_drain', 'draining', 'ready_to_delete'] as const).map(

@@ -43,7 +43,8 @@ export interface JobSignal {
 /**
  * Announces that a node has free slots in a lane, but found no due jobs.
  *
- * @deprecated Only nodes of earlier releases send this signal or react to it. Buffers are too small to need it.
+ * @deprecated Only nodes of earlier releases send this signal, or react to it by releasing their buffered jobs. Nodes
+ * now buffer too few jobs to need it.
  */
 export interface HungrySignal {
   readonly kind: 'hungry';

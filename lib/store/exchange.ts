@@ -1,8 +1,8 @@
 /**
- * Declares the requests and replies of `JobQueue`, which the worker uses to claim jobs and to record outcomes.
- * An exchange is one request that settles finished jobs, claims new ones, or both. A stream is the pending jobs of one
- * lane and one priority, in due order. A job is claimed ahead when it waits in the node's buffer instead of starting in
- * a free slot.
+ * Declares the requests and replies of `JobQueue`, which the worker uses to claim jobs and to record outcomes. The main
+ * request, called an exchange, records the outcomes of finished jobs, claims new jobs, or does both. It can also claim
+ * jobs "ahead": such jobs wait in the node's buffer until a slot is free. In the type names, a stream means the pending
+ * jobs of one lane and one priority, sorted by due time.
  */
 
 import type { JobAttributes } from '../jobs/job-attributes.js';
@@ -47,8 +47,8 @@ export interface Settlement {
    */
   readonly ranMs?: number;
   /**
-   * True if the handler's error reported that a service is down. Later claims return in `outageMs` how long such
-   * outcomes have followed each other. A `released` outcome does not interrupt that series.
+   * True if the handler's error reported that a service is down. While the job keeps ending this way, its later claims
+   * report in `outageMs` how long the outage has lasted. A `released` outcome does not reset that time.
    */
   readonly outage?: boolean;
   /**
@@ -106,8 +106,8 @@ export interface ExchangeRequest {
    */
   readonly wantAhead?: number;
   /**
-   * Buffered claims to verify without writing anything. The reply lists the jobs that must not start in `gone`. Only
-   * sent to stores with {@link JobStoreFeatures.claimAhead}.
+   * The claims of jobs in the node's buffer, which the store must verify without writing anything. In the reply, `gone`
+   * lists those jobs that must not start. Only sent to stores with {@link JobStoreFeatures.claimAhead}.
    */
   readonly check?: readonly ClaimRef[];
   /** The node's handlers. The store claims only jobs that one of these handlers can run. */
@@ -117,8 +117,8 @@ export interface ExchangeRequest {
   /** The scan cursor for each priority: the position at which the claim starts to search for pending jobs. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
   /**
-   * A job id for each cursor in `floors`. Among jobs that are due exactly at the cursor, the claim may skip those with
-   * smaller ids. A store may ignore this field.
+   * For each priority, a job id that refines the start position in `floors`. Among jobs that are due exactly at that
+   * position, the claim may skip those with smaller ids. A store may ignore this field.
    */
   readonly floorIds?: Partial<Record<PriorityRank, string>>;
   /**
@@ -127,19 +127,19 @@ export interface ExchangeRequest {
    */
   readonly suspect: boolean;
   /**
-   * The number of extra rows that the claim should read. This many jobs that the node has no handler for lie at a scan
-   * cursor, ahead of the jobs that it can run.
+   * The number of extra rows that the claim should read. At the position where the claim starts to search, this many
+   * jobs have no handler on this node, so the claim must read past them.
    */
   readonly readPast?: number;
   /**
-   * True if the claim may keep reading until it has enough jobs. The worker sets this when it has recently seen no jobs
-   * that it cannot run. A claim with a row limit could read only rows that other nodes are claiming, and mistake a
-   * backlog for an empty lane.
+   * True if the claim may keep reading until it has enough jobs. With a row limit, a claim might see only rows that
+   * other nodes are claiming, and mistake a busy lane for an empty one. The worker sets this when it had a handler for
+   * all jobs that it has seen recently.
    */
   readonly readAll?: boolean;
   /**
-   * @deprecated Workers no longer send this field, which claimed jobs ahead and recorded their starts in start marks.
-   * Use `wantAhead`.
+   * @deprecated Workers no longer send this field, which claimed jobs for the node's buffer and recorded when they
+   * started. Use `wantAhead`.
    */
   readonly ahead?: {
     /**
@@ -154,12 +154,15 @@ export interface ExchangeRequest {
      * once.
      */
     readonly mark: number;
-    /** The start marks to delete, because the outcomes of all their jobs have been recorded. */
+    /**
+     * The numbers of earlier records of started jobs (see `mark`) to delete, because the outcomes of all their jobs
+     * have been recorded.
+     */
     readonly forget: readonly number[];
   };
   /**
-   * True if the store must wait for locked rows instead of skipping them. The worker sets this after five skips, and
-   * for the last request of a drain.
+   * True if the store must wait for locked rows instead of skipping them. The worker sets this after a job's outcome
+   * was skipped five times because of a lock, and for the last request of a drain.
    */
   readonly wait: boolean;
   /** A due job rises by one priority level each time that it has waited this many milliseconds. 0 turns this off. */
@@ -195,8 +198,8 @@ export interface ExchangeAnswer {
   readonly spawned: readonly { readonly lane: string; readonly priority: PriorityRank }[];
   /**
    * The milliseconds until the next pending job of the lane is due, or `undefined` if there is none. Retries recorded
-   * by this same request are not considered. 0 means that due jobs were left out, because the payloads were too large
-   * or because the next job cannot be claimed ahead.
+   * by this same request are not considered. 0 means that due jobs were left out, because the payloads were too large,
+   * or because the next job needs a free slot and may not wait in the node's buffer.
    */
   readonly nextDueInMs: number | undefined;
 }
@@ -216,12 +219,15 @@ export interface ClaimedJob extends JobAttributes {
   /** The payload, parsed from JSON. */
   readonly payload: unknown;
   readonly scheduledAt: Date;
-  /** `scheduledAt` in the database's own text format. The worker uses it for its scan cursors (`floors`). */
+  /**
+   * `scheduledAt` in the database's own text format. The worker uses it to decide where later claims start to search
+   * (`floors`).
+   */
   readonly place: StreamPlace;
   readonly createdAt: Date;
   /**
-   * True if the job counts as started by this claim. False if it was claimed ahead, in which case its outcome reports
-   * when it started.
+   * True if the job counts as started by this claim. False if the job was claimed for the node's buffer, in which case
+   * its outcome reports when it started.
    */
   readonly begun: boolean;
   /** The time between the job's due time and this claim. */
@@ -233,14 +239,19 @@ export interface ClaimedJob extends JobAttributes {
   /** The trace context of the enqueue. The job of a failure handler has the trace context of the failed job. */
   readonly trace?: string | undefined;
   readonly lastError: string | undefined;
-  /** The time since the first outcome in the current series of outcomes with `outage`. */
+  /**
+   * How long the job's executions have kept reporting that a service is down (`outage`), counted from the first such
+   * outcome.
+   */
   readonly outageMs?: number | undefined;
   /** The limit permits that the job holds for as long as this claim is held. */
   readonly turns?: readonly Turn[] | undefined;
   readonly limitKey?: string | undefined;
 }
 
-/** Asks for the oldest pending jobs that a node can run, so that the node can set its scan cursors. */
+/**
+ * Asks for the oldest pending jobs that a node can run, so that the node knows where its claims should start to search.
+ */
 export interface ProbeRequest {
   readonly lane: string;
   readonly handlers: readonly HandlerFilter[];
@@ -264,22 +275,26 @@ export interface ForeignRequest {
   /** The only priority to check. If absent, all priorities are checked. */
   readonly priority?: PriorityRank;
   readonly handlers: readonly HandlerFilter[];
-  /** The scan cursor for each priority, as in {@link ExchangeRequest.floors}. */
+  /**
+   * For each priority, the position at which to start searching for pending jobs, as in {@link ExchangeRequest.floors}.
+   */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
 }
 
-/** One priority of a lane whose first due jobs this node has no handler for. */
+/** Describes the due jobs of one lane and priority, when this node has no handler for the jobs at the front. */
 export interface ForeignStream {
   readonly priority: PriorityRank;
   /** The number of jobs that the node cannot run, among the rows that one claim reads. */
   readonly foreign: number;
-  /** Sample names of the jobs that the node cannot run, taken from the front and from the newest such jobs. */
+  /**
+   * Some names of the jobs that the node cannot run. The sample includes both the oldest and the newest of these jobs.
+   */
   readonly names: readonly string[];
   /** True if a job that the node can run comes after the jobs that it cannot run. */
   readonly own: boolean;
   /**
-   * The position of the first job that the node can run, or of the last row read if there is no such job. Claims may
-   * start here for a while.
+   * The position of the first job that the node can run, or of the last row read if there is no such job. For a while,
+   * the node's claims may start to search here, and so skip the jobs that it cannot run.
    */
   readonly resumeAt: StreamPlace;
   /**

@@ -1,7 +1,7 @@
 /**
- * Handles failed store requests on a node: logs them without flooding the log, reports them to the health check, and
- * computes the delay before a retry. The worker, the schedule runners and the result waiter report their failures here.
- * An exchange is one request that settles finished jobs or claims new ones.
+ * Logs the failed store requests of a node without flooding the log, reports them to the health check, and computes the
+ * delay before a retry. The worker, the schedule runners and the code that waits for job results report their failures
+ * here.
  */
 import { describeError } from '../errors/describe-error.js';
 import { counted } from '../errors/wording.js';
@@ -28,7 +28,7 @@ export class FaultLog {
   readonly #throttle: Throttle;
   #suppressed = 0;
   readonly #fatal = new Set<string>();
-  /** The number of consecutive failures, by owner and then by operation. */
+  /** The number of consecutive failures, by caller (`owner`) and then by operation. */
   readonly #failing = new Map<string, Map<string, number>>();
   #last: { readonly where: string; readonly kind: StoreFaultKind; readonly atMs: number } | undefined;
   /** True if an operation has failed and the recovery has not been logged yet. */
@@ -93,7 +93,7 @@ export class FaultLog {
     );
   }
 
-  /** Drops the ongoing failures of an owner that has stopped, and so will never call `worked`. */
+  /** Drops the ongoing failures of a caller that has stopped, and so will never report a success with `worked`. */
   forget(owner: string): void {
     this.#failing.delete(owner);
   }
@@ -159,8 +159,8 @@ function adviceFor(error: unknown): string {
 const MAX_IMMEDIATE_RETRIES = 10;
 
 /**
- * Counts the consecutive failures of one sender of exchanges, and computes when the sender may retry. The node's health
- * shows these failures until a request succeeds.
+ * Counts the consecutive failures of one sender of requests that claim jobs or record outcomes, and computes when the
+ * sender may retry. The node's health shows these failures until a request succeeds.
  */
 export class FailureStreak {
   #count = 0;

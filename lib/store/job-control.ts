@@ -53,8 +53,8 @@ export type WaitingFor = WaitingForLimit | WaitingAtStep;
 export interface WaitingAtStep extends Partial<Record<Exclude<keyof WaitingForLimit, 'reason'>, undefined>> {
   readonly reason: 'step';
   /**
-   * Up to 100 open waits, in the order in which they began. A wait for several things, or with a timeout, has one entry
-   * for each.
+   * Up to 100 open waits, in the order in which they began. A wait that can end in several ways, such as by a signal or
+   * by a timeout, has one entry for each way.
    */
   readonly waits: readonly StepWait[];
 }
@@ -144,8 +144,8 @@ export type Canceled =
       readonly undoing?: true;
     }
   /**
-   * The job was running, so its node must be notified. The store has also left a notice for that node's next heartbeat.
-   * `claimSeq` identifies the canceled claim.
+   * The job was running, so its node must be notified. The store also reports the cancel in the reply to that node's
+   * next heartbeat. `claimSeq` identifies the canceled claim.
    */
   | {
       readonly outcome: 'canceled_running';
@@ -227,7 +227,7 @@ export interface FoundJobs {
 export type ControlAction =
   /** With `abandon`, the jobs end immediately, even if they need an undo or are being undone. */
   | { readonly kind: 'cancel'; readonly abandon?: boolean }
-  /** A running job is only marked. It is paused when its current execution ends without ending the job. */
+  /** A running job is not interrupted. It is paused after its current execution, unless that execution ends the job. */
   | { readonly kind: 'pause' }
   /** Resumes paused jobs, and withdraws the pause request of running jobs. */
   | { readonly kind: 'resume' }
@@ -240,9 +240,9 @@ export interface ControlPlace {
   /** The id of the last job that was scanned. */
   readonly after: string;
   /**
-   * The time at which the bulk action began, in the database's own text format. Jobs that were created later (for
-   * `redrive`, that failed later) are ignored, so that the action always finishes. This does not apply to jobs that the
-   * query names by id.
+   * The time at which the bulk action began, in the database's own text format. The action ignores jobs that were
+   * created after this time, so that it always finishes. A `redrive` ignores jobs that failed after this time. Jobs
+   * that the query names by id are never ignored.
    */
   readonly asOf: string;
   /**
@@ -279,7 +279,10 @@ export interface ControlStep {
    * session kept it locked for too long. For `redrive`, a job is also missing if a live job holds its business key.
    */
   readonly changed: readonly ControlledJob[];
-  /** For `redrive`, the number of matched jobs that were not changed because their parent was undone. */
+  /**
+   * For `redrive`, the number of matched jobs that were not redriven, because the steps of their parent job have been
+   * undone.
+   */
   readonly leftOut?: number;
   /** The cursor for the next call, or `undefined` if the bulk action is complete. */
   readonly next: ControlPlace | undefined;

@@ -40,9 +40,10 @@ export interface JobQueue {
   recordLate(late: LateOutcome): Promise<boolean>;
 
   /**
-   * Inserts jobs and claims them for a bucket in one write, so that they start immediately. The jobs have no keys and
-   * are due now. The store inserts all of them or none, and may decline for any reason by returning an empty list. It
-   * must decline if the bucket could not claim the jobs, or if the claim of a parent job is lost.
+   * Inserts jobs and claims them for a bucket in one write, so that they start immediately. The jobs are due now, and
+   * have no business key or idempotency key. The store inserts all of them or none, and may decline for any reason by
+   * returning an empty list. It must decline if the bucket could not claim the jobs, or if the claim of a parent job is
+   * lost.
    */
   insertClaimed?(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]>;
   /**
@@ -70,8 +71,8 @@ export interface QueueFeatures {
    */
   readonly concurrentExchanges?: boolean;
   /**
-   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. A
-   * rescue must then count an execution for each job that was claimed ahead.
+   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. When
+   * the store rescues such an extra job, it must count an execution, because the job may have started.
    */
   readonly claimAhead?: boolean;
   /**

@@ -28,8 +28,8 @@ import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
  */
 export interface JobRecords<Tx = unknown> {
   /**
-   * The optional filters of a `JobQuery` that the store supports: `errorGroups`, `limit` (with `limits`) and `batchId`
-   * (with `steps`). The engine rejects a query with an unsupported filter.
+   * Says which optional filters of a `JobQuery` the store supports. `errorGroups` enables the filter of the same name,
+   * `limits` enables `limit`, and `steps` enables `batchId`. The engine rejects a query with an unsupported filter.
    */
   readonly features?: { readonly errorGroups?: boolean; readonly limits?: boolean; readonly steps?: boolean };
 
@@ -56,11 +56,14 @@ export interface JobRecords<Tx = unknown> {
   count(query: JobQuery): Promise<number>;
   /**
    * Reports which of the jobs have ended or do not exist. The list can have a few thousand ids, and the call must be
-   * cheap while most of the jobs are live. Without `everywhere`, the store may search only around the times encoded in
-   * the ids, so a job that is reported as `absent` may still exist.
+   * cheap while most of the jobs are live. Without `everywhere`, the store may search only near the timestamp in each
+   * id (a UUIDv7), so a job that is reported as `absent` may still exist.
    */
   ended(ids: readonly string[], everywhere?: boolean): Promise<EndedAnswer>;
-  /** Works like {@link JobRecords.ended}, and also returns the status and progress of the jobs in `marks`. */
+  /**
+   * Works like {@link JobRecords.ended}, and also returns the status and progress of the jobs that are being watched.
+   * Their ids are the keys of `marks`.
+   */
   watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer>;
 
   /** Cancels one live job. */

@@ -111,13 +111,13 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
    * Joins a transaction or savepoint of the app. Ratchet calls this method before it sends anything else to the
    * transaction, and the store must send its statement before the call returns.
    *
-   * Afterwards, an insert with the same `mark` writes inside that transaction or not at all. After a commit or
-   * rollback, the insert rejects with `TransactionNotActiveError`. If the connection is in another transaction by then,
-   * that transaction must stay usable.
+   * `transaction.mark` identifies the transaction. A later insert with the same `mark` writes inside that transaction
+   * or not at all. After a commit or rollback, the insert rejects with `TransactionNotActiveError`. If the connection
+   * is in another transaction by then, that transaction must stay usable.
    *
-   * @returns The isolation level as PostgreSQL spells it, such as `read committed`. For a transaction with `unheard`,
-   * also the `id` to pass to {@link JobStore.transactionEnds}. Without an id, the transaction's jobs start only at the
-   * next poll.
+   * @returns The isolation level as PostgreSQL spells it, such as `read committed`. If `transaction.unheard` is set,
+   * the result also has the `id` to pass to {@link JobStore.transactionEnds}. Without an id, the transaction's jobs
+   * start only at the next poll.
    */
   abstract enlist(
     transaction: StoreTransaction,
@@ -191,10 +191,10 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
    * handler's writes. Returns `false` if the claim is no longer held, and the caller must then roll back.
    *
    * This method locks the job's row. The server ends the transaction if it then stays idle, so that a frozen process
-   * cannot keep the lock. If a job was claimed ahead and the settlement has no `ranMs`, the store looks up when the job
-   * started.
+   * cannot keep the lock. If the job had waited in the node's buffer and `settlement` has no `ranMs`, the store looks
+   * up when the job started.
    *
-   * @throws TransactionNotActiveError if the marked transaction has ended.
+   * @throws TransactionNotActiveError if the transaction that `transaction.mark` identifies has ended.
    * @throws StoreError if an earlier error has aborted the transaction (SQLSTATE 25P02).
    */
   abstract settleWithin(
@@ -251,8 +251,8 @@ export interface JobStoreFeatures {
    */
   readonly concurrentExchanges?: boolean;
   /**
-   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. A
-   * rescue must then count an execution for each job that was claimed ahead.
+   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. When
+   * the store rescues such an extra job, it must count an execution, because the job may have started.
    */
   readonly claimAhead?: boolean;
   /** True if the store supports the filter `errorGroups`. Otherwise a query with that filter is rejected. */

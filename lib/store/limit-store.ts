@@ -27,8 +27,8 @@ export interface DeclaredLimit extends LimitNumbers {
   /** Whether the concurrency and the rate are counted per key, using a key function. */
   readonly keyed: { readonly concurrency: boolean; readonly rateLimit: boolean };
   /**
-   * The jobs that use the limit. `shared` says whether the concurrency key and the rate key are empty for all jobs of
-   * that name.
+   * The jobs that use the limit. `shared.key` is true if the jobs of that name never have a concurrency key, and so all
+   * share one count. `shared.rateKey` says the same about the rate key.
    */
   readonly jobs: readonly {
     readonly name: string;
@@ -40,8 +40,8 @@ export interface DeclaredLimit extends LimitNumbers {
 export interface AdmissionRequest {
   readonly bucket: BucketRef;
   /**
-   * `want` and `wantAhead` mean the same as in {@link ExchangeRequest}, and both may be 0. A job may be claimed ahead
-   * only if all of its limits have keys and none has a rate.
+   * `want` and `wantAhead` mean the same as in {@link ExchangeRequest}, and both may be 0. A job may be claimed for the
+   * node's buffer (`wantAhead`) only if all of its limits have keys and none is a rate limit.
    */
   readonly want: number;
   readonly wantAhead: number;
@@ -49,8 +49,8 @@ export interface AdmissionRequest {
   /** The limits that the handlers declare. A limit that is not in this list does not hold any job back. */
   readonly limits: readonly DeclaredLimit[];
   /**
-   * True if the admission may fill all slots. Otherwise it leaves slots free for jobs without limits that come earlier
-   * in claim order.
+   * True if jobs with limits may fill all free slots. Otherwise the store leaves slots free for jobs without limits
+   * that should run earlier.
    */
   readonly alone?: boolean;
   /** This field and the following ones mean the same as in {@link ExchangeRequest}. */
@@ -67,17 +67,17 @@ export interface AdmissionAnswer {
   readonly paused: boolean;
   readonly claimed: readonly ClaimedJob[];
   /**
-   * True if the admission stopped early, because the next job cannot be claimed ahead or would make the reply too
-   * large.
+   * True if the store stopped claiming early, because the next job may not wait in the node's buffer or would make the
+   * reply too large.
    */
   readonly cutOff: boolean;
   /**
-   * True if the admission counted starts against a rate limit. The bucket's next admission confirms that the handlers
-   * were called, and the starts count from that moment. Until that confirmation, the starts count for a few seconds
-   * longer than the rate's window.
+   * True if this request counted job starts against a rate limit. The bucket's next `admit` call confirms that the
+   * handlers were called, and the starts count from that moment. Until that confirmation, the starts count for a few
+   * seconds longer than the rate's window.
    */
   readonly counted: boolean;
-  /** True if this admission did nothing, because another admission did not finish in time. */
+  /** True if this `admit` call did nothing, because it waited for another `admit` call that did not finish in time. */
   readonly busy: boolean;
   /**
    * The milliseconds until the worker should ask again. 0 means that more jobs may be ready now, and `undefined` means
@@ -102,7 +102,7 @@ export interface LimitUse {
   readonly waiting: number;
   /** True if there were too many jobs to count, so `waiting` is a lower bound or an estimate. */
   readonly approximate: boolean;
-  /** The end of the current hold, before which no job starts. Undefined if there is no hold. */
+  /** The time until which no job starts, because the limit or the key is on hold. Undefined if there is no hold. */
   readonly heldUntil: Date | undefined;
   /** When the rate limit and any hold allow the next start. Undefined if a job may start now. */
   readonly nextFreeAt: Date | undefined;
@@ -155,7 +155,7 @@ export abstract class LimitStore {
   abstract releasePermits(claims: readonly ClaimRef[]): Promise<boolean>;
   /**
    * Stores the limits that a node's code declares, and deletes limits that no node has declared for a long time. The
-   * stored limits are only for display, because each admission uses the limits in its own request.
+   * stored limits are only for display, because each `admit` call uses the limits in its own request.
    */
   abstract declare(limits: readonly DeclaredLimit[]): Promise<void>;
   /** Returns the job names from `names` for which at least one job is waiting for a limit. */
@@ -191,8 +191,8 @@ export abstract class LimitStore {
 }
 
 /**
- * A pseudo lane for wakeups about limits, which never contains jobs. Such a wakeup means that a permit is free or, with
- * `behind`, that a limit was changed.
+ * A pseudo lane for wakeups about limits, which never contains jobs. A wakeup for this lane means that a permit is
+ * free. If the wakeup has the flag `behind`, it means that a limit was changed.
  */
 export const LIMITS_LANE = '#limits';
 

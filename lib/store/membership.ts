@@ -42,8 +42,8 @@ export interface NodeRegistration {
    */
   readonly cordoned?: boolean;
   /**
-   * The grace period on which the node bases its heartbeat interval. A node with a shorter grace period must use this
-   * value to decide whether this node is dead. If absent, the deciding node uses its own.
+   * How long this node may go without a heartbeat before it counts as dead. Another node with a shorter grace period
+   * must use this value when it checks this node. If absent, the other node uses its own grace period.
    */
   readonly graceMs?: number;
   /** Details for `explain`. A store may ignore them. */
@@ -131,7 +131,10 @@ export interface BeatAnswer {
   readonly nodes: number;
   /** True if a rescue is needed, because a node has exceeded its grace period or a bucket has no live owner. */
   readonly lost: boolean;
-  /** The notices for this node. The heartbeat deletes them, so each notice is delivered only once. */
+  /**
+   * The notices about canceled jobs that are running on this node. The heartbeat deletes them, so each notice is
+   * delivered only once.
+   */
   readonly notices: readonly Notice[];
   /**
    * The milliseconds until the next recurring schedule in the cluster is due, or `undefined` if none will be due. The
@@ -162,8 +165,8 @@ export interface NodeView {
   /** The time since the last heartbeat, by the database's clock. */
   readonly heartbeatAgeMs: number;
   /**
-   * The grace period with which the node registered. A reader compares it with its own grace period, and uses the
-   * longer one.
+   * The grace period with which the node registered. To decide whether the node is dead, a caller uses this value or
+   * its own grace period, whichever is longer.
    */
   readonly graceMs?: number;
   /** The number of running executions at the node's last heartbeat. */

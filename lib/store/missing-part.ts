@@ -11,7 +11,7 @@ const missingParts = new WeakMap<object, (method: string) => Error>();
 const NOT_METHODS = /^(then|constructor|toJSON|toString|(on|before)(Module|Application)\w+)$/;
 
 /**
- * Returns a placeholder for a missing part.
+ * Returns a placeholder for an optional part that the store lacks, such as `BucketStore`.
  *
  * @param errorFor - Creates the error for a call of the named method.
  */
@@ -29,7 +29,7 @@ export function missingPart<Part extends object>(
   return part;
 }
 
-/** Returns the part, or `undefined` if it is only a placeholder. */
+/** Returns `part`, or `undefined` if it is only a placeholder for a feature that the store lacks. */
 export function unlessMissing<Part extends object>(part: Part | undefined): Part | undefined {
   return part && !missingParts.has(part) ? part : undefined;
 }

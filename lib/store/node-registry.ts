@@ -31,13 +31,17 @@ export interface NodeRegistry {
   /** Registers a node again after it was declared dead. Returns `undefined` if another process has taken its id. */
   returnNode(node: NodeRegistration): Promise<NodeRef | undefined>;
   /**
-   * Records a heartbeat, and returns the node's notices and the state of the cluster. Should take only one round trip.
+   * Records a heartbeat, and returns the notices about the node's canceled jobs and the state of the cluster. Should
+   * take only one round trip.
    */
   beat(request: BeatRequest): Promise<BeatAnswer>;
   /** Lists the registered nodes, oldest first. */
   nodes(): Promise<readonly NodeView[]>;
   setNodeState(node: NodeRef, state: 'running' | 'draining'): Promise<void>;
-  /** Removes a node together with its notices and its empty buckets, if the node's epoch still matches. */
+  /**
+   * Removes a node if its epoch still matches. Also removes its empty buckets and its unread notices about canceled
+   * jobs.
+   */
   removeNode(node: NodeRef): Promise<void>;
   /** Deletes the failure handlers that no node has had for `ageMs`, and returns the names of their jobs. */
   forgetFailureHandlers(ageMs: number): Promise<readonly string[]>;
@@ -64,8 +68,9 @@ export interface NodeRegistry {
   unservedLanes(): Promise<readonly UnservedLane[]>;
   /**
    * Lists the lanes and priorities that need a fallback bucket: their jobs have been due for longer than `afterMs`, and
-   * no active bucket of a live node serves them. Paused lanes are left out. Lanes with an active fallback bucket are
-   * left out too, unless that bucket belongs to the requesting node and is missing from `known`.
+   * no active bucket of a live node serves them. Paused lanes are left out, and so are lanes that already have an
+   * active fallback bucket. The exception is a fallback bucket that the requesting node owns without knowing it,
+   * because its id is missing from `known`.
    */
   starving(request: StarvingRequest): Promise<StarvingAnswer>;
   /**

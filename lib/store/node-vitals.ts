@@ -1,6 +1,6 @@
 /**
- * Declares the node stats: facts that only the node itself knows. `worker/node/` sends them with each heartbeat, so
- * that `explain` and `diagnose` can use them in any process.
+ * Declares the node stats, such as event loop lag and hung handlers, which only the node itself knows. `worker/node/`
+ * sends them with each heartbeat, so that `explain` and `diagnose` can use them in any process.
  */
 import type { LaneBlockedEvent } from '../events/ratchet-event-map.js';
 import type { HungHandlers } from '../events/ratchet-monitor.js';
@@ -13,8 +13,8 @@ export interface NodeVitals {
   /** The node's wall clock, in milliseconds since 1970. */
   readonly clockMs: number;
   /**
-   * How long each job that was claimed ahead has been running, keyed by `id/claimSeq`. The database has no start time
-   * for these jobs.
+   * The running time of each job that started from the node's buffer, keyed by `id/claimSeq`. The database has no start
+   * time for these jobs.
    */
   readonly runningMs: Readonly<Record<string, number>>;
   /** The jobs that have a slot, but whose handlers are waiting for a transaction. Each entry is `id/claimSeq`. */

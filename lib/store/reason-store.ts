@@ -1,6 +1,6 @@
 /**
- * Declares the optional part of a store that reads the facts for `explain` and `diagnose`. `client/reasons/` turns the
- * facts into explanations and findings.
+ * Declares the optional part of a store that reads the state of jobs and nodes for `explain` and `diagnose`.
+ * `client/reasons/` turns that data into explanations and findings.
  */
 import type { RowHolder } from '../errors/control-errors.js';
 import type { BatchProgress } from '../jobs/batches.js';
@@ -15,18 +15,19 @@ import type { WaitCycle } from './wait-graph.js';
 export { MAX_COUNTED } from './findings/words.js';
 
 /**
- * Reads facts about jobs and nodes for `explain` and `diagnose`. Every read must do a bounded amount of work and change
- * nothing, and any read may reject. All times use the store's clock.
+ * Reads the state of jobs and nodes for `explain` and `diagnose`. Every read must do a bounded amount of work and
+ * change nothing, and any read may reject. All times use the store's clock.
  */
 export abstract class ReasonStore {
-  /** Returns the facts about one job, or `undefined` if the job does not exist. */
+  /** Returns the data that `explain` needs about one job, or `undefined` if the job does not exist. */
   abstract job(id: string): Promise<JobFacts | undefined>;
   /** The checks for `diagnose`, or `undefined` if this store does not support them. */
   abstract readonly examination: Examination | undefined;
 }
 
 /**
- * The reads behind `diagnose`. Each subject has its own method, so that one failed read does not prevent the others.
+ * The queries that `diagnose` runs. Each subject, such as the schema or the server, has its own method, so that one
+ * failed query does not prevent the others.
  */
 export interface Examination {
   /**
@@ -45,8 +46,8 @@ export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
   /** True if the job has recorded steps, so nodes whose release does not support steps will not claim it. */
   readonly hasSteps?: boolean;
   /**
-   * The job's version as it is stored. Set if that version may include `HASHED_KEYS_MARK`, the offset for jobs with
-   * hashed idempotency keys.
+   * The job's version as it is stored. Only set if it may include `HASHED_KEYS_MARK`, a number that is added to the
+   * version when the job's steps use hashed idempotency keys.
    */
   readonly hashedVersion?: number;
 };
@@ -189,7 +190,7 @@ export interface JobsFacts {
     readonly jobId: string;
     readonly failedAt: Date;
   })[];
-  /** The cycles of jobs that wait for each other through ordered queues. */
+  /** The groups of jobs that wait for each other in a cycle, through limits that run the jobs of a key in order. */
   readonly cycles?: readonly WaitCycle[];
   /** Set if the result is incomplete. Lanes whose names sort after this lane were left out. */
   readonly cutAfterLane?: string;

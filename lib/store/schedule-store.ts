@@ -123,8 +123,8 @@ export interface ScheduleWrite {
   readonly anchor: Date;
   /**
    * The next due time. `undefined` means never, because the schedule is disabled, is paused, has the scope `node` or
-   * has no more due times. `keep` leaves the stored value unchanged. A writer needs `keep` because firing changes the
-   * due time without changing the revision, so the value that the writer read may be out of date.
+   * has no more due times. `keep` leaves the stored value unchanged. Use `keep` instead of writing back a value that
+   * was read earlier, because firing changes the due time without changing the revision.
    */
   readonly nextAt: Date | undefined | 'keep';
 }
@@ -233,9 +233,9 @@ export type DueSchedule = ScheduleSpec & {
   readonly nextAt: Date;
   readonly lastAt: Date | undefined;
   /**
-   * The number of missed occurrences that have not yet been reported to a job. Each firing adds the counts in
-   * {@link Firing.missed}. A firing resets the number to 0 if one of its runs becomes a job or waits. The engine adds
-   * this number to `missed` of the next firing's first run.
+   * The number of missed occurrences that no job of the schedule has been told about yet. The engine adds this number
+   * to `missed` of the next run. When the schedule fires, the store resets the number to 0 if a run becomes a job or
+   * waits. Otherwise the store adds the counts in {@link Firing.missed}.
    */
   readonly untold: number;
 };
@@ -263,9 +263,9 @@ export interface PlannedRun {
   /** The number of missed occurrences to report to the job's handler. */
   readonly missed: number;
   /**
-   * Decides what happens if the schedule is busy. It is busy if it has a live job or a waiting occurrence, or if an
-   * earlier run of the same firing exists. With `follow`, the run waits for earlier runs of the same firing, but is
-   * skipped if the schedule was already busy before the firing.
+   * Decides what happens to this run if the schedule is busy. A schedule is busy if it has a live job or a waiting
+   * occurrence. It is also busy for every run after the first in {@link Firing.runs}. With `follow`, the run waits for
+   * the earlier runs in that list, but is skipped if the schedule was already busy before them.
    */
   readonly ifBusy: 'run' | 'skip' | 'wait' | 'follow';
 }

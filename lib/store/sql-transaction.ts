@@ -9,8 +9,9 @@
  */
 export interface StoreTransaction {
   /**
-   * A string that is unique to one transaction or savepoint. It is set if the transaction can end without Ratchet's
-   * involvement. A write with this mark must happen inside that transaction or not at all. See {@link JobStore.enlist}.
+   * A string that identifies one transaction or savepoint. It is set if the transaction can end without Ratchet's
+   * involvement. A write that is given this string must happen inside that transaction or not at all. See
+   * {@link JobStore.enlist}.
    */
   readonly mark?: string;
   /**
@@ -19,9 +20,9 @@ export interface StoreTransaction {
    */
   readonly isForHandler?: boolean;
   /**
-   * Set if the client does not report savepoints, and its commit does not wait for Ratchet's writes. Each call then has
-   * a new `mark`. The store may forget the marks that sort within `spentMarks`, which includes `from` and excludes
-   * `before`.
+   * Set if the app's database client does not report savepoints, and its commit does not wait for Ratchet's writes.
+   * Each call to Ratchet then identifies the transaction with a new `mark` string. `spentMarks` is the range of strings
+   * that are no longer in use, and that the store may forget. The range includes `from` and excludes `before`.
    */
   readonly unheard?: { readonly spentMarks: readonly [from: string, before: string] };
   /**

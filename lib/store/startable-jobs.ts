@@ -1,12 +1,13 @@
 /**
  * Computes how many jobs with limits could start now if there were enough slots. The backlog statistics count these
- * jobs as due. The PostgreSQL store and the memory store gather the facts and call this file, which does no I/O.
+ * jobs as due. The PostgreSQL store and the memory store read the due jobs and the free permits, and pass them to this
+ * file, which does no I/O.
  */
 import type { PriorityRank } from '../jobs/priority.js';
 
 /**
- * A group of due jobs that all need the same permits, and that are not held back by their order, a paused limit or a
- * hold.
+ * A group of due jobs that all need the same permits. The jobs do not wait for an earlier job of their key, and none of
+ * their limits is paused or on hold.
  */
 export interface ReadyJobs {
   readonly count: number;
@@ -19,7 +20,7 @@ export interface ReadyJobs {
 }
 
 /**
- * Hands out the free permits by priority and age. As in an admission, a job gets all of its permits or none. Paused
+ * Hands out the free permits by priority and age. As in a real claim, a job gets all of its permits or none. Paused
  * lanes come last, because their jobs cannot take a permit away from another job.
  *
  * @param free - The number of free permits for each id. A permit that is not listed is unlimited.

@@ -80,8 +80,8 @@ export interface BacklogView {
    */
   readonly waiting: number;
   /**
-   * The number of due jobs that are held back by a concurrency limit, a rate limit, their order, a hold or a paused
-   * limit. Ratchet always sets this field.
+   * The number of due jobs that a limit holds back. The cause may be the limit's concurrency or rate, an earlier job of
+   * the same key, a hold or a pause. Ratchet always sets this field.
    */
   readonly heldByLimit?: number;
   /** The number of jobs that are waiting for a signal, a time or a batch. Ratchet always sets this field. */

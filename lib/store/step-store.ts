@@ -63,8 +63,8 @@ export interface StepRecord {
    */
   readonly answerNo?: number | undefined;
   /**
-   * True if the step ran inside a transaction of the app. The record then counts only if the step's
-   * {@link StepStore.noteWithin} was committed.
+   * True if the step ran inside a transaction of the app. The record then counts only if that transaction was
+   * committed, together with the write of {@link StepStore.noteWithin}.
    */
   readonly needsCommit?: boolean | undefined;
   /** True if the step may have changed rows in the app's transaction. */
@@ -102,7 +102,7 @@ export interface WaitBranch {
   readonly key?: string;
   /** Signals also count if they were sent up to this many milliseconds before the job was enqueued. */
   readonly sinceMs?: number;
-  /** The length of the timer, counted from the first time that this branch is written. */
+  /** The length of the timer, counted from the first time that the timer is written to the store. */
   readonly delayMs?: number;
   readonly until?: Date;
 }
@@ -114,9 +114,14 @@ export interface WaitBranch {
 export interface StepWrite extends ClaimRef {
   readonly records: readonly StepRecord[];
   readonly waits?: readonly WaitBranch[];
-  /** The names of records to delete, together with their wait branches. None of these names appears in `records`. */
+  /**
+   * The names of the step and wait records to delete, together with the signals and timers that they wait for. None of
+   * these names appears in `records`.
+   */
   readonly forget?: readonly string[];
-  /** The names of open waits whose branches must be deleted. Their records are kept for display. */
+  /**
+   * The names of open waits that must stop waiting for their signals and timers. Their records are kept for display.
+   */
   readonly unawait?: readonly string[];
   /**
    * Sets whether a cancel or a permanent failure must be followed by an undo. If absent, the setting stays unchanged.
@@ -137,8 +142,8 @@ export interface StepWrite extends ClaimRef {
 /** A request to check the open waits of one job. */
 export interface WaitCheck extends ClaimRef {
   /**
-   * The number of extra signals to read from each source, in addition to one for each branch. If `undefined`, no
-   * signals are read.
+   * The store reads one signal for each {@link WaitBranch} that waits for a signal, plus this many extra signals for
+   * each signal name and key. If `undefined`, no signals are read.
    */
   readonly signalsAhead: number | undefined;
 }
@@ -149,7 +154,10 @@ export interface Moment {
   readonly rank: number;
 }
 
-/** The state of one branch of an open wait. */
+/**
+ * The state of one branch of an open wait. A branch is one event that can end the wait: a signal, a timer or the end of
+ * a batch.
+ */
 export interface OpenBranch {
   readonly step: string;
   readonly branch: string;
@@ -157,7 +165,10 @@ export interface OpenBranch {
   readonly came?: Moment | undefined;
   /** The milliseconds until the branch's timer expires. Only set while the timer is running. */
   readonly dueInMs?: number | undefined;
-  /** Set if the branch waits for a signal. Branches that wait for the same signals have the same source. */
+  /**
+   * Identifies the signals that this branch waits for, if any. Branches that wait for the same signals have the same
+   * value.
+   */
   readonly source?: string | undefined;
 }
 
@@ -168,10 +179,10 @@ export interface SentSignal extends Moment {
   readonly identity: string;
 }
 
-/** The signals from one source that the job has not received yet, earliest first. */
+/** The signals with one name and key that the job has not received yet, earliest first. */
 export interface SourceSignals {
   readonly signals: readonly SentSignal[];
-  /** True if the source may have later signals that were not read. */
+  /** True if there may be later signals with this name and key that were not read. */
   readonly isCut: boolean;
 }
 
@@ -181,7 +192,7 @@ export interface OpenWaitsState {
   readonly sources: ReadonlyMap<string, SourceSignals>;
 }
 
-/** Ends the open wait `step` with one of its branches. */
+/** Ends the open wait named `step`. `branch` names the signal, timer or batch that ends it. */
 export interface WaitEnding {
   readonly step: string;
   readonly branch: string;
@@ -330,7 +341,10 @@ export abstract class StepStore<Tx = unknown> {
    * periodic sweep.
    */
   abstract signal(signal: NewSignal, transaction?: Tx): Promise<void>;
-  /** Makes jobs due whose signal or batch end has been committed, but not processed yet. Must not wait for locks. */
+  /**
+   * Wakes each waiting job whose signal has arrived or whose batch has ended, by making the job due. Only events that
+   * are committed and not yet processed count. Must not wait for locks.
+   */
   abstract wake(): Promise<Woken>;
   /** Returns `true` if a job is currently waiting for this signal. */
   abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;

@@ -76,7 +76,10 @@ export interface StoreConnection<Tx = unknown> {
   readonly statistics?: StatisticsStore | undefined;
   /** Stores the counters that workers report. Only needed if `statistics` reads them. */
   readonly tallies?: TallyStore | undefined;
-  /** Reads the facts for `explain` and `diagnose`. Without this part, `explain` uses only the required parts. */
+  /**
+   * Reads the state of jobs and nodes for `explain` and `diagnose`. Without it, `explain` uses only the queries that
+   * every store has.
+   */
   readonly reasons?: ReasonStore | undefined;
   /** Logs the manual actions that operators take from the command line and the dashboard. */
   readonly actions?: ActionLog | undefined;

@@ -29,18 +29,21 @@ export interface TestSupport {
   /** Changes the send time of the given signals to the present, if time travel has put it in the future. */
   rewindSignals?(signals: readonly SignalRef[]): Promise<void>;
   /**
-   * Sets the schedules that a tester's node uses, and counts as a heartbeat of that node. A tester's node is a node
-   * that registered without `graceMs`. Returns another live node that has one of these schedules, if there is one.
+   * Registers the schedules that a `manualRatchet` tester uses, and counts as a heartbeat of the tester's node. The
+   * store can recognize such a node because it registered without `graceMs`. Returns another live node that has one of
+   * these schedules, if there is one.
    */
   holdSchedules?(
     node: NodeRef,
     ids: readonly string[],
   ): Promise<{ readonly nodeId: string; readonly scheduleId: string } | undefined>;
   /**
-   * Reverts the effects of time travel on the given schedules, except for schedules that a live tester holds. It
-   * deletes the occurrences and live jobs that were created in the future, corrects `lastAt`, and resets `nextAt` to
-   * the given time. For all given schedules, it also deletes the live jobs listed in `ownJobIds`. It never deletes a
-   * job that a live node is running.
+   * Reverts the effects of time travel on the given schedules. It deletes the occurrences and live jobs that were
+   * created in the future, corrects `lastAt`, and resets `nextAt` to the given time. Schedules that a live tester has
+   * registered with `holdSchedules` are not reverted.
+   *
+   * For all given schedules, it also deletes the live jobs listed in `ownJobIds`. It never deletes a job that a live
+   * node is running.
    */
   rewindSchedules?(
     schedules: readonly { readonly id: string; readonly nextAt: Date | undefined }[],

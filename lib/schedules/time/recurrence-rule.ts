@@ -147,8 +147,8 @@ class CronRule implements RecurrenceRule {
   }
 
   /**
-   * True if the rule needs an extra run at the start of the span, because a matching wall time in the gap before the
-   * span would otherwise never run.
+   * True if the rule needs an extra run at the start of this period, right after the clocks were put forward. The extra
+   * run replaces a matching local time that the clocks skipped, and that would otherwise never run.
    */
   private needsExtraRun({ start, offset, before }: ZoneSpan): boolean {
     const gap = offset - before;

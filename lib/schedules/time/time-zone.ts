@@ -68,8 +68,8 @@ export class TimeZone {
   }
 
   /**
-   * Returns the span that contains an instant. Spans are also split at chunk boundaries, so a span's start or end is
-   * not always a clock change.
+   * Returns the period of constant UTC offset that contains an instant. Offsets are loaded in chunks of four weeks, and
+   * periods are split at the end of each chunk. So the start or end of a period is not always a clock change.
    */
   spanAt(second: number): ZoneSpan {
     if (this.last && second >= this.last.start && second < this.last.end) return this.last;
@@ -86,8 +86,8 @@ export class TimeZone {
   }
 
   /**
-   * Returns the latest wall time that the clocks have shown up to this instant. During the second pass of a repeated
-   * hour, that is the end of the hour.
+   * Returns the latest local time that the clocks have shown up to this instant. While an hour is being repeated after
+   * the clocks were put back, that is the end of that hour.
    */
   reached(second: number): number {
     let span = this.spanAt(second);

@@ -20,8 +20,9 @@ export interface WallFields {
   /** The weekdays that match only on their last occurrence in the month, such as 5 for `5L`. */
   readonly lastWeekdays: readonly number[];
   /**
-   * True if the day-of-month field allows every day, however that is written. The weekday field alone then decides, and
-   * `anyWeekday` works the other way round. If both fields are restricted, a day matches if either field allows it.
+   * True if the day-of-month field allows every day, however that is written. Only the weekday field then decides which
+   * days match. Likewise, with `anyWeekday`, only the day-of-month field decides. If both fields are restricted, a day
+   * matches if either field allows it.
    */
   readonly anyDayOfMonth: boolean;
   readonly anyWeekday: boolean;

@@ -29,8 +29,8 @@ export function isControllable(job: JobState, action: ControlAction['kind']): bo
  * Returns the change that an action makes to a job, or `undefined` if the action does not apply. Before a redrive, the
  * store must check that no live job holds the business key.
  *
- * @param firstStepAt - When the job's first step began. For a job that was claimed ahead, this is the only evidence
- * that the job has started.
+ * @param firstStepAt - When the job's first step began. For a job that was claimed for a node's buffer, this is the
+ * only evidence that the job has started.
  */
 export function afterAction(
   job: JobState,

@@ -1,8 +1,8 @@
 /**
- * Decides which jobs with limits a bucket may claim. The memory store reads the first jobs of each key queue that has
- * free permits, calls `chooseAdmissions`, and claims the chosen jobs before any other admission runs.
- * A rival is another bucket that shares a limit, but runs different jobs. A suspect is a job that was running in two or
- * more crashes.
+ * Decides which jobs with limits a bucket may claim. Such a claim is called an admission. The jobs that wait for the
+ * same limit keys form a queue. The memory store reads the first jobs of each queue that has free permits, calls
+ * `chooseAdmissions`, and claims the chosen jobs before any other admission runs.
+ *
  * PostgreSQL has the same rules in the SQL functions `admit`, `rate_room` and `look_at_lines` of migrations 10 and 14.
  */
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
@@ -10,16 +10,17 @@ import { holdKeyOf, LOOP_EXECUTIONS, type Turn } from '../../jobs/turns.js';
 import type { AdmissionRequest, LimitNumbers } from '../limit-store.js';
 
 /**
- * A start counts against a rate for this much longer than the window, until the node confirms that it has called the
- * handler.
+ * Until the node confirms that it has called a job's handler, the job's start counts against a rate limit for the
+ * limit's window plus this time.
  */
 export const UNCONFIRMED_MS = 5_000;
 const WOKEN_HEAD_START_MS = 0.001;
-/** The delay before a rate is checked again, if it is used up and waits for a node to confirm a start. */
+/** The delay before a used-up rate limit is checked again, while a node has not yet confirmed that it started a job. */
 const CONFIRMATION_MS = 20;
 
 /**
- * One condition for starting a job: free concurrency, an available start under a rate, or the end of a pause or hold.
+ * One condition that a limit sets for starting a job. For example, the concurrency or the rate must allow another job,
+ * or a pause or hold must be over.
  */
 export interface Permit {
   readonly kind: 'pause' | 'hold' | 'rate' | 'concurrency' | 'suspect';
@@ -29,7 +30,7 @@ export interface Permit {
   readonly capacity: number;
   /** When the permit becomes available again, if that depends only on time. */
   readonly freeAtMs?: number | undefined;
-  /** True if a job that takes this permit must start immediately, and so cannot be claimed ahead. */
+  /** True if a job that takes this permit must start immediately, and so may not wait in the node's buffer. */
   readonly needsSlot?: boolean;
   /** True if the permit has no key, so all jobs under the limit need it. */
   readonly isShared?: boolean;
@@ -47,7 +48,7 @@ export interface LimitKeyState extends LimitNumbers {
   readonly isPaused: boolean;
   /** The number of jobs and hung handlers that hold a permit for the key. */
   readonly running: number;
-  /** The starts that were counted under the rate key, earliest first. */
+  /** The job starts that count against the rate limit for this key, earliest first. */
   readonly starts: readonly Start[];
   /**
    * When the hold on the whole limit ends, or 0 if there is none. `keyHeldUntilMs` is the same for the hold on this
@@ -105,8 +106,8 @@ export interface DueJob extends Position {
 
 export interface Candidate extends DueJob {
   /**
-   * The later of the job's own position and the last start from its key queue. Sorting by this value keeps the backlog
-   * of one key from delaying other keys.
+   * The job's due time, or the last start of a job with the same limit keys, whichever is later. Sorting by this value
+   * keeps the backlog of one key from delaying other keys.
    */
   readonly since: Position;
   /** True if the job was woken from a wait and goes before the backlog. The function `goesFirst` decides this. */
@@ -117,9 +118,9 @@ export interface Candidate extends DueJob {
 }
 
 /**
- * Decides whether a woken job goes before the backlog of its priority. Two kinds of jobs could starve the backlog that
- * way: a job that waits in a loop, and the jobs of a key with more woken jobs than its last admission took. So in one
- * of every `FAIR_ROUND_EVERY` admissions, these jobs wait like all other jobs.
+ * Decides whether a job that was woken from a wait goes before the backlog of its priority. Usually it does, but two
+ * cases could starve the backlog. A job may wait and wake in a loop, or one limit key may have more woken jobs than the
+ * last claim took. So in one of every `FAIR_ROUND_EVERY` claims, such jobs wait like all other jobs.
  */
 export function goesFirst(
   job: { executions: number; isOrdered: boolean; wasQueueServed: boolean },
@@ -131,20 +132,23 @@ export function goesFirst(
 export interface AdmissionFacts<Job extends Candidate> {
   readonly nowMs: number;
   /**
-   * The first due jobs of each key queue whose permits are all available. A strictly ordered queue contributes only one
-   * job.
+   * The jobs that wait for the same limit keys form a queue. This field has the first due jobs of each queue whose
+   * permits are all available. A strictly ordered queue contributes only one job.
    */
   readonly queues: readonly (readonly Job[])[];
   /** The first due jobs without limits that the bucket could claim. */
   readonly unlimited: readonly DueJob[];
-  /** The jobs that other buckets would admit now, and that this bucket cannot run. */
+  /**
+   * The jobs with limits that other buckets would claim now, and that this bucket cannot run. They compete with this
+   * bucket's jobs for permits.
+   */
   readonly rivals: readonly Job[];
 }
 
 export interface Admissions<Job> {
-  /** The jobs to claim, in order. If `begun` is false, the job is claimed ahead. */
+  /** The jobs to claim, in order. If `begun` is false, the job goes into the node's buffer instead of starting. */
   readonly chosen: readonly { readonly job: Job; readonly begun: boolean }[];
-  /** True if the list ends early, because the next job cannot be claimed ahead and no slot is free. */
+  /** True if `chosen` ends early, because no slot is free and the next job may not wait in the node's buffer. */
   readonly cutOff: boolean;
   /** True if at least one job got all of its permits, even if a job without limits then won its slot. */
   readonly hadPermits: boolean;
@@ -196,8 +200,8 @@ export function chooseAdmissions<Job extends Candidate>(
   const leftPermits = new Set(own.flatMap((job) => outranked.get(job) ?? []));
   const winners = own.filter((job) => !outranked.has(job));
 
-  // The jobs that got permits compete for slots with jobs without limits, in claim order. The slots that they win are
-  // then assigned among them in fair order.
+  // The jobs that got permits compete for slots with jobs without limits, by priority and due time. The slots that they
+  // win are then shared out in the order of `winners`, which is fair across limit keys.
   const positions = winners.map((job) => positioned(job, job)).sort(inClaimOrder);
   const slots = [
     ...positions.map((position, index) => ({ place: position, job: winners[index] })),
@@ -246,8 +250,8 @@ export function byPosition(a: Position, b: Position): number {
 }
 
 /**
- * Returns a job's position in an ordered queue. A job that has already run keeps the position from its enqueue, and a
- * delayed job joins the queue when it is due.
+ * Returns a job's position among the jobs of one limit key that must run in order. A job that has already run keeps the
+ * position from its enqueue, and a delayed job takes its position when it is due.
  */
 export function orderedPositionMs(executions: number, createdAt: Date, scheduledAt: Date): number {
   return executions > 0 ? createdAt.getTime() : Math.max(createdAt.getTime(), scheduledAt.getTime());

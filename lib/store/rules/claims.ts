@@ -1,7 +1,6 @@
 /**
  * Decides which job a claim takes first, how the claim changes the job, and what the worker receives. The memory store
- * calls these rules, and PostgreSQL has the same rules in SQL. A suspect is a job that was running in two or more
- * crashes.
+ * calls these rules, and PostgreSQL has the same rules in SQL.
  */
 import { PLAIN_ATTRIBUTES, type PlainAttributes, type ShownAttributes } from '../../jobs/job-attributes.js';
 import { claimOrder, type PriorityRank } from '../../jobs/priority.js';
@@ -43,8 +42,8 @@ export function isSuspect({ crashes }: JobState): boolean {
 }
 
 /**
- * Sorts due jobs in the order in which a claim takes them. If the request allows a suspect, the oldest suspect comes
- * first. All other suspects are left out.
+ * Sorts due jobs in the order in which a claim takes them. Jobs that were running in two or more crashes (suspects) are
+ * left out. The exception is the oldest suspect, which comes first if the request allows one.
  */
 export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState }>(
   due: readonly Job[],
@@ -57,8 +56,8 @@ export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState 
 }
 
 /**
- * Cuts the list before the first job that has run before and would get no free slot. Such a job must not be claimed
- * ahead, because a crash of a buffered job is not counted.
+ * Cuts the list before the first job that has run before and would get no free slot. Such a job must not wait in the
+ * node's buffer, because a crash of a buffered job is not counted.
  */
 export function claimable<Job extends { readonly state: JobState }>(
   inOrder: readonly Job[],
@@ -75,7 +74,7 @@ export function canRun(handlers: readonly HandlerFilter[], job: HandlerFilter): 
 /**
  * Returns the state of a job after a bucket has claimed it.
  *
- * @param begunAt - When the job starts, or `undefined` if it is claimed ahead.
+ * @param begunAt - When the job starts, or `undefined` if it first waits in the node's buffer.
  */
 export function afterClaim(job: JobState, bucket: BucketRef, begunAt: Date | undefined): JobState {
   const claimSeq = job.claimSeq + 1;

@@ -20,8 +20,8 @@ export interface JobState {
   /** The node that is running the job, or on which the job ended. */
   readonly node?: string | undefined;
   /**
-   * When the current execution started. A job that was claimed ahead is `running` without this time, until its outcome
-   * reports the start.
+   * When the current execution started. A job that was claimed for a node's buffer is `running` without this time,
+   * until its outcome reports the start.
    */
   readonly begunAt?: Date | undefined;
   readonly endedAt?: Date | undefined;
@@ -43,7 +43,7 @@ export interface JobState {
   readonly versionMark: number;
   /** True if the job's handler is suspended at a wait. `scheduledAt` is then the job's earliest timer. */
   readonly waits: boolean;
-  /** True if something that the job waits for arrived while the job was still running. */
+  /** True if a signal or another event that the job waits for arrived while the job was still running. */
   readonly woken: boolean;
   /**
    * `owed` means that a failure or cancel must first undo the job's steps. `begun` means that the undo is in progress.
@@ -156,7 +156,7 @@ export function executionOf(
 
 /**
  * Records the start time and counts the execution. Does nothing if the job has already started, or if the start time is
- * unknown because the job was claimed ahead.
+ * unknown because the job was claimed for a node's buffer.
  */
 export function started(job: JobState, begunAt: Date | undefined): JobState {
   return job.begunAt || !begunAt ? job : { ...job, begunAt, executions: job.executions + 1 };

@@ -7,20 +7,21 @@ import type { BatchCounts } from '../../jobs/batches.js';
 import type { BatchState, Moment, NewBatch, SentSignal, SourceSignals, StepRecord } from '../step-store.js';
 
 /**
- * A batch that is not closed and has no live parent counts as abandoned once it has received no new job for this long.
+ * A batch counts as abandoned after it has received no new job for this long. This applies only while the batch still
+ * accepts jobs and has no live parent job.
  */
 const ABANDONED_AFTER_MS = 3_600_000;
 
 /**
- * True if a write replaces the stored record. A write may be repeated or arrive late, so only a later attempt replaces
- * a record that has ended.
+ * True if the `written` step record replaces the stored one. A write may be repeated or arrive late, so once a step has
+ * ended, only a later attempt replaces its record.
  */
 export function replacesRecord(written: StepRecord, known: StepRecord): boolean {
   return written.tries > known.tries || (known.state === 'open' && written.tries === known.tries);
 }
 
 export interface StoredSignal extends SentSignal {
-  /** When the first signal with this identity was sent. */
+  /** When this signal was first sent. For a repeated signal, this is the time of the original. */
   readonly first: Moment;
 }
 
