@@ -1,8 +1,8 @@
 /**
- * Claims and settles jobs for `RatchetTester`, one at a time, with the same store requests that a worker sends: an
- * exchange (a request that settles and claims jobs) and an admission (a claim of jobs with limits). On the first claim,
- * the source registers as a node and rescues the jobs that an earlier process with the same node id left running. It
- * opens a bucket for each lane that it searches.
+ * Claims and settles jobs for `RatchetTester`, one at a time, with the same store requests that a worker sends.
+ * `exchange` settles and claims jobs, and `admit` claims jobs with limits. On its first claim, this class registers as
+ * a node, and rescues the jobs that an earlier process with the same node id left running. It opens a bucket for each
+ * lane that it searches.
  */
 import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
@@ -72,7 +72,7 @@ export class JobSource {
   #registering: Promise<void> | undefined;
   #node: NodeRef | undefined;
   #declared: readonly DeclaredLimit[] | undefined;
-  /** True if the application has jobs with limits. Each claim then starts with an admission. */
+  /** True if the application has jobs with limits. Each claim then looks for such a job first. */
   #usesLimits = false;
 
   constructor(private readonly parts: JobSourceParts) {
@@ -191,8 +191,8 @@ export class JobSource {
   }
 
   /**
-   * Tries an admission first and then an ordinary claim, as a real node does. The admission claims nothing if a job
-   * without limits comes earlier in claim order.
+   * Tries to claim a job with limits first, and then a job without limits, as a real node does. The first attempt
+   * claims nothing if a job without limits is next in line.
    */
   async #claim(handlers: readonly HandlerFilter[]): Promise<ClaimAnswer> {
     let nextDueInMs: number | undefined;
@@ -212,8 +212,8 @@ export class JobSource {
           return { job, nextDueInMs: undefined };
         }
         nextDueInMs = Math.min(nextDueInMs ?? Infinity, answer.nextDueInMs ?? Infinity);
-        // A `nextDueInMs` of 0 means "try again now". Either the admission left the slot to a job without limits that
-        // was not claimed, or it only checked key queues that had no job for it.
+        // A `nextDueInMs` of 0 from `admit` means "try again now". Either `admit` left the slot free for a job without
+        // limits, which was then not claimed, or it only checked limit keys that had no job to start.
         if (admission?.nextDueInMs !== 0) break;
       }
     }
@@ -238,27 +238,27 @@ export class JobSource {
     return (this.#declared = declared);
   }
 
-  /** Tries to claim a job with limits. Returns `undefined` if the application uses no limits. */
+  /** Tries to claim a job with limits (an admission). Returns `undefined` if the application uses no limits. */
   async #admit(exchange: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer | undefined> {
     const { limits } = this.store;
     const request = { ...exchange, wantAhead: 0, alone, limits: await this.#declareLimits() };
     if (!limits || !this.#usesLimits) return undefined;
     let answer = await limits.admit(request);
-    // `busy` means that an admission of a parallel test is still running. Each attempt waits for it, so this loop does
-    // not spin.
+    // `busy` means that an `admit` call of a parallel test is still running. Each attempt waits for that call, so this
+    // loop does not spin.
     while (answer.busy) answer = await limits.admit(request);
     if (!answer.counted) return answer;
     for (const { turns = [] } of answer.claimed)
       for (const { limit, rateKey } of turns) this.shared?.traces.noteLimitKey(limit, rateKey);
-    // A second, empty admission confirms the start. Without it, the start would count against the rate for a few extra
-    // seconds.
+    // A second `admit` call, which claims nothing, confirms that the job has started. Without it, the job would count
+    // against the rate limit for a few extra seconds.
     await limits.admit({ ...request, want: 0 });
     return answer;
   }
 
   /**
-   * Returns the time until a job with limits can start, and whether such a job can start now. The reply to an admission
-   * does not have this information. It only says when to poll again, which is every second while any job waits.
+   * Returns the time until a job with limits can start, and whether such a job can start now. The reply of `admit` does
+   * not have this information. It only says when to poll again, which is every second while any job waits.
    */
   async #nextLimitedStart(
     handlers: readonly HandlerFilter[],

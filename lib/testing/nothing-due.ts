@@ -8,7 +8,7 @@ import type { JobView, StepWait, WaitingForLimit } from '../store/job-control.js
 import type { Others } from './shared-store.js';
 import { NothingDueError } from './testing-errors.js';
 
-/** The facts that decide whether the tester can run a job now. */
+/** The time, lanes and handlers that decide whether the tester can run a job now. */
 export interface RunnerFacts {
   readonly now: Date;
   readonly lanes: readonly string[];

@@ -366,8 +366,8 @@ export class RatchetTester {
   }
 
   #runExclusive<T>(work: () => Promise<T>): Promise<T> {
-    // Catch up before and after each operation, so that callers who watch a job see every change, however fast the test
-    // is.
+    // Update the callers that watch a job before and after each operation, so that they see every change, however fast
+    // the test is.
     const { results, steps } = this.#parts;
     const watched = async (): Promise<T> => {
       await steps?.whenIdle();

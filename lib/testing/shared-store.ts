@@ -36,7 +36,9 @@ export class SharedStore {
   /** The ids of the schedules that this application has created, changed or triggered. */
   readonly #usedSchedules = new Set<string>();
   readonly #unsubscribes: readonly (() => void)[];
-  /** The ids of the `@Recurring` schedules that this test rewinds to real time. */
+  /**
+   * The ids of the `@Recurring` schedules whose due times this test resets to real time, to undo moves of the clock.
+   */
   #rewoundIds: readonly string[] = [];
   #holder: NodeRef | undefined;
   #hasWarned = false;
@@ -70,7 +72,10 @@ export class SharedStore {
     return isOwn ? this.#startedAt : undefined;
   }
 
-  /** Rewinds the `@Recurring` schedules to real time, in case an earlier test was killed before it could do so. */
+  /**
+   * Resets the due times of the `@Recurring` schedules to real time, in case an earlier test moved the clock and was
+   * killed before it could clean up.
+   */
   async begin(startedAt: Date): Promise<void> {
     const { store, handlers } = this.parts;
     this.#startedAt = startedAt;
@@ -79,7 +84,7 @@ export class SharedStore {
     await this.#rewindSchedules([]);
   }
 
-  /** Prevents other tests from rewinding the `@Recurring` schedules while this test uses them. */
+  /** Prevents other tests from resetting the due times of the `@Recurring` schedules while this test uses them. */
   async holdSchedules(node: () => Promise<NodeRef>): Promise<void> {
     if (this.#rewoundIds.length === 0) return;
     this.#holder = await node();
@@ -136,8 +141,8 @@ export class SharedStore {
     const { jobIds, limitKeys, signals } = this.traces;
     for (const off of this.#unsubscribes) off();
     if (this.#holder) {
-      // Release the hold before rewinding. If two tests end at the same time, the later test can then rewind the
-      // schedules.
+      // Mark the schedules as unused before resetting their due times. If two tests end at the same time, the later
+      // test is then free to reset them.
       await testing?.holdSchedules?.(this.#holder, []);
       await this.#rewindSchedules(jobIds);
     }

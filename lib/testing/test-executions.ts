@@ -209,7 +209,7 @@ export class TestExecutions {
       const { job } = execution;
       if (job.id !== jobId || (claimSeq !== undefined && key !== keyOf(jobId, claimSeq))) continue;
       this.#emitLost(job, 'canceled');
-      // Ignore errors, because the source may already be closed. In that case, no job is waiting for the permits.
+      // Ignore errors, because the tester may already be closed. In that case, no job is waiting for the permits.
       this.runExclusive(() => this.#keepPermits(job)).catch(() => undefined);
       execution.abort('canceled');
       cut('canceled');
@@ -304,7 +304,7 @@ export class TestExecutions {
     const { job } = execution;
     const { store } = this.parts.source;
     this.#running.delete(keyOf(job.id, job.claimSeq));
-    // Ignore errors below, because the source may already be closed. In that case, no test needs these writes.
+    // Ignore errors below, because the tester may already be closed. In that case, no test needs these writes.
     if (this.#keeping.delete(job))
       await this.runExclusive(async () => store.limits?.releasePermits([job])).catch(() => undefined);
     if (late) await this.runExclusive(() => store.queue.recordLate(late)).catch(() => undefined);

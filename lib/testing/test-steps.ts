@@ -7,16 +7,19 @@ import type { StepParts } from '../client/step-parts.js';
 import { type NodeSteps, nodeSteps } from '../worker/steps/node-steps.js';
 
 /**
- * `inPlaceMs` is negative so that no step waits for its retry inside the handler, because that wait would use real
- * time. `graceMs` is real time too. It is short, because a test of a changed handler waits that long. It must still be
- * long enough for a parallel branch to reach its step on a busy machine.
+ * The step timings for tests. `inPlaceMs` is negative so that no step waits for its retry inside the handler, because
+ * that wait would use real time.
+ *
+ * `graceMs` is how long a replay waits, in real time, for the handler to reach a recorded step. It is short, because a
+ * test of a changed handler waits that long. It must still be long enough for a parallel branch to reach its step on a
+ * busy machine.
  */
 const PACE = { inPlaceMs: -1, graceMs: 1_000 };
 
 export class TestSteps {
   readonly node: NodeSteps;
 
-  /** @param batches - Returns the ids of batches that may have been closed without a notification to the waker. */
+  /** @param batches - Returns the ids of batches that may have been closed unnoticed, so that `sweep` checks them. */
   constructor(
     private readonly parts: StepParts,
     private readonly batches: () => Iterable<string>,
@@ -24,12 +27,12 @@ export class TestSteps {
     this.node = nodeSteps(parts, PACE);
   }
 
-  /** Resolves when the waker has woken the jobs for all signals and batches that it has been notified of. */
+  /** Resolves when all known signals and batches have been processed, and the jobs that waited for them are woken. */
   whenIdle(): Promise<void> {
     return this.parts.waker.whenIdle();
   }
 
-  /** Notifies the waker that a child job has ended, because this may complete the child's batch. */
+  /** Reports that a child job has ended. This may complete the child's batch, which wakes the parent job. */
   childEnded(jobId: string): Promise<void> {
     this.parts.waker.childEnded(jobId);
     return this.whenIdle();

@@ -60,8 +60,8 @@ export class Traces {
   }
 
   /**
-   * Records holds so that they can be erased. A hold outlives the app, and ends far in the future if the clock was
-   * moved.
+   * Records the holds (temporary pauses) that the app puts on limits, so that they can be erased. A hold outlives the
+   * app, and ends far in the future if the clock was moved.
    */
   watchLimits(limits: LimitStore): LimitStore {
     return withMethods(limits, {

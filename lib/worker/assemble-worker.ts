@@ -97,7 +97,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const retries = new StoreRetries(clock, faults);
   const basics = { clock, events, debug, logger, faults, messages };
 
-  // These parts move the jobs: the claimer fills the buckets with jobs, and the recorder writes their outcomes.
+  // The claimer is the loop that fills the buckets with jobs, and the recorder is the loop that writes their outcomes.
   const wake = (): void => claimer.wake();
   const limits = new NodeLimits({ ...basics, store: limitStore, handlers: ownHandlers, wake });
   const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs));

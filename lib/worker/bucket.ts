@@ -97,13 +97,13 @@ export class WorkerBucket {
   /** True if the bucket's lane is paused, according to the latest reply from the database. */
   paused = false;
   /**
-   * True if the last admission (a claim of jobs with limits) counted starts against a rate limit. The next admission
-   * must confirm that those jobs have started.
+   * True if the last claim of jobs with limits counted those jobs against a rate limit. The next such claim must
+   * confirm that the jobs have started.
    */
   hasUnconfirmedStarts = false;
   /**
-   * True if the last admission (a claim of jobs with limits) left slots free for jobs without limits, but the claim
-   * that followed could not fill them. The next admission then leaves no slots free.
+   * True if the last claim of jobs with limits left slots free for jobs without limits, but the claim that followed
+   * could not fill them. The next claim of jobs with limits then leaves no slots free.
    */
   leftSlotsUnused = false;
   /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
@@ -165,8 +165,8 @@ export class WorkerBucket {
   }
 
   /**
-   * True if the database is up to date: no claim or commit is in flight or in doubt, and all outcomes are written.
-   * Parked outcomes, which the database keeps rejecting, are ignored.
+   * True if the database is up to date: no claim or commit is in flight or has an unknown result, and all outcomes are
+   * written. Outcomes that the database keeps rejecting are ignored.
    */
   get isRecorded(): boolean {
     return (
@@ -183,7 +183,8 @@ export class WorkerBucket {
 
   /**
    * The number of slots that a claim may fill. Buffered jobs go first, so this is 0 while the buffer has jobs. The
-   * outbox's capacity is another cap, because a job must not start if the outbox could not take its outcome.
+   * number is also limited by the free space in the queue of unwritten outcomes (`outbox`), because a job must not
+   * start if its outcome could not be queued.
    */
   get freeSlots(): number {
     return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.capacity);
@@ -218,7 +219,10 @@ export class WorkerBucket {
     return all.map(({ id, claimSeq }) => ({ id, claimSeq }));
   }
 
-  /** Ends the reservation of this many slots for the request in flight, because started jobs use them by now. */
+  /**
+   * Releases this many of the slots that were reserved for the claim request in flight, because running jobs now occupy
+   * them.
+   */
   markSlotsFilled(slots: number): void {
     if (!this.#request) return;
     const count = Math.min(slots, this.#request.slots);
@@ -285,8 +289,8 @@ export class WorkerBucket {
   }
 
   /**
-   * True if the bucket may send another admission (a claim of jobs with limits). An admission confirms that the
-   * previously admitted jobs have started, so the bucket must wait until those handlers have really been called.
+   * True if the bucket may claim more jobs with limits. Such a claim also confirms that the jobs from the previous one
+   * have started, so the bucket must wait until their handlers have really been called.
    */
   get mayAdmit(): boolean {
     return !(this.hasUnconfirmedStarts && this.running.awaitsStart);
@@ -314,8 +318,8 @@ export class WorkerBucket {
   }
 
   /**
-   * Notifies the bucket that there may be work, now or after `dueInMs`. `behind` means that the job may lie before the
-   * scan cursors, where claims would not see it.
+   * Notifies the bucket that there may be work, now or after `dueInMs`. Claims continue to scan where the last claim
+   * stopped. `behind` means that the job may sort before that position, where claims would not see it.
    */
   wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
     if (behind) this.cursors.behind();
@@ -350,8 +354,8 @@ export class WorkerBucket {
 
   /**
    * Drops the claims that `isVoid` selects, after the database has crashed or failed over. Then the bucket checks for
-   * work that the failover has brought back: a job whose outcome was lost may be assigned to this bucket again, and a
-   * job whose claim was lost is pending before the scan cursors.
+   * work that lost commits have brought back. A job whose outcome was lost may be assigned to this bucket again. A job
+   * whose claim was lost is pending again, at a position that the bucket's claims have already scanned past.
    */
   afterFailover(isVoid: (claim: ClaimRef) => boolean): void {
     this.buffer.takeAll(isVoid);
@@ -401,7 +405,7 @@ export class WorkerBucket {
     return this.running.release();
   }
 
-  /** Cleans up when the claimer and the recorder no longer serve this bucket. */
+  /** Cleans up when the worker no longer claims jobs or records outcomes for this bucket. */
   close(): void {
     this.finish();
     this.claimFailures.forget();
@@ -415,7 +419,9 @@ export class WorkerBucket {
     this.#notifyWaiters();
   }
 
-  /** Starts as many buffered jobs as possible, and reports to the node's slots whether the bucket wants more. */
+  /**
+   * Starts as many buffered jobs as possible, and reports to the node's slot pool whether the bucket wants more slots.
+   */
   advance(): void {
     const nowMs = this.parts.clock.monotonicMs();
     this.#startBuffered(nowMs);
@@ -425,8 +431,8 @@ export class WorkerBucket {
   }
 
   /**
-   * Called when the claimer has no request to send for this bucket. Emits the `pace` and `idle` events if needed, and
-   * returns the milliseconds until the next poll.
+   * Called when there is no claim to send for this bucket. Emits the `pace` and `idle` events if needed, and returns
+   * the milliseconds until the next poll.
    */
   rest(nowMs: number): number {
     const { events } = this.parts;
@@ -467,8 +473,8 @@ export class WorkerBucket {
   }
 
   /**
-   * Drops a job that was canceled before starting, and frees the job's permits. The cancellation has kept the permits,
-   * because the database cannot know that the handler was never called.
+   * Drops a job that was canceled before starting, and frees the job's permits. The database did not free the permits
+   * when it canceled the job, because it cannot know that the handler was never called.
    */
   #dropCanceled(job: ClaimedJob): void {
     if (job.turns) this.parts.limits.releaseKept(job);

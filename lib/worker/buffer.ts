@@ -11,7 +11,7 @@ import { Alarm, type Clock } from '../support/timing/clock.js';
 const WINDOW_MS = 50;
 /** The target size is multiplied by this factor while claims return as many jobs as they asked for. */
 const FULL_CLAIM_FACTOR = 5;
-/** Finished executions are counted in time cells of this length. */
+/** To measure the recent throughput, finished executions are counted in intervals of this length. */
 const CELL_MS = 10;
 /** When a job has waited this long, the jobs above the buffer's target size are released. */
 const MAX_WAIT_MS = 500;
@@ -20,8 +20,9 @@ const TICK_MS = 50;
 /** If the buffer's timer has not fired for this long, the process was frozen. */
 const FROZEN_AFTER_MS = 150;
 /**
- * No buffered job starts during a check against the database, so a flood of messages that each require a check could
- * block the buffer. Above this many messages per second, checks are `BETWEEN_CHECKS_MS` apart.
+ * A message that jobs may have been paused makes the buffer check its jobs against the database, and no buffered job
+ * starts during that check. A flood of such messages could block the buffer. So above this many messages per second,
+ * checks are `BETWEEN_CHECKS_MS` apart.
  */
 const MAX_DOUBTS_PER_SECOND = 20;
 const BETWEEN_CHECKS_MS = 100;
@@ -57,8 +58,8 @@ export class JobBuffer {
   #waiting: BufferedJob[] = [];
   #lastClaim: 'short' | 'full' | 'cut_off' = 'short';
   /**
-   * The maximum number of jobs to claim ahead. A claim that is cut off has locked the remaining rows for nothing, so
-   * the next claim asks for only about twice as many jobs as that claim got.
+   * The maximum number of jobs to claim ahead. If a claim ends early, for example because of large payloads, it has
+   * locked the remaining rows for nothing. So the next claim asks for only about twice as many jobs as that claim got.
    */
   #maxClaimAhead = Infinity;
   #expecting = false;
@@ -189,8 +190,8 @@ export class JobBuffer {
   #targetSize(nowMs: number): number {
     const recent = this.#endedSince(nowMs - WINDOW_MS);
     if (this.#lastClaim !== 'full') return Math.min(this.maxSize, recent);
-    // Few jobs end while the bucket waits for a large claim. The longer window keeps the target size from dropping
-    // during that wait.
+    // Few jobs end while the bucket waits for a large claim. Also count the jobs over a longer period, so that the
+    // buffer's target size does not drop during that wait.
     return Math.min(
       this.maxSize,
       Math.max(FULL_CLAIM_FACTOR * recent, this.#endedSince(nowMs - FULL_CLAIM_FACTOR * WINDOW_MS)),

@@ -95,7 +95,7 @@ export interface PostgresJobStoreOptions extends PostgresSessionOptions {
 
 /**
  * The job store for PostgreSQL 15 and later. Claims and outcomes use dedicated connections. Background work that may
- * have to wait uses the service connection. Calls from the app use the app's DataSource or pool.
+ * have to wait has its own connection, the service connection. Calls from the app use the app's DataSource or pool.
  */
 export class PostgresJobStore extends JobStore {
   override readonly features = {
@@ -168,7 +168,7 @@ export class PostgresJobStore extends JobStore {
   }
 
   /**
-   * Returns everything that a worker thread needs to send heartbeats on its own connection. Returns `undefined` if the
+   * Returns the data that a worker thread needs to send heartbeats on its own connection. Returns `undefined` if the
    * connection settings cannot be passed to another thread.
    */
   beatProgram(): Promise<HeartbeatThread | undefined> {

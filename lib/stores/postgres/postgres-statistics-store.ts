@@ -32,8 +32,8 @@ import { estimateCount, searchJobs } from './statistics/search.js';
 import { addTallies, forgetTallies, selectSeries } from './statistics/tallies.js';
 
 /**
- * The settings for statistics queries. These queries are only cheap if they use index scans and stop early. The
- * statement timeout covers a cost that no plan can limit: dead rows that a long transaction keeps from being vacuumed.
+ * The PostgreSQL settings for statistics queries, which are only cheap if they use index scans and stop early. Even an
+ * index scan is slow if a long transaction keeps dead rows from being vacuumed, so the queries also get a timeout.
  */
 const SETTINGS = {
   enable_seqscan: 'off',

@@ -57,8 +57,8 @@ export async function connect(database: DatabaseChoice, context: StoreContext): 
 }
 
 /**
- * Returns the other parts of the store if `jobStore` is a `PostgresJobStore`, and otherwise `undefined`. This is needed
- * when an app reuses the `JobStore` of another app.
+ * Returns the stores that belong with a `PostgresJobStore`, such as the lock and schedule stores. Returns `undefined`
+ * for any other `JobStore`. This is needed when an app reuses the `JobStore` of another app.
  */
 export function siblingsOf(jobStore: JobStore, context: StoreContext): StoreConnection | undefined {
   return jobStore instanceof PostgresJobStore ? partsOf(jobStore, context) : undefined;

@@ -88,8 +88,9 @@ const rewindSignals: MakeStatement = (schema) => ({
 });
 
 /**
- * Deletes the counted starts and the holds of the limit keys in `$1`, or of all keys if `$1` is null. The row in
- * `line_change` makes the next admission check the key queues that were waiting for a rate limit or hold to pass.
+ * Resets rate limits: deletes the recorded job starts and the holds (temporary pauses) of the limit keys in `$1`, or of
+ * all keys if `$1` is null. The new row in `line_change` makes the next claim recheck the jobs that were waiting for a
+ * rate limit or a hold.
  */
 const eraseRates: MakeStatement = (schema) => ({
   text: `
@@ -99,8 +100,9 @@ insert into ${schema}.line_change (line) select null where exists (select from s
 });
 
 /**
- * Lets a claim that has ended keep its permits. Parameters: `$1` clock offset, `$2` job id, `$3` claim number, `$4`
- * bucket id, `$5` concurrency permits, `$6` rate permits, `$7` duration in ms.
+ * Keeps a job's permits taken after its claim has ended, because its handler is still running. Parameters: `$1` clock
+ * offset, `$2` job id, `$3` claim number, `$4` bucket id, `$5` concurrency permits, `$6` rate permits, `$7` duration in
+ * ms.
  */
 const keepPermits: MakeStatement = (schema) => ({
   text: `

@@ -85,7 +85,9 @@ export class PostgresSession {
     this.#statements.clear();
   }
 
-  /** Builds a statement for this schema and the current generation, and caches the result. */
+  /**
+   * Builds a statement for this schema, and caches it until the database fails over or crashes (a new `generation`).
+   */
   statement(make: MakeStatement): Statement {
     const made = this.#statements.get(make) ?? forGeneration(make(this.schema), this.#generation);
     this.#statements.set(make, made);
@@ -144,8 +146,8 @@ export class PostgresSession {
   }
 
   /**
-   * Sends a statement on the service connection. This function is for code that takes the way of sending as an
-   * argument, such as the encoding checks.
+   * Sends a statement on the worker's connection for background work. Pass this function to code that takes a
+   * `RunQuery`, such as the encoding checks.
    */
   readonly byService: RunQuery = (statement, parameters) => this.engine.service.query(statement, parameters);
 
@@ -171,8 +173,8 @@ export class PostgresSession {
   }
 
   /**
-   * Sends a write like `app` does. If the transaction has a mark, the write only takes effect while that transaction is
-   * still open.
+   * Sends a write like `app` does. If the transaction has a `mark` (a unique value that identifies it on its
+   * connection), the write only takes effect while that transaction is still open.
    *
    * @throws TransactionNotActiveError if the transaction has already ended.
    */
@@ -289,8 +291,8 @@ export function ownTransaction<T>(
 export type RunQuery = (statement: Statement, parameters: readonly unknown[]) => Promise<Row[]>;
 
 /**
- * The strings that a handler produces for an outcome, a late outcome or a progress report (`value`). All fields except
- * `error` contain JSON.
+ * The strings from a handler that must be stored: its outcome, even if that arrives late, or its progress (`value`).
+ * All fields except `error` contain JSON.
  */
 interface HandlerOutput {
   readonly error?: string;
@@ -307,8 +309,8 @@ const BEYOND_ASCII = /\P{ASCII}/gu;
 const UNTRANSLATABLE = '22P05';
 
 /**
- * From this number of strings on, querying the database's encoding once is cheaper than scanning every batch for
- * non-ASCII characters.
+ * For a batch with at least this many strings, it is cheaper to query the database's encoding once than to scan the
+ * strings for non-ASCII characters.
  */
 const MANY_TEXTS = 2_000;
 

@@ -21,8 +21,8 @@ export interface Statement {
 export type MakeStatement = (schema: string) => Statement;
 
 /**
- * The two forms of a write that can run in a caller's transaction. `marked` takes the transaction's mark as an extra
- * parameter, and writes nothing if that transaction has ended (see callers-transaction.ts).
+ * The two forms of a write that can run in a caller's transaction. The form `marked` has an extra parameter, a unique
+ * value that identifies the transaction. It writes nothing if that transaction has ended (see callers-transaction.ts).
  */
 export interface MarkableStatement {
   readonly plain: MakeStatement;

@@ -3,8 +3,8 @@
  * records steps, so that older nodes skip the job (see jobs/steps.ts). Migrations are built from these fragments, so
  * give those migrations frozen copies before you change any SQL here.
  *
- * A job without steps may have a version that looks like `HASHED_KEYS_MARK`. A claim resolves this by the version of
- * its handler. A query without a handler checks whether the job has step records.
+ * A job without steps may have a real version that is so high that it seems to include `HASHED_KEYS_MARK`. A claim
+ * tells the two cases apart by the version of the job's handler. Other queries check whether the job has step records.
  */
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../jobs/steps.js';
 
@@ -21,7 +21,10 @@ const hasHashedMark = (schema: string | undefined, row: string): string =>
 export const hasMark = (schema: string | undefined, row: string): string =>
   `(${row}.version > ${STEPS_MARK} or ${hasHashedMark(schema, row)})`;
 
-/** Returns the SQL for the version with which the job was enqueued, without the mark that steps add. */
+/**
+ * Returns the SQL for the version with which the job was enqueued. It subtracts the large number (the mark) that is
+ * added to the column `version` when a job records steps.
+ */
 export const withoutMark = (schema: string, row: string): string =>
   `case when ${row}.version > ${STEPS_MARK} then ${row}.version - ${STEPS_MARK}
         when ${hasHashedMark(schema, row)} then ${row}.version - ${HASHED_KEYS_MARK} else ${row}.version end`;

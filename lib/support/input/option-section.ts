@@ -152,7 +152,10 @@ export class OptionSection {
     this.problems.push({ option: this.prefix + key, problem });
   }
 
-  /** Records an invalid value, and shows the value in the message. See `wrongValue` for the forms of `allowed`. */
+  /**
+   * Records an invalid value, and shows the value in the message. `allowed` describes the valid values (see
+   * `wrongValue`).
+   */
   wrong(key: string, allowed: string): void {
     this.refuse(key, problemWith(this.peek(key), allowed));
   }

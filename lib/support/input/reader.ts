@@ -28,7 +28,7 @@ export type RulesFor<Options> = Record<keyof Options, InputRule<unknown>>;
 /** The result of reading an object with a table of rules. Keys that the caller left out are absent. */
 export type ReadFields<Rules extends RulesFor<Rules>> = { [Key in keyof Rules]?: ReturnType<Rules[Key]> };
 
-/** Creates the error for an invalid value at `path`. See `wrongValue` for the forms of `allowed`. */
+/** Creates the error for an invalid value at `path`. `allowed` describes the valid values (see `wrongValue`). */
 export type InputRefusal = (
   path: string,
   value: unknown,
@@ -83,7 +83,7 @@ export class Input {
     private readonly acceptsStrings = false,
   ) {}
 
-  /** Throws the error for this value. See `wrongValue` for the forms of `allowed`. */
+  /** Rejects this value by throwing an error. `allowed` describes the valid values (see `wrongValue`). */
   refuse(allowed: string): never {
     throw this.refusal(this.path, this.value, allowed);
   }

@@ -33,8 +33,8 @@ const OWN_BEGINNINGS = [
   ].map((error) => `${error}: (?:Job )?${QUOTED_NAME}:? `),
 ];
 /**
- * Matches up to three of these starts in a row, because a `StepFailedError` quotes the step's error, which may also
- * come from Ratchet.
+ * Matches up to three of the patterns in `OWN_BEGINNINGS` in a row, because a `StepFailedError` quotes the step's
+ * error, which may also come from Ratchet.
  */
 const OWN_BEGINNING = new RegExp(`^(?:${OWN_BEGINNINGS.join('|')}){1,3}`);
 
@@ -56,7 +56,10 @@ export function redactedMessage(error: unknown): string {
   return OWN_BEGINNING.test(text) ? redactErrorText(text).slice(`${name}: `.length) : redactSecrets(message);
 }
 
-/** Returns the redacted class, start of the message and code of a thrown value, for a log line. */
+/**
+ * Summarizes a thrown value for a log line, with secrets hidden. The summary has the error's class, the start of its
+ * message, and its code.
+ */
 export function redactedHeadline(error: unknown): string {
   return redactErrorText(errorHeadline(error));
 }

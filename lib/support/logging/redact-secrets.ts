@@ -147,8 +147,8 @@ const PASSWORD_SHAPES = [
  */
 const SECRET_FORMS = [
   /()-----BEGIN [A-Z ]{0,20}PRIVATE KEY[^]*?(?:-----END [A-Z ]{1,40}-----|$)/g,
-  // The next two patterns match a possible token or password in a URL. `withoutUrlCredentials` has already removed the
-  // certain cases.
+  // The next two patterns match text in a URL that might be a token or password. `withoutUrlCredentials` has already
+  // removed the text that is clearly a credential.
   /(:\/\/)[\w.-]{20}[\w.-]*(?=:?@)/g,
   new RegExp(String.raw`(:\\?/\\?/[^\s:/?#"[]*:)(?:${PASSWORD_SHAPES.join('|')})`, 'g'),
   /([?&](?:key|code)=)[^\s&#"'\\]+/gi,

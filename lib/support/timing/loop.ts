@@ -1,15 +1,18 @@
 /**
  * The base class of the loops that work on demand, such as the worker's loops that claim jobs and record outcomes. A
- * loop runs one round at a time, and an error in a round must never end the loop.
+ * loop runs one iteration (a round) at a time, and an error in a round must never end the loop.
  */
 import { setImmediate } from 'node:timers';
 import { Alarm, type Clock, inOwnContext } from './clock.js';
 
-/** The pause after a round that threw. The loop continues after an error, and the pause keeps it from spinning. */
+/**
+ * The pause after an iteration of the loop has thrown. The loop continues after an error, and the pause keeps it from
+ * spinning.
+ */
 const PAUSE_AFTER_ERROR_MS = 1_000;
 
 /**
- * The state of a `Loop`.
+ * The state of a `Loop`. A round is one iteration of the loop, and `poke` wakes the loop.
  * - `resting`: the loop waits for `poke`, or for the delay that its last round returned.
  * - `due`: a round starts at the end of this tick of the event loop, so that one round handles all pokes of the tick.
  * - `busy`: a round is running. Another round always follows, so `poke` does nothing.
@@ -18,13 +21,14 @@ const PAUSE_AFTER_ERROR_MS = 1_000;
 export type LoopState = 'resting' | 'due' | 'busy' | 'stopped';
 
 /**
- * Runs one round after another for as long as there is work. Rounds run in an empty async context (see `inOwnContext`).
+ * Calls `round` again and again for as long as there is work. Each call runs in an empty async context (see
+ * `inOwnContext`).
  */
 export abstract class Loop {
   #state: LoopState = 'resting';
   readonly #alarm: Alarm;
 
-  /** @param onError - Receives the error of a round that threw. Must not throw. */
+  /** @param onError - Receives any error from `round`. Must not throw. */
   constructor(
     clock: Clock,
     private readonly onError: (error: unknown) => void,
@@ -49,8 +53,8 @@ export abstract class Loop {
   }
 
   /**
-   * Starts one round, and returns the promise of its work. If there is no work, returns the number of milliseconds to
-   * rest.
+   * Starts one iteration of the loop, and returns the promise of its work. If there is no work, returns the number of
+   * milliseconds to wait.
    */
   protected abstract round(): Promise<unknown> | number;
 
@@ -61,8 +65,9 @@ export abstract class Loop {
       const work = this.round();
       if (typeof work === 'number') return this.#rest(work);
       if (this.#state !== 'stopped') this.#state = 'busy';
-      // The next round starts as soon as the work resolves, so its request goes out before the process handles the
-      // results of this round. Waiting for `setImmediate` as well keeps two rounds from starting in the same tick.
+      // The next iteration starts as soon as the work resolves, so its request goes out before the process handles the
+      // results of this iteration. Waiting for `setImmediate` as well keeps two iterations from starting in the same
+      // tick.
       await Promise.all([work, new Promise(setImmediate)]);
       if (this.#move('busy', 'due')) void this.#run();
     } catch (error) {

@@ -46,8 +46,8 @@ export { type CoordinatorSubject };
 const BURST = 10_000;
 const BURST_LANES = 7;
 /**
- * Fewer wakeups than this must arrive from a burst. A burst takes a few milliseconds, so this is generous for a
- * coordinator that sends one wakeup for each lane every 20 ms.
+ * A coordinator must merge a burst of wakeups, so that fewer than this number arrive. A burst takes a few milliseconds,
+ * so this is generous for a coordinator that sends one wakeup for each lane every 20 ms.
  */
 const MAX_WAKEUPS_PER_BURST = BURST / 10;
 

@@ -31,8 +31,8 @@ export const NO_DRAIN_ADVICE =
 const STUCK_LOG_INTERVAL_MS = 60_000;
 
 /**
- * Runs one round of rescues at a time. A call during a round schedules one more round. If some jobs of a bucket cannot
- * be rescued, the store skips that bucket for a while.
+ * Runs one rescue at a time. A call during a rescue schedules one more rescue to follow it. If some jobs of a bucket
+ * cannot be rescued, the store skips that bucket for a while.
  */
 export class Rescuer {
   readonly #stopping = new AbortController();
@@ -59,7 +59,7 @@ export class Rescuer {
     return this.#round;
   }
 
-  /** Stops the current round after its request in flight. Another node rescues the remaining jobs. */
+  /** Stops the running rescue once its current request has finished. Another node rescues the remaining jobs. */
   async stop(): Promise<void> {
     this.#stopping.abort();
     await this.#round;

@@ -22,13 +22,13 @@ import { askedAt, liveStatus, viewStatus } from './live-status.js';
 import { withWaitingFor } from './waiting-jobs.js';
 
 const DAY_MS = 86_400_000;
-/** A lower time bound that excludes nothing. */
+/** The lower time bound for a search that covers all of the history. */
 const EVER = '-infinity';
 
 /**
- * Looks up a job, at first only in the partitions that can contain the job. A job cannot end before it was created, and
- * its UUIDv7 contains the creation time, from which a day is subtracted as a margin. That time comes from the clock of
- * the enqueuing node, which may be wrong. So if the first lookup finds nothing, all partitions are searched.
+ * Looks up a job, at first only in the history partitions from one day before its creation onwards, because a job
+ * cannot end before it was created. The creation time is read from the job's UUIDv7, so it depends on the clock of the
+ * enqueuing node, which may be wrong. If the first lookup finds nothing, all partitions are searched.
  */
 export async function findById<T>(
   id: string,
@@ -232,10 +232,12 @@ select w.id::text as id,
 export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema, 'null::jsonb') });
 
 /**
- * Reports the ended jobs like `selectEnded`, and also the live jobs in `$4` that have changed. `$5` has the mark that
- * the caller last saw for each job, and `$6` is the clock offset. A mark combines the id of the transaction that wrote
- * the row with the job's status, because the status can change through time alone. An unchanged job returns no row.
- * `offset 0` makes the planner look up one id at a time.
+ * Reports the ended jobs like `selectEnded`, and also the live jobs in `$4` that have changed. An unchanged job returns
+ * no row. `$6` is the clock offset.
+ *
+ * `$5` has a change marker (`mark`) for each job, as the caller last saw it. The marker is the id of the transaction
+ * that wrote the row, plus the job's status, because the status can also change just because time passes. `offset 0`
+ * makes the planner look up one id at a time.
  */
 const selectWatched: MakeStatement = (schema) => ({
   text: `${endedText(schema, 'progress')}
@@ -248,7 +250,7 @@ select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) 
 ) l`,
 });
 
-/** An upper time bound that excludes nothing. */
+/** The upper time bound for a search that has no latest end time. */
 const NEVER = 'infinity';
 
 /**

@@ -22,7 +22,7 @@ export function headline(error: string): string {
   return `case when length(${line}) < ${HEADLINE_LENGTH} then ${line} else regexp_replace(${line}, '(^| )[^ ]*$', ' ...') end`;
 }
 
-/** Returns SQL for the part of an error that `errorGroup` takes as its `line`. */
+/** Returns SQL for the start of an error's first line. Pass the result to `errorGroup` as its argument `line`. */
 export const groupedLine = (error: string): string =>
   `coalesce(${firstLine(error, ERROR_GROUP.readLength)}, '') collate "C"`;
 

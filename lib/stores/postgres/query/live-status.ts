@@ -18,8 +18,8 @@ export const askedAt = (offset: string): string =>
   `(statement_timestamp() + ${offset}::float8 * interval '1 millisecond')`;
 
 /**
- * Returns an SQL condition that is true if the live job `j` has stopped at a wait that has not ended, and is not
- * paused. The condition is never null.
+ * Returns an SQL condition that is true if the live job `j` is still waiting for a signal, a batch or a timer, and is
+ * not paused. The condition is never null.
  */
 export const isAtWait = (j: string, now: string): string =>
   `(${j}.waits is true and ${j}.status in (${STATUS.pending}, ${STATUS.waiting}) and ${j}.scheduled_at > ${now})`;
@@ -43,8 +43,9 @@ export const liveStatus = (j: string, now: string): string =>
         else ${NAMES}[${j}.status + 1] end`;
 
 /**
- * Returns SQL for the status that users see for the row `v` of the view `jobs`. The view knows neither key queues nor
- * the store's clock, so the status is read from the live table when the view may be wrong.
+ * Returns SQL for the status that users see for the row `v` of the view `jobs`. The view cannot tell whether a job
+ * waits for a limit, and does not know the store's clock. Where the view's status may be wrong, the status is read from
+ * the table of live jobs instead.
  */
 export const viewStatus = (schema: string, v: string, now: string): string =>
   `case when ${v}.status = 'waiting' or (${v}.status = 'pending' and ${v}.executions > 0 and ${v}.scheduled_at > ${now})

@@ -79,15 +79,15 @@ interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
   readonly line_order: number;
   readonly turns: readonly string[];
   readonly rate_turns?: readonly string[];
-  /** The state of the limit for each entry of `turns`, or null if that limit was never declared. */
+  /** For each permit that the job needs (`turns`), the state of its limit, or null if that limit was never declared. */
   readonly limits: readonly (Partial<TurnFacts> | null)[];
 }
 
 /**
  * Returns what each job waits for, by job id. A job that has ended in the meantime is left out.
  *
- * @param ask - Sends the query, and must use a transaction that forces index scans (`setForStep`), because a key queue
- * can have a million jobs.
+ * @param ask - Sends the query. It must use a transaction that forces index scans (`setForStep`), because a million
+ * jobs can be waiting for the same limit key.
  */
 export async function whatJobsWaitFor(
   ask: RunQuery,

@@ -1,6 +1,6 @@
 /**
- * Turns facts about the PostgreSQL schema and server into findings for `diagnose`, such as missing migrations or a
- * lagging vacuum. `PostgresReasonStore` reads the facts and calls this file, which does no I/O.
+ * Finds problems of the PostgreSQL schema and server for `diagnose`, such as missing migrations or a lagging vacuum.
+ * `PostgresReasonStore` queries the database and passes the results to this file, which does no I/O.
  */
 import { defined } from '../../../support/collections/defined.js';
 import { escapeControls } from '../../../errors/wording.js';

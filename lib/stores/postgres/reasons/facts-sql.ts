@@ -37,8 +37,8 @@ const facts = (query: string): string =>
   `select json_strip_nulls(to_json(f))::text as facts from (${query}) f`;
 
 /**
- * Selects the facts about one job, or no row if the job does not exist. `$2` is the job id, and `$3` is the earliest
- * time at which the job can have ended.
+ * Selects the data that `explain` needs about one job, or no row if the job does not exist. `$2` is the job id, and
+ * `$3` is the earliest time at which the job can have ended.
  */
 export const selectJobFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
@@ -71,8 +71,8 @@ select ${NOW} as now,
 });
 
 /**
- * Selects the facts about a job's waits, undo and batch. `$2` is the job id, `$3` lists the names of step records, and
- * `$4` is a batch id or null.
+ * Selects what `explain` needs to know about a job's open waits, its undo and its batch. `$2` is the job id, `$3` lists
+ * the names of step records, and `$4` is a batch id or null.
  */
 export const selectStepFacts: MakeStatement = (schema) => {
   const inBatch = (table: string, id: string): string =>
@@ -93,14 +93,15 @@ select ${jsonArray(`
 };
 
 /**
- * Selects the nodes with their buckets, the paused lanes, and the last departed node that had each handler.
+ * Selects the nodes with their buckets, and the paused lanes. For each job name, it also selects the node with such a
+ * handler that left the cluster last.
  *
  * - `$2`: the grace period in ms for nodes that have not stored their own.
  * - `$3`: job names.
  * - `$4`: whether to count the claimed jobs of the nodes that handle those job names.
  *
- * A profile and node stats (`vitals`) are only used if the profile names the node's current process. When a node of an
- * older release takes over an id, it leaves the values of the previous process in the row.
+ * A node's `profile` and stats (`vitals`) are only used if the profile names the node's current process. When a node of
+ * an older release takes over a node id, it leaves the values of the previous process in the row.
  */
 export const selectClusterFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
@@ -125,8 +126,8 @@ select ${jsonArray(`
 });
 
 /**
- * Selects recent crashes, lost commits and buckets that were not rescued. If a lost bucket has a `drainer_id`, its
- * rescue has failed.
+ * Selects recent node crashes, the time at which the database recently lost commits, and lost buckets that were not
+ * rescued. If a lost bucket has a `drainer_id`, its rescue has failed.
  */
 export const selectNodesFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
@@ -140,11 +141,12 @@ select ${NOW} as now,
 });
 
 /**
- * Selects a sample of the pending and waiting jobs, and other facts about jobs. `$2` is the quoted schema name.
+ * Selects the data that `diagnose` needs about jobs, including a sample of the pending and waiting jobs. `$2` is the
+ * quoted schema name.
  *
- * A healthy backlog behind a limit fills the start of its index, and would hide later jobs from the sample. So the
- * statement also reads the first job of one key queue for each job name, lane and priority. Jobs at a wait are left
- * out, because they are not late.
+ * The sample is read from the start of an index. A healthy backlog behind one limit can fill the whole sample and hide
+ * later jobs. So for each job name, lane and priority, the statement also reads the first job that waits for one limit
+ * key. Jobs that wait for a signal, a batch or a timer are left out, because they are not late.
  */
 export const selectJobsFacts: MakeStatement = (schema) => {
   const columns = `j.id, j.name, ${withoutMark(schema, 'j')} as version, ${hasMark(schema, 'j')} as "hasSteps",
@@ -209,8 +211,8 @@ select ${NOW} as now, $2::text as schema,
 };
 
 /**
- * Selects the facts about the server: connections, old transactions and vacuum. `$2` is the quoted name of the schema,
- * which does not have to exist.
+ * Selects the server's connection counts, old transactions and vacuum statistics. `$2` is the quoted name of the
+ * schema, which does not have to exist.
  *
  * For a session of another role, the server shows little more than the pid and the age in transactions. Every new
  * snapshot is as old as the oldest open write transaction, so only the age beyond that is blamed on such a session.

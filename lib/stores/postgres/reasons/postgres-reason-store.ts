@@ -48,7 +48,7 @@ import {
 const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
 /** The maximum number of job names for which `diagnose` looks up the last node that had a handler. */
 const MAX_NAMES = 200;
-/** The maximum number of groups of jobs with limits for which `diagnose` looks up why they are waiting. */
+/** `diagnose` groups the jobs with limits, and looks up the reason for waiting for at most this many groups. */
 const MAX_GROUPS = 200;
 
 export class PostgresReasonStore extends ReasonStore implements Examination {
@@ -200,8 +200,9 @@ function revive(key: string, value: unknown): unknown {
 }
 
 /**
- * Adds an entry for the oldest job of a group that is only waiting for a slot. A group is judged by its oldest job, so
- * if a limit blocks that job, a shortage of slots for the other jobs would go unnoticed.
+ * Adds entries for jobs with limits that only need a free slot. `diagnose` judges each group of waiting jobs by its
+ * oldest job. If a limit blocks that job, then without the extra entry nobody would notice that other jobs of the group
+ * lack slots.
  */
 function withStartable(
   groups: readonly WaitingJobs[],

@@ -17,8 +17,8 @@ import { nextDueInMs, promotableSchedules } from './next-due.js';
 import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
 
 /**
- * A reply ends with the schedule whose payload takes the total above this size. Payloads count by their stored size,
- * and the size of a compressed payload is multiplied by `COMPRESSION_FACTOR`.
+ * Limits the total size of the payloads in one reply. The schedule that exceeds this size is the last one in the reply.
+ * Payloads count by their stored size, which is multiplied by `COMPRESSION_FACTOR` if they are compressed.
  */
 const MAX_PAYLOAD_BYTES = 8_000_000;
 const COMPRESSION_FACTOR = 20;

@@ -90,8 +90,8 @@ export function decodeFiredJob(row: Row): FiredJob {
 }
 
 /**
- * The unique index on the business keys of live jobs. A statement checks its snapshot to see whether a schedule's key
- * is free. If a job that the snapshot does not show has the key, this index rejects the whole statement (see
+ * The unique index on the business keys of live jobs. A statement first checks whether a schedule's key is free, but
+ * cannot see a job that takes the key concurrently. In that case, this index rejects the whole statement (see
  * `isKeyRace`).
  */
 const BUSINESS_KEY_INDEX = 'job_business_key';

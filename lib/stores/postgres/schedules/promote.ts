@@ -91,13 +91,14 @@ union all ${selectOther("'held'", 'null')} where (select count(*) from locked) <
 });
 
 /**
- * The delays before each retry while a schedule is locked. The lock usually belongs to a firing, which takes some tens
- * of milliseconds. A schedule that is still locked after the last retry is left for the next call.
+ * The delays before each retry while a schedule is locked. The lock is usually held by a node that is firing the
+ * schedule, which takes some tens of milliseconds. A schedule that is still locked after the last retry is left for the
+ * next call.
  */
 const RETRY_DELAYS_MS = [20, 80, 200];
 /**
- * The maximum number of broken schedules that one call logs. More lines would be noise, and the list of schedules shows
- * every fault.
+ * The maximum number of broken schedules that one call logs. More lines would be noise, and users can see each
+ * schedule's error (`fault`) when they list the schedules.
  */
 const MAX_LOG_LINES = 5;
 
@@ -152,8 +153,8 @@ export class Promotion {
       } catch (error) {
         if (isKeyRace(error)) continue;
         if (!mayBeOneRow(error)) return jobs;
-        // Do not mark the schedule as broken for other rejections. A database trigger that rejects the job now may
-        // accept it later.
+        // Mark the schedule as broken only if the job's data is invalid (`bad_row`). Other errors may pass: a database
+        // trigger that rejects the job now may accept it later.
         if (faultKindOf(error) !== 'bad_row') {
           refusals.push(error);
           continue;

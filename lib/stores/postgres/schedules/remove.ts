@@ -101,14 +101,14 @@ const cancelJobsOfRemoved: MakeStatement = (schema) => ({
 });
 
 /**
- * Cleans up the schedules that decorators declare. A schedule that no node declares is marked as orphaned, and the mark
- * is cleared if a node declares the schedule again. A schedule that stays orphaned for the convergence window is marked
- * as removed. `$1` is the clock offset, and `$2` is that window in ms.
+ * Cleans up the schedules that decorators declare. A schedule that no node declares gets an `orphaned_at` time, which
+ * is cleared if a node declares the schedule again. A schedule that stays orphaned for `$2` ms is marked as removed.
+ * `$1` is the clock offset.
  *
  * The update checks each row again under its lock. A registering node takes the same lock (see cluster/nodes.ts).
  *
- * Returns the tag `removed` for newly removed schedules. The tag `left` marks a schedule that an earlier sweep removed,
- * but that still has `orphaned_at` because its jobs have not been canceled yet.
+ * Returns rows with the tag `removed` for newly removed schedules. Rows with the tag `left` are schedules that an
+ * earlier sweep removed, but that still have `orphaned_at` because their jobs have not been canceled yet.
  */
 export const sweepSchedules: MakeStatement = (schema) => {
   const isPast = `s.orphaned_at <= c.now - $2::float8 * interval '1 millisecond'`;
@@ -153,8 +153,8 @@ update ${schema}.occurrence o set outcome = 'skipped', job_id = null, payload = 
 });
 
 /**
- * Deletes one chunk of the occurrences that were decided more than `$2` ms ago, oldest first. Waiting occurrences are
- * kept. `$1` is the clock offset.
+ * Deletes one chunk of the occurrences that became a job or were skipped more than `$2` ms ago, oldest first. Waiting
+ * occurrences are kept. `$1` is the clock offset.
  */
 const forgetOccurrences: MakeStatement = (schema) => ({
   text: `

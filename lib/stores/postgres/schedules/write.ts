@@ -43,12 +43,12 @@ const COLUMNS = [
 ] as const;
 
 /**
- * Inserts or updates schedules. `$1` is the clock offset, and `$2` holds the schedules as JSON. A write also clears the
- * marks for broken, orphaned and removed schedules. Rows are locked and inserted in id order, so nodes that start
- * together cannot deadlock.
+ * Inserts or updates schedules. `$1` is the clock offset, and `$2` holds the schedules as JSON. After a write, a
+ * schedule no longer counts as broken, orphaned or removed. Rows are locked and inserted in id order, so nodes that
+ * start together cannot deadlock.
  *
- * Returns the tag `written` for each written schedule. The tag `held` means that another schedule (`holder`) has the
- * requested business key.
+ * Returns a row with the tag `written` for each written schedule. The tag `held` means that another schedule (`holder`)
+ * has the requested business key.
  */
 const upsertSchedules: MakeStatement = (schema) => ({
   text: `
@@ -226,8 +226,8 @@ export async function writeMark(
     offsetMs,
   );
   if (transaction) return (await writeInside(session, markSchedule, parameters, 2, transaction)).length > 0;
-  // Only a node that fires schedules marks a schedule as broken. That node uses the service connection, so that an
-  // exhausted pool in the app cannot delay due schedules.
+  // Only a node that fires schedules marks a schedule as broken. That node uses its own background connection
+  // (`service`), so that an exhausted pool in the app cannot delay due schedules.
   const send = (): Promise<readonly unknown[]> =>
     mark.kind === 'broken'
       ? session.service(markSchedule, parameters)

@@ -1,8 +1,7 @@
 /**
- * Counts the live jobs for each stream (one lane and one priority), for statistics, limits and `diagnose`. Each index
- * range is counted up to a maximum, and only ranges that reach the maximum are estimated from a sample. So the count of
- * a small lane stays exact even if another lane is huge. limited-backlog.ts decides which jobs with limits count as
- * due.
+ * Counts the live jobs for each lane and priority, for statistics, limits and `diagnose`. Each count stops at a
+ * maximum, and only counts that reach the maximum are replaced with an estimate from a sample. So the count of a small
+ * lane stays exact even if another lane is huge. limited-backlog.ts decides which jobs with limits count as due.
  */
 import type { DeclaredLimit } from '../../../store/limit-store.js';
 import type { BacklogView } from '../../../store/statistics-store.js';
@@ -14,8 +13,8 @@ import { sampledRows, strideOf } from './sample.js';
 import { STATUS } from '../job-codes.js';
 
 /**
- * The number of jobs to count exactly, shared by all lanes and priorities that have jobs. Each share is raised to
- * `SMALL_LANE_JOBS`, as long as the total stays within `MAX_COUNTED_JOBS`.
+ * The number of jobs to count exactly, divided among all lanes and priorities that have jobs. Each of them gets at
+ * least `SMALL_LANE_JOBS`, as long as the total stays within `MAX_COUNTED_JOBS`.
  */
 const COUNTED_JOBS = 20_000;
 const SMALL_LANE_JOBS = 500;
@@ -26,8 +25,9 @@ const NOW = '(select now from clock)';
 const MAX_JOBS_PER_RANGE = '(select jobs from most)';
 const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
 /**
- * Maps each field of a result row to the kind of job that the field counts. Jobs at a wait are stored like delayed
- * jobs, so their count is an estimate whenever the count of delayed jobs is.
+ * Maps each field of a result row to the kind of job that the field counts. Jobs that wait for a signal, a batch or a
+ * timer (`atWait`) are stored like delayed jobs. So if the count of delayed jobs is an estimate, their count is an
+ * estimate too.
  */
 const KINDS = {
   due: 'due',
@@ -42,8 +42,8 @@ const STREAMS = { pending: PENDING, waiting: WAITING };
 const DUE = `j.scheduled_at <= ${NOW}`;
 const DELAYED = `j.scheduled_at > ${NOW}`;
 /**
- * Reads the column `waits` only for delayed jobs. No other job can be at a wait, and the column is not in the indexes,
- * so reading it is expensive.
+ * Reads the column `waits` only for delayed jobs, because no other job can be suspended at a wait in its handler. The
+ * column is not in the indexes, so reading it is expensive.
  */
 const atWait = (kind: string): string => `${kind === 'delayed' ? 'j.waits' : 'false'} as waits`;
 const COUNTS = 'count(*) as jobs, count(*) filter (where r.waits) as at_wait';

@@ -1,11 +1,10 @@
 /**
- * Finds the jobs with limits that could start now, for backlog.ts. It reads the first jobs of a bounded number of key
- * queues (`line` in the SQL). It must never read the table `line`, because only workers update that table, and the
- * backlog matters most when no worker is running.
+ * Finds the jobs with limits that could start now, for backlog.ts. Jobs that wait for the same limit keys form a key
+ * queue (`line` in the SQL), and this file reads the first jobs of a bounded number of these queues. It must never read
+ * the table `line`, because only workers update that table, and the backlog matters most when no worker is running.
  *
- * The queues of the oldest jobs in each stream (one lane and one priority) are read first, so a small lane is counted
- * exactly. If there are more jobs, further queues are read in id order. The ids are hashes, so the first ids are a fair
- * sample.
+ * The queues of the oldest jobs in each lane and priority are read first, so a small lane is counted exactly. If there
+ * are more jobs, further queues are read in id order. The ids are hashes, so the first ids are a fair sample.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -29,16 +28,16 @@ import type { MakeStatement } from '../sql.js';
 import { LINE_ORDER, STATUS } from '../job-codes.js';
 
 /**
- * The number of oldest jobs to read, shared by all lanes and priorities. Each share is raised to `SMALL_LANE_JOBS`, as
- * long as the total stays within `MAX_OLDEST_JOBS`.
+ * The number of oldest jobs to read, divided among all lanes and priorities. Each of them gets at least
+ * `SMALL_LANE_JOBS`, as long as the total stays within `MAX_OLDEST_JOBS`.
  */
 const OLDEST_JOBS = 2_000;
 const SMALL_LANE_JOBS = 500;
 const MAX_OLDEST_JOBS = 20_000;
 const MAX_SAMPLED_KEY_QUEUES = 5_000;
 /**
- * The number of jobs to read from the key queues that may run several jobs at once. Those queues share this number
- * evenly.
+ * The total number of jobs to read from key queues (jobs that wait for the same limit keys) that may run several jobs
+ * at once. The number is divided evenly among those queues.
  */
 const JOBS_IN_KEY_QUEUES = 20_000;
 
@@ -65,20 +64,23 @@ export interface StartableInStream {
 }
 
 /**
- * A group of jobs that were read from the front of one key queue. The jobs have the same name, lane, priority and
- * permits.
+ * A group of jobs from the front of one key queue (the jobs that wait for the same limit keys). The jobs of a group
+ * have the same name, lane, priority and permits.
  */
 interface KeyQueueFront extends Omit<StartableJobs, 'count'> {
   readonly line: string;
   /** The number of jobs in the group that have reached their due time. */
   readonly seen: number;
-  /** The number of due jobs that are not held back by their order, a paused limit or a hold. */
+  /**
+   * The number of due jobs that are not blocked by an earlier job with the same key, a paused limit, or a temporary
+   * hold on the limit.
+   */
   readonly ready: number;
-  /** True if only the first job of the key queue may start. */
+  /** True if the jobs with this limit key run in strict order, so only the first job may start. */
   readonly isStrict: boolean;
-  /** True if the key queue may have more jobs than were read. */
+  /** True if more jobs may be waiting for this limit key than the query has read. */
   readonly isCut: boolean;
-  /** True if the key queue was found by sampling, and not through one of the oldest jobs. */
+  /** True if these jobs were found by sampling the limit keys, and not by looking at the keys of the oldest jobs. */
   readonly isSampled: boolean;
 }
 
@@ -224,7 +226,8 @@ function estimateStartable(
 
   const ready = streams.flatMap((stream) => {
     const fronts = frontsByStream.get(streamOf(stream)) ?? [];
-    // Assume that the unread jobs are spread evenly over the key queues that were only partly read.
+    // Some limit keys have more waiting jobs than were read. Assume that the unread jobs are spread evenly over those
+    // keys.
     const unread = stream.limited - sum(fronts, (front) => front.seen * weightOf(front));
     const unreadPerQueue = Math.max(0, unread) / sum(fronts, (front) => (front.isCut ? weightOf(front) : 0));
     return fronts
@@ -258,8 +261,9 @@ function estimateStartable(
 }
 
 /**
- * Returns the number of free permits, scaled for the sample. A sampled key queue represents many queues with other
- * keys. So the permits of a key that only this queue needs are multiplied by the queue's weight.
+ * Returns the number of free permits, scaled up for the sample. Each sampled limit key represents many keys that were
+ * not read, and `weightOf` says how many. The free permits of a key are multiplied by that weight, unless several
+ * queues of waiting jobs share the key.
  */
 function freePermits(
   { fronts, free }: Facts,

@@ -20,8 +20,8 @@ export function strideOf(schema: string, place: JobPlace, pages: number): string
 }
 
 /**
- * Returns FROM items for the sampled rows, under the table's usual alias. They must follow a row `s` from `strideOf`.
- * The `offset 0` stops the planner from using an index.
+ * Returns the part of a FROM clause that reads the sampled rows, under the table's usual alias. The clause must first
+ * select the result of `strideOf` with the alias `s`. The `offset 0` stops the planner from using an index.
  */
 export function sampledRows(schema: string, place: JobPlace): string {
   return `generate_series(s.stride / 2, s.pages - 1, s.stride) as page,

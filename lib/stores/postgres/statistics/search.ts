@@ -71,8 +71,8 @@ async function searchWindow(
   // Read all tables in one statement, so that a job that ends during the search is found exactly once.
   const text = `select u.id::text, hit::text, edge::text from (${windows.join(' union all ')}) u order by u.id desc`;
   const rows = await ask({ text }, parameters.values);
-  // An edge is the last id that was scanned in a table. Matches below the highest edge are dropped, because one table
-  // has not been scanned that far.
+  // Each table is scanned from the newest id down to a last id, its `edge`. Matches below the highest of these ids are
+  // dropped, because one table has not been scanned that far.
   const edge = rows.find((row) => row['edge'] === 'true')?.['id'] as string | undefined;
   const hits = rows
     .filter((row) => row['hit'] === 'true')
@@ -115,7 +115,8 @@ function windowOf(
 
 /**
  * Returns a filter for the whole days of history that can contain matches. Whole days let the planner skip partitions.
- * A finer filter would make the scan pass over rows that do not count towards its limit.
+ * With a finer filter, rejected rows would not count towards the scan's LIMIT, so the scan could read any number of
+ * rows.
  */
 function daysOf({ ended, created }: JobQuery): JobQuery {
   const day = (time: Date | undefined, later: number): Date | undefined =>
@@ -171,8 +172,8 @@ async function fewRows(
     ranges
       .map((range) => `select ${columns} from ${tableOf(schema, place)} where ${range}`)
       .join(' union all ');
-  // The index on due times cannot separate jobs at a wait from delayed jobs. So the table `step_wait` is used to find
-  // jobs at a wait.
+  // Jobs that wait for a signal, a batch or a timer look like delayed jobs in the index on due times. So they are found
+  // through the table `step_wait` instead.
   const { ids, businessKeys, statuses = [] } = query;
   const byWaits =
     place === 'live' &&
@@ -197,8 +198,8 @@ async function fewRows(
 }
 
 /**
- * Returns conditions that can each use an index. The conditions do not overlap, and together they cover all matches
- * except jobs at a wait. Returns an empty list if no index helps.
+ * Returns conditions that can each use an index, or an empty list if no index helps. The conditions do not overlap.
+ * Together they cover all matches, except jobs that wait for a signal, a batch or a timer.
  */
 function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): string[] {
   const { ids, businessKeys, ended, statuses, lanes, priorities } = query;

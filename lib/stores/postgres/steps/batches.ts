@@ -69,9 +69,9 @@ export async function openBatch(
 }
 
 /**
- * Raises a batch's number of jobs from `$3` by `$4`. `$1` is the clock offset, and `$2` is the batch id. In Ratchet's
- * own transactions, the statement also sets an idle timeout, so that a frozen process cannot keep the row locked for
- * ever.
+ * Adds `$4` to a batch's number of jobs, provided that the number is still `$3`. `$1` is the clock offset, and `$2` is
+ * the batch id. In Ratchet's own transactions, the statement also sets an idle timeout, so that a frozen process cannot
+ * keep the row locked for ever.
  */
 const raiseSent = markable(
   '$5',

@@ -41,18 +41,18 @@ select g.id::text as id, case when (select true from ${schema}.job j where ${IS_
 const ms = (number: string): string => `${number} * interval '1 millisecond'`;
 
 /**
- * SQL condition: the record `s` belongs to a transaction of the app that has not committed.
+ * SQL condition: the step record `s` belongs to a transaction of the app that has not committed.
  *
- * A finished record without `answer_no` is excluded. An older release has finished such a record, and left a stale
- * `needs_commit` in place.
+ * The condition is false for a finished record whose column `answer_no` is null. Such a record was finished by an older
+ * release of Ratchet, which left an outdated value in `needs_commit`.
  */
 export const isRolledBack = (schema: string): string =>
   `(s.needs_commit is not null and (s.state = 'open' or s.answer_no is not null) and (select true from ${schema}.step_commit c
      where c.job_id = s.job_id and c.name = s.name and c.claim_seq = s.needs_commit) is null)`;
 
 /**
- * The numbers that encode `StepWrite.undo` in the statement: leave the setting unchanged, an undo is owed, or no undo
- * is owed.
+ * The numbers that encode `StepWrite.undo` in the statement. The stored setting stays unchanged (`asItWas`), the job
+ * has compensations to run if it fails (`owed`), or it has no compensations (`none`).
  */
 const UNDO_WRITE = { asItWas: 0, owed: 1, none: 2 };
 
@@ -216,9 +216,9 @@ export async function isWritable(session: PostgresSession, transaction: StoreTra
 }
 
 /**
- * Builds the statement that inserts a row into `step_commit`. `$1` is the job id, `$2` the step name, `$3` the claim
- * number, and `$4` the transaction's mark, if it has one. The returned `cmin` is the number of earlier statements in
- * the transaction that have written.
+ * Builds the statement that inserts a row into `step_commit`. `$1` is the job id, `$2` the step name, and `$3` the
+ * claim number. `$4` is the unique value that identifies the transaction (`mark`), if it has one. The returned `cmin`
+ * is the number of earlier statements in the transaction that have written data.
  */
 const noteText = (schema: string, inside: string): string => `
 with noted as (

@@ -18,7 +18,8 @@ const MAX_JOBS_PER_SIGNAL = 500;
 
 /**
  * Builds the statement that inserts a signal, and a row in `signal_news` for `wake` to process. Parameters: `$1` clock
- * offset, `$2` name, `$3` key, `$4` id, `$5` payload, and `$6` the transaction's mark, if it has one.
+ * offset, `$2` name, `$3` key, `$4` id, `$5` payload. `$6` is the unique value that identifies the caller's transaction
+ * (`mark`), if it has one.
  */
 const insertText = (schema: string, inside: string): string => `
 with sent as (

@@ -26,12 +26,12 @@ const IS_SIGNAL = `w.signal <> '${BATCH_END}'`;
 const SOURCE = `w.signal || E'\\t' || w.key || E'\\t' || ${micros('w.since')}`;
 
 /**
- * Selects the branches of the open waits, and the signals that each job has not received yet. Parameters: `$1` job ids,
- * `$2` claim numbers, `$3` clock offset, `$4` the number of extra signals to read for each job, or -1 to read no
- * signals.
+ * Selects what each open wait is waiting for (its branches), and the signals that each job has not received yet.
+ * Parameters: `$1` job ids, `$2` claim numbers, `$3` clock offset, `$4` the number of extra signals to read for each
+ * job, or -1 to read no signals.
  *
- * Received signals are tracked as a set instead of a cursor, because a signal from a long transaction can appear behind
- * the cursor. With `not in`, the server hashes that set once for each job, and only if it finds a signal.
+ * All received signals are remembered, not only the latest, because a long transaction can commit an older signal after
+ * a newer one was received. With `not in`, the server hashes that set once for each job, and only if it finds a signal.
  */
 const selectWaits: MakeStatement = (schema) => ({
   name: 'ratchet-check-waits',

@@ -26,19 +26,22 @@ interface Marked {
   readonly opened: ClientTransaction;
   /** The database id of the whole transaction, or `undefined` if the store does not report an id. */
   readonly id: Promise<string | undefined>;
-  /** The number of running calls that use this mark. */
+  /** The number of running calls that write inside this transaction and rely on its `mark`. */
   calls: number;
 }
 
 export class ClientCalls {
-  /** Every mark is this prefix followed by a counter, so marks sort by age. */
+  /**
+   * A mark is a unique value that identifies a transaction. Every mark is this prefix followed by a counter, so marks
+   * sort by age.
+   */
   readonly #prefix = randomBytes(9).toString('hex');
   #count = 0;
-  /** The marks that running calls still use, with the oldest first. */
+  /** The marks (values that identify a transaction) that running calls still use, with the oldest first. */
   readonly #inUse = new Set<Marked>();
   /**
-   * The marks that were sent but not yet confirmed, by transaction key. This lets all calls of one `Promise.all` share
-   * a single mark.
+   * For each transaction, the identifying value (mark) that was sent to the database but is not confirmed yet. This
+   * lets all calls of one `Promise.all` share a single mark.
    */
   readonly #pendingMarks = new Map<unknown, Marked>();
   readonly #idOfScope = new WeakMap<object, string | undefined>();
@@ -118,7 +121,8 @@ export class ClientCalls {
 
   /**
    * Waits for a reply from a client that may drop a statement silently, and rejects soon after the transaction has
-   * ended. While the mark is being set, the id of the transaction is still unknown, so a fixed timeout is used instead.
+   * ended. If the `id` of the transaction is not known yet, its end cannot be detected, so a fixed timeout is used
+   * instead.
    */
   async #unlessDropped<T>(reply: Promise<T>, id: string | undefined): Promise<T> {
     if (await within(realTime, REPLY_WAIT_MS, reply)) return reply;
@@ -129,7 +133,7 @@ export class ClientCalls {
   }
 
   /**
-   * Sets the mark, and returns the database id of the transaction.
+   * Tags the transaction with a unique value (its mark), and returns the database id of the transaction.
    *
    * @throws TransactionNotActiveError if the handle was in a different transaction before. The handle's own transaction
    * has then ended, and its connection is being reused.

@@ -71,8 +71,8 @@ export class DataSourceTransactions implements TransactionSource {
       const query = (text: string, parameters: readonly unknown[]): Promise<Row[]> =>
         guard(run(runner, text, parameters));
       const isWanted = await wanted({ query });
-      // `isWanted` cannot be trusted on an old primary, which does not know newer claims. A pooler does not report that
-      // its server has changed, so behind a pooler the read-only state needs a query.
+      // Reject a read-only server. It may be a former primary that lacks newer claims, so `isWanted` could be wrong. A
+      // pooler does not report that its server has changed, so behind a pooler this check needs a query.
       const isReadOnly = session.pooled
         ? (await query(`select ${READ_ONLY_COLUMN}`, []))[0]?.['readonly'] === 'on'
         : session.isReadOnly;
@@ -255,8 +255,8 @@ class DataSourceTransaction implements BegunTransaction {
     const canceled = !(await within(realTime, CANCEL_AFTER_MS, this.#waitForStatements()));
     if (canceled) {
       await cancelStatement(await this.#client());
-      // The cancel aborts the transaction, so the statements in the queue fail too. The ROLLBACK can only be sent after
-      // all of them have failed.
+      // Canceling a statement aborts the transaction, so the handler's queued statements fail too. The ROLLBACK can
+      // only be sent after all of them have failed.
       await this.#awaitReply(this.#waitForStatements());
     }
     // A depth of 1 makes TypeORM roll back the whole transaction, even if savepoints are still open.

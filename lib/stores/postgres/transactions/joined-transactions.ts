@@ -41,7 +41,7 @@ export class JoinedTransactions implements TransactionBoundaries {
   /** For each query runner, the innermost transaction or savepoint that is open. */
   readonly #levels = new WeakMap<object, TransactionLevel>();
 
-  /** @param enlist - Makes the store set the mark of a transaction. */
+  /** @param enlist - Makes the store tag a transaction with a unique value (its mark), which later writes check. */
   constructor(private readonly enlist: (transaction: StoreTransaction) => Promise<unknown>) {}
 
   /**
@@ -71,8 +71,8 @@ export class JoinedTransactions implements TransactionBoundaries {
   }
 
   /**
-   * Called after a write has failed, perhaps because the transaction's mark is gone. Later enqueues then set a new
-   * mark.
+   * Called after a write has failed, perhaps because a rollback removed the value that identifies the transaction (its
+   * mark). Later enqueues then set a new mark.
    */
   doubt(joined: JoinedTransaction): void {
     if (this.#current.get(joined.runner) === joined) this.#current.delete(joined.runner);
@@ -177,8 +177,9 @@ export class JoinedTransaction implements StoreTransaction {
   }
 
   /**
-   * Sets the mark of this transaction. The statement is sent immediately, without waiting for earlier enqueues. Only a
-   * statement that is sent during the app's call is certain to reach the transaction that the app means.
+   * Tags the transaction in the database with the unique value `mark`. The statement is sent immediately, without
+   * waiting for earlier enqueues. Only a statement that is sent during the app's call is certain to reach the
+   * transaction that the app means.
    */
   enlist(send: (transaction: StoreTransaction) => Promise<unknown>): void {
     this.#marked = send(this);
@@ -192,7 +193,7 @@ export class JoinedTransaction implements StoreTransaction {
   }
 
   /**
-   * Waits until the mark is set.
+   * Waits until `enlist` has tagged the transaction in the database.
    *
    * @throws TransactionNotActiveError if a rollback has been requested.
    */

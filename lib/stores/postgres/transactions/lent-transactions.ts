@@ -1,7 +1,8 @@
 /**
  * Begins and ends the transactions of transactional handlers and steps on the client in the option
- * `handlerTransactions`, for `callers-transactions.ts`. Such a client only lends a transaction to a callback. Ratchet's
- * callback therefore waits until the engine has decided, and then returns to commit or throws to roll back.
+ * `handlerTransactions`, for `callers-transactions.ts`. Such a client keeps a transaction open only while a callback
+ * runs. Ratchet's callback therefore waits until the handler or step has ended, and then returns to commit or throws to
+ * roll back.
  */
 import { randomUUID } from 'node:crypto';
 import { clientOf } from '../clients/any-client.js';
@@ -174,7 +175,7 @@ class LentTransaction implements BegunTransaction {
   readonly mark = randomUUID();
   readonly isForHandler = true;
   readonly handle: unknown;
-  /** The transaction for Ratchet's own statements, which bypass the guard around the handler's `handle`. */
+  /** The transaction as Ratchet's own statements use it, without the checks that restrict the handler's statements. */
   readonly #own: ClientTransaction;
   readonly #abandoned = new AbortController();
   readonly #beganMs = realTime.monotonicMs();

@@ -25,8 +25,8 @@ export interface SourceRequest extends AppTransactionRequest {
 }
 
 /**
- * A transaction that a source has begun. The handler can end the transaction by accident, which the store detects with
- * the transaction's `mark`.
+ * A transaction that a `TransactionSource` has begun. The handler can end the transaction by accident. The store
+ * detects that, because the unique value that it set in the transaction (`mark`) is then gone.
  */
 export type BegunTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict'>;
 

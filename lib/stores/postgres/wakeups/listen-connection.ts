@@ -16,8 +16,9 @@ import {
 } from '../../../cluster/coordinators/connection-health.js';
 
 /**
- * The reason that is reported behind a pooler in transaction mode. Unlike the other reasons, this problem does not go
- * away by itself. All reasons are clauses, because log lines and health checks show them in parentheses.
+ * The reason that is reported when LISTEN cannot work behind a pooler in transaction mode. Unlike other connection
+ * problems, this one does not go away by itself. The text is not a full sentence, because log lines and health checks
+ * show it in parentheses.
  */
 export const SHARED_SESSIONS =
   'a pooler in transaction mode cannot LISTEN, so Ratchet needs a direct URL or a coordinator for Redis, NATS or AMQP';
@@ -42,7 +43,7 @@ export interface ListenConnectionParts {
   readonly elsewhere?: Query;
   /** Returns the id of the server that the node's other connections write to, or `undefined` if that is not known. */
   readonly primary?: () => string | undefined;
-  /** Called when the connection is listening, and has received its echo. */
+  /** Called when the connection is listening, and a test notification has arrived on it. */
   readonly onUp: () => void;
   /** Called when the connection has stopped listening or could not start. Another attempt follows. */
   readonly onDown: (reason: string) => void;
@@ -129,8 +130,8 @@ export class ListenConnection {
       const { pooled } = session;
       const isReadOnly = (): boolean => session.isReadOnly;
       if (isReadOnly()) return READ_ONLY;
-      // Behind a pooler, the echo must be sent on another connection. An echo on this connection would arrive with the
-      // reply, even if no notification can arrive between statements.
+      // Behind a pooler, the test notification (echo) must be sent on another connection. If this connection sent it,
+      // it would arrive with the statement's reply, even if the pooler drops all notifications between statements.
       const sendEcho = pooled ? this.#parts.elsewhere : query;
       if (!sendEcho || (pooled && !(await keepsSession(query, sendEcho)))) throw new Error(SHARED_SESSIONS);
       await this.#subscribe(client, sendEcho, lost);
@@ -143,7 +144,7 @@ export class ListenConnection {
         const [row] = await query(LISTENING_TEXT, [this.#parts.channel]);
         if (isReadOnly()) return READ_ONLY;
         if (row?.['listening'] !== true) return 'the database session is no longer listening';
-        // The echo is repeated, because a pooler can be switched to transaction mode while it is running.
+        // Send another test notification, because a pooler can be switched to transaction mode while it is running.
         if (pooled) await this.#awaitEcho(client, sendEcho, lost);
       }
     } catch (error) {
@@ -208,8 +209,8 @@ export class ListenConnection {
   }
 
   /**
-   * Listens to the echo channel first, and to the real channel only after the echo has arrived. If the session turns
-   * out to be shared, other clients of the pooler therefore never receive Ratchet's wakeups.
+   * Listens to a test channel first, and to the real channel only after a test notification has arrived. If the session
+   * turns out to be shared, other clients of the pooler therefore never receive Ratchet's wakeups.
    */
   async #subscribe(client: pg.Client, sendEcho: Query, lost: Loss): Promise<void> {
     const query = this.#queryOn(client);
@@ -308,7 +309,7 @@ const LISTEN_SETTINGS = { idle_session_timeout: '0' };
 
 const SESSION_TEXT = 'select pg_backend_pid() as pid';
 
-/** Sends the echo. `$1` is a channel to which only one connection listens. */
+/** Sends a test notification (the echo). `$1` is a channel to which only one connection listens. */
 const ECHO_TEXT = `select pg_notify($1, '')::text as sent`;
 
 /**

@@ -32,8 +32,8 @@ export interface PostgresCoordinatorOptions {
 }
 
 /**
- * Receives wakeups on a dedicated connection, which is opened when the engine starts. A worker sends wakeups on its
- * service connection, and a process without a worker sends them through the pool that it uses for enqueues.
+ * Receives wakeups on a dedicated connection, which is opened when the worker starts. A worker sends wakeups on its
+ * connection for background work, and a process without a worker sends them through the pool that it uses for enqueues.
  */
 export class PostgresCoordinator extends BroadcastCoordinator {
   readonly #session: PostgresSession;

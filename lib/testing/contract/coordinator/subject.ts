@@ -1,4 +1,6 @@
-/** The subject and the helpers for the cases in coordinator-contract.ts. */
+/**
+ * Defines the coordinator under test (`CoordinatorSubject`), and the helpers for the cases in coordinator-contract.ts.
+ */
 import { performance } from 'node:perf_hooks';
 import type { ClusterCoordinator, ClusterSignal, Wakeup } from '../../../store/cluster-coordinator.js';
 import { inTime, realTime, sleep } from '../../../support/timing/clock.js';

@@ -1,7 +1,4 @@
-/**
- * Contract cases for the optional features that speed up claiming. `describeJobCases` registers them.
- * An exchange is one request that settles finished jobs, claims new jobs, or does both.
- */
+/** Contract cases for the optional features that speed up claiming. `describeJobCases` registers them. */
 import type { ClaimedJob } from '../../../store/exchange.js';
 import type { NewJob } from '../../../store/new-job.js';
 import { type ContractBench, type ContractNode, keyOf } from './subject.js';
@@ -230,8 +227,8 @@ export function describeInsertClaimed(bench: ContractBench): void {
 }
 
 /**
- * Registers the case for concurrent exchanges. A worker claims in one loop and records outcomes in another, and the two
- * loops do not wait for each other.
+ * Registers the case for concurrent calls of `exchange`, the request that claims jobs and records outcomes. A worker
+ * claims in one loop and records outcomes in another, and the two loops do not wait for each other.
  */
 export function describeConcurrentExchanges(bench: ContractBench): void {
   const it = bench.itWith('concurrentExchanges');

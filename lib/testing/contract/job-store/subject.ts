@@ -36,7 +36,10 @@ interface JobCaseSubject {
 }
 
 type JobFeature = 'claimAhead' | 'concurrentExchanges' | 'outages';
-/** Methods that a `Store` or its subject may lack. Under `describeJobStoreContract`, their cases always run. */
+/**
+ * Optional methods, which a `Store` or its test setup (`StoreSubject`) may lack. Under `describeJobStoreContract`, the
+ * cases for these methods always run.
+ */
 type JobMethod = 'insertClaimed' | 'probe' | 'foreign' | 'deleteBucket' | 'transactions';
 
 /**
@@ -121,7 +124,9 @@ export class ContractBench {
       });
   }
 
-  /** Returns an `it` that registers nothing if the `Store` or its subject lacks the given method. */
+  /**
+   * Returns an `it` that registers nothing if the `Store` or its test setup (`StoreSubject`) lacks the given method.
+   */
   itWithMethod(method: JobMethod): ContractRunner['it'] {
     return 'has' in this.suite && !this.suite.has(method) ? () => undefined : this.runner.it;
   }

@@ -1,4 +1,6 @@
-/** The subject and the helpers for the cases of schedule-store-contract.ts. */
+/**
+ * Defines the store under test (`ScheduleStoreSubject`), and the helpers for the cases in schedule-store-contract.ts.
+ */
 import { uuidv7 } from 'uuidv7';
 import type { BucketRef, NodeRef } from '../../../store/membership.js';
 import type { ClaimedJob } from '../../../store/exchange.js';

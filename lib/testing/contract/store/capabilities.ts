@@ -59,7 +59,7 @@ const CHECKS = {
  */
 export type StoreCapability = keyof typeof CHECKS;
 
-/** Returns the capabilities that the store or its subject lacks, sorted by name. */
+/** Returns the capabilities that the store or its test setup (`subject`) lacks, sorted by name. */
 export function lackedBy(connection: StoreConnection, subject: Subject): StoreCapability[] {
   const checks: Record<StoreCapability, Check> = CHECKS;
   return (Object.keys(checks) as StoreCapability[])

@@ -58,7 +58,7 @@ export function describeCases(
   describe(title, () => define({ it: itWith(), itWith, itWithout, expect }));
 }
 
-/** The state that the scenes of one case share. */
+/** The state that all simulated nodes of one test case share. */
 interface Cluster {
   readonly opened: OpenedSubject;
   readonly connections: StoreConnection[];

@@ -1,4 +1,4 @@
-/** Helpers for the contract cases about limits. They declare limits, and admit jobs in the way that a worker does. */
+/** Helpers for the contract cases about limits. They declare limits, and claim jobs with `admit`, as a worker does. */
 import type { LimitOrder } from '../../../../jobs/limits.js';
 import type { JobTurns } from '../../../../jobs/turns.js';
 import type { ClaimedJob } from '../../../../store/exchange.js';
@@ -39,7 +39,7 @@ export function limitOf({
   };
 }
 
-/** Inserts and admits jobs on one node. All of the jobs are under the same limits. */
+/** Inserts jobs that all have the same limits, and claims them for one node with `admit`. */
 export class Limited {
   readonly #limits: readonly DeclaredLimit[];
 
@@ -55,7 +55,7 @@ export class Limited {
     return new Limited(scene, shapes);
   }
 
-  /** Returns a helper with the same limits for the node of another scene. */
+  /** Returns a helper with the same limits for another simulated node. */
   on(scene: Scene): Limited {
     return new Limited(scene, this.shapes);
   }
@@ -90,7 +90,7 @@ export class Limited {
     });
   }
 
-  /** Admits every job that the limits allow right now. This loops, because one `admit` call may miss some jobs. */
+  /** Claims every job that the limits allow right now. This loops, because one `admit` call may miss some jobs. */
   async admitAll(overrides: Partial<AdmissionRequest> = {}): Promise<ClaimedJob[]> {
     const admitted: ClaimedJob[] = [];
     for (let empty = 0; empty < MAX_EMPTY_ADMISSIONS;) {
@@ -107,7 +107,7 @@ export class Limited {
     return (await this.admitAll(overrides)).map(({ id }) => id).sort();
   }
 
-  /** Admits a job, and throws unless the limits allow exactly one job to start. */
+  /** Claims a job with limits, and throws unless the limits allow exactly one job to start. */
   async admitOne(): Promise<ClaimedJob> {
     const [job, ...others] = await this.admitAll();
     if (others.length > 0)
