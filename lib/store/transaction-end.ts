@@ -8,8 +8,8 @@ export interface JobArrival {
   /** True once the event has happened or failed. A job that is still missing then will never exist. */
   readonly isOver: boolean;
   /**
-   * A human-readable explanation of why the job does not exist yet, and what to do. It follows the word "while" in a
-   * log line.
+   * A human-readable explanation of why the job does not exist yet, and what to do. A log line inserts this text after
+   * the word "while".
    */
   readonly reason: string;
   /** True if the job cannot exist before the transaction of `handle` commits. */

@@ -26,16 +26,16 @@ export interface Transactions<Tx = unknown> {
    */
   join(handle: unknown): JoinedCall<Tx>;
   /**
-   * Returns a handle for `join` that refers only to the transaction that `handle` is in now. Implement this method if
-   * the driver retries a transaction with the same handle. A batch calls `join` many times, so the rest of the batch
-   * would otherwise be written into the retry.
+   * Returns a transaction handle that stays tied to the current transaction of `handle`. Implement this method if the
+   * driver reuses one handle when it retries a transaction. A batch calls `join` many times, so without this method,
+   * the rest of the batch would be written into the retried transaction.
    */
   pin?(handle: unknown): unknown;
   /** Begins the transactions of transactional handlers and steps. */
   readonly forHandlers?: AppTransactions<Tx> | undefined;
   /**
-   * Creates the error for a missing `forHandlers`, if the only cause is an option that the app has left out. `owners`
-   * names the handlers that need a transaction.
+   * Creates the error to throw if `forHandlers` is missing only because the app has left out an option. `owners` names
+   * the handlers that need a transaction.
    */
   setUpError?(owners: readonly string[]): Error;
   /**
@@ -75,8 +75,8 @@ export interface JoinedCall<Tx = unknown> {
    */
   afterCommit(listener: () => void): void;
   /**
-   * For clients that do not report savepoints: makes sure that no commit listener is called if this new job is rolled
-   * back to a savepoint. This costs one database request.
+   * Makes sure that no commit listener is called if a rollback to a savepoint removes this new job. Only database
+   * clients that do not report savepoints need this method, which costs one database request.
    */
   follow?(jobId: string): Promise<void>;
   /** Called after a write has failed. Later calls must not rely on what the store has cached about this transaction. */
@@ -104,7 +104,7 @@ export type SettlementWithin = Settlement & { readonly outcome: 'succeeded' | 's
 export interface AppTransactions<Tx = unknown> {
   readonly pool: TransactionPool;
   /**
-   * Returns `false` only if a transaction with this isolation level is known not to be strict. See
+   * Returns `false` only if a transaction with this isolation level is known not to work on a single snapshot. See
    * {@link AppTransaction.isStrict}.
    */
   mayBeStrict(isolation: TransactionIsolation | undefined): boolean;
@@ -143,8 +143,8 @@ export interface TransactionPool {
   /** The maximum number of connections in the app's pool. */
   readonly poolSize: number;
   /**
-   * The number of callers that are waiting for a connection. Only needed for a pool that the store does not otherwise
-   * use, and so does not report in `load`.
+   * The number of callers that are waiting for a connection of the app's pool. Leave this out if the store also uses
+   * that pool for its own queries, and so already reports the number in `load`.
    */
   readonly waiting?: number | undefined;
 }

@@ -1,6 +1,6 @@
 /**
- * Declares the requests and replies for a worker's periodic checks: retention (`JobRecords`), and lanes without nodes
- * and fallback buckets (`NodeRegistry`). A fallback bucket runs due jobs that no other bucket serves.
+ * Declares the requests and replies for a worker's periodic checks. These checks delete expired data (`JobRecords`),
+ * find lanes that no node serves, and open fallback buckets for due jobs that no other bucket serves (`NodeRegistry`).
  */
 import type { PriorityRank } from '../jobs/priority.js';
 import type { BucketRef, NodeRef } from './membership.js';
@@ -61,7 +61,7 @@ export interface StarvingRequest extends Runnable {
   readonly node: NodeRef;
   /** Only jobs that have been due for longer than this are counted, by the database's clock. */
   readonly afterMs: number;
-  /** The ids of the fallback buckets that the node knows it owns. */
+  /** The ids of the fallback buckets that the requesting node already knows it owns. */
   readonly known: readonly string[];
 }
 

@@ -38,9 +38,9 @@ export interface WaitGraph {
    */
   queuesOfAncestors(jobId: string): Promise<readonly HeldQueue[]>;
   /**
-   * Returns the waits of these jobs that can end only when the other job ends. So a job that also waits for a signal or
-   * a timer has no links to its children, and a queue whose concurrency is no longer 1 has no links. A link to a job
-   * that waits for nothing may be left out.
+   * Returns a link from each of these jobs to every job that must end before it can continue. A job that also waits for
+   * a signal or a timer can continue without its children, so it has no links to them. An ordered queue whose
+   * concurrency is no longer 1 creates no links either. A link to a job that waits for nothing may be left out.
    */
   linksFrom(jobIds: readonly string[]): Promise<readonly WaitLink[]>;
 }

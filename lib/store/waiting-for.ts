@@ -1,6 +1,6 @@
 /**
  * Computes the `waitingFor` field of a waiting job, from the state of its limits or from its open waits. The PostgreSQL
- * store and the memory store gather the facts and call this file, which does no I/O.
+ * store and the memory store read that state and pass it to this file, which does no I/O.
  */
 import type { LimitOrder } from '../jobs/limits.js';
 import { holdKeyOf, type Turn } from '../jobs/turns.js';
@@ -18,9 +18,12 @@ export interface TurnFacts extends Turn {
   /** The concurrency that currently applies. */
   readonly concurrency?: number | undefined;
   readonly paused?: boolean | undefined;
-  /** The end of an active hold on the job's key or on the whole limit. */
+  /** If the job's key or the whole limit is on hold, the time at which the hold ends. */
   readonly heldUntil?: Date | undefined;
-  /** When the rate limit allows the next start, possibly including holds. Undefined if a job may start now. */
+  /**
+   * The earliest time at which the rate limit lets the next job start. A store may also take holds into account here.
+   * Undefined if a job may start now.
+   */
   readonly nextFreeAt?: Date | undefined;
   /** The number of jobs that hold a permit for this key. `holders` lists the ids of the first few. */
   readonly running?: number | undefined;
@@ -38,18 +41,18 @@ export interface WaitingFacts {
   readonly turns: readonly TurnFacts[];
   readonly order: LimitOrder;
   /**
-   * The ids of the first jobs that are ahead of this job in its key queue, starting at the front. Running jobs are not
-   * in the queue.
+   * The ids of the first jobs that are ahead of this job in the queue for its limit key, starting at the front. Running
+   * jobs are not in that queue.
    */
   readonly ahead: readonly string[];
   /**
-   * When the job at the front of the key queue becomes due, if that is another job. Undefined if that job is already
-   * due.
+   * If another job is first in the queue for this job's limit key, the time at which that job becomes due. Undefined if
+   * that job is already due.
    */
   readonly headDueAt?: Date | undefined;
   /**
-   * With the order `held`, the job that blocks the key queue: a failed job that was not unblocked, or a paused job at
-   * the front.
+   * The id of the job that blocks an ordered queue with `onFailure: 'hold'` (the order `held`). This is a failed job
+   * that was not unblocked, or a paused job at the front of the queue.
    */
   readonly blockedBy?: string | undefined;
 }
@@ -116,10 +119,10 @@ export const MAX_WAITS = 100;
 const INTERNAL_WAIT_PREFIX = /^@(?:(retry) \d+|end) /;
 
 /**
- * Describes the open waits of a suspended job.
+ * Describes what a suspended job is waiting for.
  *
- * @param branches - The branches of the open waits, in the order in which they began. A timer must have its `until`
- * set.
+ * @param branches - The events that can end the job's open waits (signals, timers or the end of a batch), in the order
+ * in which the waits began. A timer must have its `until` set.
  */
 export function waitingAtStep(
   branches: readonly Pick<WaitBranch, 'step' | 'signal' | 'key' | 'until'>[],

@@ -13,7 +13,10 @@ export interface LiveJob extends Pick<JobView, 'id' | 'name' | 'status' | 'progr
   readonly mark?: string;
 }
 
-/** Maps the id of each watched job to the `mark` of the state that the caller has already seen. */
+/**
+ * Maps the id of each watched job to the last `mark` that the caller has seen. A mark is a string that changes whenever
+ * the job changes.
+ */
 export type WatchMarks = ReadonlyMap<string, string | undefined>;
 
 export interface WatchedAnswer extends EndedAnswer {

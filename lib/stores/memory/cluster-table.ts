@@ -39,15 +39,21 @@ export interface MemoryBucket {
  */
 export interface Contender {
   readonly request: AdmissionRequest;
-  /** Two buckets have the same `kind` if they would admit exactly the same jobs. */
+  /** Two buckets have the same `kind` if they can claim exactly the same jobs. */
   readonly kind: string;
-  /** The number of slots that were still free after the bucket's last admission. */
+  /** The number of slots that were still free after the bucket last claimed jobs with limits. */
   slots: number;
-  /** The time at which another bucket left a permit for this bucket, or `undefined` if no such offer is open. */
+  /**
+   * The time at which another bucket left a free permit for this bucket to take, or `undefined` if no permit is being
+   * left for this bucket.
+   */
   offeredAtMs?: number | undefined;
   /** Until this time, the bucket keeps its free slots for jobs with limits, and claims no other jobs. */
   reservedUntilMs?: number | undefined;
-  /** The start time that the last admission counted against rate limits. The bucket's next admission confirms it. */
+  /**
+   * The start time that counts against rate limits for the jobs that the bucket claimed last. The time is provisional
+   * until the bucket's next claim of jobs with limits confirms that the handlers were called.
+   */
   start?: { atMs: number; isConfirmed: boolean };
 }
 

@@ -2,8 +2,8 @@
  * Holds the jobs of one schema in the memory store, with indexes so that claims, outcomes and key checks need no scan.
  * Every change of a job's state must go through `JobTable`. Other tables call `watch` to keep their indexes current.
  *
- * A stream is a group of similar jobs that are not running, in due order. A suspect is a job that was running in two or
- * more crashes.
+ * Jobs that are not running are indexed in streams, which are groups of similar jobs in due order. Jobs that were
+ * running in two or more crashes (`suspect`) have separate streams.
  */
 import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../jobs/priority.js';
@@ -18,7 +18,10 @@ import { SortedList } from '../../support/collections/sorted-list.js';
 import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
 
-/** `backlogOf` counts at most `MAX_COUNTED` jobs in each stream, and returns at most `MAX_NAMES` job names. */
+/**
+ * `backlogOf` counts at most `MAX_COUNTED` jobs in each group of similar jobs (`Stream`), and returns at most
+ * `MAX_NAMES` job names.
+ */
 const MAX_COUNTED = 1_000;
 const MAX_NAMES = 10;
 
@@ -28,7 +31,8 @@ const MAX_NAMES = 10;
  */
 export interface Stream {
   /**
-   * A normal claim takes `plain` and `suspect` jobs. `limited` jobs need permits, so `limits/admission.ts` claims them.
+   * A normal claim takes `plain` jobs, and `suspect` jobs, which were running in two or more crashes. `limited` jobs
+   * need permits, so `limits/admission.ts` claims them.
    */
   readonly kind: 'plain' | 'suspect' | 'limited' | 'paused';
   readonly name: string;
@@ -154,7 +158,10 @@ export class JobTable {
     if (job.job.businessKey !== undefined) this.#byBusinessKey.delete(job.job.businessKey);
   }
 
-  /** Adds a live job to an index: by bucket if the job is running, and by stream otherwise. */
+  /**
+   * Adds a live job to an index. A running job is listed under its bucket, and any other job in its group of similar
+   * jobs (`Stream`).
+   */
   #enqueue(job: MemoryJob): void {
     const { bucketId, lane } = job.state;
     if (bucketId !== undefined) setNested(this.#byBucket, bucketId, job.id, job);
@@ -179,8 +186,8 @@ export class JobTable {
 }
 
 /**
- * Summarizes the jobs in the given streams that have been due for at least `afterMs`. The result has the number of
- * jobs, the longest wait and the job names.
+ * Summarizes the jobs in the given groups (`streams`) that have been due for at least `afterMs`. The result has the
+ * number of jobs, the longest wait and the job names.
  */
 export function backlogOf(
   streams: readonly Stream[],

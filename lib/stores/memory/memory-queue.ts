@@ -1,7 +1,7 @@
 /**
  * Implements `JobQueue` for the memory store. A worker calls `exchange`, which settles finished jobs and claims new
- * jobs in one request. A claim reads only the streams (groups of similar pending jobs in due order) that the node has
- * handlers for. So this store needs no scan cursors, and ignores `floors`.
+ * jobs in one request. Pending jobs are grouped by name and version, and a claim reads only the groups that the node
+ * has handlers for. So this store ignores `floors`, the positions at which a claim would start to scan.
  */
 import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import type {

@@ -1,6 +1,6 @@
 /**
- * Collects the facts that `explain` and `diagnose` need from the memory store. This store has no database schema and no
- * server, so the checks for those never report anything.
+ * Reads the state of jobs, nodes and limits from the memory store, for `explain` and `diagnose`. This store has no
+ * database schema and no server, so the checks for those never report anything.
  */
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import type { JobView } from '../../store/job-control.js';

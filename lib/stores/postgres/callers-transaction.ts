@@ -1,8 +1,9 @@
 /**
  * Joins a transaction of the app: checks that the transaction reaches Ratchet's tables, marks it, and finds out how it
  * ended. `PostgresJobStore` calls this file, and so does all code that writes inside an app's transaction.
- * A mark is a unique string in a transaction-local setting. A write must only happen while its mark is still set, so
- * that nothing is written after the transaction has been committed or rolled back.
+ *
+ * To mark a transaction, Ratchet puts a unique string into a setting that disappears when the transaction ends. Every
+ * write must check for that string, so that nothing is written after a commit or rollback.
  */
 import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
 import type { EndedTransaction } from '../../store/job-store.js';
@@ -19,11 +20,14 @@ import {
   type Row,
 } from './sql.js';
 
-/** The name of the setting that holds the marks of a transaction and of its open savepoints, separated by spaces. */
+/**
+ * The name of the PostgreSQL setting that holds the unique strings (marks) which identify a transaction and its open
+ * savepoints. The strings are separated by spaces.
+ */
 const SETTING = 'ratchet.joined';
 
 /**
- * Builds the statement that adds the mark `$1` to the current transaction.
+ * Builds the statement that marks the current transaction, by adding the unique string `$1` to a local setting.
  *
  * A local setting disappears when its transaction ends or its savepoint is rolled back. So the mark is undone together
  * with the rows that were written there. Outside a transaction, the mark disappears as soon as the statement ends.
@@ -36,8 +40,8 @@ const markTransaction: MakeStatement = () => markText(READ_ROLE);
 const markHandlerTransaction: MakeStatement = () => markText(NOTE_ROLE);
 
 /**
- * Adds the mark `$1` for a client that does not report its savepoints and commits, and returns the transaction id. The
- * id is null on a standby, which cannot assign ids.
+ * Marks the current transaction with the unique string `$1`, for a client that does not report its savepoints and
+ * commits. Returns the transaction id, which is null on a standby, because a standby cannot assign ids.
  *
  * Each call through such a client adds a new mark. To keep calls from getting slower and slower, the statement removes
  * the old marks from `$2` (inclusive) to `$3` (exclusive).
@@ -70,16 +74,17 @@ export async function enlist(
 }
 
 /**
- * Returns a SQL condition that is true inside the transaction or savepoint that set the mark. `mark` is a SQL
- * expression, such as `$3`.
+ * Returns a SQL condition that is true only inside one transaction or savepoint. `mark` is a SQL expression, such as
+ * `$3`, for the unique string with which that transaction or savepoint was marked.
  */
 export function isInside(mark: string): string {
   return `coalesce(${mark}::text = any (string_to_array(current_setting('${SETTING}', true), ' ')), false)`;
 }
 
 /**
- * Builds the plain and the marked form of a statement. `text` receives a SQL condition, which is `isInside(mark)` in
- * the marked form and `true` in the plain form.
+ * Builds two forms of a statement: a plain form, and a `marked` form that only takes effect inside the transaction that
+ * `mark` identifies. `text` receives a SQL condition, which is `isInside(mark)` in the marked form and `true` in the
+ * plain form.
  */
 export function markable(mark: string, text: (schema: string, inside: string) => string): MarkableStatement {
   return {
@@ -121,7 +126,7 @@ export async function reachedBy(session: PostgresSession, transaction: StoreTran
   return false;
 }
 
-/** @throws TransactionNotActiveError if the transaction or savepoint that set the mark has ended. */
+/** @throws TransactionNotActiveError if the transaction or savepoint that Ratchet joined has ended. */
 async function requireInside(session: PostgresSession, transaction: StoreTransaction): Promise<void> {
   if (transaction.mark === undefined) return;
   const [row] = await session.app(
@@ -133,9 +138,8 @@ async function requireInside(session: PostgresSession, transaction: StoreTransac
 }
 
 /**
- * Sends a write that only takes effect while the caller's transaction is still open. The statement must write nothing
- * if its parameter number `guardedParameter` is null. This function makes that parameter null outside the marked
- * transaction.
+ * Sends a write that only takes effect while the caller's transaction is still open. Once that transaction has ended,
+ * the parameter at position `guardedParameter` becomes null. The statement must write nothing in that case.
  *
  * @throws TransactionNotActiveError if no rows were returned because the transaction has ended.
  */
@@ -217,9 +221,9 @@ export async function transactionEnds(
 }
 
 /**
- * Returns the id of the transaction or savepoint that wrote the job `$1`, if the mark `$2` is still set. The row's
- * `xmin` holds only the lower 32 bits of that id. The full id can be computed, because a savepoint's id comes after the
- * id of its transaction.
+ * Returns the id of the transaction or savepoint that wrote the job `$1`, if the transaction marked with the string
+ * `$2` is still open. The row's `xmin` holds only the lower 32 bits of that id. The full id can be computed, because a
+ * savepoint's id comes after the id of its transaction.
  */
 const selectWriter: MakeStatement = (schema) => ({
   text: `select (t.id + ((j.xmin::text::bigint - t.id) & 4294967295))::text as id

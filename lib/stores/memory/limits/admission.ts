@@ -1,8 +1,10 @@
 /**
- * Runs an admission in the memory store: a claim of jobs that need permits from limits. `MemoryLimits` calls `admit`.
- * This file collects the first jobs of the key queues, and `store/rules/admission.ts` chooses among them.
- * A rival is another bucket that shares a limit, but runs different jobs. An offer is a permit that an admission leaves
- * for a rival. `key-queues.ts` explains streams, parked queues and gates.
+ * Claims jobs that need permits from limits, in the memory store. Such a claim is called an admission, and
+ * `MemoryLimits` starts it by calling `admit`. This file collects the first jobs of the queues that wait for limits
+ * (see `key-queues.ts`), and `store/rules/admission.ts` chooses among those jobs.
+ *
+ * A permit may be left for another bucket that shares the limit but runs different jobs. The code calls that bucket a
+ * rival, and the permit an offer.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { uuidv7 } from 'uuidv7';
@@ -27,25 +29,28 @@ import { isResumed, laterPosition, type ListedQueue, type QueueStream } from './
 /** While jobs wait for running jobs to free a permit, the bucket polls at this interval, even if no wakeup arrives. */
 const POLL_MS = 1_000;
 /**
- * How long a permit stays reserved for another bucket. The offer must expire, so that a busy or dead node cannot block
- * the other nodes.
+ * How long a permit stays reserved for another bucket. The reservation must expire, so that a busy or dead node cannot
+ * block the other nodes.
  */
 const OFFER_MS = 1_250;
 /**
  * After a bucket has left a permit for another bucket, it waits this long and then checks whether the permit was taken.
  */
 const RECHECK_MS = 100;
-/** How long a bucket keeps slots free for jobs with limits, after being too busy to take an offered permit. */
+/**
+ * How long a bucket keeps slots free for jobs with limits, after it was too busy to take a permit that another bucket
+ * had left for it.
+ */
 const RESERVE_MS = 1_000;
 /**
- * The maximum number of searches in one admission. If a search finds only jobs whose permits go to other buckets, the
- * next search skips those queues.
+ * The maximum number of searches in one claim of jobs with limits. If a search finds only jobs whose permits go to
+ * other buckets, the next search skips the queues of those jobs.
  */
 const MAX_ROUNDS = 5;
 
 interface QueuedCandidate extends Candidate {
   readonly job: MemoryJob;
-  /** The other bucket that would admit this job. Not set for the jobs that the requesting bucket can run. */
+  /** The other bucket that would claim this job. Not set for the jobs that the requesting bucket can run. */
   readonly rival?: Contender;
 }
 
@@ -55,8 +60,8 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const emptyReply = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
   const bucket = data.cluster.bucket(ref);
   const nowMs = now.getTime();
-  // By now, the node has called the handlers of the bucket's last admission, so their start can be confirmed. Counting
-  // from now is safe for rate limits, because the real start was not later.
+  // By now, the node has called the handlers of the jobs that this bucket claimed last, so their start time can be
+  // confirmed. Using the current time is safe for rate limits, because the real start was not later.
   const last = bucket?.contender?.start;
   if (last && !last.isConfirmed)
     Object.assign(last, { atMs: Math.min(nowMs, last.atMs + UNCONFIRMED_MS), isConfirmed: true });
@@ -98,13 +103,13 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 
   const hasLeftPermits = search.leftPermits.size > 0;
   const missedOffer = nowMs - (own.offeredAtMs ?? nowMs) >= OFFER_MS;
-  // A bucket that claims ahead has fast handlers and will soon have a free slot. So if the buffer is not full, count at
-  // least one slot as free.
+  // A bucket that claims jobs ahead into a buffer has fast handlers, and will soon have a free slot. So if the buffer
+  // is not full, count at least one slot as free.
   const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
   own.slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferCapacity ? 1 : 0);
   if (claimed.length > 0 || missedOffer || !(hadPermits || hasLeftPermits)) own.offeredAtMs = undefined;
-  // A bucket that has missed an offered permit reserves its slots for a while. Otherwise, less urgent jobs without
-  // limits would fill the slots before the next permit is free.
+  // If a bucket was too busy to take a permit that was left for it, the bucket reserves its slots for a while.
+  // Otherwise, less urgent jobs without limits would fill the slots before the next permit is free.
   if (hadPermits || !search.hasDueQueues) own.reservedUntilMs = undefined;
   else if (missedOffer) own.reservedUntilMs = nowMs + RESERVE_MS;
   if (pendingMs <= nowMs && (own.reservedUntilMs ?? 0) > nowMs) pendingMs = own.reservedUntilMs ?? pendingMs;
@@ -114,8 +119,9 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 }
 
 /**
- * Returns the jobs that other buckets with a shared limit would admit now, and that this bucket cannot run. A tester's
- * node (registered without `graceMs`) does not poll, so it neither offers permits nor receives offers.
+ * Returns the jobs that other buckets with a shared limit would claim now, and that this bucket cannot run. A node of
+ * the test kit (registered without `graceMs`) does not poll, so it leaves no permits for other buckets, and none are
+ * left for it.
  */
 function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[] {
   const { cluster } = data;
@@ -139,7 +145,10 @@ function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[
   return [...found.values()];
 }
 
-/** Finds the jobs that a bucket could admit. A search may park and unpark key queues, but never changes a job. */
+/**
+ * Finds the jobs with limits that a bucket could claim. A search may set aside queues that lack a permit and bring them
+ * back later, but it never changes a job.
+ */
 class CandidateSearch {
   /** The earliest time at which another search might find more jobs. */
   nextMs = Infinity;
@@ -175,8 +184,8 @@ class CandidateSearch {
   }
 
   /**
-   * Returns the first jobs of the stream's first key queues, one list for each queue. A queue that lacks a permit is
-   * parked and left out.
+   * Returns the first jobs of the first few queues in `stream`, as one list for each queue. A queue that lacks a permit
+   * is left out, and is set aside (parked) until that permit is free.
    */
   #search(stream: QueueStream): QueuedCandidate[][] {
     const nowMs = this.now.getTime();
@@ -203,8 +212,8 @@ class CandidateSearch {
           );
       }
       for (const [listed, permit] of toPark) stream.put(listed, permit);
-      // An unparked queue may have been parked again because it lacks a different permit. Search again, so that the
-      // next parked queue can use the free capacity.
+      // A queue that was just brought back may have been set aside again, because it lacks a different permit. Search
+      // again, so that the next waiting queue can use the free capacity.
       if (hasUnparked && toPark.length > 0) continue;
       const timed = stream.gates.from(({ atMs }) => atMs > nowMs).next().value;
       this.nextMs = Math.min(
@@ -218,13 +227,14 @@ class CandidateSearch {
   }
 
   /**
-   * Moves parked queues back to the ready list, as many as each permit has capacity for. Returns `true` if any queue
-   * was moved.
+   * Moves queues that were set aside for lack of a permit back to the ready list, as many as each permit has capacity
+   * for. Returns `true` if any queue was moved.
    */
   #unpark(stream: QueueStream): boolean {
     const gates = [];
-    // Also check the first gate whose permit is not free yet, because the gate's time may come from another node that
-    // declares different limits.
+    // Each gate holds the queues that wait for one permit, and the time at which that permit becomes free. Also check
+    // the first gate whose time is still in the future, because that time may come from a node that declares different
+    // limits.
     for (const gate of stream.gates) if (gates.push(gate) && gate.atMs > this.now.getTime()) break;
     let hasUnparked = false;
     for (const gate of gates) {
@@ -244,9 +254,9 @@ class CandidateSearch {
   }
 
   /**
-   * Returns the candidate jobs at the front of a key queue. From a strictly ordered queue, only the first job is
-   * returned. For other queues, the number of jobs is capped by the free permits, and shrinks as `rank` (the queue's
-   * position in the search) grows.
+   * Returns the jobs that could start from the front of one queue. A strictly ordered queue gives only its first job.
+   * For other queues, the number of jobs is capped by the free permits, and shrinks as `rank` (the queue's position in
+   * the search) grows.
    */
   #firstJobs({ queue, head }: ListedQueue, permits: readonly Permit[], rank: number): QueuedCandidate[] {
     const { data, request, now } = this;

@@ -1,10 +1,11 @@
 /**
- * Indexes the jobs that wait for limits in key queues, which `admission.ts` searches. Ordered jobs share a queue if
- * they have the same first limit and key. Other jobs share a queue if only the due times differ, so checking the first
- * job is enough. A stream groups the queues by the name, version, lane and priority of the first job.
+ * Sorts the jobs that wait for limits into queues (key queues), which `admission.ts` searches for jobs to claim.
+ * Ordered jobs share a queue if they have the same first limit and key. Other jobs share a queue if only their due
+ * times differ, so checking the first job is enough. Queues whose first jobs have the same name, version, lane and
+ * priority form a `QueueStream`.
  *
- * A queue that lacks a permit is parked at a gate, which collects the stream's queues that wait for that permit. An
- * admission then checks each missing permit only once, however many queues are waiting.
+ * A queue that lacks a permit is set aside (parked) in a `Gate`, together with the other queues that wait for that
+ * permit. A claim then checks each missing permit only once, however many queues are waiting.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { byPosition, orderedPositionMs, type Permit, type Position } from '../../../store/rules/admission.js';
@@ -24,15 +25,21 @@ export interface KeyQueue {
   /** The failed jobs that block this queue because of `onFailure: 'hold'`. */
   readonly failed: Set<MemoryJob>;
   /**
-   * When this queue last started a job. Only set if the jobs have a key, so that the queue goes behind other keys'
-   * queues.
+   * When this queue last started a job. The time moves the queue behind the queues of other keys, and is only set if
+   * the jobs have a key.
    */
   served?: Position | undefined;
-  /** The queue's entry in its stream. A queue that is empty, or blocked by a failed or paused job, has no entry. */
+  /**
+   * The queue's entry in the `QueueStream` that claims search. A queue that is empty, or blocked by a failed or paused
+   * job, has no entry.
+   */
   listed?: ListedQueue | undefined;
 }
 
-/** The entry of a key queue in its stream. `atMs` is the earliest time at which the queue could start a job. */
+/**
+ * A queue of waiting jobs, as listed in a `QueueStream`. `atMs` is the earliest time at which the queue could start a
+ * job.
+ */
 export interface ListedQueue extends Position {
   readonly queue: KeyQueue;
   readonly head: MemoryJob;
@@ -41,8 +48,8 @@ export interface ListedQueue extends Position {
 }
 
 /**
- * The parked queues of one stream that all wait for the same permit. `atMs` is when the permit becomes free, or 0 if
- * that time is unknown.
+ * The queues of one `QueueStream` that are set aside because they all wait for the same permit. `atMs` is when the
+ * permit becomes free, or 0 if that time is unknown.
  */
 interface Gate {
   readonly id: string;
@@ -64,7 +71,10 @@ export class QueueStream {
     readonly work: { name: string; version: number; lane: string; priority: PriorityRank },
   ) {}
 
-  /** Parks a queue at the gate of the permit that it lacks. Without `permit`, moves the queue to the ready list. */
+  /**
+   * Sets a queue aside, together with the other queues that wait for `permit`. Without `permit`, moves the queue to the
+   * ready list.
+   */
   put(listed: ListedQueue, permit?: Permit): void {
     this.remove(listed);
     if (!permit) return this.ready.add(listed);
@@ -124,16 +134,16 @@ export class KeyQueues {
   }
 
   /**
-   * Moves every parked queue back to the ready list. Call this after a limit has changed, because permits may have
-   * become free.
+   * Moves every queue that was set aside for lack of a permit back to the ready list. Call this after a limit has
+   * changed, because permits may have become free.
    */
   relistAll(): void {
     for (const queue of this.byId.values()) this.relist(queue, true);
   }
 
   /**
-   * Updates a queue's stream and position to match its current first job. If nothing has changed, a parked queue stays
-   * parked, unless `always` is true.
+   * Lists a queue again under the `QueueStream` and position of its current first job. If nothing has changed, a queue
+   * that was set aside for lack of a permit stays there, unless `always` is true.
    */
   relist(queue: KeyQueue, always = false): void {
     const { listed: before, served } = queue;

@@ -44,7 +44,10 @@ export class LimitTable {
    */
   readonly holdsMs = new Map<string, number>();
   readonly starts = new Map<string, { readonly list: Start[]; readonly keepMs: number }>();
-  /** For each limit, the number of woken jobs that have started in a row, with no job from the backlog in between. */
+  /**
+   * For each limit, the number of jobs in a row that have resumed after a wait, without a job from the backlog starting
+   * in between.
+   */
   readonly wokenInARow = new Map<string, number>();
   kept: KeptPermits[] = [];
   readonly #holders = new Map<string, Set<string>>();
@@ -101,8 +104,9 @@ export class LimitTable {
   }
 
   /**
-   * Counts a job's start against the limit's rate, and returns `false` if the limit has no rate. Starts are kept long
-   * enough for the rate in the code too, because that rate applies again when a run-time override is cleared.
+   * Counts a job's start against the limit's rate, and returns `false` if the limit has no rate. While a run-time
+   * override is set, starts are also kept for the window of the rate that the code declares, because that rate applies
+   * again when the override is cleared.
    */
   countStart({ limit, rateKey }: Turn, declared: DeclaredLimit | undefined, start: Start): boolean {
     const rate = declared && this.numbersOf(declared).rateLimit;

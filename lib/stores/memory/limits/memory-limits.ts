@@ -79,7 +79,8 @@ export class MemoryLimits extends LimitStore {
     return this.session.run(() => {
       const streams = [...this.#table.queues.streams.values()];
       const waiting = names.filter((name) => streams.some(({ work: of }) => of.name === name));
-      // The queues of these jobs may be parked because of a limit that no longer exists, so unpark all queues.
+      // The queues of these jobs may have been set aside to wait for a limit that no longer exists, so make all queues
+      // ready again.
       if (waiting.length > 0) this.#table.queues.relistAll();
       return waiting;
     });

@@ -32,7 +32,7 @@ export interface MemorySchedule {
   fault: string | undefined;
   /** The number of missed occurrences that have not yet been reported to a job. */
   untold: number;
-  /** When a sweep first found that no node declares this schedule with a decorator any more. */
+  /** The time at which a periodic cleanup first found that no node declares this schedule with a decorator any more. */
   orphanedAt: Date | undefined;
   removedAt: Date | undefined;
 }
@@ -61,8 +61,8 @@ export class ScheduleTable {
   }
 
   /**
-   * Returns the facts that decide what happens to the schedule's next occurrence. `heldBy` is the id of the job that
-   * holds the schedule's business key, if that job does not belong to the schedule.
+   * Returns the state that decides whether the schedule's next occurrence becomes a job, waits or is skipped. `heldBy`
+   * is the id of the job that holds the schedule's business key, if that job does not belong to the schedule.
    */
   stateOf(schedule: MemorySchedule): ScheduleState & { readonly heldBy: string | undefined } {
     const { spec, waiting } = schedule;

@@ -1,6 +1,7 @@
 /**
- * Holds the step records and open waits of a job in the memory store. `MemorySteps` and `StepTable` write this data. A
- * branch is an event that can end a wait: a signal, a timer or the end of a batch.
+ * Holds the step records and open waits of a job in the memory store. `MemorySteps` and `StepTable` write this data.
+ * Each wait is stored as a list of branches, one for each event that can end it: a signal, a timer or the end of a
+ * batch.
  */
 import { performance } from 'node:perf_hooks';
 import { replacesRecord } from '../../../store/rules/waits.js';
@@ -12,7 +13,10 @@ export interface StoredRecord {
   readonly endedAt: Date | undefined;
 }
 
-/** A stored branch of a wait. For a timer, `until` is always set, even if the timer was given as a delay. */
+/**
+ * One of the events that can end a wait, as it is stored. For a timer, `until` is always set, even if the timer was
+ * given as a delay.
+ */
 export interface StoredBranch extends WaitBranch {
   /**
    * The value of `performance.now()` when the branch was written. It breaks the tie if a timer and a signal have the
@@ -74,7 +78,10 @@ export class JobSteps {
     );
   }
 
-  /** Adds branches to the job's waits. A branch that already exists stays unchanged, so its timer does not restart. */
+  /**
+   * Adds branches, the events that can end a wait, to the job's waits. A branch that already exists stays unchanged, so
+   * its timer does not restart.
+   */
   open(branches: readonly WaitBranch[], now: Date): void {
     const rank = performance.now();
     for (const branch of branches) {

@@ -13,8 +13,8 @@ import type { MemoryJob } from '../memory-job.js';
 import { JobSteps } from './job-steps.js';
 
 /**
- * Returns the id of a topic. A topic is the thing that a job waits for: the signals with one name and key, or the end
- * of one batch.
+ * Returns the id of a topic that a job can wait for. A topic is either the signals with one name and key, or the end of
+ * one batch.
  */
 export const topicOf = (name: string, key = ''): string => JSON.stringify([name, key]);
 
@@ -22,13 +22,19 @@ export const identityOf = ({ name, key, id }: Omit<NewSignal, 'payload'>): strin
   JSON.stringify([name, key, id]);
 
 export class StepTable {
-  /** The stored signals, keyed by topic, earliest first. */
+  /** The stored signals, keyed by signal name and key (see `topicOf`), earliest first. */
   readonly signals = new Map<string, StoredSignal[]>();
   /** The payload and identity of each signal, keyed by the signal's `ref`. */
   readonly payloads = new Map<string, { readonly payload: string; readonly identity: string }>();
-  /** The waiting jobs, keyed by topic. The number for each job counts the job's wait branches for that topic. */
+  /**
+   * The waiting jobs, keyed by the signal or batch that they wait for (see `topicOf`). The number for each job says how
+   * many times the job is currently waiting for that signal or batch.
+   */
   readonly waiting = new Map<string, Map<MemoryJob, number>>();
-  /** The topics that have a new signal or batch end, and whose waiting jobs have not been woken yet. */
+  /**
+   * The signals that were just sent and the batches that just ended (see `topicOf`), if the jobs that wait for them
+   * have not been woken yet.
+   */
   readonly topicsToWake = new Set<string>();
   readonly #originals = new Map<string, StoredSignal['first']>();
   #lastRef = 0;
@@ -79,8 +85,8 @@ export class StepTable {
   }
 
   /**
-   * Opens the given wait branches for a job, and adds the job to the `waiting` index. Branches that are already open
-   * stay unchanged.
+   * Makes a job wait for the given events (`branches`), and adds the job to the `waiting` index. Branches that are
+   * already open stay unchanged.
    */
   await(job: MemoryJob, steps: JobSteps, branches: readonly WaitBranch[], now: Date): void {
     const names = new Set(branches.map(({ step }) => step));
@@ -95,8 +101,9 @@ export class StepTable {
   }
 
   /**
-   * Updates a job's steps after an action has changed the job. A reschedule also moves the timers of step retries. A
-   * redrive is recorded, and restores whether the job needs an undo.
+   * Updates a job's steps after an action has changed the job. After a reschedule, the timers of step retries move to
+   * the new time. After a redrive, this method records the redrive, and works out again whether the job has steps to
+   * undo.
    */
   updateAfterAction(job: MemoryJob, action: ControlAction['kind'], now: Date): void {
     const { steps, scheduledAt: until } = job;

@@ -10,7 +10,7 @@ import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData } from '../memory-session.js';
 
 /**
- * Marks the batches that a redriven job will send again as superseded. The mark is stored on each batch, because the
+ * Sets `isSuperseded` on the batches that a redriven job will send again. The flag is stored on each batch, because the
  * job's next execution deletes the step records for the batches.
  */
 export function markSupersededBatches({ batches }: MemoryData, job: MemoryJob): void {

@@ -16,14 +16,18 @@ export type ClientRows = Record<string, unknown>[];
 export interface Client {
   /** The name that error messages use for a handle of this client, such as `Knex instance`. */
   readonly name: string;
-  /** Describes the object to pass instead of a root handle. In the error message, this follows the word "Pass". */
+  /**
+   * Describes the transaction object that the app should pass instead of the client itself. An error message inserts
+   * this text after the word "Pass".
+   */
   readonly transactionHint: string;
   /** True if the client keeps changes in memory until the commit, so the database cannot tell which code made them. */
   readonly defersWrites?: boolean;
   /** True if the value is a handle of this client, whether or not the handle is inside a transaction. */
   owns(handle: unknown): boolean;
   /**
-   * Returns the transaction of a handle. Returns `undefined` for a root handle, whose writes commit on their own.
+   * Returns the transaction of a handle. Returns `undefined` if the handle is the client itself, outside any
+   * transaction.
    *
    * @throws ForeignTransactionError if the handle is not connected to PostgreSQL.
    */
@@ -128,7 +132,7 @@ export function withMethods<T extends object>(original: T, methods: Record<strin
 }
 
 /**
- * Checks that a function such as `fromPg` has received a root handle.
+ * Checks that a function such as `fromPg` has received the client or pool itself, and not a transaction.
  *
  * @throws InvalidOptionError if `isRoot` is false. The message does not show the argument, because a client contains
  * the database password.

@@ -62,8 +62,8 @@ export function fromDrizzle(
       (db as Drizzle).transaction(work, isolationLevel ? { isolationLevel } : undefined),
     guard(tx: Drizzle, requireOpen) {
       const { client } = tx.session;
-      // Replacing the session's client guards all query builders of this transaction. No other transaction uses this
-      // session.
+      // All query builders of this transaction use the session's client, so wrapping that client stops all of them once
+      // the transaction has ended. No other transaction uses this session.
       tx.session.client = isSql(client) ? guardedSql(client, requireOpen) : guardedPg(client, requireOpen);
       return tx;
     },

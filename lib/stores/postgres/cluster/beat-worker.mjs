@@ -19,8 +19,9 @@ const RUNNING = 1;
 const LAG = 2;
 const INTERVAL = 3;
 /**
- * This cell describes the last acknowledged heartbeat. The lower bits hold the time at which it was sent, and the upper
- * bits hold the number of the node's identity (`naming`). Sharing a cell makes the write of both values atomic.
+ * This cell describes the last acknowledged heartbeat. The lower bits hold the time at which it was sent. The upper
+ * bits hold `naming`, which counts how often the node's id or epoch has changed. Sharing a cell makes the write of both
+ * values atomic.
  */
 const ACKNOWLEDGED = 4;
 const STARTED = 5;
@@ -108,8 +109,8 @@ async function beat() {
   } else {
     silent = false;
     const sentAtMs = nowMs();
-    // Remember which identity this heartbeat is for. The node may get a new epoch before the reply arrives, and the
-    // reply says nothing about that new epoch.
+    // Remember which node id and epoch this heartbeat is for. The node may get a new epoch before the reply arrives,
+    // and the reply says nothing about that new epoch.
     const asked = node;
     const sentNaming = naming;
     try {

@@ -272,9 +272,9 @@ select ${node} from old o`,
  * Lists all buckets, each as a JSON string. `$1` is the clock offset. The jobs of each bucket are read through the
  * index of running jobs.
  *
- * A job without `begun_at` was claimed ahead and counts as buffered, unless a node of an older release has recorded its
- * start in `start_mark`. A start mark may also list jobs that have ended, so only jobs that are still running are
- * counted.
+ * A job without `begun_at` counts as waiting in the node's buffer, unless a node of an older release has recorded the
+ * job's start in the table `start_mark`. That table may also list jobs that have ended, so only jobs that are still
+ * running are counted.
  */
 export const selectBuckets: MakeStatement = (schema) => ({
   text: `

@@ -1,7 +1,8 @@
 /**
  * Contains the SQL for fallback buckets, which a node opens for due jobs that no regular bucket serves. The statements
  * find such jobs, open the bucket, and check whether the bucket is still needed. `PostgresJobStore` calls this file.
- * A stream is the pending jobs of one lane and one priority, in due order. A stream is starving if no bucket serves it.
+ * The code calls the pending jobs of one lane and priority a stream, and calls a stream starving if no bucket serves
+ * it.
  */
 import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../../jobs/priority.js';
@@ -17,11 +18,11 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
 import { PENDING, pendingLanes, SUSPECT, WAITING } from './lanes.js';
 
-/** The maximum number of starving streams that one check reports. */
+/** The maximum number of unserved combinations of lane and priority that one check reports. */
 const MAX_STREAMS = 100;
 /**
- * The maximum number of rows that are read from each index of a stream, while searching for jobs that this node can
- * run.
+ * The maximum number of rows that are read from each index for one lane and priority, while searching for jobs that
+ * this node can run.
  */
 const MAX_ROWS_READ = 10_000;
 const MAX_COUNTED = 1_000;
@@ -65,8 +66,8 @@ const stream = (schema: string, lane: string, priority: string, due: string): st
 };
 
 /**
- * Returns a SQL condition that is true if `stream` may have hit its row limit. The unread rows could then contain a
- * matching job.
+ * Returns a SQL condition that is true if the query from `stream()` may have hit its row limit for this lane and
+ * priority. The unread rows could then contain a matching job.
  */
 const isTruncated = (schema: string, lane: string, priority: string): string => {
   const isLong = (rows: string): string =>
@@ -78,9 +79,9 @@ const isTruncated = (schema: string, lane: string, priority: string): string => 
 };
 
 /**
- * Finds the streams that have overdue jobs which this node can run, but that no bucket serves. Paused lanes are left
- * out, because an operator stopped them on purpose. Like `unservedLanes`, the query skips from lane to lane in the
- * indexes, and only reads the jobs of unserved streams.
+ * Finds the lanes and priorities that no bucket serves, although they have overdue jobs which this node can run. Paused
+ * lanes are left out, because an operator stopped them on purpose. Like `unservedLanes`, the query skips from lane to
+ * lane in the indexes, and only reads the jobs that no bucket serves.
  *
  * Parameters: `$1` clock offset, `$2` handler names, `$3` handler versions, `$4` minimum time overdue in ms, `$5` node
  * id, `$6` node epoch, `$7` ids of the fallback buckets that the node knows.
@@ -175,8 +176,8 @@ export async function openFallback(
  * Checks whether a lane still needs its fallback bucket. Parameters: `$1` lane, `$2` handler names, `$3` handler
  * versions.
  *
- * Jobs that are not due yet count too, because they would need the bucket again later. A stream that is too long to
- * read completely also counts, because its unread rows may contain a job for this node.
+ * Jobs that are not due yet count too, because they would need the bucket again later. A priority with too many jobs to
+ * read also counts, because the unread rows may contain a job for this node.
  */
 export const selectNeed: MakeStatement = (schema) => ({
   text: `

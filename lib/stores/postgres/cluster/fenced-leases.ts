@@ -56,8 +56,8 @@ delete from ${schema}.lease
 });
 
 /**
- * Implements the app's locks on the service connection, because a renewal must not wait for a free connection in the
- * app's pool.
+ * Implements the app's locks on Ratchet's own connection for background work (`service`), because a renewal must not
+ * wait for a free connection in the app's pool.
  */
 export class PostgresFencedLeases implements FencedLeases {
   readonly #sweeps = new Throttle({ clock: realTime, gapMs: SWEEP_EVERY_MS });

@@ -30,8 +30,8 @@ export const isRescuePaused = (now: string): string =>
  * no longer registered. Opening a bucket locks the owner's row, so a newly opened bucket never appears to have no
  * owner.
  *
- * `id` and `epoch` identify the calling node. A bucket that this node itself is rescuing counts too, because the node's
- * last rescue has ended, so an error must have left the bucket behind.
+ * `id` and `epoch` identify the calling node. A bucket that still names this node as its rescuer counts too. The node's
+ * last rescue has already ended, so an error must have left that bucket behind.
  */
 export const bucketIsUnowned = (schema: string, id: string, epoch: string, now: string): string => `
   case when b.status = 'lost' then not ${isRescuePaused(now)}
@@ -41,11 +41,12 @@ export const bucketIsUnowned = (schema: string, id: string, epoch: string, now: 
        else not exists (select from ${schema}.node n where n.id = b.node_id and n.epoch = b.node_epoch) end`;
 
 /**
- * Records a heartbeat. The same statement fetches the node's notices, checks whether another node has died, and finds
- * out when the next schedule is due. It only reads the few rows of nodes and buckets, and the earliest schedules.
+ * Records a heartbeat. The same statement fetches the node's notices about canceled jobs, checks whether another node
+ * has died, and finds out when the next schedule is due. It only reads the few rows of nodes and buckets, and the
+ * earliest schedules.
  *
- * `enter_generation` is called first. After a failover, that function saves the heartbeat times that survived, before
- * this statement overwrites them.
+ * The SQL function `enter_generation` is called first. After a failover, that function saves the heartbeat times that
+ * survived, before this statement overwrites them.
  *
  * Parameters: `$1` clock offset, `$2` node id, `$3` node epoch, `$4` grace period in ms, `$5` number of running jobs,
  * `$6` event loop lag in ms, `$7` node stats, `$8` age of the node stats in ms.
@@ -198,9 +199,9 @@ function resolve(config: ClientConfig): { client: ResolvedClient; settings: obje
 }
 
 /**
- * Sends a heartbeat from the main thread after the worker thread has failed. The service connection is preferred,
- * because it is already open even if the server accepts no new connections. If the service connection is busy, a
- * dedicated connection is tried first.
+ * Sends a heartbeat from the main thread after the worker thread has failed. The connection for background work
+ * (`service`) is preferred, because it is already open even if the server accepts no new connections. If that
+ * connection is busy, a dedicated connection is tried first.
  */
 async function standIn(session: PostgresSession, request: BeatRequest): Promise<BeatAnswer> {
   const parameters = beatParameters(request, session.offsetMs);

@@ -1,7 +1,7 @@
 /**
  * Contains the SQL for lanes: pausing and listing lanes, disabled priorities, moving jobs to another lane, and finding
- * lanes that no node serves. The main callers are `PostgresBucketStore` and `PostgresJobStore`.
- * A stream is the pending jobs of one lane and one priority, in due order.
+ * lanes that no node serves. The main callers are `PostgresBucketStore` and `PostgresJobStore`. Some queries read a
+ * lane's pending jobs separately for each priority, in due order, and the code calls each such list a stream.
  */
 import type { LaneView } from '../../../store/bucket-store.js';
 import type { UnservedLane } from '../../../store/upkeep.js';
@@ -120,7 +120,8 @@ export const MOVE_CHUNK = 1_000;
  * Moves a chunk of jobs to another lane. Parameters: `$1` source lane, `$2` target lane, `$3` priorities.
  *
  * Locked jobs are skipped, because they are being claimed or changed. Only the lane changes, and the moved jobs have no
- * claim, so no fence is needed. For jobs with limits, a trigger reports the change to the next admission.
+ * claim, so no fence is needed. For jobs with limits, a trigger records the move, so that the next claim of such jobs
+ * sees it.
  */
 export const moveLane: MakeStatement = (schema) => {
   const left = (...parts: string[]): string =>

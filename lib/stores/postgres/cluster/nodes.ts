@@ -112,7 +112,8 @@ export async function setNodeState(
 }
 
 /**
- * Deletes a node together with its notices, which no other node would read. Parameters: `$1` node id, `$2` node epoch.
+ * Deletes a node together with its notices about canceled jobs, which no other node would read. Parameters: `$1` node
+ * id, `$2` node epoch.
  */
 const deleteNode: MakeStatement = (schema) => ({
   text: `

@@ -274,8 +274,8 @@ function sum(drained: readonly Omit<RescueReport, 'buckets'>[]): RescueReport {
 }
 
 /**
- * The maximum time that a rescue waits for locked rows. It is short, because all other work on the service connection
- * has to wait too.
+ * The maximum time that a rescue waits for locked rows. It is short, because the node's other background work uses the
+ * same connection, and has to wait too.
  */
 const ROW_LOCK_TIMEOUT = '1s';
 
@@ -392,8 +392,9 @@ select id from gone`,
  * bucket to bucket in the index of running jobs, so its cost depends on the number of buckets and not on the number of
  * jobs.
  *
- * The statement also deletes the start marks of deleted buckets, once no running job needs them. A node of an older
- * release can write such a mark while the deletion of its bucket is waiting for the lock.
+ * The statement also deletes the `start_mark` rows of deleted buckets, once no running job needs them. Nodes of older
+ * releases record the start of buffered jobs in these rows, and can write one while the deletion of the bucket is
+ * waiting for its lock.
  */
 export const selectMissingBuckets: MakeStatement = (schema) => {
   const nextBucket = (after: string): string =>

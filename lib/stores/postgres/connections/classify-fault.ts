@@ -155,8 +155,8 @@ export function isRefusal(error: unknown): boolean {
 }
 
 /**
- * Decides whether a row or the database setup caused a rejection. A RAISE in a trigger and a row security policy always
- * concern a row, regardless of their code.
+ * Decides whether a statement was rejected because of the data in a row, or because of how the database is set up. A
+ * RAISE in a trigger and a row security policy always concern a row, regardless of their code.
  */
 function refusalOf({ code = '', routine }: DriverError): 'row' | 'set_up' {
   const isAboutRow = routine === 'exec_stmt_raise' || routine === 'ExecWithCheckOptions';

@@ -150,8 +150,8 @@ export const STATEMENT_GUARD_MS = 30_000;
 export const READ_ONLY_LIFETIME_MS = 1_000;
 
 /**
- * Appends the `PINNED` settings to the startup parameter `options`. Sending them at connect needs no extra round trip,
- * and also applies them after every reconnect.
+ * Appends Ratchet's fixed server settings (`PINNED`) to the startup parameter `options`. Sending them at connect needs
+ * no extra round trip, and also applies them after every reconnect.
  */
 export function pinnedOptions(given: string | undefined): string {
   const pinned = Object.entries(PINNED).map(([name, value]) => `-c ${name}=${value.replaceAll(' ', '\\ ')}`);

@@ -34,8 +34,8 @@ const BEHIND_A_POOLER =
   'For full speed, give Ratchet a direct URL with the option connection or with a second DataSource.';
 
 /**
- * The connections of a worker node. Statements that may be slow or wait for locks (probe, reconcile, rescue,
- * maintenance) use the separate `service` connection, so that they cannot delay claims and outcomes.
+ * The connections of a worker node. Background statements that may be slow or wait for locks, such as rescues and
+ * maintenance, use the separate `service` connection, so that they cannot delay claims and outcomes.
  */
 export class EngineConnections {
   readonly loops: LoopConnections;
@@ -145,9 +145,9 @@ export interface Call {
 }
 
 /**
- * Returns the statements of one request. Several statements run as one transaction, and are only allowed if `pipelined`
- * is true. If they were sent one by one, a process that freezes in between would leave the transaction open and keep
- * its locks.
+ * Returns the statements of one request. Several statements run as one transaction, and are only allowed if they can be
+ * sent in one socket write (`pipelined`). If they were sent one by one, a process that freezes in between would leave
+ * the transaction open and keep its locks.
  */
 type Calls = (pipelined: boolean) => readonly Call[];
 
@@ -266,7 +266,8 @@ export class EngineConnection {
       try {
         if (this.#closed) throw new StoreClosedError();
         this.#leaveReadOnlyServer();
-        // This `await` also yields on an open connection, so that other requests of the same tick can join the write.
+        // This `await` yields even if the connection is already open, so that other requests of the same tick can be
+        // sent in the same socket write.
         link = await (this.#link ?? this.#connect());
       } catch (error) {
         for (const { reject } of requests.splice(0, this.#options.pipeline ? Infinity : 1)) reject(error);
@@ -415,20 +416,27 @@ async function run(
 const LOAD_WINDOW_MS = 2_000;
 /** Another connection is opened when this many requests in one load window find their connection busy. */
 const BUSY_REQUESTS_TO_OPEN = 10;
-/** The recorder's own connections are closed after a load window with fewer batches of outcomes than this. */
+/**
+ * The extra connections for recording outcomes are closed if fewer batches of outcomes than this were sent within
+ * `LOAD_WINDOW_MS`.
+ */
 const BATCHES_TO_KEEP = 10;
-/** Another connection is opened when the claimer or the recorder has waited this long for the other loop. */
+/**
+ * Another connection is opened when a claim has waited this long for outcomes to be recorded on the shared connection,
+ * or the other way round.
+ */
 const LONG_WAIT_MS = 100;
 /** After an extra connection has failed to open, the next attempt waits this long. */
 const OPEN_AGAIN_MS = 30_000;
-/** How long an enqueue that also claims its job waits for the claimer's connection to become free. */
+/** How long an enqueue that also claims its job waits until the connection for claims is free. */
 const ENQUEUE_WAIT_MS = 10;
-/** How long an enqueue on the claimer's connection waits for its reply. This is just above `lock_timeout`. */
+/** How long an enqueue that uses the connection for claims waits for its reply. This is just above `lock_timeout`. */
 const ENQUEUE_GUARD_MS = 6_000;
 
 /**
- * The connections of the claimer and the recorder. The claimer has exactly one connection, and no other connection
- * takes share locks on bucket rows. Several share locks on one row would create multixacts in PostgreSQL.
+ * The connections of the loop that claims jobs (the claimer) and the loop that records outcomes (the recorder). The
+ * claimer has exactly one connection, and no other connection takes share locks on bucket rows. Several share locks on
+ * one row would create multixacts in PostgreSQL.
  *
  * A quiet node also records its outcomes on the claimer's connection. Under load, the recorder gets its own
  * connections, which are opened in the background and closed when the load drops. Everything must also work without
@@ -438,8 +446,8 @@ class LoopConnections {
   readonly #loadWindow = new Alarm(realTime, { background: true });
   readonly #warning = new Throttle();
   /**
-   * The requests that wait until the other loop has finished with the shared connection, or until an extra connection
-   * is open.
+   * The requests that cannot be sent yet, because claims and outcomes share one connection and it is busy. They wait
+   * until that connection is free, or until an extra connection is open.
    */
   readonly #waiting = new Waiters();
   #claimer: EngineConnection;
@@ -475,7 +483,7 @@ class LoopConnections {
   }
 
   /**
-   * Sends a claim only if the claimer's connection is open and becomes free within a moment. Otherwise, this sends
+   * Sends a claim only if the connection for claims is open and becomes free within a moment. Otherwise, this sends
    * nothing and returns no rows. An enqueue uses this to insert and claim in one statement, and can fall back to a
    * plain insert.
    */
@@ -512,8 +520,8 @@ class LoopConnections {
   }
 
   /**
-   * Returns the recorder connection with the fewest requests. Lost connections are dropped instead of reopened, because
-   * the server or pooler may have no capacity for them any more.
+   * Returns the least busy of the connections that record outcomes. Lost connections are dropped instead of reopened,
+   * because the server or pooler may have no capacity for them any more.
    */
   #idlestRecorder(): EngineConnection | undefined {
     this.#keep((candidate) => candidate.isOpen);
@@ -533,8 +541,8 @@ class LoopConnections {
   }
 
   /**
-   * Tries to free the claimer's connection, and returns `false` if outcomes still occupy it. If the recorder has an
-   * idle connection, the claimer and the recorder swap connections.
+   * Tries to free the connection for claims, and returns `false` if outcomes are still being recorded on it. If one of
+   * the connections for outcomes is idle, the two connections swap roles.
    */
   #freeClaimer(): boolean {
     if (this.#claims > 0 || this.#claimer.load === 0) return true;
@@ -562,8 +570,8 @@ class LoopConnections {
     this.#busyRequests = 0;
     this.#batches = 0;
     this.#loadWindow.set(LOAD_WINDOW_MS, () => {
-      // An extra connection through a pooler is closed after every window, because another client that has no
-      // connection at all may be waiting.
+      // Behind a pooler, an extra connection is closed every `LOAD_WINDOW_MS` even under load, because another client
+      // that has no connection at all may be waiting.
       this.#keep(
         (candidate) => !candidate.isPooled && (candidate.load > 0 || this.#batches >= BATCHES_TO_KEEP),
       );
@@ -571,7 +579,7 @@ class LoopConnections {
     });
   }
 
-  /** Opens an extra connection for the recorder, if one is allowed now. Never rejects. */
+  /** Opens an extra connection for recording outcomes, if one is allowed now. Never rejects. */
   async #open(): Promise<void> {
     if (this.#opening || this.#recorders.length + this.#closing.size >= this.maxRecorders) return;
     if (!this.#claimer.isOpen || realTime.monotonicMs() < this.#openAgainMs) return;

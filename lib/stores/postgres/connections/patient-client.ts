@@ -10,8 +10,8 @@ import { cancelStatement, destroySocket, guarded, plainTypes } from './driver.js
 import { meetSession, type ServerSession } from './server-session.js';
 
 /**
- * The maximum time for one statement. If removing a partition waits longer for a reader, the next retention round
- * finishes the removal.
+ * The maximum time for one statement. If removing a partition waits longer for a reader, the next hourly run of
+ * retention finishes the removal.
  */
 const STATEMENT_TIMEOUT_MS = 5 * 60_000;
 const SETTINGS = { lock_timeout: '0', statement_timeout: String(STATEMENT_TIMEOUT_MS) };
@@ -96,7 +96,8 @@ export class PatientClient {
 /**
  * Sends one statement. Behind a pooler, `SETTINGS` can only be applied inside a transaction, and `CONCURRENTLY` cannot
  * run in a transaction. Such a statement therefore runs with the timeouts of the database role, and is canceled after
- * `STATEMENT_TIMEOUT_MS`. The next retention round finishes a statement that was interrupted either way.
+ * `STATEMENT_TIMEOUT_MS`. If a timeout or the cancel interrupts the statement, the next run of retention finishes the
+ * work.
  */
 async function send(client: pg.Client, session: ServerSession, text: string): Promise<unknown> {
   if (!session.pooled || !/ concurrently;?$/.test(text)) return session.query({ text });

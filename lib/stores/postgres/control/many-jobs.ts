@@ -134,7 +134,7 @@ export function controlStatement(schema: string, request: ControlStatementReques
   const condition = [
     actedOn(action.kind),
     conditionOn(place, query, parameters),
-    // // Ignore jobs that appeared after the action started, because otherwise the action might never finish. A query
+    // Ignore jobs that appeared after the action started, because otherwise the action might never finish. A query
     // by ids is finite, and needs no such cutoff.
     ...(query.ids ? [] : [`${appearedAt} <= (select as_of from clock)`]),
   ].join(' and ');
@@ -192,7 +192,7 @@ function matching(
   const after = parameters.add(source.after, 'uuid');
   const full = `(select count(*) from matched) = ${chunk}`;
   const lastMatched = '(select id from matched order by id desc limit 1)';
-  // // The index on the business key finds these jobs directly, so no scan window is needed. In the dead letter, one
+  // The index on the business key finds these jobs directly, so no scan window is needed. In the dead letter, one
   // key can have many rows, and the index returns them in id order only for a single key.
   if (query.businessKeys && (place === 'live' || query.businessKeys.length === 1)) {
     return {
@@ -278,7 +278,10 @@ interface FirstAttempt {
 }
 
 interface ActionResult {
-  /** The ids of the matched jobs, except for the jobs that a redrive has left out or deferred. */
+  /**
+   * The ids of the matched jobs, except for the jobs that a redrive has left out, and the parents that it has postponed
+   * until their children are redriven.
+   */
   readonly matched: readonly string[];
   readonly leftOut: number;
   readonly deferred: NonNullable<ControlPlace['deferred']>;
@@ -329,8 +332,9 @@ export class BulkStep {
   }
 
   /**
-   * Returns the position at which the next step continues, or `undefined` if the action is complete. After the last
-   * page, a redrive continues with the deferred parents, the most deeply nested first.
+   * Returns the position at which the next step continues, or `undefined` if the action is complete. A redrive
+   * postpones parent jobs until their children are redriven. After the last page, it continues with those parents, the
+   * most deeply nested first.
    */
   #next(source: ControlSource, { last, asOf, deferred: more }: ActionResult): ControlPlace | undefined {
     const { place } = this;

@@ -41,7 +41,7 @@ import { STATUS, UNDO } from '../job-codes.js';
  */
 export function canceling(schema: string, { abandon = false } = {}): string {
   const owes = abandon ? 'null::smallint' : 'g.undo';
-  // // A job that was claimed ahead (buffered on its node) has no stored start time. Only its recorded steps show that
+  // A job that was claimed ahead (buffered on its node) has no stored start time. Only its recorded steps show that
   // it has started.
   const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id) end`;
   return `

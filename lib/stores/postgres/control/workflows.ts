@@ -1,8 +1,8 @@
 /**
  * Works out how a redrive or a cancel affects jobs with steps, and the child jobs in their batches. Actions and their
- * previews use this SQL. A batch is superseded when its parent will send a new batch instead, so its failed jobs must
- * not be redriven. The rules must predict what `Records.takeRedrive` does. The memory store has the same rules in
- * stores/memory/steps/workflows.ts.
+ * previews use this SQL. For example, if a parent will send a new batch, the old batch is superseded, and its failed
+ * jobs must not be redriven. The rules must predict what `Records.takeRedrive` does. The memory store has the same
+ * rules in stores/memory/steps/workflows.ts.
  */
 import { defined } from '../../../support/collections/defined.js';
 import type { WorkflowCounts } from '../../../jobs/job-filter.js';
@@ -53,8 +53,9 @@ const hasWorkToUndo = (schema: string, jobId: string): string =>
   `(${firstCompensated(schema, jobId)} is not null or ${hasRecord(schema, jobId, `r.kind = 'batch' and r.state = 'open'`)})`;
 
 /**
- * Returns an SQL condition that is true if the batch `b` is superseded. Either its parent was undone to a point before
- * the batch, or the parent has started over and no longer has a record of the batch.
+ * Returns an SQL condition that is true if the parent of the batch `b` will send a new batch in its place. Either the
+ * parent was undone to a point before the batch, or the parent has started over and no longer has a record of the
+ * batch.
  */
 const isSuperseded = (schema: string): string => `(b.parent_id is not null and (b.redrives < 0 or coalesce(
   (select ${hasNote(schema, 'b.parent_id', NOTES.undo)} and (s.state = 'open' or s.no > ${firstCompensated(schema, 'b.parent_id')}) is true

@@ -1,8 +1,7 @@
 /**
- * Builds the SQL that claims jobs, and the SQL that verifies buffered claims. exchange.ts combines these parts into the
- * statement of an exchange (one request that records outcomes, claims jobs, or both). A stream is the pending jobs of
- * one lane and one priority, in due order. A job is claimed ahead when it goes to the node's buffer instead of a free
- * slot. The rules must match store/rules/claims.ts.
+ * Builds the SQL that claims jobs. Some jobs are claimed ahead, which means that they wait in the node's buffer for a
+ * free slot, so this file also builds the SQL that checks whether those jobs may still start. exchange.ts combines
+ * these parts into one statement. The rules must match store/rules/claims.ts.
  */
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { CHECKED_GENERATION, nextClaimSeq } from '../failover/generation.js';
@@ -113,9 +112,10 @@ answer as materialized (select count(*) as claimed, ${claimedJobs('job', now)} a
 }
 
 /**
- * Returns a query that locks the jobs in the slice `o` that this node can run. With `bounded`, the query first reads at
- * most `want + readPast` index entries without a lock, and then locks the rows by ctid. The conditions are repeated on
- * `j`, so that PostgreSQL checks them again if another transaction has updated the row meanwhile.
+ * Returns a query that locks the jobs that this node can run in one index range (the row `o` of `slices`). With
+ * `bounded`, the query first reads at most `want + readPast` index entries without a lock, and then locks the rows by
+ * ctid. The conditions are repeated on `j`, so that PostgreSQL checks them again if another transaction has updated the
+ * row meanwhile.
  */
 function lockedSlice(schema: string, bounded: boolean, only: boolean): string {
   const due = `j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = @lane::text and j.priority = o.p and j.scheduled_at <= o.until`;
@@ -170,9 +170,9 @@ export function checkPart(schema: string): string {
 }
 
 /**
- * Returns the CTEs that record the start of the jobs in `may_begin` as a row of `start_mark`, and that delete old
- * marks. Only requests with the deprecated field `ahead` need these CTEs. Ratchet's own worker does not send that
- * field.
+ * Returns the CTEs that record the start of the jobs in `may_begin` as a row of the table `start_mark`, and that delete
+ * old rows of that table. Only requests with the deprecated field `ahead` need these CTEs. Ratchet's own worker does
+ * not send that field.
  */
 export function markPart(schema: string, now: string): string {
   return `marked as (

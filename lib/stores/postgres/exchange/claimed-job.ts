@@ -21,8 +21,8 @@ type EncodedJob = [
   executions: number,
   begun: 0 | 1,
   payload: unknown,
-  // // Each of these parts is optional, and is recognized by its type. The permits (`turns`) and the trace are not part
-  // of the rare fields, because apps that use them usually have them on most jobs.
+  // Each of these elements is optional, and is recognized by its type. The permits (`turns`) and the trace are not in
+  // `RareFields`, because apps that use them usually have them on most jobs.
   ...more: (RareFields | { turns: string[] } | string)[],
 ];
 
@@ -120,7 +120,7 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     place,
     createdAt: new Date(createdUs / 1000),
     waitedMs: (nowUs - scheduledUs) / 1000,
-    // // For a job that was claimed ahead (buffered), the database counts this execution only when the outcome is
+    // For a job that was claimed ahead (buffered), the database counts this execution only when the outcome is
     // recorded.
     executions: begun ? executions : executions + 1,
     begun: begun === 1,

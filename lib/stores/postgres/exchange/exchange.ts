@@ -1,8 +1,8 @@
 /**
  * Builds and sends the statement of an exchange, which is one request that records outcomes, claims jobs, or both.
- * `PostgresJobStore` calls this for the worker's two loops: the claimer and the recorder. The worker asks for one thing
- * at a time: a claim or a check of its buffer (claim.ts), or a batch of outcomes (settle.ts). A request may also
- * combine these parts, and is still one statement. docs/architecture.md lists the rules that the SQL must keep.
+ * `PostgresJobStore` calls this for the worker. Each of the worker's requests is either a claim (claim.ts), a check of
+ * its buffered jobs (claim.ts), or a batch of outcomes (settle.ts). Other callers may combine these parts, and the
+ * request is still one statement. docs/architecture.md lists the rules that the SQL must keep.
  */
 import { performance } from 'node:perf_hooks';
 import type { BucketRef } from '../../../store/membership.js';
@@ -27,7 +27,10 @@ import { KIND, PROGRESS, settlePart, STEPS_KIND, succeedPart, TO_WAIT } from './
 
 /** Sends the requests that claim jobs and record outcomes. Claims and outcomes use separate connections. */
 export class HotPath {
-  /** The statement builders by the name of their shape, so that each statement is built only once. */
+  /**
+   * Caches a statement builder for each combination of parts (`ExchangeShape`), so that each statement is built only
+   * once.
+   */
   readonly #statements = new Map<string, MakeStatement>();
 
   constructor(private readonly session: PostgresSession) {}
@@ -45,7 +48,7 @@ export class HotPath {
   /** Inserts new jobs as already claimed by the bucket. Returns an empty list if nothing was inserted. */
   async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
     const { session } = this;
-    // // Do not send large payloads on the connection for claims, where the transfer would delay other claims.
+    // Do not send large payloads on the connection for claims, where the transfer would delay other claims.
     if (jobs.some(isLarge)) return [];
     const fenced = jobs.some(({ parent }) => parent);
     const [row] = await session.engine.loops.claimAtOnce({
@@ -67,8 +70,8 @@ export class HotPath {
     const { service, loops } = this.session.engine;
     const shape = shapeOf(request);
     const alone = (): Call[] => [this.#call(request, shape)];
-    // // A request that waits for locked rows uses the service connection, so that it blocks neither claims nor other
-    // outcomes.
+    // A request that waits for locked rows uses the connection for background work, so that it blocks neither claims
+    // nor other outcomes.
     if (shape.wait) return service.send(alone);
     if (!shape.lock) return shape.check ? loops.claim(alone) : loops.record(alone);
     const lock = {
@@ -99,8 +102,9 @@ export class HotPath {
 /* eslint-disable @typescript-eslint/no-deprecated -- the one place that still reads `ahead` */
 
 /**
- * Says which parts the statement of an exchange contains. PostgreSQL spends time on starting a CTE even if the CTE has
- * nothing to do, so a statement contains only the parts that its request needs. Each shape is prepared once.
+ * Says which parts are in a statement that claims jobs or records outcomes. PostgreSQL spends time on starting a CTE
+ * even if the CTE has nothing to do, so a statement contains only the parts that its request needs. Each combination is
+ * prepared once.
  */
 export interface ExchangeShape {
   /** True if the statement records outcomes, and every outcome is a success. */
@@ -119,7 +123,10 @@ export interface ExchangeShape {
   readonly wait: boolean;
   /** True if the statement verifies that buffered jobs may still start. */
   readonly check: boolean;
-  /** True if the statement writes a start mark, which only requests with the deprecated field `ahead` need. */
+  /**
+   * True if the statement records the start of buffered jobs in the table `start_mark`. Only requests with the
+   * deprecated field `ahead` need this.
+   */
   readonly mark: boolean;
   readonly claim: boolean;
   /** True if the claim reads only a limited number of rows. */
@@ -148,7 +155,7 @@ export function shapeOf({
     progress.length === 0 &&
     settle.length > 0 &&
     settle.every(({ outcome }) => outcome === 'succeeded');
-  // // An empty request tests whether outcomes could be recorded, so it also uses the statement that records outcomes.
+  // An empty request tests whether outcomes could be recorded, so it also uses the statement that records outcomes.
   const records = settle.length + progress.length > 0 || !(claim || check);
   return {
     succeed,

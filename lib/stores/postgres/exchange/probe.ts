@@ -1,8 +1,8 @@
 /**
- * Finds pending jobs that a claim does not reach. The worker uses these queries, through `PostgresJobStore`, to move
- * its scan cursors (the positions at which claims start to scan). `probe` finds jobs before a cursor. `foreign` finds
- * jobs behind a long run of jobs that this node has no handler for. A stream is the pending jobs of one lane and one
- * priority, in due order.
+ * Finds pending jobs that a claim does not reach. For each lane and priority, a claim starts to scan at a saved
+ * position (a cursor), and the worker uses these queries to move that position. `probe` finds jobs that lie before the
+ * position. `foreign` finds jobs behind a long run of jobs that this node has no handler for. The worker calls both
+ * through `PostgresJobStore`.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { ForeignRequest, ForeignStream, ProbeAnswer, ProbeRequest } from '../../../store/exchange.js';
@@ -52,11 +52,14 @@ export async function probe(session: PostgresSession, request: ProbeRequest): Pr
 }
 
 const MAX_NAMES = 50;
-/** The number of newest due jobs of a priority whose names are read too, because new job names appear there first. */
+/**
+ * The names of this many of the newest due jobs are also read for each priority, because new job names appear among
+ * those jobs first.
+ */
 const NEWEST_ROWS = 2_000;
 /**
- * The maximum number of rows that are scanned to find a job which this node can run. Such a scan occupies the service
- * connection for a fraction of a second.
+ * The maximum number of rows that are scanned to find a job which this node can run. Such a scan occupies the
+ * connection for background work for a fraction of a second.
  */
 const MAX_SCAN_ROWS = 500_000;
 

@@ -183,8 +183,8 @@ function keepingPermits(schema: string, now: string): string {
 }
 
 /**
- * Returns the CTEs for jobs that stop at a wait, and for jobs that end as canceled after their undo. A job that was
- * woken while still running has the flag `woken`, and becomes due again immediately.
+ * Returns the CTEs for jobs that stop at a wait, and for jobs that end as canceled after their undo. If the awaited
+ * event arrived while the job was still running, the job has the flag `woken`, and becomes due again immediately.
  */
 function waitingAndUndoneJobs(schema: string, now: string): string {
   return `waiting as (

@@ -6,10 +6,11 @@ import { STATUS } from '../job-codes.js';
 
 /**
  * Returns SQL for the time at which the running job `j` started. The value is the row's own `begun_at`, or else the SQL
- * expression `known`, or else the time in a start mark. For a buffered job without any of these, the value is null
- * until the outcome reports the start.
+ * expression `known`, or else the time that an older node recorded in the table `start_mark`. For a buffered job
+ * without any of these, the value is null until the outcome reports the start.
  *
- * The newest marks are searched first, because a bucket has many dead mark rows while an old snapshot blocks vacuum.
+ * The newest rows of `start_mark` are searched first, because a bucket has many dead rows there while an old snapshot
+ * blocks vacuum.
  */
 export const startTimeOf = (
   schema: string,
@@ -21,14 +22,17 @@ export const startTimeOf = (
               and exists (select from unnest(m.ids, m.seqs) as s (id, seq) where s.id = ${j}.id and s.seq = ${j}.claim_seq)
             order by m.no desc limit 1))`;
 
-/** Returns a statement that deletes the start marks of buckets that no longer exist and have no running jobs. */
+/** Returns a statement that deletes the `start_mark` rows of buckets that no longer exist and have no running jobs. */
 export const orphanedMarks = (schema: string): string => `
   delete from ${schema}.start_mark m
    where not exists (select from ${schema}.bucket b where b.id = m.bucket)
      and not exists (select from ${schema}.job j where j.bucket = m.bucket and j.status = ${STATUS.running})
 `;
 
-/** Returns the CTE `marks (id, seq, begun_at)`, with one row for each claim in the start marks of a bucket. */
+/**
+ * Returns the CTE `marks (id, seq, begun_at)`, with one row for each claimed job whose start the bucket has recorded in
+ * the table `start_mark`.
+ */
 export const marksOf = (schema: string, bucket: string): string => `marks as materialized (
   select s.id, s.seq, m.begun_at from ${schema}.start_mark m cross join lateral unnest(m.ids, m.seqs) as s (id, seq)
    where m.bucket = ${bucket}::uuid

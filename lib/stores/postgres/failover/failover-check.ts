@@ -24,8 +24,8 @@ import { requireGeneration, UNCHECKED_GENERATION } from './generation.js';
 import { findLostWrites, type LostWrites, releaseUnproven } from './lost-writes.js';
 
 /**
- * Returns the database's current generation, and starts a new generation if the server may have lost commits. `$1` is
- * the last generation that this process has checked.
+ * Returns the database's current generation, a number that rises whenever the server may have lost commits. If that has
+ * just happened, the statement starts the new generation. `$1` is the last generation that this process has checked.
  */
 const enterGeneration: MakeStatement = (schema) => ({
   text: `select ${schema}.enter_generation($1::bigint)::text as generation`,
@@ -45,8 +45,8 @@ const SIGNS_OF_HANDOVER = new Set(['57P01', '25006']);
  */
 const FORGET_BREAK_AFTER_MS = 3_000;
 /**
- * The maximum time that `hasLostServer` waits for a busy service connection. That wait delays the recording of a job's
- * failure.
+ * The maximum time that `hasLostServer` waits while the connection for background work is busy. That wait delays the
+ * recording of a job's failure.
  */
 const MAX_PROBE_MS = 2_000;
 
@@ -101,8 +101,8 @@ export class FailoverCheck {
   }
 
   /**
-   * Runs `register` after checking the database's generation. A node must know the generation before it registers and
-   * claims jobs.
+   * Runs `register` after reading the database's generation, a number that rises with each failover or crash. A node
+   * must know that number before it registers and claims jobs.
    */
   async register<Node extends NodeRef | undefined>(register: () => Promise<Node>): Promise<Node> {
     await this.#check(false);
@@ -133,7 +133,7 @@ export class FailoverCheck {
     const [row] = await session.service(enterGeneration, [session.generation]);
     const generation = row?.['generation'] as string;
     if (generation === session.generation) {
-      // Another connection saw a new generation, but the service connection did not. It may still lead to the old
+      // Another connection has noticed a failover, but the `service` connection has not. It may still lead to the old
       // primary, so reconnect.
       if (expectsChange && session.engine.service.load === 0) session.engine.service.disconnect();
       return;

@@ -15,35 +15,36 @@ import type { Statement } from '../sql.js';
 export const UNCHECKED_GENERATION = 'RTG01';
 
 /**
- * The minimum difference between the numbers of two generations. A migration contains this number, so it must not
- * change.
+ * The minimum amount by which the generation number rises after a failover or crash. A migration contains this value,
+ * so it must not change.
  */
 export const GENERATION_GAP = 1_000_000;
 
 /**
- * The placeholder for the generation that this process has checked. It is valid SQL for generation 0, the first.
- * `forGeneration` replaces the placeholder for later generations.
+ * The SQL placeholder for the last generation that this process has checked for lost writes. The placeholder is valid
+ * SQL for generation 0, which lasts until the first failover or crash. After that, `forGeneration` replaces it.
  */
 export const CHECKED_GENERATION = '0 /* generation */';
 
 /**
- * Returns a SQL condition that raises an error unless this process has checked the database's current generation. The
- * server evaluates the condition once, before it reads any row.
+ * Returns a SQL condition that raises an error if the database has failed over or crashed, and this process has not yet
+ * checked which writes survived. The server evaluates the condition once, before it reads any row.
  */
 export const requireGeneration = (schema: string): string =>
   `(select ${schema}.require_generation(${CHECKED_GENERATION}))`;
 
 /**
- * Returns the SQL for a job's next claim number. If that number would reach the range of the next generation, the job
- * uses the current time in milliseconds instead. A migration contains this SQL, so it must not change.
+ * Returns the SQL for a job's next claim number. If that number would reach the range that is reserved for claims after
+ * the next failover, the job uses the current time in milliseconds instead. A migration contains this SQL, so it must
+ * not change.
  */
 export const nextClaimSeq = (claimSeq: string, generation: string): string =>
   `greatest(${claimSeq} + 1, case when ${claimSeq} < ${generation}::bigint + ${GENERATION_GAP - 1} then ${generation}::bigint + 1
                                   else (date_part('epoch', now()) * 1000)::bigint end)`;
 
 /**
- * Fills the generation's number into a statement. A prepared statement also gets a new name, because a connection may
- * have prepared the text of an earlier generation under the old name.
+ * Fills the generation number, which rises with each failover, into a statement. A prepared statement also gets a new
+ * name, because a connection may have prepared the text with an earlier number under the old name.
  */
 export function forGeneration<Made extends Statement>(statement: Made, generation: string): Made {
   if (generation === '0' || !statement.text.includes(CHECKED_GENERATION)) return statement;

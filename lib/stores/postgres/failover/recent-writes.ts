@@ -11,8 +11,8 @@ import type { StepRecord, StepWrite } from '../../../store/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 
 /**
- * The number of writes that are remembered for each kind. One would not be enough, because replies on different
- * connections can arrive in a different order than the commits.
+ * The number of writes that are remembered for each kind of write. One would not be enough, because replies on
+ * different connections can arrive in a different order than the commits.
  */
 const KEPT_PER_KIND = 16;
 /**

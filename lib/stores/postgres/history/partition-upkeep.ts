@@ -75,7 +75,10 @@ export class PartitionUpkeep implements StoreUpkeep {
   }
 }
 
-/** Returns a repair that creates partitions if the error was caused by a missing partition, or else `undefined`. */
+/**
+ * If the error was caused by a missing partition, returns a `Repair` that creates the partitions. Otherwise returns
+ * `undefined`.
+ */
 export function partitionRepair(store: Partitions, error: unknown): Repair | undefined {
   if (faultKindOf(error) !== 'missing_partition') return undefined;
   return { name: 'partitions', run: (extent) => store.ensurePartitions(extent ? 0 : PARTITION_DAYS) };

@@ -52,17 +52,17 @@ interface Days {
 const NOTICE_AGE_MS = 86_400_000;
 
 /**
- * The number of pages that one round scans for rows whose job no longer exists. The number applies separately to
- * payloads, logs, steps and waits.
+ * The number of pages that one run of retention scans for rows whose job no longer exists. The number applies
+ * separately to payloads, logs, steps and waits.
  */
 const ORPHAN_PAGES = 5;
 
-/** After finding this many dead letters that cannot be deleted, a round stops and leaves the rest to the next round. */
+/** After finding this many dead letters that cannot be deleted, retention stops and leaves the rest to its next run. */
 const MAX_UNDELETABLE = 100;
 
 const ROWS_OF_JOBS = [LOG_ROWS, STEP_ROWS];
 
-/** Collects the results and the failures of one retention round. */
+/** Collects the results and the failures of one run of retention. */
 class Round {
   readonly report = {
     partitionsDropped: [] as string[],
@@ -77,8 +77,8 @@ class Round {
   constructor(readonly signal: AbortSignal | undefined) {}
 
   /**
-   * Runs one part of the round. A database error is recorded, and the other parts still run. Any other error, such as
-   * an abort or a closed store, ends the round.
+   * Runs one part of the cleanup. A database error is recorded, and the other parts still run. Any other error, such as
+   * an abort or a closed store, ends the whole cleanup.
    */
   async step(what: string, work: () => Promise<unknown>): Promise<void> {
     this.signal?.throwIfAborted();
@@ -108,7 +108,7 @@ export class Retention {
    * retention from reading those partitions again every hour.
    */
   #emptied: ReadonlySet<string> = new Set();
-  /** For each sweep for rows without a job, the job id after which the sweep continues. */
+  /** The job id after which each scan for leftover rows of deleted jobs continues, keyed by the scan's statement. */
   readonly #sweepCursors = new Map<MakeStatement, string>();
   /** The id after which the search for deletable dead letters continues. */
   #deadLetterCursor = FIRST_ID;
@@ -184,7 +184,7 @@ export class Retention {
       .map((partition) => this.#dropStatements(partition).join(' '));
     const ours = expired.filter((partition) => partition.ours);
     const partitionsDropped = await this.#dropPartitions(ours, signal);
-    // // Forget the dropped partitions, because a partition with the same name may be created again.
+    // Forget the dropped partitions, because a partition with the same name may be created again.
     this.#emptied = new Set([...this.#emptied].filter((name) => !partitionsDropped.includes(name)));
     report.partitionsDropped = partitionsDropped;
     report.droppedForSize = forSize
@@ -210,7 +210,8 @@ export class Retention {
             `Retention could not drop the partition ${partition.name}, and will try again in its next run: ` +
               redactedMessage(error),
           );
-          // // The connection is lost. The next round finishes any partition that is only partly detached or dropped.
+          // The connection is lost. The next run of retention finishes any partition that is only partly detached or
+          // dropped.
           if (faultKindOf(error) === 'unknown') break;
         }
       }
@@ -260,8 +261,8 @@ export class Retention {
   }
 
   /**
-   * Deletes rows whose job no longer exists, and returns their number. Each round scans a few pages, from the oldest
-   * job id onwards. Rows of jobs that are younger than `historyMs` are left for a later round.
+   * Deletes rows whose job no longer exists, and returns their number. Each call scans a few pages, from the oldest job
+   * id onwards. Rows of jobs that are younger than `historyMs` are left for a later call.
    */
   async #sweepOrphans(sweep: MakeStatement, historyMs: number, signal?: AbortSignal): Promise<number> {
     let deleted = 0;

@@ -21,14 +21,14 @@ const PROBES = 4;
  */
 const MAX_AGE_MS = 1_000;
 /**
- * If a new origin is earlier than the previous origin by this much or more, the database's clock was set back. The new
- * origin is then used without correction.
+ * If a new measurement is earlier than the previous one by this much or more, the database's clock was set back. The
+ * new measurement is then used without correction.
  */
 const MAX_CORRECTION_MS = 1_000;
 
 /**
- * Returns the clock origin in milliseconds since 1970. `$1` is `SENT_AT`, the value of `performance.now()` when the
- * query is sent.
+ * Returns the database's time at the moment when `performance.now()` of this process was 0, in milliseconds since 1970.
+ * `$1` is `SENT_AT`, the value of `performance.now()` when the query is sent.
  */
 const selectOrigin: MakeStatement = () => ({
   name: 'ratchet-clock-origin',
@@ -42,7 +42,10 @@ export class ClockOrigin {
 
   constructor(private readonly session: PostgresSession) {}
 
-  /** Measures the origin again, unless the last measurement is still fresh. Call this before `originFor`. */
+  /**
+   * Measures again how `performance.now()` relates to the database's clock, unless the last measurement is still fresh.
+   * Call this before `originFor`.
+   */
   async refresh(): Promise<void> {
     if (performance.now() - this.#measuredAtMs < MAX_AGE_MS) return;
     const origins: number[] = [];
@@ -52,8 +55,8 @@ export class ClockOrigin {
   }
 
   /**
-   * Returns the clock origin to use for one insert. The origin is raised if a new measurement would otherwise put
-   * ordered jobs ahead of jobs that were enqueued earlier.
+   * Returns the database time that corresponds to a `performance.now()` of 0, for one insert. The time is moved later
+   * if a new measurement would otherwise put ordered jobs ahead of jobs that were enqueued earlier.
    */
   originFor(jobs: readonly NewJob[]): number {
     const calls = jobs.filter(isOrdered).flatMap(({ calledAtMs }) => calledAtMs ?? []);
@@ -73,7 +76,7 @@ export class ClockOrigin {
       return Number(row?.['origin']);
     } catch (error) {
       if (faultKindOf(error) !== 'unknown') throw error;
-      // // Report a lost reply as `unavailable` instead of `unknown`. No job has been sent yet, so it is certain that
+      // Report a lost reply as `unavailable` instead of `unknown`. No job has been sent yet, so it is certain that
       // none was inserted.
       const { message, sourceCode } = error as StoreError;
       throw new StoreError('unavailable', message, sourceCode, { cause: error });

@@ -60,8 +60,8 @@ export interface InsertVariant {
    */
   readonly checked: boolean;
   /**
-   * True if the statement may write only inside the transaction whose mark is the last parameter. Outside that
-   * transaction, the statement returns one row without an id.
+   * True if the statement may write only inside the caller's transaction, which the last parameter identifies. Outside
+   * that transaction, the statement returns one row without an id.
    */
   readonly marked: boolean;
 }
@@ -103,7 +103,7 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
 
 /**
  * Builds the SQL of an insert. `$1` is the clock offset and `$2` the jobs. Depending on the variant, these parameters
- * follow in order: two for the parents' claims, two for backdating, and one for the transaction's mark.
+ * follow in order: two for the parents' claims, two for backdating, and one that identifies the caller's transaction.
  */
 function insertText(schema: string, variant: InsertVariant): string {
   const { kind, runs, traces, limited, fenced, large, guarded, dated, checked, marked } = variant;
@@ -111,7 +111,7 @@ function insertText(schema: string, variant: InsertVariant): string {
   const origin = dated ? callOrigin(dated, `$${next}`, `$${next + 1}`) : 'null::timestamptz';
   const calls = runs ? ['i.called_us', 'unnest(i.calls_us)'] : ['i.called_us'];
   const byKey = kind === 'keep' || kind === 'replace';
-  // // Rows are inserted in business key order, so that two concurrent inserts cannot deadlock.
+  // Rows are inserted in business key order, so that two concurrent inserts cannot deadlock.
   const order = byKey ? 'order by i.business_key' : '';
   const payload = runs
     ? `nullif(jsonb_array_elements(i.payload), 'null')`
@@ -170,7 +170,7 @@ select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replac
  * @param measured - The placeholder for the more precise origin that `ClockOrigin` has measured. Its value may be null.
  */
 function callOrigin(dated: 'alone' | 'inside', sentAt: string, measured: string): string {
-  // // Prefer `now()`, the start of the transaction, because that time is taken before any wait for a lock on the
+  // Prefer `now()`, the start of the transaction, because that time is taken before any wait for a lock on the
   // table.
   const arrival = dated === 'alone' ? 'now()' : 'statement_timestamp()';
   return `coalesce(to_timestamp(${measured}::float8 / 1000), ${arrival} - ${sentAt}::float8 * interval '1 millisecond')
@@ -363,7 +363,7 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${turnFields(job, job.limits)}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
-  // // A job in a batch always gets a `parent_id`. That is how a node knows that the end of this job may also end a
+  // A job in a batch always gets a `parent_id`. That is how a node knows that the end of this job may also end a
   // batch.
   const parent = job.parent ?? job.batch;
   if (parent) row += `,"parent_id":"${parent.id}"`;

@@ -1,7 +1,6 @@
 /**
  * Decides which statements an enqueue needs, and sends them in order. `PostgresJobStore.insert` calls `JobInserter`,
- * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none. The holder of a
- * business key is the live job that has that key.
+ * which uses `KeyedGroup` for several jobs with keys. A call inserts either all of its jobs or none.
  */
 import { performance } from 'node:perf_hooks';
 import { showValue } from '../../../errors/wording.js';
@@ -112,8 +111,8 @@ export class JobInserter {
     const parameters: unknown[] = [this.session.offsetMs, runs ? insertRuns(jobs, traces) : insertRows(jobs)];
     if (fenced) parameters.push(...parentParameters(jobs));
     if (isDated) {
-      // // A transaction already has its connection, so the statement is sent immediately. Its client may also not be
-      // `pg`, which `SENT_AT` needs.
+      // A transaction already has its connection, so the statement is sent immediately. Also, `SENT_AT` only works with
+      // `pg`, and the transaction may use another client.
       const sentAt = transaction ? performance.now() : SENT_AT;
       parameters.push(sentAt, jobs[0]?.isBuffered ? this.#origin.originFor(jobs) : null);
     }
@@ -136,7 +135,7 @@ export class JobInserter {
     jobs: readonly NewJob[],
     transaction?: StoreTransaction,
   ): Promise<readonly Inserted[] | undefined> {
-    // // Among jobs without keys, checking one job for each lane and priority is enough.
+    // Among jobs without keys, checking one job for each lane and priority is enough.
     const asked = new Map(jobs.map((job) => [isKeyed(job) ? job.id : streamOf(job), job]));
     const parameters = [this.session.offsetMs, refusableRows([...asked.values()])];
     return this.#refusalOf(jobs, await this.session.app(selectRefused, parameters, transaction), transaction);
@@ -160,7 +159,7 @@ export class JobInserter {
       const isInserted = rows.length > 0;
       return jobs.map(({ id }) => (isInserted ? { outcome: 'created', id } : { outcome: 'fenced' }));
     }
-    // // This enqueue takes several statements. The parents' claims and the priorities are checked once, before the
+    // This enqueue takes several statements. The parents' claims and the priorities are checked once, before the
     // first insert.
     return this.#within(transaction, async (inside) => {
       if (!(await this.areParentClaimsHeld(jobs, inside)))
@@ -200,8 +199,8 @@ export class JobInserter {
       const running = holder?.['running'] === 'true';
       const id = holder?.['id'] as string | undefined;
       if (id !== undefined && job.onConflict === 'return') return { outcome: 'existing', id };
-      // // With `replace`, a holder that is not running was enqueued after this attempt. The next attempt replaces that
-      // holder.
+      // With `replace`, if the job that now holds the business key is not running, it was enqueued after this insert
+      // attempt. The next attempt replaces that job.
       if (id !== undefined && (kind === 'keep' || running)) return { outcome: 'held', holder: id, running };
     }
     if (acceptsConflict(job)) throw contended('business', job.businessKey);
@@ -322,7 +321,10 @@ class KeyedGroup {
   /** The jobs that repeat an idempotency key within this call, each paired with the first job that has the key. */
   readonly #repeats: (readonly [job: NewJob, first: NewJob])[] = [];
 
-  /** Set if a key ran out of attempts. The whole call then fails with this error, regardless of the other jobs. */
+  /**
+   * Set if all attempts to insert a job with a contended key have failed. The whole call then fails with this error,
+   * regardless of the other jobs.
+   */
   #contended: StoreError | undefined;
 
   constructor(
@@ -434,7 +436,8 @@ class KeyedGroup {
   }
 
   /**
-   * Locks the holders that will be replaced later, and sets their replacements aside. Returns the jobs to insert now.
+   * Locks the live jobs that will be replaced because they hold the same business keys, and keeps their replacements
+   * for later. Returns the jobs to insert now.
    */
   async #setReplaceableAside(jobs: readonly NewJob[]): Promise<NewJob[]> {
     const replacing = jobs.filter((job) => job.onConflict === 'replace');
@@ -486,8 +489,8 @@ class KeyedGroup {
   }
 
   /**
-   * Replaces the locked holders, and inserts the jobs without a business key. Call this only when no job can be
-   * rejected any more.
+   * Replaces the live jobs that were locked for their business keys, and inserts the jobs without a business key. Call
+   * this only when no job can be rejected any more.
    */
   async #finish(): Promise<void> {
     if (this.#replaceable.length > 0) {

@@ -74,7 +74,7 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
   };
 }
 
-/** Caches the JSON for each list of limits, because a node sends the same list with every admission. */
+/** Caches the JSON for each list of limits, because a node sends the same list with every claim of jobs with limits. */
 const texts = new WeakMap<readonly DeclaredLimit[], string>();
 
 function limitsText(limits: readonly DeclaredLimit[]): string {

@@ -1,7 +1,7 @@
 /**
  * Writes to limits for the limit store: declarations by nodes, holds, released permits, and changes by operators. A
- * change that may let a job start sooner must also insert a row without a key queue (`line` is null) into
- * `line_change`. That row makes the next admission check the postponed key queues again.
+ * change that may let a job start sooner must also insert a row into `line_change` whose `line` is null. That row makes
+ * the next claim check again all queues that were postponed for lack of a permit.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { ClaimRef } from '../../../store/exchange.js';
@@ -21,8 +21,8 @@ const noteChange = (schema: string, cte: string): string =>
 
 /**
  * Stores the declared limits in the JSON array `$2`. `$1` is the clock offset. Nodes with different handlers declare
- * different jobs for the same limit, so the job names are merged. The statement also deletes unused limits, and expired
- * holds, kept permits and start records.
+ * different jobs for the same limit, so the job names are merged. The statement also deletes unused limits and expired
+ * rows: holds, permits of hung handlers, and the job starts that counted against a rate.
  */
 const upsertLimits: MakeStatement = (schema) => ({
   text: `
@@ -123,8 +123,8 @@ on conflict (turn) do update set until = excluded.until where h.until < excluded
 });
 
 /**
- * Keeps the jobs of a limit key from starting for `forMs`. A worker uses its service connection for this, because the
- * calling handler may hold the last connection of the app's pool.
+ * Keeps the jobs of a limit key from starting for `forMs`. A worker uses its own connection for background work here,
+ * because the calling handler may hold the last connection of the app's pool.
  */
 export async function holdLimit(
   session: PostgresSession,

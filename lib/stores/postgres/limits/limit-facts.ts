@@ -23,8 +23,8 @@ export const rateMsOf = (r: string): string =>
   `coalesce(${r}.rate_ms, (${r}.declared #>> '{rateLimit,durationMs}')::float8)`;
 
 /**
- * Returns SQL for the permit name (`turn`) under which a job's key is put on hold. This is the name with the job's rate
- * key. If all jobs share the rate, the concurrency key is used instead.
+ * Returns SQL for the permit name (`turn`) under which a job's key is put on hold. The name is built from the job's
+ * rate key. If the rate has no key, because all jobs share it, the concurrency key is used instead.
  */
 export const holdTurnOf = (turn: string, rateTurn: string): string =>
   `case when right(${rateTurn}, 1) = E'\\t' then ${turn} else ${rateTurn} end`;
@@ -62,8 +62,8 @@ export const frontOf = (schema: string, line: string, most: string | number, whe
    where q.line = ${line} and ${standsInLine('q')} and ${where} order by q.line, ${placeOf('q')}, q.id limit ${most}`;
 
 /**
- * Returns SQL for the id of the job that blocks a key queue, or null. That is a failed job that holds the queue, or
- * else the first job of the queue if it is paused.
+ * Returns SQL for the id of the job that blocks an ordered queue, or null. That is a job that failed under
+ * `onFailure: 'hold'`, or else the first job of the queue if it is paused.
  */
 export const blockerOf = (schema: string, line: string): string => `coalesce(
   (select d.id from ${schema}.dead_letter d where d.line = ${line} and ${holdsLine('d')} order by d.line limit 1),

@@ -21,7 +21,10 @@ const MAX_ANCESTORS = 1_000;
 const MAX_CHILDREN_READ = 100;
 /** The maximum number of children of one job that the search for a cycle follows. */
 const MAX_CHILDREN_FOLLOWED = 5;
-/** A diagnosis reads at most this many waits for batches, starting with the oldest batch. */
+/**
+ * A diagnosis reads at most this many of the rows that say a job is waiting for a batch, starting with the oldest
+ * batch.
+ */
 const MAX_BATCH_WAITS = 5_000;
 /** The maximum number of waiting parents from which a diagnosis starts to search for cycles. */
 const MAX_STARTS = 200;
@@ -87,8 +90,8 @@ select a.id::text, c.id::text, null, null from asked a cross join lateral (
 ) c where ${awaitsOnlyChildren(schema, 'a')}`;
 
 /**
- * Builds the query for parents that wait for a batch while they block an ordered queue. Batch ids are ordered by time,
- * and the waits in a cycle never end. So those waits are soon among the oldest, which the query reads.
+ * Builds the query for parents that wait for a batch while they block an ordered queue. The query reads only the oldest
+ * waits, by batch id. That is enough, because deadlocked waits never end, and so are soon among the oldest.
  */
 const blockingParentsText = (schema: string): string => `
 select j.id::text as id

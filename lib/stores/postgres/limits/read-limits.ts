@@ -132,7 +132,7 @@ interface LimitRow extends LimitUse {
 }
 
 export async function listLimits(session: PostgresSession, name?: string): Promise<LimitInfo[]> {
-  // // Skip the expensive count if there are no limits. Metrics call this repeatedly, even in apps that use no limits.
+  // Skip the expensive count if there are no limits. Metrics call this repeatedly, even in apps that use no limits.
   if (name === undefined && (await limitNames(session)).length === 0) return [];
   return (await read<LimitRow>(session, selectLimits, [name ?? null])).map((row) => {
     const { jobs, keyed, concurrency, rateLimit } = row.declared;

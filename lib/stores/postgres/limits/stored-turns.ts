@@ -7,7 +7,10 @@ import type { LimitOrder } from '../../../jobs/limits.js';
 import type { JobTurns, Turn } from '../../../jobs/turns.js';
 import type { NewJob } from '../../../store/new-job.js';
 
-/** The orders of a key queue. The index of each order is its value in the column `line_order`. */
+/**
+ * The ways in which jobs that wait for a limit can be ordered. The index of each entry is its value in the column
+ * `line_order`.
+ */
 export const LINE_ORDERS: readonly LimitOrder[] = ['none', 'kept', 'held'];
 
 /** The columns that `turnFields` writes, with their SQL types. */

@@ -1,5 +1,5 @@
 /**
- * Migration 12 stores two facts that a replay needs: the order in which the handler received the results of its steps,
+ * Migration 12 stores what a replay needs to know: the order in which the handler received the results of its steps,
  * and whether the app's transaction around a step committed. The migration rewrites no rows. Its SQL must not change
  * once it is released.
  */

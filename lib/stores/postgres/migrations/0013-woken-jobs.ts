@@ -1,8 +1,9 @@
 /**
- * Migration 13 lets a job that was woken from a wait start before the backlog of its limit, and adds support for
- * `HASHED_KEYS_MARK`. The migration rewrites no rows. Its SQL must not change once it is released.
+ * Migration 13 lets a job that was woken from a wait start before the backlog of its limit. It also adds support for
+ * `HASHED_KEYS_MARK`, which keeps older nodes from running jobs whose steps have hashed idempotency keys. The migration
+ * rewrites no rows. Its SQL must not change once it is released.
  *
- * In the SQL, a `line` is a key queue: a queue of jobs that wait for the same permits.
+ * The SQL calls a queue of jobs that wait for the same permits (a key queue) a `line`.
  */
 import { HASHED_KEYS_MARK } from '../../../jobs/steps.js';
 import { hasMark, withoutMark } from '../version-marks.js';
@@ -14,10 +15,11 @@ export const isResumed = (j: string): string =>
   `(${j}.waits is not null or ${j}.undo is not distinct from 2)`;
 
 /**
- * SQL condition: job `j` has steps and is not ordered, so the job must move to a separate key queue.
+ * SQL condition: job `j` has steps and is not ordered, so the job must wait for its permits in a separate queue.
  *
- * An unordered key queue is judged by its first job alone. In its original queue, a woken job would wait behind the
- * backlog. At the front of that queue, the job would hide all other jobs from nodes that cannot run steps.
+ * A claim checks only the first job of an unordered queue. In its original queue, a job that was woken from a wait
+ * would be stuck behind the backlog. At the front of that queue, the job would hide all other jobs from nodes that
+ * cannot run steps.
  */
 const needsOwnKeyQueue = (j: string): string => `${j}.line_order = 0 and ${j}.version > ${HASHED_KEYS_MARK}`;
 

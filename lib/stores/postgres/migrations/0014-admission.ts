@@ -31,14 +31,17 @@ import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT
  * than the rate's window.
  */
 const UNCONFIRMED_START_TIME = `interval '5 seconds'`;
-/** The maximum number of rows of `line_change` that one admission processes. */
+/** The maximum number of rows of `line_change` that one call of `admit` processes. */
 const MAX_CHANGES = 50_000;
 /**
- * The maximum number of rounds in one admission. After a round that claims nothing, the next round skips the key queues
- * that need a used-up rate, or a permit that was left to another bucket.
+ * The maximum number of searches for jobs in one call of `admit`. After a search that claims nothing, the next search
+ * skips the queues whose rate limit is used up, or whose permit was left to another bucket.
  */
 const MAX_ROUNDS = 5;
-/** The number of key queues per stream that `SPENT_RATES` checks for used-up rates. */
+/**
+ * The number of queues of waiting jobs that `SPENT_RATES` checks for used-up rate limits, for each job name, lane and
+ * priority.
+ */
 const SPENT_RATE_SAMPLE_SIZE = 2_000;
 /** How soon a bucket that has left a permit to another bucket checks whether the permit was taken. */
 const RECHECK_TIME = `interval '100 milliseconds'`;
@@ -131,11 +134,11 @@ const choose = (hasRivals: boolean): string => `
       from (select array_agg(k.line) as ids, array_agg(k.line_row) as places, array_agg(k.not_before) as not_before from looks k) l;`;
 
 /**
- * The part of `ADMIT` that finds used-up rates which several key queues share, so that the next round skips all of
- * those queues at once.
+ * The part of `ADMIT` that finds used-up rate limits which several queues of waiting jobs share, so that the next
+ * search skips all of those queues at once.
  *
- * Many queues can share one rate, for example all users of a tenant. If each admission only postponed a few of these
- * queues, the first would be due again before the last was postponed. The queues behind them would never be reached.
+ * Many queues can share one rate, for example all users of a tenant. If each call only postponed a few of these queues,
+ * the first would be due again before the last was postponed. The queues behind them would never be reached.
  */
 const SPENT_RATES = `
     select jsonb_object_agg(t.turn, true), least(next_at, min(r.free_at)) into also_spent, next_at from (

@@ -38,15 +38,19 @@ export const limitOf = (turn: string): string =>
   `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
 
 /**
- * This offset is added to the stream number of a key queue whose first job was woken from a wait. Such queues then have
- * separate streams, so an admission finds them however long the backlog is.
+ * Queues of waiting jobs are indexed by job name, lane and a number that is normally the priority. This offset is added
+ * to that number if the queue's first job was woken from a wait. Such queues are then indexed separately, so a claim
+ * finds them however long the backlog is.
  */
 export const WOKEN_STREAM_OFFSET = 5;
 
 export const streamOf = (name: string, lane: string, number: string): string =>
   `hashtextextended(${name} || E'\\t' || ${lane} collate "C", ${number})`;
 
-/** SQL condition: the key queue `l` has this job name, the bucket's lane and the stream number `p`. */
+/**
+ * SQL condition: the queue of waiting jobs `l` has this job name, the bucket's lane and the number `p`. That number is
+ * the priority, plus `WOKEN_STREAM_OFFSET` if the first job was woken from a wait.
+ */
 const isOfStream = (name: string): string =>
   `l.stream = ${streamOf(name, 'lane_name', 'p')} and l.name = ${name} and l.lane = lane_name and l.priority = p % ${WOKEN_STREAM_OFFSET}`;
 
@@ -54,8 +58,8 @@ export const heldByFailure = (j: string): string =>
   `(${j}.line_order = 2 and exists (select from dead_letter d where d.line = ${j}.line and ${holdsLine('d')}))`;
 
 /**
- * SQL condition: a handler of version `known` can run a job of version `stored`. For a node that does not support
- * `HASHED_KEYS_MARK`, a marked job counts as too new.
+ * SQL condition: a handler of version `known` can run a job of version `stored`. If the job's version includes
+ * `HASHED_KEYS_MARK` and the node does not support that marker, the job counts as too new.
  */
 const fitsVersion = (stored: string, known: string): string =>
   `case when knows_hashed_keys and ${isInHashedRange(stored)} and ${known} <= ${MAX_STEPS_VERSION}
@@ -118,7 +122,7 @@ export const OPEN_NAMES = `
       into open_names, open_versions, open_most, next_at from names;`;
 
 /**
- * The part of `admit` that applies holds to limits whose concurrency has a key, but whose rate has none. The SQL
+ * The part of `admit` that applies holds to limits that have a concurrency per key, but one rate for all keys. The SQL
  * function `rate_room` never sees the keys of such a limit, so a key that is on hold is treated as having no free
  * permit.
  */
@@ -132,8 +136,8 @@ export const HELD_KEYS = `
   end if;`;
 
 /**
- * SQL condition: the key queue `l` is due, has the startable job name `n`, and needs no permit that is known to be used
- * up.
+ * SQL condition: the queue of waiting jobs `l` is due, and needs no permit that is known to be used up. The queue must
+ * also belong to `n`, one of the job names that may start now.
  */
 export const IS_OPEN = `${isOfStream('n.name')} and l.due_at <= clock and ${fitsVersion('l.version', 'n.version')}
               and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))`;
@@ -147,11 +151,11 @@ export const FAIR_ORDER = 'c.fair_level desc, c.fair_at, c.since, c.scheduled_at
 const CLAIM_ORDER = 'c.level desc, c.scheduled_at, c.id';
 
 /**
- * SQL condition: the key queue `l` starts with a woken job, and goes before the backlog.
+ * SQL condition: the first job of the queue `l` was woken from a wait, and the queue goes before the backlog.
  *
  * Two kinds of queues could starve the backlog this way: the queue of a job that waits in a loop, and the queue of a
- * key with more woken jobs than its last admission took. So in a fair round (`is_fair_round`), these two kinds lose
- * their advantage.
+ * key with more woken jobs than its last claim took. So these two kinds lose their advantage whenever `is_fair_round`
+ * is true.
  */
 const GOES_FIRST = `l.resumed_after is not null
                   and not (is_fair_round and (l.resumed_after >= ${LOOP_EXECUTIONS} or (not l.ordered and l.since = l.served_at)))`;

@@ -28,7 +28,8 @@ const MAX_RIVAL_JOBS = 1_000;
  */
 const OFFER_TIME = `interval '1250 milliseconds'`;
 /**
- * How long a bucket keeps its slots free for the next offered permit, after it was too busy to take an offered permit.
+ * How long a bucket keeps its slots free for jobs with limits, after it was too busy to take a permit that another
+ * bucket had left for it.
  */
 const RESERVE_TIME = `interval '1 second'`;
 
@@ -134,7 +135,7 @@ $ratchet$;
 
 /**
  * The part of `admit` that reads or inserts the bucket's row in `contender`. A node of the test kit has a grace period
- * of 0 and is not registered, because such a node does not poll for offered permits.
+ * of 0 and gets no row, because such a node does not poll for permits that other buckets have left for it.
  */
 export const REGISTER = `
   select c.* into own from contender c where c.bucket = bucket_id;
