@@ -298,9 +298,8 @@ export class RecurringScheduler {
    * @throws InvalidRecurringOptionError
    *
    * @example
-   * for (const { scheduledFor, outcome, jobStatus } of await recurring.occurrences('daily-digest', { since: yesterday
-   * }))
-   *   console.log(scheduledFor, outcome, jobStatus);
+   * const occurrences = await recurring.occurrences('daily-digest', { since: yesterday });
+   * for (const { scheduledFor, outcome, jobStatus } of occurrences) console.log(scheduledFor, outcome, jobStatus);
    */
   async occurrences(id: string, options?: OccurrencesOptions): Promise<readonly RecurringOccurrence[]> {
     const { store } = this.#parts;

@@ -53,7 +53,7 @@ function notEndedBefore(id: string, offsetMs: number): string {
   const madeAt = idTime(id);
   if (madeAt === undefined) return EVER;
   const bound = madeAt - DAY_MS + Math.min(0, offsetMs);
-  // // An id that only looks like a UUIDv7 can contain a time in the far future. Such a time is not used as a bound.
+  // An id that only looks like a UUIDv7 can contain a time in the far future. Such a time is not used as a bound.
   return bound > Date.now() + DAY_MS ? EVER : isoText(new Date(bound));
 }
 
@@ -109,7 +109,7 @@ export async function executionsOf(
     id,
     session.offsetMs,
     async (bound) => (await session.read(selectExecutions, [id, bound, last ?? null])).map(decodeExecution),
-    // // The time bound can only hide the oldest executions. So the result is complete if the list starts with
+    // The time bound can only hide the oldest executions. So the result is complete if the list starts with
     // execution 1, or has as many executions as were requested.
     (found) => found[0]?.number === 1 || found.length >= (last ?? Infinity),
   );
@@ -311,7 +311,7 @@ function decodeEndedJob(v: Json): EndedJob {
     name: v['name'] as string,
     status,
     ...(v['progress'] !== null && { progress: v['progress'] }),
-    // // `kept` distinguishes a handler that returned null from a job that has no stored result.
+    // `kept` distinguishes a handler that returned null from a job that has no stored result.
     result: v['kept'] === true ? v['result'] : undefined,
     error: (v['error'] as string | null) ?? undefined,
     executions: v['executions'] as number,

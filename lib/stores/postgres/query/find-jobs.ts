@@ -92,7 +92,7 @@ export function conditionOn(place: JobPlace, query: JobQuery, parameters: Parame
   const anyOf = (name: string, values: readonly (string | number)[] | undefined, type: string): void => {
     const [only] = values ?? [];
     if (values?.length === 1 && only !== undefined) {
-      // // Use `=` for a single value, because an index can then return the matching rows in id order.
+      // Use `=` for a single value, because an index can then return the matching rows in id order.
       conditions.push(`${column(name)} = ${parameters.add(only, type)}`);
     } else if (values) conditions.push(`${column(name)} = any (${parameters.add(values, `${type}[]`)})`);
   };
@@ -170,7 +170,7 @@ function statusCondition(
   if (!isPending && live.includes('waiting')) {
     const now = parameters.now();
     const others = live.filter((status) => status !== 'waiting');
-    // // Each alternative of the OR matches one partial index, so PostgreSQL does not have to read a backlog of due
+    // Each alternative of the OR matches one partial index, so PostgreSQL does not have to read a backlog of due
     // jobs.
     const arms = [
       `${WAITING} and (${isWaiting('j', now)} or j.waits is true)`,
