@@ -64,9 +64,9 @@ function JobPage(story: Found) {
         <Icon name="info" />
         <div>
           <p>{inLocalTime(explanation.sentence)}</p>
-          {explanation.mend && (
+          {explanation.fix && (
             <p class="muted">
-              <FixAdvice text={explanation.mend} />
+              <FixAdvice text={explanation.fix} />
             </p>
           )}
         </div>

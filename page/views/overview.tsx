@@ -146,13 +146,13 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       </div>
     );
   }
-  const rows = findings.map(({ code, severity, sentence, mend, data }) => (
+  const rows = findings.map(({ code, severity, sentence, fix = '', data }) => (
     <div class={`finding ${toneOf(severity)}`} role="group" aria-label={severity}>
       <Icon name={severity} />
       <div>
         <p>{sentence}</p>
         <p class="muted">
-          <FixAdvice text={mend} />
+          <FixAdvice text={fix} />
         </p>
       </div>
       <small class="mono">{code}</small>
