@@ -279,8 +279,12 @@ function enqueueRefusal(jobName: string): InputRefusal {
 
 function readIdempotencyKey(input: Input): { key: string; expiresIn?: number } {
   if (typeof input.value === 'string') return { key: JOB_RULES.key(input) };
-  const { key, expiresIn } = input.fields({ key: JOB_RULES.key, expiresIn: accept.positiveDuration });
-  return { key: key ?? input.refuse('a string or an object { key, expiresIn }'), expiresIn };
+  const allowed = 'a string or an object { key, expiresIn }';
+  const { key, expiresIn } = input.fields(
+    { key: JOB_RULES.key, expiresIn: accept.positiveDuration },
+    { allowed },
+  );
+  return { key: key ?? input.refuse(allowed), expiresIn };
 }
 
 const ITEM_SHAPE = '{ payload, options }';

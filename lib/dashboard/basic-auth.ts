@@ -81,7 +81,10 @@ function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
     // Trim the password, because a secret that was read from a file often ends with a line break.
     const password = typeof given === 'string' ? given.trim() : '';
     if (password === '')
-      user.refuse('password', 'is missing or empty. Check that its environment variable is set.');
+      user.refuse(
+        'password',
+        'is missing, empty or not a string. Check that its environment variable is set.',
+      );
     if (PLACEHOLDER.test(password) || PASSWORD_VARIABLE.test(password)) {
       user.refuse(
         'password',

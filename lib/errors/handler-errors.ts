@@ -21,7 +21,9 @@ export class InvalidJobDefinitionError extends RatchetError {
     readonly allowed: string,
     options?: { cause?: unknown },
   ) {
-    super(`INVALID_JOB_DEFINITION: Job ${showValue(jobName)}: ${key} ${wrongValue(value, allowed)}`, options);
+    // Without a valid name, the caller passes the name of the function as `jobName`.
+    const subject = jobName === 'defineJob' && key === 'name' ? 'defineJob()' : `Job ${showValue(jobName)}`;
+    super(`INVALID_JOB_DEFINITION: ${subject}: ${key} ${wrongValue(value, allowed)}`, options);
   }
 }
 

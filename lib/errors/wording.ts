@@ -4,6 +4,9 @@
  * `showValue` or `escapeControls` before it goes into a message.
  */
 import { inspect } from 'node:util';
+import { REDACTED, withoutUrlCredentials } from './credentials.js';
+
+const MAX_SHOWN_LENGTH = 80;
 
 /** Matches the characters that move a terminal's cursor, start an escape sequence, or change the reading direction. */
 const CONTROL_CHARACTERS = /[\p{Cc}\p{Cs}\p{Bidi_Control}\u2028\u2029]/gu;
@@ -31,7 +34,7 @@ export function shellWord(word: string): string {
 }
 
 /** Formats any value for an error message: on one line, and cut after `maxLength` characters. Never throws. */
-export function showValue(value: unknown, maxLength = 80): string {
+export function showValue(value: unknown, maxLength = MAX_SHOWN_LENGTH): string {
   let text: string;
   try {
     text =
@@ -101,7 +104,8 @@ export function listWithCounts(names: readonly string[]): string {
  */
 export function unknownKey(key: string, keys: readonly string[]): string {
   const near = nearest(key, keys);
-  return `is not a known key. ${near ? `Did you mean ${near}?` : `The known keys are ${listOf(keys, 'and')}.`}`;
+  if (near) return `is not a known key. Did you mean ${near}?`;
+  return `is not a known key. ${keys.length === 1 ? 'The only key is' : 'The known keys are'} ${listOf(keys, 'and')}.`;
 }
 
 /** Joins words for a sentence: `a`, `a or b`, `a, b or c`. */
@@ -115,9 +119,22 @@ export function describeValue(value: unknown): string {
   if (value === '') return 'an empty string';
   if (typeof value === 'number' || typeof value === 'bigint')
     return `the ${typeof value} ${showValue(value)}`;
-  if (typeof value !== 'string') return showValue(value);
-  const shown = showValue(value);
+  const shown = showWithoutPasswords(value);
+  if (typeof value !== 'string') return shown;
   return `the string ${shown}${shown.endsWith('…') ? ` (${value.length} characters)` : ''}`;
+}
+
+/** Matches the value of a property such as `password` in the output of `inspect`, even if the output was cut off. */
+const PASSWORD_PROPERTY = /(password'?: )(?:(['"`])(?:\\.|(?!\2).)*\2?|\d+)/gi;
+
+/**
+ * Formats a rejected value. Connection settings are easily passed to the wrong option, so passwords are hidden. They are
+ * hidden before the text is shortened, because a URL that is cut off before its `@` cannot be recognized.
+ */
+function showWithoutPasswords(value: unknown): string {
+  const text = withoutUrlCredentials(showValue(value, 2_000)).replace(PASSWORD_PROPERTY, `$1${REDACTED}`);
+  const shown = escapeControls(text);
+  return shown.length > MAX_SHOWN_LENGTH ? `${shown.slice(0, MAX_SHOWN_LENGTH)}…` : shown;
 }
 
 /**
@@ -135,7 +152,7 @@ export function wrongValue(value: unknown, allowed: string): string {
   if (allowed.startsWith('is ')) return withFullStop(allowed);
   if (/^(cannot|must|needs|has) /.test(allowed)) {
     const isSimple = ['string', 'number', 'boolean'].includes(typeof value);
-    return withFullStop(isSimple ? `${showValue(value)} ${allowed}` : allowed);
+    return withFullStop(isSimple ? `${showWithoutPasswords(value)} ${allowed}` : allowed);
   }
   const hintAt = allowed.search(/\. [A-Z]/);
   const [expected, hint] = hintAt < 0 ? [allowed, ''] : [allowed.slice(0, hintAt), allowed.slice(hintAt)];

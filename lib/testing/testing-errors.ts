@@ -8,8 +8,10 @@ export class TestingNeedsDatabaseError extends RatchetError {
   override readonly code = 'TESTING_NEEDS_DATABASE';
 
   constructor(readonly what: string) {
+    // `what` names a method or an option, or says that a handler or step "is transactional".
+    const subject = what.endsWith(' is transactional') ? `${what}, so it` : what;
     super(
-      `TESTING_NEEDS_DATABASE: ${what}. This needs a database, but RatchetTestingModule has none. ` +
+      `TESTING_NEEDS_DATABASE: ${subject} needs a database, but RatchetTestingModule has none. ` +
         'Use RatchetModule with a real database, and wrap the builder: manualRatchet(Test.createTestingModule(…)).',
     );
   }

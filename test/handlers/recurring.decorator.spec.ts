@@ -111,7 +111,7 @@ describe('@Recurring', () => {
       { backoff: { delay: 'soon' } },
       /backoff\.delay must be .*, but it is the string "soon"/,
     ],
-    ['a timeout of 0', { timeout: 0 }, /timeout 0 must be longer than 0 ms/],
+    ['a timeout of 0', { timeout: 0 }, /timeout must be longer than 0 ms, but it is the number 0/],
     ['tags that are not an array', { tags: 'a' }, /tags must be .*, but it is the string "a"/],
     ['an empty tag', { tags: ['a', ''] }, /tags\[1\] must be .*, but it is an empty string/],
     [

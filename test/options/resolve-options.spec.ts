@@ -331,19 +331,17 @@ describe('resolveOptions', () => {
 
   describe('the database options', () => {
     it.each([
-      [{}, 'are all missing'],
+      [{}, 'are all missing. Set one of these options, as in { connection: process.env.DATABASE_URL }'],
       [
         { dataSource: 'default', database: 'embedded' },
-        'cannot be combined, but dataSource and database are set',
+        'are alternatives. Set only one of them, but not dataSource and database together',
       ],
       [
         { dataSource: 'default', connection: 'postgres://x/y' },
-        'cannot be combined, but dataSource and connection are set',
+        'are alternatives. Set only one of them, but not dataSource and connection together',
       ],
     ])('need exactly one of dataSource, connection and database: %j', (options, found) => {
-      expect(problems(options)).toEqual([
-        `dataSource, connection, database ${found}. Set exactly one of these options.`,
-      ]);
+      expect(problems(options)).toEqual([`dataSource, connection, database ${found}.`]);
     });
 
     it.each([[undefined], [null], ['x'], [[]]])('are rejected when the options are %j', (options) => {

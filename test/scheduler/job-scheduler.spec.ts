@@ -130,7 +130,7 @@ describe('JobScheduler.enqueue', () => {
       { backoff: { delay: 'soon' } },
       /backoff\.delay must be .*, but it is the string "soon"/,
     ],
-    ['a timeout of 0', { timeout: 0 }, 'timeout 0 must be longer than 0 ms'],
+    ['a timeout of 0', { timeout: 0 }, 'timeout must be longer than 0 ms, but it is the number 0'],
     ['metadata that is not JSON', { metadata: { at: new Date(0) } }, 'metadata must be JSON'],
     [
       'metadata["ratchet:schedule"]',

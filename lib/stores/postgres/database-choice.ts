@@ -35,9 +35,11 @@ export function readDatabase(reader: OptionSection): DatabaseChoice {
     return { kind: 'connection', settings: { url: readUrl(reader, 'connection') } };
   }
   if (setKeys.length !== 1) {
-    const found =
-      setKeys.length === 0 ? 'are all missing' : `cannot be combined, but ${setKeys.join(' and ')} are set`;
-    reader.refuse('dataSource, connection, database', `${found}. Set exactly one of these options.`);
+    const problem =
+      setKeys.length === 0
+        ? 'are all missing. Set one of these options, as in { connection: process.env.DATABASE_URL }.'
+        : `are alternatives. Set only one of them, but not ${setKeys.join(' and ')} together.`;
+    reader.refuse('dataSource, connection, database', problem);
     return { kind: 'dataSource', dataSource: 'default' };
   }
   const misplaced = setKeys.find((key) => !isDataSource(reader.peek(key)) && clientOf(reader.peek(key)));
@@ -78,7 +80,7 @@ function readDataSource(reader: OptionSection): DataSource | InjectionToken {
   return value as DataSource | InjectionToken;
 }
 
-const POSTGRES_URL = 'a URL such as postgres://user:password@host:5432/database';
+const POSTGRES_URL = 'a URL such as postgres://user@host:5432/database';
 
 /**
  * Returns true for the connection strings that `pg` accepts. These include socket paths, and URLs without a host

@@ -3,7 +3,7 @@
  * collects all problems into one `InvalidOptionError`, so that a user can fix them in one go.
  */
 import { InvalidOptionError, type OptionProblem } from '../../errors/boot-errors.js';
-import { listOf, nearest, wrongValue } from '../../errors/wording.js';
+import { escapeControls, listOf, nearest, wrongValue } from '../../errors/wording.js';
 import { accept, Input, type InputRefusal, type InputRule, isPlainObject, readInput } from './reader.js';
 import { type Duration, DURATION_FORMS, durationMs } from './values.js';
 
@@ -170,8 +170,8 @@ export class OptionSection {
       const near = nearest(key, [...this.#asked]);
       const hint = near
         ? `Did you mean ${near}?`
-        : `The options are ${listOf([...this.#asked].sort(), 'and')}.`;
-      this.refuse(key, elsewhere?.(key) ?? `is not a known option. ${hint}`);
+        : `${this.#asked.size === 1 ? 'The only option is' : 'The options are'} ${listOf([...this.#asked].sort(), 'and')}.`;
+      this.refuse(escapeControls(key), elsewhere?.(key) ?? `is not a known option. ${hint}`);
     }
   }
 }

@@ -14,7 +14,7 @@
  */
 import { describeError } from '../../errors/describe-error.js';
 import { RatchetError } from '../../errors/ratchet-error.js';
-import { listOf, nearest, unknownKey } from '../../errors/wording.js';
+import { escapeControls, listOf, nearest, unknownKey } from '../../errors/wording.js';
 import { DURATION_WORDS, durationMs, parseBoolean, parseInteger } from './values.js';
 
 export type InputRule<T> = (input: Input) => T;
@@ -155,7 +155,7 @@ export class Input {
       if (value === undefined && !refuseUndefined) continue;
       if (!keys.includes(key) && !also.includes(key)) {
         onUnknown?.(this.at(key), key);
-        this.at(key).refuse(unknownKey(key, [...keys, ...also]));
+        this.at(escapeControls(key), value).refuse(unknownKey(key, [...keys, ...also]));
       }
       if (value === undefined && refuseUndefined === 'all keys') {
         this.at(key).refuse('cannot be undefined. To search without this condition, leave the key out.');
@@ -182,8 +182,7 @@ export const accept = {
   anything: (input: Input): unknown => input.value,
   flag: flagOr([], 'true or false'),
   duration: durationIn(0, Infinity, DURATION_WORDS),
-  positiveDuration: (input: Input): number =>
-    accept.duration(input) || input.refuse('must be longer than 0 ms.'),
+  positiveDuration: (input: Input): number => accept.duration(input) || input.refuse('longer than 0 ms'),
   date: dateUntil(MAX_TIME_MS, 'a valid Date between the years 1970 and 9999'),
   when,
   flagOr,
@@ -248,6 +247,8 @@ function durationIn(minMs: number, maxMs: number, allowed: string): InputRule<nu
   return (input) => {
     const ms = durationMs(input.value);
     if (ms !== undefined && ms >= minMs && ms <= maxMs) return ms;
+    if (typeof input.value === 'number' && input.value < 0)
+      input.refuse(`${allowed}. A duration cannot be negative.`);
     const lacksUnit =
       ms === undefined && typeof input.value === 'string' && /^\s*[\d.]+\s*$/.test(input.value);
     return input.refuse(lacksUnit ? `${allowed}. Add a unit to the string.` : allowed);
