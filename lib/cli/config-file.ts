@@ -1,6 +1,6 @@
 /**
- * Loads the module that `--config` names, for `Session`. That module is the only code of the user's app that the
- * command line ever runs.
+ * Loads the file that the `--config` flag names. `Session` calls this. The command line runs no other code of the
+ * user's app.
  */
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';

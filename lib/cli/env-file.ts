@@ -1,8 +1,8 @@
 /**
- * Loads the files that `--env-file` names, for run.ts. Node 20 also checks this flag when it follows the name of a
- * script, but does not set any variables in that case.
- * Node's `util.parseEnv` is not used, because it loses the variable that follows a byte order mark or a line that is
- * not an assignment.
+ * Loads the files that `--env-file` names, for run.ts. If this flag comes after the script's name, Node 20 checks that
+ * the file exists, but does not load it.
+ * Node's `util.parseEnv` is not used, because it can lose a variable. That happens after a byte order mark, and after a
+ * line that is not an assignment.
  */
 import { readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -40,8 +40,9 @@ export function loadEnvFiles(files: readonly string[], env: NodeJS.ProcessEnv): 
 }
 
 /**
- * Returns a warning if the `DATABASE_URL` from the files is overridden, or contains a variable that was not replaced.
- * The warning must not show any part of the URL, because the `$` may belong to the password.
+ * Returns a warning if the `DATABASE_URL` from the env files is overridden, or contains an unexpanded variable such as
+ * `$HOST`. The warning must not show any part of the URL, because what looks like a variable may be part of the
+ * password.
  */
 export function urlWarning(inFiles: string | undefined, inUse: string | undefined): string | undefined {
   if (inFiles === undefined) return undefined;

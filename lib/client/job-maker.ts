@@ -142,8 +142,9 @@ export class JobMaker {
     const given = itemsOf(name, items);
     const { payloadBytes } = this.options;
     const common = this.#settings(definition, shared, ['transaction', 'durability']);
-    // Retries can be given as `retry`, or as `maxRetries` and `backoff`. Each item inherits the shared retry settings
-    // after parsing, so that it can override them in either form. All other shared options are inherited unparsed.
+    // Retries can be configured in two forms: `retry`, or `maxRetries` and `backoff`. The retry settings for the whole
+    // call are parsed first, so that a single job can override them in either form. All other options are merged before
+    // parsing.
     const { maxRetries, backoff } = common;
     const inherited = { ...this.#defaultSettings(definition), ...defined({ maxRetries, backoff }) };
     const jobs: NewJob[] = [];

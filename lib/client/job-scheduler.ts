@@ -454,10 +454,11 @@ export class JobScheduler {
   }
 
   /**
-   * Cancels jobs without running their undo, or stops an undo that has already started. Use this when the job's handler
-   * no longer exists, or when you undo its work by hand.
+   * Cancels jobs without running the compensations of their steps, or stops compensations that have already started.
+   * Use this when the job's handler no longer exists, or when you undo its work by hand.
    *
-   * The effects of the finished steps remain. The jobs end as `canceled`, even if a failure started their undo.
+   * The effects of the finished steps remain. A job ends as `canceled`, even if its compensations were running because
+   * the job had failed.
    *
    * @returns The same values as {@link JobScheduler.cancel}.
    * @throws The same errors as {@link JobScheduler.cancel}.

@@ -56,7 +56,8 @@ function servicesOf(providers: Providers) {
       buckets: providers.get(RatchetBuckets, anywhere),
       monitor: providers.get(RatchetMonitor, anywhere),
       recurring: providers.get(RecurringScheduler, anywhere),
-      // Lets all viewers share the results of identical queries. `RatchetStatistics` has its own cache.
+      // A cache that lets all dashboard users share the results of identical queries. `RatchetStatistics` has its own
+      // cache.
       shared: new QueryCache(realTime),
     };
   } catch (cause) {

@@ -50,8 +50,8 @@ export class RatchetMonitor {
 export interface LaneSnapshot {
   readonly lane: string;
   /**
-   * The status of the lane's active bucket, or else of a bucket that is finishing its jobs. Undefined if there is no
-   * such bucket.
+   * The status of the lane's active bucket. If no bucket is active, this is the status of a bucket that is finishing
+   * its jobs. Undefined if the lane has neither.
    */
   readonly bucket?: 'active' | 'completing' | 'ready_to_drain' | 'lost' | 'draining' | 'ready_to_delete';
   /** How the lane's bucket polls the database for jobs that it was not notified of. Undefined if there is no bucket. */
@@ -76,7 +76,7 @@ export interface LaneSnapshot {
   readonly slots: number;
   /** The number of executions whose handlers have not returned yet. */
   readonly running: number;
-  /** The number of outcomes that have not been written to the database yet. */
+  /** The number of finished executions whose outcomes have not been written to the database yet. */
   readonly waiting: number;
 }
 
@@ -97,7 +97,7 @@ export interface BucketSnapshot {
   readonly running: number;
   /** The number of jobs that the bucket has claimed in advance, and that still wait for a free slot. */
   readonly buffered: number;
-  /** The number of outcomes that have not been written to the database yet. */
+  /** The number of finished executions whose outcomes have not been written to the database yet. */
   readonly waiting: number;
   /** How the bucket polls the database for jobs that it was not notified of. */
   readonly poll: NonNullable<LaneSnapshot['poll']>;
@@ -147,7 +147,7 @@ export interface HungHandlers {
   readonly count: number;
   /** The names of the jobs whose handlers hang. */
   readonly handlers: readonly string[];
-  /** The id of the job whose `ctx.signal` was aborted first, among the jobs whose handlers hang. */
+  /** The id of the job that has been hanging the longest since its `ctx.signal` was aborted. */
   readonly exampleId: string;
   /** The time since the job in `exampleId` was aborted, in milliseconds. */
   readonly sinceMs: number;
@@ -162,7 +162,10 @@ export interface RatchetSnapshot {
   readonly worker: boolean | 'drain';
   readonly node: {
     readonly id: string;
-    /** Identifies this registration of the node id. Undefined until the node is registered. */
+    /**
+     * Distinguishes processes that register under the same node id, for example after a restart. Undefined until the
+     * node is registered.
+     */
     readonly epoch?: string;
   };
   /** The number of executions, in all lanes, whose handlers have not returned yet. */

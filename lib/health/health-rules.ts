@@ -6,8 +6,9 @@
 import type { RatchetSnapshot } from '../index.js';
 
 /**
- * Health is degraded if history partitions exist for fewer days ahead than this. Once they run out, the node has to
- * create a partition while it records the outcome of a job.
+ * The job history is stored in daily partitions that are created in advance. Health is degraded if they cover fewer
+ * than this many future days. Once they run out, the node has to create a partition while it records the outcome of a
+ * job.
  */
 const MIN_PARTITION_DAYS_AHEAD = 3;
 

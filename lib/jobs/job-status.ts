@@ -29,8 +29,8 @@ export type ExecutionOutcome =
   | 'crashed'
   | 'canceled'
   /**
-   * Only for jobs with steps. `waited` means that the job reached a wait, and `undone` that a canceled job finished its
-   * undo.
+   * Only for jobs with steps. `waited` means that the job was suspended, for example to sleep or to wait for a signal.
+   * `undone` means that a canceled job has finished running the compensations of its steps.
    */
   | 'waited'
   | 'undone';
@@ -50,7 +50,7 @@ export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
 };
 
 /**
- * The live jobs of a schedule are counted only up to this number. With `overlap: 'allow'` and no worker, such jobs pile
- * up without limit.
+ * When a schedule's unfinished jobs are counted, counting stops at this number. With `overlap: 'allow'` and no worker,
+ * such jobs pile up without limit.
  */
 export const MAX_LIVE_COUNTED = 1_000;

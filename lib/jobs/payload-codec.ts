@@ -198,8 +198,8 @@ export function encodeMetadata(jobName: string, value: unknown, option = 'metada
 }
 
 /**
- * Rejects the metadata keys that mark a job as an occurrence of a schedule. A job with such a key would count as a live
- * job of that schedule, and could block its next runs.
+ * Rejects the metadata keys that Ratchet uses to mark a job as created by a schedule. A job with such a key would count
+ * as an unfinished job of that schedule, and could block the schedule's next runs.
  */
 function requireUnreserved(jobName: string, value: unknown, option: string): void {
   if (typeof value !== 'object' || value === null) return;

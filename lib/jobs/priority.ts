@@ -27,8 +27,8 @@ export function priorityOf(rank: PriorityRank): JobPriority {
 }
 
 /**
- * The maximum number of levels that a waiting job can rise. Among jobs that end up at the same level, the oldest goes
- * first.
+ * A due job's priority rises while the job waits, by at most this many levels. Among jobs that end up at the same
+ * level, the oldest goes first.
  */
 export const MAX_BOOSTS = 20;
 

@@ -1,7 +1,7 @@
 /**
- * Computes the permits (`turns`) that a job needs before it may start: one for each of its limits, under the key that
- * its payload gives. The client calls this at enqueue, and the worker checks the permits of a claimed job. This file
- * does no I/O.
+ * Computes the permits (`turns`) that a job needs before it may start. A job needs one permit from each of its limits,
+ * for a key that is derived from its payload. The client calls this at enqueue, and the worker checks the permits of a
+ * claimed job. This file does no I/O.
  */
 import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
@@ -30,22 +30,22 @@ export interface JobTurns {
 }
 
 /**
- * A job that resumes after a wait normally starts before the other jobs of its limit. After this many executions it
- * sometimes loses that advantage, because it may be polling in a loop for a job that is queued behind it. The SQL of
- * migration 14 contains this number.
+ * Under a limit, a job that resumes after a sleep or a signal normally starts before the other queued jobs. After this
+ * many executions it sometimes loses that advantage, because it may be polling in a loop for a job that is queued
+ * behind it. The SQL of migration 14 contains this number.
  */
 export const LOOP_EXECUTIONS = 10;
 
 /**
- * Under a limit, jobs that resume after a wait normally start before the other queued jobs. One in every 4 times that
- * permits are handed out, resumed jobs that could starve the others lose that advantage. The SQL of migration 14
- * contains this number.
+ * Under a limit, jobs that resume after a sleep or a signal normally start before the other queued jobs. That could
+ * starve the other jobs. So every fourth claim ignores this advantage for the jobs that could cause starvation. The SQL
+ * of migration 14 contains this number.
  */
 export const FAIR_ROUND_EVERY = 4;
 
 /**
- * Returns the key that decides whether a hold on a limit applies to a job. This is the job's `rateLimit` key, or its
- * `concurrency` key if all jobs share the rate.
+ * A hold pauses one key of a limit. Returns the key that must be on hold for this job to be paused. This is the job's
+ * `rateLimit` key, or its `concurrency` key if all jobs share the rate.
  */
 export function holdKeyOf({ key, rateKey }: Pick<Turn, 'key' | 'rateKey'>): string {
   return rateKey || key;
@@ -57,8 +57,8 @@ export function hasKeyFunction({ limits = [] }: JobDefinition): boolean {
 }
 
 /**
- * True if the `limitKey` option has an effect for this definition. `limitKey` replaces the results of the key
- * functions. Without key functions, `limitKey` is the key of the job's own limit.
+ * True if the enqueue option `limitKey` has an effect for this definition. If the limits compute their keys from the
+ * payload, `limitKey` overrides those keys. Otherwise it is the key for the job's own `concurrency` or `rateLimit`.
  */
 export function takesLimitKey(definition: JobDefinition): boolean {
   return hasKeyFunction(definition) || (definition.limits ?? []).some(({ name }) => name === definition.name);

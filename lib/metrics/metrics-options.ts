@@ -29,9 +29,9 @@ export interface RatchetMetricsOptions {
    */
   openTelemetry?: boolean | OpenTelemetryOptions | undefined;
   /**
-   * Only one process at a time reports the backlog of the cluster. This option sets how long that process keeps the
-   * role after its metrics were last collected. Choose a duration that is longer than your scrape or export interval.
-   * With `false`, this process never reports the backlog.
+   * Only one process at a time reports the backlog metrics for the whole cluster. If that process is not scraped or
+   * exported for this long, another process takes over. Choose a duration that is longer than your scrape or export
+   * interval. With `false`, this process never reports the backlog.
    *
    * @defaultValue `'90s'`
    */

@@ -1,7 +1,7 @@
 /**
  * Adds the metrics to a prom-client registry, which formats them for Prometheus. `Telemetry` calls `register`.
  * Ratchet uses its own collectors instead of prom-client's metric classes. Those classes hash the labels for every
- * measurement, and their histograms cannot take buckets that are already counted.
+ * measurement, and their histograms accept only single values, not precomputed counts.
  */
 import { optionError, type PrometheusRegistry } from './metrics-options.js';
 import type { Collection, Histogram, Instrument, Value } from './series.js';
@@ -45,8 +45,8 @@ class Collector {
   readonly help: string;
   readonly type: Instrument['kind'];
   /**
-   * How prom-client combines the values of the processes in a `node:cluster`. Gauges of a time use the maximum, because
-   * a sum of ages means nothing.
+   * How prom-client combines the values of the processes in a `node:cluster`. Gauges that measure a duration, such as
+   * the age of the oldest job, use the maximum, because a sum of ages means nothing.
    */
   readonly aggregator: 'max' | 'sum';
 

@@ -21,8 +21,8 @@ const { ConfigurableModuleClass, MODULE_OPTIONS_TOKEN } =
   new ConfigurableModuleBuilder<RatchetMetricsOptions>()
     .setClassMethodName('forRoot')
     .setFactoryMethodName('createRatchetMetricsOptions')
-    // The module is global, because Nest starts global modules first and stops them last. The first enqueue is then
-    // measured, and the metrics are still served during the drain at shutdown.
+    // The module is global, because Nest starts global modules first and stops them last. So even jobs that are
+    // enqueued during startup are measured, and the metrics are still served during the drain at shutdown.
     .setExtras({}, (definition) => ({ ...definition, global: true }))
     .build();
 

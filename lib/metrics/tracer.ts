@@ -15,8 +15,8 @@ import type { Redaction } from '../admin/operator/redaction.js';
 import { messagingAttributes } from './open-telemetry.js';
 
 /**
- * Matches the W3C `traceparent` at the start of a job's stored trace context. If there is baggage or trace state, a
- * space and the propagator's fields as a query string follow.
+ * Matches the W3C `traceparent` at the start of a job's stored trace context. It may be followed by a space and a query
+ * string, which holds the baggage and trace state.
  */
 const TRACEPARENT = /^00-[\da-f]{32}-[\da-f]{16}-[\da-f]{2}/;
 const TRACEPARENT_LENGTH = 55;
@@ -111,9 +111,8 @@ export class SpanTracer implements JobTracer {
   #endWith(result: Promise<unknown>, job: TracedJob, span: Api.Span): void {
     result.then(
       (replies) => {
-        // The result holds the store's reply for each job, unless the call was buffered and did not wait for the store.
-        // The span's job id is set again, because an enqueue with a business or idempotency key may return an existing
-        // job.
+        // The result has one reply from the store for each job, except with `durability: 'buffered'`. Update the job id
+        // on the span, because an enqueue with a business key or idempotency key may return an existing job.
         const all = [replies].flat() as { readonly id?: string; readonly outcome?: string }[];
         const { id, outcome } =
           (all.length === 1 ? all[0] : all.find((reply) => REFUSALS.has(reply.outcome))) ?? {};

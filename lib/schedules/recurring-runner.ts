@@ -1,6 +1,7 @@
 /**
- * The two loops that turn schedules into jobs, started by `NodeRecurring`. `RecurringRunner` fires due schedules.
- * `OccurrencePromoter` creates the job of a queued occurrence after the schedule's previous job has ended.
+ * The two loops that turn schedules into jobs, started by `NodeRecurring`. `RecurringRunner` creates the jobs of due
+ * schedules. With `overlap: 'queue'`, a run may have to wait until the schedule's previous job has ended.
+ * `OccurrencePromoter` then creates its job.
  */
 
 import type { NodeRef } from '../store/membership.js';
@@ -50,7 +51,10 @@ export class RecurringRunner {
   /** The number of consecutive checks for due schedules that found a schedule locked or changed by another process. */
   #contended = 0;
   #notBeforeMs = 0;
-  /** The time until which this node may still hold the lease, on the monotonic clock. */
+  /**
+   * Only the node that holds a lease fires schedules. This is the time until which this node may still hold that lease,
+   * on the monotonic clock.
+   */
   #leadsUntilMs = 0;
 
   constructor(node: NodeRef, parts: RecurringParts & { readonly rules: RuleCache }) {
@@ -82,8 +86,8 @@ export class RecurringRunner {
       messages.onWakeupOf(RECURRING_LANE, ({ dueInMs }) => this.dueIn(dueInMs ?? 0)),
       messages.onCatchUp(() => this.dueIn(0)),
       events.on('schedule_job_ended', () => this.#promoter.wake()),
-      // A job that a rescue moved to the dead letter may have belonged to a schedule, whose next queued occurrence can
-      // now become a job. The event does not name the schedule, so always check for such occurrences.
+      // A rescue may have failed a job that belongs to a schedule. If that schedule has a queued run, the run can start
+      // now. The event does not name the schedule, so always check for queued runs.
       events.on('rescued', ({ failed }) => {
         if (failed > 0) this.#promoter.wake();
       }),
@@ -191,8 +195,8 @@ export class RecurringRunner {
   }
 
   /**
-   * If this node may hold the lease, releases it and wakes the other nodes, so that they need not wait for the lease to
-   * expire.
+   * If this node may still hold the lease for firing schedules, releases the lease and wakes the other nodes. They then
+   * need not wait for the lease to expire.
    */
   async #handOver(nextInMs: number): Promise<void> {
     const { locks, messages, clock } = this.#parts;
@@ -203,11 +207,11 @@ export class RecurringRunner {
   }
 }
 
-/** The maximum number of queued occurrences that one request turns into jobs. */
+/** The maximum number of queued schedule runs (`overlap: 'queue'`) that one database request turns into jobs. */
 const MAX_PROMOTED = 500;
 /**
- * The pause after a request that turned no queued occurrence into a job. Without a pause, every ending job of a
- * schedule would cause a request, although most schedules never queue an occurrence.
+ * How long to pause after a check for queued schedule runs has created no job. Without a pause, a database request
+ * would follow every time a scheduled job ends, although most schedules never queue a run.
  */
 const REST_MS = 20;
 
@@ -295,8 +299,8 @@ export class OccurrencePromoter {
       const delayMs = faultDelayMs(this.#failures);
       faults.failed('promotion of occurrences', error, delayMs);
       this.#again = false;
-      // Retry after any failure. If only the reply was lost, the jobs already exist without a wakeup, and nodes find
-      // them by polling.
+      // Retry after any failure. If only the reply was lost, the jobs were already created. No wakeup was sent for
+      // them, but nodes find them by polling.
       if (!this.#idle) this.#timer.lower(delayMs);
     }
   }

@@ -1,6 +1,6 @@
 /**
- * Reports the results of firing schedules: sends wakeups, emits events, logs occurrences that did not run, and marks
- * broken schedules. The runners, `ScheduleControl` and the test kit use this.
+ * Reports what happened when schedules were due: wakes nodes for the new jobs, emits events, logs runs that did not
+ * take place, and marks broken schedules. The schedule runners, `ScheduleControl` and the test kit use this file.
  */
 
 import { cleanText, counted, showValue } from '../errors/wording.js';
@@ -39,7 +39,9 @@ export class OccurrenceReport {
     for (const { lane, priority, dueInMs } of streams.values()) this.#wake(lane, priority, dueInMs);
   }
 
-  /** Reports a completed firing: its new jobs, and its missed and skipped occurrences. */
+  /**
+   * Reports what happened to the due runs of schedules: which became jobs, which were missed, and which were skipped.
+   */
   decided(
     firing: Firing,
     { jobs, skipped, refused = [], held = [] }: FiringOutcome & { readonly outcome: 'fired' },
@@ -78,8 +80,8 @@ export class OccurrenceReport {
   }
 
   /**
-   * Wakes the nodes when the database's reply to firing some schedules was lost. Any of the schedules may have created
-   * a job, so a wakeup is sent for the lane and priority of each job template.
+   * Wakes the nodes if the database was asked to create jobs for due schedules, but its reply was lost. Any of those
+   * jobs may exist, so a wakeup is sent for each lane and priority that the schedules use.
    */
   replyLost(templates: Iterable<Pick<JobTemplate, 'lane' | 'priority'>>): void {
     const streams = new Map([...templates].map((each) => [`${each.priority}${each.lane}`, each]));
@@ -87,8 +89,8 @@ export class OccurrenceReport {
   }
 
   /**
-   * Sends a wakeup for a schedule's new job. If the job is already due, its due time lies in the past, and nodes may
-   * have moved on to later jobs. `behind` makes the nodes search from an earlier due time.
+   * Sends a wakeup for a schedule's new job. Nodes scan for jobs in order of due time, so they may already have passed
+   * a job that was due in the past. For such a job, the `behind` flag makes the nodes scan from an earlier time.
    */
   #wake(lane: string, priority: PriorityRank, dueInMs: number): void {
     this.parts.messages.newWork(lane, priority, dueInMs > 0 ? { dueInMs } : { behind: true });
@@ -104,7 +106,7 @@ const REFUSED_LINE_EVERY_MS = 60_000;
 /** The maximum number of schedule ids that a log line lists. Further schedules are only counted. */
 const MAX_LISTED_IDS = 5;
 
-/** Counts occurrences that did not run, so that one log line can cover many schedules. */
+/** Counts scheduled runs that did not take place, so that one log line can cover many schedules. */
 export class OccurrenceCounter {
   #count = 0;
   readonly #ids = new Set<string>();
@@ -142,7 +144,7 @@ export function createMissedCounter(clock: Clock, logger: Pick<LineLogger, 'warn
     (occurrences, schedules) =>
       logger.warn(
         `Recurring schedules missed ${occurrences}, because no node was able to fire the schedules in time (misfire). ` +
-          `A missed occurrence gets no job of its own. Affected schedules: ${schedules}.`,
+          `The option misfire of each schedule decides whether a job runs in their place. Affected schedules: ${schedules}.`,
       ),
   );
 }
@@ -174,8 +176,9 @@ export class BrokenSchedules {
   constructor(private readonly parts: Pick<RecurringParts, 'store' | 'events' | 'logger'>) {}
 
   /**
-   * Marks and logs the broken schedules. Returns `false` if one of them was changed meanwhile, and so may work again.
-   * If the database fails for one schedule, the others are still tried, and then the method rejects.
+   * Marks and logs the broken schedules. Returns `false` if one of them was edited in the meantime, and so may work
+   * again. A database error for one schedule does not stop the others from being marked. The method then rejects at the
+   * end.
    */
   async mark(broken: readonly BrokenSchedule[]): Promise<boolean> {
     const { store, events, logger } = this.parts;

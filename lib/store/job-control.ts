@@ -21,8 +21,8 @@ export interface JobView extends ShownAttributes {
   readonly scheduledAt: Date;
   readonly createdAt: Date;
   /**
-   * When the execution started. For a job that was claimed ahead (buffered on a node), this time is unknown and
-   * `executions` is 0 until the outcome is recorded.
+   * When the execution started. If a node prefetched the job, the store does not learn when it starts. This field then
+   * stays undefined, and `executions` stays 0, until the outcome is saved.
    */
   readonly begunAt: Date | undefined;
   readonly endedAt: Date | undefined;
@@ -39,7 +39,10 @@ export interface JobView extends ShownAttributes {
   readonly pauseRequested: boolean;
   /** Why the job is waiting. Set for the status `waiting`, unless the job ended while it was being read. */
   readonly waitingFor?: WaitingFor | undefined;
-  /** Set if the job was canceled or has failed permanently, but stays live until its steps are undone. */
+  /**
+   * Set if the job was canceled or has failed permanently, but must still run the compensations of its steps before it
+   * ends.
+   */
   readonly undoing?: true;
 }
 
@@ -47,14 +50,14 @@ export interface JobView extends ShownAttributes {
 export type WaitingFor = WaitingForLimit | WaitingAtStep;
 
 /**
- * The job's handler is suspended at a wait, and continues when the first of `waits` ends. The fields of
- * {@link WaitingForLimit} are `undefined` here.
+ * The job's handler is suspended, for example in a sleep or until a signal arrives. It continues as soon as one entry
+ * of `waits` ends. The fields of {@link WaitingForLimit} are `undefined` here.
  */
 export interface WaitingAtStep extends Partial<Record<Exclude<keyof WaitingForLimit, 'reason'>, undefined>> {
   readonly reason: 'step';
   /**
-   * Up to 100 open waits, in the order in which they began. A wait that can end in several ways, such as by a signal or
-   * by a timeout, has one entry for each way.
+   * Up to 100 things that the job is waiting for, oldest first. A call that can end in several ways, such as by a
+   * signal or by a timeout, has one entry for each way.
    */
   readonly waits: readonly StepWait[];
 }
@@ -99,8 +102,8 @@ export interface WaitingForLimit {
    */
   readonly cause: 'paused' | 'hold' | 'blocked' | 'rate' | 'order' | 'concurrency' | 'claim';
   /**
-   * The ids of up to five jobs that this job waits for. They hold the permit, or are ahead of it in the queue of its
-   * key.
+   * The ids of up to five jobs that this job waits for. They are either using the limit's capacity, or are queued ahead
+   * of this job under the same key.
    */
   readonly behind: readonly string[];
   /**
@@ -140,7 +143,7 @@ export type Canceled =
       readonly lane: string;
       readonly name: string;
       readonly limited?: true;
-      /** Set if the job stays live until its steps are undone. It then ends as canceled. */
+      /** Set if the job must first run the compensations of its steps. It then ends as canceled. */
       readonly undoing?: true;
     }
   /**
@@ -154,7 +157,7 @@ export type Canceled =
       readonly claimSeq: string;
       readonly node: string | undefined;
       readonly limited?: true;
-      /** Set if the job stays live until its steps are undone. It then ends as canceled. */
+      /** Set if the job must first run the compensations of its steps. It then ends as canceled. */
       readonly undoing?: true;
     }
   | { readonly outcome: 'ended'; readonly status: JobStatus }
@@ -185,8 +188,8 @@ export interface JobQuery {
   /** Matches failed jobs in these error groups. Only sent to stores with the feature `errorGroups`. */
   readonly errorGroups?: readonly string[];
   /**
-   * Matches live and failed jobs under this limit. The history does not keep limits. Only sent to stores with the
-   * feature `limits`.
+   * Matches live and failed jobs that are under the limit with this name. Jobs in the history never match, because
+   * their limits are not stored. Only sent to stores with the feature `limits`.
    */
   readonly limit?: string;
   /** Matches jobs with this concurrency key or rate key. Only used together with `limit`. */
@@ -225,7 +228,10 @@ export interface FoundJobs {
  * lists.
  */
 export type ControlAction =
-  /** With `abandon`, the jobs end immediately, even if they need an undo or are being undone. */
+  /**
+   * With `abandon`, the jobs end immediately. The compensations of their steps are skipped, or stopped if they have
+   * already started.
+   */
   | { readonly kind: 'cancel'; readonly abandon?: boolean }
   /** A running job is not interrupted. It is paused after its current execution, unless that execution ends the job. */
   | { readonly kind: 'pause' }
@@ -246,8 +252,8 @@ export interface ControlPlace {
    */
   readonly asOf: string;
   /**
-   * For `redrive`, the parents that are postponed until their children have been redriven. A job has a greater `depth`
-   * than its ancestors.
+   * For `redrive`, the parent jobs that are postponed until their children have been redriven. `depth` orders them: a
+   * child has a greater depth than its parent.
    */
   readonly deferred?: readonly { readonly id: string; readonly depth: number }[];
   /** True if the scan is complete, and only the `deferred` jobs are left. */
@@ -261,12 +267,12 @@ export interface ControlledJob {
   readonly lane: string;
   readonly priority: PriorityRank;
   /**
-   * Set if the job was running. It identifies the claim that was canceled, or whose pause request was set or withdrawn.
+   * Set if the job was running. It identifies the job's current claim, so that the action affects only that execution.
    */
   readonly claimSeq?: string;
   /** Set if the job has limits, so the change may affect when other jobs can start. */
   readonly limited?: true;
-  /** Set if the job stays live until its steps are undone. It then ends as canceled. */
+  /** Set if the job must first run the compensations of its steps. It then ends as canceled. */
   readonly undoing?: true;
 }
 
@@ -280,8 +286,8 @@ export interface ControlStep {
    */
   readonly changed: readonly ControlledJob[];
   /**
-   * For `redrive`, the number of matched jobs that were not redriven, because the steps of their parent job have been
-   * undone.
+   * For `redrive`, the number of matched child jobs that were skipped, because their parent job's steps have already
+   * been reversed by compensations.
    */
   readonly leftOut?: number;
   /** The cursor for the next call, or `undefined` if the bulk action is complete. */

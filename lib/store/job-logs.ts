@@ -26,7 +26,7 @@ export interface JobLogLine {
 export interface StoredLogLine extends Omit<JobLogLine, 'dropped'> {
   readonly jobId: string;
   readonly claimSeq: string;
-  /** The position of the line among the lines of its claim. */
+  /** The position of the line among the lines that were logged under the same claim of the job (`claimSeq`). */
   readonly number: number;
   /** The number of lines that were dropped directly before this line. */
   readonly gap: number;

@@ -74,7 +74,9 @@ export interface StoreConnection<Tx = unknown> {
   readonly waitGraph?: WaitGraph | undefined;
   /** Needed for `RatchetStatistics`, the dashboard's charts and the backlog metrics. */
   readonly statistics?: StatisticsStore | undefined;
-  /** Stores the counters that workers report. Only needed if `statistics` reads them. */
+  /**
+   * Stores the job counts that workers report. Only needed if the `statistics` part of the store reads these counts.
+   */
   readonly tallies?: TallyStore | undefined;
   /**
    * Reads the state of jobs and nodes for `explain` and `diagnose`. Without it, `explain` uses only the queries that
@@ -118,8 +120,8 @@ export interface StoreConnection<Tx = unknown> {
   /** Creates the store's periodic maintenance tasks for one worker. */
   upkeep?(clock: Clock, logger: LineLogger): StoreUpkeep;
   /**
-   * Returns a repair for the cause of an error, or `undefined` if the store has none. Ratchet calls this method when
-   * outcomes could not be recorded or a transaction has failed. Must not throw.
+   * Returns an action that fixes the cause of a database error, or `undefined` if the store knows no fix. Ratchet calls
+   * this method when job outcomes could not be saved or a transaction has failed. Must not throw.
    */
   repairFor?(error: unknown): Repair | undefined;
   /** Counts the database connections, for the log line at boot. Must not reject. */

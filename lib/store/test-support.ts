@@ -22,28 +22,29 @@ export interface TestSupport {
    */
   erase?(traces: Partial<TestTraces> | 'all'): Promise<void>;
   /**
-   * Lets a claim that has just ended keep its permits for `forMs`, like `keepPermitsMs` in a settlement. A second call
-   * changes nothing.
+   * Keeps a job counted against its limits for another `forMs` after its execution has ended. This has the same effect
+   * as `keepPermitsMs` in a settlement. A second call changes nothing.
    */
   keepPermits?(job: ClaimedJob, bucketId: string, forMs: number): Promise<void>;
-  /** Changes the send time of the given signals to the present, if time travel has put it in the future. */
+  /** Resets the send time of the given signals to the present, if a test sent them after moving the clock forward. */
   rewindSignals?(signals: readonly SignalRef[]): Promise<void>;
   /**
-   * Registers the schedules that a `manualRatchet` tester uses, and counts as a heartbeat of the tester's node. The
-   * store can recognize such a node because it registered without `graceMs`. Returns another live node that has one of
-   * these schedules, if there is one.
+   * Marks schedules as in use by a `manualRatchet` tester. The call also counts as a heartbeat of the tester's node. If
+   * another live node has one of these schedules, that node is returned.
+   *
+   * The store can tell a tester's node from a real node, because a tester registers without `graceMs`.
    */
   holdSchedules?(
     node: NodeRef,
     ids: readonly string[],
   ): Promise<{ readonly nodeId: string; readonly scheduleId: string } | undefined>;
   /**
-   * Reverts the effects of time travel on the given schedules. It deletes the occurrences and live jobs that were
-   * created in the future, corrects `lastAt`, and resets `nextAt` to the given time. Schedules that a live tester has
-   * registered with `holdSchedules` are not reverted.
+   * Restores the given schedules after a test has moved the clock forward. This deletes their occurrences and live jobs
+   * with a future creation time, corrects `lastAt`, and resets `nextAt` to the given time. A schedule is skipped if a
+   * running test has marked it as in use with `holdSchedules`.
    *
-   * For all given schedules, it also deletes the live jobs listed in `ownJobIds`. It never deletes a job that a live
-   * node is running.
+   * The live jobs in `ownJobIds` are deleted even for skipped schedules. A job that a live node is running is never
+   * deleted.
    */
   rewindSchedules?(
     schedules: readonly { readonly id: string; readonly nextAt: Date | undefined }[],
@@ -53,11 +54,17 @@ export interface TestSupport {
 
 /** Lists the data that a test has created, so that the store can delete it. */
 export interface TestTraces {
-  /** The jobs to delete, together with their descendants, keys, executions, logs, steps, batches and kept permits. */
+  /**
+   * The jobs to delete. Their descendants, keys, executions, logs, steps and batches are deleted too, as are any limit
+   * permits that they still hold.
+   */
   readonly jobIds: readonly string[];
   readonly signals: readonly SignalRef[];
   readonly batchIds: readonly string[];
-  /** The limit keys whose counted starts and holds must be deleted. */
+  /**
+   * The keys of limits to reset. The store forgets the job starts that count against each key's rate limit, and any
+   * hold on the key.
+   */
   readonly limitKeys: readonly { readonly limit: string; readonly key: string }[];
 }
 

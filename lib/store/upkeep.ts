@@ -1,6 +1,7 @@
 /**
- * Declares the requests and replies for a worker's periodic checks. These checks delete expired data (`JobRecords`),
- * find lanes that no node serves, and open fallback buckets for due jobs that no other bucket serves (`NodeRegistry`).
+ * Declares the requests and replies for a worker's periodic checks. The checks delete expired data (`JobRecords`) and
+ * find lanes that no node serves. They also open a fallback bucket if no other bucket would claim certain due jobs
+ * (`NodeRegistry`).
  */
 import type { PriorityRank } from '../jobs/priority.js';
 import type { BucketRef, NodeRef } from './membership.js';
@@ -8,7 +9,7 @@ import type { BucketRef, NodeRef } from './membership.js';
 /** A lane that has due jobs, but that no running node serves. */
 export interface UnservedLane {
   readonly lane: string;
-  /** The number of due jobs. A store may stop counting, but not below 1,000. */
+  /** The number of due jobs in the lane. A store may stop counting once it has reached 1,000. */
   readonly due: number;
   /** How long the oldest job has been due. */
   readonly oldestMs: number;
@@ -70,7 +71,8 @@ export interface StarvingStream {
   readonly lane: string;
   readonly priority: PriorityRank;
   /**
-   * The number of jobs that have been due for longer than `afterMs`. A store may stop counting, but not below 1,000.
+   * The number of jobs that have been due for longer than the request's `afterMs`. A store may stop counting once it
+   * has reached 1,000.
    */
   readonly due: number;
   /** How long the oldest job has been due. */
@@ -89,8 +91,8 @@ export interface FallbackRequest {
   readonly node: NodeRef;
   readonly lane: string;
   /**
-   * The ids of the fallback buckets that the node knows it owns. If the node owns the lane's fallback bucket and it is
-   * not listed here, an earlier reply was lost, and the store returns that bucket again.
+   * The ids of the fallback buckets that the node knows it owns. The node may own one more, if the reply that reported
+   * its creation was lost. If that bucket is in the requested lane, the store returns it again.
    */
   readonly known: readonly string[];
 }

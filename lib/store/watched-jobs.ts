@@ -25,8 +25,8 @@ export interface WatchedAnswer extends EndedAnswer {
 }
 
 /**
- * Adds the status and progress of the watched jobs to the result of `ended`. A job that ends between the two reads is
- * in no list, and the next poll reports it.
+ * Reads which of the watched jobs have ended, and adds the status and progress of the jobs with a second query. A job
+ * that ends between the two queries is reported neither as ended nor as live. The next poll reports it.
  */
 export async function withFoundStates(
   store: { find(query: JobQuery, page: PageRequest): Promise<FoundJobs> },

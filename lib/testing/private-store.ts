@@ -34,8 +34,8 @@ export function privateConnection(
   const refuse = (what: string) => () => Promise.reject(new TestingNeedsDatabaseError(what));
   return {
     name,
-    // `insert` does not declare the limits first. A provider may enqueue while Nest is still creating other providers,
-    // and not all handlers can be found at that time.
+    // Unlike the other methods, `insert` does not first save the handlers' limits to the store. A provider may enqueue
+    // while Nest is still creating other providers, and not all handlers can be found at that time.
     jobs: withMethods(after(declare, jobs), { insert: (given) => jobs.insert(given) }),
     queue,
     // The tester sends no heartbeats and counts no executions, so `nodes` and `series` would return misleading data.
@@ -71,14 +71,17 @@ function after<Part extends object>(setUp: () => Promise<void>, part: Part): Par
 }
 
 /**
- * Sets the duration of each step to zero. The duration is measured in real time, but the store would subtract it from
- * the tester's time to calculate when the step started.
+ * Sets the duration of each step to zero. The store calculates a step's start time by subtracting the duration from the
+ * test's fake clock. A duration that was measured in real time would distort that start time.
  */
 function withoutDurations(write: StepWrite): StepWrite {
   return { ...write, records: write.records.map((record) => ({ ...record, tookMs: 0 })) };
 }
 
-/** Marks a schedule as served if its job has a handler in this app, even before the tester has registered as a node. */
+/**
+ * Makes the store report that a node can run a schedule if this app has a handler for its job. This applies even before
+ * the tester has registered as a node.
+ */
 function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleStore {
   const marked = (rows: readonly ScheduleRow[]): ScheduleRow[] =>
     rows.map((row) => ({ ...row, served: handlers.find(row.template.name) !== undefined }));

@@ -16,11 +16,11 @@ const EARLIEST_DATE = new Date(-8.64e15);
 
 /** The jobs of this application that another application has run or created. */
 export interface Others {
-  /** The id of the other node that ran a job, by job id. */
+  /** Maps the id of each job that another application ran to the id of the node that ran it. */
   readonly takers: ReadonlyMap<string, string>;
   /**
-   * Jobs that another application created, and that an enqueue of this application returned because the key was the
-   * same.
+   * Jobs that belong to another application, but that this application received from `enqueue` because it used the same
+   * business key or idempotency key.
    */
   readonly found: readonly JobView[];
 }
@@ -37,7 +37,8 @@ export class SharedStore {
   readonly #usedSchedules = new Set<string>();
   readonly #unsubscribes: readonly (() => void)[];
   /**
-   * The ids of the `@Recurring` schedules whose due times this test resets to real time, to undo moves of the clock.
+   * The ids of the `@Recurring` schedules to reset. Moving the clock in a test pushes their due times into the future,
+   * so those times are recalculated from the real clock.
    */
   #rewoundIds: readonly string[] = [];
   #holder: NodeRef | undefined;
@@ -55,7 +56,10 @@ export class SharedStore {
     ];
   }
 
-  /** The ids of the jobs that the tester may claim, together with their children. Undefined means all jobs. */
+  /**
+   * The ids of the jobs that the tester may claim. It may also claim their children. Undefined means that it may claim
+   * any job.
+   */
   get only(): readonly string[] | undefined {
     return this.parts.ownOnly ? this.traces.jobIds : undefined;
   }

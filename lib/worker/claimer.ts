@@ -1,9 +1,9 @@
 /**
  * The claimer is the loop that claims jobs for all buckets of a node, whenever a bucket or a wakeup triggers it. It
- * sends exchanges (requests for jobs without limits) and admissions (requests for jobs with limits).
+ * sends two kinds of requests: an exchange claims jobs without limits, and an admission claims jobs with limits.
  *
- * After a lost reply, the bucket's claims must be compared with the database before the next claim. Otherwise the jobs
- * in the lost reply would stay claimed and never run.
+ * If a reply is lost, the node must ask the database which jobs the bucket holds before it claims more. Otherwise the
+ * jobs in the lost reply would stay claimed and never run.
  */
 import { setImmediate } from 'node:timers';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
@@ -30,9 +30,9 @@ import type { NodeBasics } from './node-basics.js';
 export const MAX_JOBS_PER_CLAIM = 1_000;
 
 /**
- * The database counts a granted start against a rate limit for only 5 s longer than the limit's window. If the reply
- * takes longer than this, for example because the process froze, starting the job could exceed the rate. The job is
- * released instead.
+ * A job with a rate limit is released instead of started if the reply to its claim takes longer than this, for example
+ * because the process froze. The database counts the claim against the rate for the limit's window plus 5 s, so a later
+ * start could exceed the rate.
  */
 const MAX_ADMISSION_AGE_MS = 4_500;
 
@@ -96,8 +96,8 @@ export class Claimer extends Loop {
   wake(hint: WakeupHint = {}, lane?: string): void {
     for (const bucket of this.buckets) {
       if (lane !== undefined && bucket.ref.lane !== lane) continue;
-      // Pausing or draining sends a wakeup with the `behind` flag. The jobs that were claimed ahead may then no longer
-      // be allowed to start, so they must be checked again.
+      // Pausing or draining a bucket sends a wakeup with the `behind` flag. Prefetched jobs may then no longer be
+      // allowed to start, so they must be checked again.
       if (hint.behind) bucket.buffer.doubt();
       bucket.wake(hint);
     }
@@ -124,8 +124,9 @@ export class Claimer extends Loop {
   }
 
   /**
-   * Wakes the buckets of all lanes if a permit may have become free, because a limit can span lanes. A permit may be
-   * free after a wakeup for `LIMITS_LANE`, and after a wakeup with the `behind` flag, which a rescue or release sends.
+   * Wakes the buckets of all lanes if a limit may now let another job start, because a limit can span lanes. Two kinds
+   * of wakeup indicate this: one for `LIMITS_LANE`, and one with the `behind` flag, which is sent when jobs are rescued
+   * or released.
    */
   #wakeForLimits({ lane, behind }: Wakeup): void {
     if (lane !== LIMITS_LANE && !behind) return;
@@ -154,7 +155,10 @@ export class Claimer extends Loop {
     return Promise.all(requests);
   }
 
-  /** Sends the bucket's most urgent request. If none is needed, returns the milliseconds until one will be. */
+  /**
+   * Sends the most urgent database request that the bucket needs, such as a claim. If no request is needed now, returns
+   * the milliseconds until the next one.
+   */
   #serve(bucket: WorkerBucket): Promise<void> | number {
     const { poll, buffer, outbox, claimFailures } = bucket;
     const nowMs = this.parts.clock.monotonicMs();
@@ -172,8 +176,8 @@ export class Claimer extends Loop {
     if (poll.mayHaveWork) {
       const want = Math.min(bucket.freeSlots, MAX_JOBS_PER_CLAIM);
       const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MAX_JOBS_PER_CLAIM - want);
-      // The outbox holds the outcomes that are not written yet, and no job starts while it is full. So do not claim
-      // more jobs than it has capacity for.
+      // The outbox holds the job outcomes that are not saved yet, and no job starts while it is full. So do not claim
+      // more jobs than the outbox can hold.
       const fits = buffer.size + want + wantAhead <= outbox.capacity;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }
@@ -245,7 +249,7 @@ export class Claimer extends Loop {
     });
   }
 
-  /** Confirms to the database that the jobs with limits from the previous request have started. Claims no new jobs. */
+  /** Tells the database that the most recently claimed jobs with limits have actually started. Claims no new jobs. */
   async #confirmStarts(bucket: WorkerBucket): Promise<void> {
     bucket.beginRequest(0, false);
     await this.#admit(bucket, {});
@@ -370,15 +374,15 @@ export class Claimer extends Loop {
 type Wanted = Pick<ExchangeRequest, 'want' | 'suspect'> & { readonly wantAhead: number };
 
 /**
- * Returns the request for jobs without limits, which fills the capacity that is left after claiming jobs with limits.
- * Returns `undefined` if no capacity is left, or if no job without limits is due.
+ * After jobs with limits have been claimed, this builds a second request that fills the remaining capacity with jobs
+ * that have no limits. Returns `undefined` if no capacity is left, or if no such job is due.
  */
 function remainingRequest<Asked extends Wanted>(admission: AdmissionAnswer, asked: Asked): Asked | undefined {
   const { claimed, cutOff, pendingInMs = Infinity } = admission;
   const begun = claimed.filter((job) => job.begun).length;
   const want = asked.want - begun;
-  // If the request for jobs with limits stopped early (`cutOff`), such a job may still be waiting for a slot. Do not
-  // claim other jobs ahead, because they would overtake that job.
+  // If the claim of jobs with limits stopped early (`cutOff`), one of them may still be waiting for a slot. Do not
+  // prefetch jobs without limits, because they would overtake it.
   const wantAhead = cutOff ? 0 : asked.wantAhead - (claimed.length - begun);
   if (pendingInMs > 0 || want + wantAhead === 0) return undefined;
   return { ...asked, want, wantAhead, suspect: asked.suspect && !claimed.some((job) => Suspects.is(job)) };

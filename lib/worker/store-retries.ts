@@ -15,9 +15,9 @@ export class NodeStopping extends Error {
 }
 
 /**
- * While the app's startup still waits for a call, an error that retrying cannot fix is thrown. In the background, no
- * caller would see that error, so every error is retried. A password, a permission or a database can be restored, and a
- * node that had given up would never work again.
+ * Retries the database calls that a node cannot work without. During the app's startup, an error that retrying cannot
+ * fix, such as a wrong password, is thrown. Once the calls run in the background, every error is retried. Someone may
+ * still fix the cause, and a node that had given up would never work again.
  */
 export class StoreRetries {
   readonly #stop = new AbortController();

@@ -108,7 +108,8 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
 }
 
 function LimitActions({ limit: { name: limit, ...now } }: { limit: Row }) {
-  // The fields start empty, with the current values as placeholders. A field that stays empty is not overridden.
+  // The form's fields start empty, with the limit's current values as placeholders. If a field stays empty, that
+  // setting is not overridden.
   const numbers = [
     { name: 'concurrency', label: 'Concurrency', hint: String(now.concurrency ?? 'no limit') },
     { name: 'rate', label: 'Rate', hint: rateText(now.rateLimit) ?? 'none (e.g. 100/1m)' },

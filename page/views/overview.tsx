@@ -23,8 +23,8 @@ const TIME_STEPS = [1, 1_000, 60_000, 3_600_000, 86_400_000].flatMap((unit, inde
 );
 
 /**
- * For the URL of each view, the findings that the user can inspect or fix in that view. Findings that must be fixed in
- * the database or in the app have no link.
+ * Maps the URL of a view to the codes of the problems (findings of `diagnose`) that link to it. A problem has no link
+ * if it must be fixed in the database or in the app.
  */
 const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {
   [linkTo('nodes')]: [
@@ -174,7 +174,8 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
 
 function Show({ code, data: { name, limit, key } }: Pick<Finding, 'code' | 'data'>) {
   const ofLimit = code === 'limit_paused' || code === 'line_blocked';
-  // The job list has a "Cancel all" button, so the link must select only the jobs with the finding's name.
+  // The job list has a "Cancel all" button, so the link must filter the list by the job name that this problem is
+  // about.
   const link =
     code === 'no_handler' || code === 'version_too_new'
       ? linkTo('jobs', { status: 'pending,waiting', name: literal(name as string) })
@@ -205,7 +206,7 @@ function Tile({
 }
 
 function Charts({ stepMs, points: all }: Answer<'series'>) {
-  // Leave out the last interval. It is still incomplete, so its rate would always look like a drop.
+  // Leave out the chart's last time interval. It is still incomplete, so its rate would always look like a drop.
   const points = all.slice(0, -1);
   const times = points.map(({ at }) => Date.parse(at) + stepMs);
   const line = (

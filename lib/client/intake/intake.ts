@@ -36,9 +36,10 @@ export type Submitted = Accepted & { readonly within?: TransactionEnd };
 /** The worker of this process, which can claim new jobs as part of their insert. Such jobs need no wakeup. */
 export interface JobTaker {
   /**
-   * Tries to insert the jobs as claimed. Only for jobs without keys, outside transactions.
-   * Returns `undefined` if the worker declines immediately. Otherwise resolves with whether the jobs were committed,
-   * and rejects only if that is unknown.
+   * Tries to insert the jobs as already claimed by this worker. Call it only outside transactions, and only for jobs
+   * without a business key or idempotency key.
+   * Returns `undefined` if the worker declines immediately. Otherwise resolves to true if the jobs were committed and
+   * false if not. Rejects only if the result is unknown.
    */
   insertClaimed(jobs: readonly NewJob[]): Promise<boolean> | undefined;
 }
@@ -51,9 +52,12 @@ export interface IntakeOptions {
   readonly transactions: Transactions;
   /** The module option `transaction`, which returns the transaction of the calling code, if any. */
   readonly ambient?: () => unknown;
-  /** Caps the jobs with a business key or idempotency key that may wait for their insert. */
+  /** Limits the backlog of jobs that have a business key or idempotency key and are waiting to be inserted. */
   readonly limits?: BacklogLimits;
-  /** `note` is called for each job whose lane is not in `served`, and must not throw. */
+  /**
+   * Reports jobs for lanes that this process does not serve. `note` is called for each new job whose lane is not in
+   * `served`, and must not throw.
+   */
   readonly lanes?: { readonly served: ReadonlySet<string>; note(lane: string): void };
   /** Caps the jobs and bytes that `durability: 'buffered'` may keep in memory. */
   readonly buffer: BacklogLimits;
@@ -87,7 +91,7 @@ export class Intake {
   readonly #report: UnsavedReport;
   readonly #buffer: SaveBuffer;
   readonly #keyed = new KeyedInsertQueue();
-  /** The jobs with keys that are queued or running in `#keyed`. */
+  /** Counts the jobs with a business key or idempotency key whose insert is queued or in progress in `#keyed`. */
   readonly #waiting: Backlog;
   readonly #outstanding = new Outstanding();
   #taker: JobTaker | undefined;
@@ -134,8 +138,8 @@ export class Intake {
   }
 
   /**
-   * Resolves when the jobs are in the in-memory buffer. The jobs are saved later, all or none. The jobs must have no
-   * keys.
+   * Resolves when the jobs are in the in-memory buffer. The jobs are saved later, all or none. They must not have a
+   * business key or an idempotency key.
    *
    * @throws IntakeFullError, EnqueueAbandonedError
    */
@@ -215,9 +219,10 @@ export class Intake {
   }
 
   /**
-   * Waits for pending inserts, and then removes Ratchet's listeners from the app's database clients. Idempotent.
-   * Buffered jobs that are not saved within `LAST_FLUSH_MS` are rejected, and so are later ones. Such jobs can come
-   * from a handler that outlived the drain while the database was unreachable.
+   * Waits for pending inserts, and then removes Ratchet's listeners from the app's database clients. Safe to call
+   * twice.
+   * Buffered jobs that are not saved within `LAST_FLUSH_MS` are rejected, as are any that are submitted afterwards.
+   * This can happen if a handler keeps running after the drain while the database is unreachable.
    */
   async close(): Promise<void> {
     await Promise.all([Promise.allSettled(this.#outstanding), this.#closeBuffer()]);
@@ -362,8 +367,8 @@ export function emitEnqueued(
 ): void {
   const hasListeners = hasEnqueueListeners(events);
   if (!hasListeners && !events.meter) return;
-  // A store may report `created` for a job although another job of the same insert was rejected, so that nothing was
-  // saved. `allOrNothing` corrects such results.
+  // If one job of an insert is rejected, none of its jobs is saved, but the store may still report `created` for the
+  // others. `allOrNothing` corrects those results.
   allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
     if (!job || answer.outcome !== 'created') return;

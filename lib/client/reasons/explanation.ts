@@ -24,11 +24,16 @@ interface Delay {
 }
 
 interface AtStep extends Pick<Delay, 'obstacle'> {
-  /** The name of the wait that `sentence` describes. */
+  /**
+   * The name of the step at which the job is waiting. If there are several, this is the one that `sentence` describes.
+   */
   readonly step: string;
   /** When the job started to wait at `step`, if the store knows the time. */
   readonly since?: Date | undefined;
-  /** All open waits of the job, as in the job's `waitingFor`. */
+  /**
+   * Everything that the job is currently waiting for, such as signals and timers. The same list is in the job's
+   * `waitingFor`.
+   */
   readonly waits: readonly StepWait[];
 }
 
@@ -87,12 +92,12 @@ export interface ReasonData extends ObstacleData {
   batch: AtStep & {
     batchId: string;
     counts?: { total: number; live: number; failed: number; canceled: number } | undefined;
-    /** The jobs that wait for each other, if this wait can never end because of them. */
+    /** Set if the batch can never finish because of a deadlock. Lists the jobs that are waiting for each other. */
     cycle?: WaitCycle | undefined;
   };
   /**
-   * The job's steps are being undone. `error` is the error that failed the job. `meanwhile` is the current state of the
-   * undo, given as another reason such as `running` or `step_retry`.
+   * The job is running the compensations of its steps. `error` is the error that failed the job. `meanwhile` says what
+   * the compensations are doing now, in the form of another reason, such as `running` or `step_retry`.
    */
   undoing: {
     after?: 'cancel' | 'failure' | undefined;

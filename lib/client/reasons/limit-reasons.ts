@@ -1,7 +1,7 @@
 /**
- * Explains why a limit holds a job back, and produces the findings about limits. Called by reasons.ts and
- * job-findings.ts.
- * A backlog behind a limit is not a finding, because holding jobs back is the purpose of a limit.
+ * Explains why a limit holds a job back, and lists the problems with limits that `diagnose` reports. Called by
+ * reasons.ts and job-findings.ts.
+ * A backlog behind a limit is not reported as a problem, because holding jobs back is the purpose of a limit.
  */
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
@@ -30,8 +30,8 @@ export function heldByLimit({ job: { waitingFor }, now }: JobFacts): Because | u
 }
 
 /**
- * Extends the explanation if the job needs a permit that is held by a handler that still runs after its timeout or
- * cancel.
+ * A handler that keeps running after a timeout or cancel still counts against its limits. If such a handler blocks this
+ * job, this function adds that fact to the explanation.
  */
 function describeKeptPermits(
   { keptBy = [], cause, until }: WaitingForLimit,

@@ -149,8 +149,8 @@ function* checkHeldSlots(
       code: 'lane_blocked',
       severity: 'critical',
       sentence: `${who} has had no free slot for the due jobs of lane ${quoted(laneStats.lane)} for ${roundedDuration(laneStats.sinceMs)}. All slots are held by jobs named ${listed(laneStats.handlers)}.`,
-      // The advice does not suggest a cancel, because a cancel gives up the work and does not free the slot of a hung
-      // handler.
+      // The advice does not suggest canceling the job. That would discard the work, and a hung handler would still keep
+      // its slot.
       fix:
         `Run ${command('jobs', '--status=running')} to find these jobs. If they hang, restart the process so that they run again, ` +
         'and give them a `timeout`. If they are only slow, raise `concurrency`.',

@@ -1,6 +1,6 @@
 /**
  * Writes and logs all changes to schedules for `RecurringScheduler`, which has already validated the arguments.
- * If a change is part of the caller's transaction, its log line and its cluster message wait for the commit.
+ * If a change is part of the caller's transaction, it is logged and announced to other nodes only after the commit.
  */
 import { uuidv7 } from 'uuidv7';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
@@ -69,9 +69,9 @@ interface WriteTarget {
   afterCommit(callback: () => void): void;
 }
 
-/** The maximum number of attempts at a change that conflicts with concurrent changes to the same schedule. */
+/** How many times a change to a schedule is attempted if other writers keep changing the same schedule. */
 const MAX_TRIES = 20;
-/** The maximum number of stored ids that are searched for a "did you mean" suggestion. */
+/** When a schedule id is not found, at most this many existing ids are searched for a "did you mean" suggestion. */
 const MAX_SUGGESTION_IDS = 1_000;
 /** The number of schedules that are listed or deleted in one store call. */
 const PAGE_SIZE = 100;
@@ -142,7 +142,8 @@ export class ScheduleControl {
       }
       const written = await this.#write(label, spec, row, now);
       if (!written) continue;
-      // A new schedule that reuses the id of a removed `@Recurring` must not inherit its paused state.
+      // A schedule whose `@Recurring` decorator was removed keeps its row for a while. A new schedule with the same id
+      // must not inherit the paused state from that row.
       if (!row?.removedAt || !written.paused) return written;
       await this.resume(id);
       return (await this.#existing('create', id)).row;
@@ -170,7 +171,7 @@ export class ScheduleControl {
     return this.#mark('pause', id, ({ row }) => (row.paused ? undefined : { kind: 'paused' }));
   }
 
-  /** Returns false if the schedule was not paused and had no fault. */
+  /** Resumes a schedule that is paused, or that was stopped by an error. Returns false if neither was the case. */
   async resume(id: string): Promise<boolean> {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     return await this.#mark('resume', id, ({ row, now }) => {
@@ -227,7 +228,7 @@ export class ScheduleControl {
 
   /**
    * Returns the number of schedules that were deleted or paused. `@Recurring` schedules are never deleted here, because
-   * the next boot would register them again.
+   * the app would register them again at its next start.
    */
   async cancelByTag(label: string, tag: string, pauseAnnotated: boolean): Promise<number> {
     let count = await this.deleteAll({ tag });
@@ -313,8 +314,8 @@ export class ScheduleControl {
       if (!(await store.mark(id, seen.row.revision, mark))) continue;
       this.#logChange(id, mark.kind);
       if (mark.kind === 'resumed' && mark.nextAt) this.#notifyDue(mark.nextAt, seen.now);
-      // With `scope: 'node'`, each node runs the schedule by itself and would notice the change only late without this
-      // message.
+      // With `scope: 'node'`, each node runs the schedule by itself. Notify the nodes, so that they apply the change
+      // without delay.
       if (seen.row.scope === 'node') this.#target.afterCommit(() => notifyScheduleDue(this.#parts.messages));
       return true;
     }
@@ -375,8 +376,8 @@ export class ScheduleControl {
   }
 
   /**
-   * Returns the definition that validates a payload. If this process has no handler with the same name and version, the
-   * result is a placeholder definition without a schema.
+   * Returns the job definition with which to validate a schedule's payload. If this process has no handler with the
+   * job's name and version, the result is a placeholder definition without a schema.
    */
   #definitionOf({ name, version, lane }: JobTemplate): JobDefinition {
     const known = this.#parts.handlers.find(name)?.definition;

@@ -40,8 +40,8 @@ export class SourceReader {
   constructor(private readonly form: SourceForm) {}
 
   /**
-   * Reads a source that is not a client, and returns client options. A plain URL is returned as `{ url }`, and is not
-   * validated yet.
+   * Converts a URL or an options object to the options for creating a broker client. A plain URL is returned as
+   * `{ url }`, and is not validated yet.
    */
   options(source: unknown): ClientOptions {
     if (typeof source === 'string' || isUrl(source)) return { url: source };
@@ -59,8 +59,8 @@ export class SourceReader {
       this.refuse(
         "channel among the client's options. Move channel to the second argument of the constructor.",
       );
-    // The clients have their own options with these names, which take milliseconds. A string such as '15s' would make
-    // the NATS client ping continuously.
+    // The broker clients read these two options as milliseconds. A duration string such as '15s' would make the NATS
+    // client ping continuously.
     for (const key of ['pingInterval', 'timeout']) {
       if (typeof source[key] === 'string')
         this.refuse(

@@ -97,9 +97,9 @@ export class HandlerEnhancers {
   }
 
   /**
-   * Returns a function that builds the chain of guards and interceptors once and reuses it. The chain is built at the
-   * first call, when the app has registered all its global ones. The chain is rebuilt if the method is replaced, for
-   * example by a spy.
+   * Returns a function that builds the chain of guards and interceptors once and reuses it. This happens at the first
+   * call, because by then the app has registered all global guards and interceptors. The chain is rebuilt if the
+   * handler method is replaced, for example by a Jest spy.
    */
   #sharedCall(host: HandlerMethod): CallMethod {
     const { instance, key } = host;

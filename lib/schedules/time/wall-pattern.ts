@@ -38,7 +38,8 @@ const LAST_DAY = Math.floor(LAST_SECOND / DAY);
  */
 export class WallPattern {
   /**
-   * True if the hour field allows every hour. Such a pattern follows real time when the clocks change (see `CronRule`).
+   * True if the hour field allows every hour. Such a pattern keeps its real interval when daylight saving time starts
+   * or ends (see `CronRule`).
    */
   readonly everyHour: boolean;
   private readonly nextSecond: Int8Array;
@@ -49,8 +50,8 @@ export class WallPattern {
   private readonly weekdays: ReadonlySet<number>;
   private readonly lastWeekdays: ReadonlySet<number>;
   /**
-   * The last day number that matched. It is cached because a pattern with many times per day checks the same day
-   * repeatedly.
+   * The most recent day that matched, as a number of days since 1970. It is cached because a pattern with many times
+   * per day checks the same day repeatedly.
    */
   private matchedDay = Number.NaN;
 

@@ -42,8 +42,8 @@ export function isSuspect({ crashes }: JobState): boolean {
 }
 
 /**
- * Sorts due jobs in the order in which a claim takes them. Jobs that were running in two or more crashes (suspects) are
- * left out. The exception is the oldest suspect, which comes first if the request allows one.
+ * Sorts due jobs in the order in which they are claimed. Suspects, which are jobs that were running during two or more
+ * crashes, are left out. If the request allows a suspect, the oldest one is put first.
  */
 export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState }>(
   due: readonly Job[],
@@ -56,8 +56,8 @@ export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState 
 }
 
 /**
- * Cuts the list before the first job that has run before and would get no free slot. Such a job must not wait in the
- * node's buffer, because a crash of a buffered job is not counted.
+ * Returns the first jobs of the list, up to a job that has run before and cannot get a free slot now. Such a job must
+ * not be prefetched into the node's buffer. If it then crashed the node, the crash would not be counted against it.
  */
 export function claimable<Job extends { readonly state: JobState }>(
   inOrder: readonly Job[],
@@ -124,7 +124,10 @@ export function plainAttributesOf(job: PlainAttributes): PlainAttributes {
   ) as PlainAttributes;
 }
 
-/** Returns the id of the parent job. If a batch was not sent by a job, the batch itself is the parent of its jobs. */
+/**
+ * Returns the id of the job's parent. For a job in a batch that was enqueued outside any handler, this is the id of the
+ * batch.
+ */
 export function parentIdOf({ parent, batch }: EnqueuedJob): string | undefined {
   return (parent ?? batch)?.id;
 }

@@ -1,7 +1,7 @@
 /**
- * Decides which signals count for a wait, and when a batch stops or ends. The memory store calls these rules, and
- * PostgreSQL has the same rules in `stores/postgres/steps/`. For every store, `worker/steps/match-waits.ts` then picks
- * among the signals and timers that have arrived.
+ * Decides which signals a waiting job can receive, and when a batch of jobs stops or ends. The memory store calls these
+ * rules, and PostgreSQL has the same rules in `stores/postgres/steps/`. For every store, `worker/steps/match-waits.ts`
+ * then picks among the signals and timers that have arrived.
  */
 import type { BatchCounts } from '../../jobs/batches.js';
 import type { BatchState, Moment, NewBatch, SentSignal, SourceSignals, StepRecord } from '../step-store.js';
@@ -26,12 +26,12 @@ export interface StoredSignal extends SentSignal {
 }
 
 /**
- * Returns the first `max` signals that a job can still receive. A repeated signal does not count if its original was
- * sent too early.
+ * Returns the first `max` signals that a job can still receive. If a signal was sent more than once, its first send
+ * time must be recent enough too.
  *
  * @param sent - The signals of one name and key, earliest first.
- * @param isInTime - Returns true if a signal sent at that moment is recent enough for the wait.
- * @param taken - The identities of the signals that have already ended waits of the job.
+ * @param isInTime - Returns true if a signal sent at that moment is recent enough for the waiting job.
+ * @param taken - The identities of the signals that the job has already received.
  */
 export function signalsToTake(
   sent: readonly StoredSignal[],
@@ -75,7 +75,10 @@ export function batchAfterClose(batch: StoredBatch, how: 'sent' | 'stopped'): St
   return { ...batch, isClosed: true, ...(how === 'sent' ? { isWhole: true } : { isStopped: true }) };
 }
 
-/** Stops a batch that has too many failures or was abandoned, and ends a closed batch that has no live job. */
+/**
+ * Returns the next state of a batch of jobs. The batch is stopped if it has too many failures or was abandoned. It ends
+ * once it accepts no more jobs and all of its jobs have ended.
+ */
 export function batchAfterCheck(
   batch: StoredBatch,
   jobs: BatchJobs,
@@ -94,8 +97,8 @@ export function batchAfterCheck(
 }
 
 /**
- * Reopens an ended batch after one of its jobs was redriven. The batch no longer fails fast, because the jobs that it
- * canceled earlier would stop it again.
+ * Reopens an ended batch after one of its jobs was redriven. `failsFast` is turned off, because the jobs that were
+ * canceled earlier would otherwise stop the batch again at once.
  */
 export function batchAfterRedrive(batch: StoredBatch): StoredBatch {
   return batch.end && batch.isWhole

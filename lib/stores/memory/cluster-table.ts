@@ -34,8 +34,8 @@ export interface MemoryBucket {
 }
 
 /**
- * The state that a bucket keeps between admissions (claims of jobs with limits). Other buckets read this state to
- * decide whether to leave a permit for this bucket.
+ * The state that a bucket keeps between its claims of jobs with limits. Buckets compete for a limit's free permits, and
+ * read each other's state to decide whether to leave a permit to another bucket.
  */
 export interface Contender {
   readonly request: AdmissionRequest;
@@ -44,15 +44,15 @@ export interface Contender {
   /** The number of slots that were still free after the bucket last claimed jobs with limits. */
   slots: number;
   /**
-   * The time at which another bucket left a free permit for this bucket to take, or `undefined` if no permit is being
-   * left for this bucket.
+   * When another bucket chose not to take a limit's free permit, so that this bucket could take it. Undefined if there
+   * is no such offer.
    */
   offeredAtMs?: number | undefined;
   /** Until this time, the bucket keeps its free slots for jobs with limits, and claims no other jobs. */
   reservedUntilMs?: number | undefined;
   /**
-   * The start time that counts against rate limits for the jobs that the bucket claimed last. The time is provisional
-   * until the bucket's next claim of jobs with limits confirms that the handlers were called.
+   * When the bucket's most recently claimed jobs started, for the purposes of rate limits. The time is provisional
+   * until the bucket confirms that it has called the handlers, which it does in its next claim of jobs with limits.
    */
   start?: { atMs: number; isConfirmed: boolean };
 }
@@ -103,7 +103,10 @@ export class ClusterTable {
     return [...this.buckets.values()].filter((bucket) => test(bucket.ref, bucket));
   }
 
-  /** Returns the ownership flags for the reply to a claim, and whether the bucket may claim jobs now. */
+  /**
+   * Returns the bucket's status for the reply to a claim: whether the node still owns it, whether it is completing or
+   * paused, and whether it may claim jobs now.
+   */
   ownershipOf(ref: BucketRef): { owned: boolean; completing: boolean; paused: boolean; mayClaim: boolean } {
     const status = this.bucket(ref)?.status;
     const isActive = status === 'active';

@@ -42,7 +42,10 @@ interface ObjectForm {
   readonly allowed?: string;
   /** Additional keys that are accepted here, and that other code reads. */
   readonly also?: readonly string[];
-  /** The keys that are rejected even when their value is `undefined`. By default, such keys count as left out. */
+  /**
+   * Selects which keys are rejected even when their value is `undefined`. By default, a key with the value `undefined`
+   * is treated as absent.
+   */
   readonly refuseUndefined?: 'unknown keys' | 'all keys';
   /** Throws a custom error for an unknown key, instead of the error that suggests a similar key. */
   readonly onUnknown?: (input: Input, key: string) => never;
@@ -166,16 +169,16 @@ export class Input {
 }
 
 /**
- * The maximum number of values in one condition of a filter. Larger sets of jobs are better selected by tag, name or
- * time.
+ * The maximum number of values in one condition of a job filter, such as a list of ids. Larger sets of jobs are better
+ * selected by tag, name or time.
  */
 const MAX_VALUES = 10_000;
 /** The latest accepted date. JavaScript and databases use different formats for years with more than four digits. */
 const MAX_TIME_MS = Date.UTC(9999, 11, 31);
 
 /**
- * The common rules. Where a rule takes `allowed`, that string describes the valid values in the error (see
- * `wrongValue`).
+ * The common validation rules. Some rules have a parameter `allowed`, which describes the valid values for the error
+ * message (see `wrongValue`).
  */
 export const accept = {
   /** Accepts any value. Use this for a value that other code validates. */
@@ -285,7 +288,10 @@ export function isPlainObject(value: unknown): value is Record<string, unknown> 
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-/** True for a Date. This checks the tag instead of using `instanceof`, because a Date may come from another realm. */
+/**
+ * True for a Date. This avoids `instanceof`, which is false for a Date from another JavaScript realm, such as Jest's
+ * sandbox.
+ */
 export function isDate(value: unknown): value is Date {
   return Object.prototype.toString.call(value) === '[object Date]';
 }

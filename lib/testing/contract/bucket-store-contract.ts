@@ -180,7 +180,8 @@ function describePauseAndDrain(bench: BucketBench): void {
       bench
         .expect(await bench.claim(bucket, 5, { settle }))
         .toMatchObject({ owned: true, recorded: [id], claimed: [] });
-      // The owner does not know about the drain yet, so it still passes `active` as the current status.
+      // The node that owns the bucket does not know about the drain yet, so it still passes `active` as the current
+      // status.
       bench.expect(await bench.jobs.setBucketStatus(bucket, 'active', 'completing')).toBe(true);
       for (const [from, to] of [
         ['completing', 'ready_to_drain'],

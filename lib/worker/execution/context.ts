@@ -45,7 +45,10 @@ import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
 
-/** Blocks one key of a limit: no job with this key starts under the limit for `forMs` milliseconds. */
+/**
+ * Pauses one key of a limit, such as one customer, for `forMs` milliseconds. During that time, the limit lets no job
+ * with this key start.
+ */
 export type HoldLimit = (name: string, key: string, forMs: number) => Promise<void>;
 
 /** The dependencies that all contexts of a node share. */
@@ -63,7 +66,10 @@ interface StepsOwner extends HoldFallback {
    * @throws StepsUnsupportedError if this job cannot have steps.
    */
   stepsFor(method: string): JobSteps;
-  /** Undefined until the handler calls its first step. For a job that has step records, this is set from the start. */
+  /**
+   * The object that runs the job's steps. If an earlier execution saved steps, this is set from the start. Otherwise it
+   * is undefined until the handler calls its first step.
+   */
   readonly steps: JobSteps | undefined;
 }
 
@@ -175,8 +181,8 @@ export class ExecutionContext
     return this.#recurrence ?? undefined;
   }
   /**
-   * The id of the schedule that created the job. Other jobs get an empty string, but their context type hides this
-   * getter.
+   * The id of the schedule that created the job. For a job without a schedule this is an empty string, but the
+   * `JobContext` type of such a job does not expose this getter.
    */
   get scheduleId(): string {
     return this.recurrence?.scheduleId ?? '';
@@ -375,9 +381,9 @@ export class ExecutionContext
   }
 
   /**
-   * Returns the error with which a step call was rejected because the execution ended, if any. After such an error, the
-   * handler may no longer report progress or enqueue children. Returns undefined inside a step that is still running,
-   * because that step may still do both.
+   * Once the execution has ended, calls such as `ctx.step` reject. This method returns the error that they rejected
+   * with, if any, so that `ctx.progress` and `ctx.enqueue` can be blocked too. Inside a step that is still running, it
+   * returns undefined, because that step may still use both methods.
    */
   #stopReason(): Error | undefined {
     const reason = this.#owner.steps?.stopReason;
@@ -395,8 +401,8 @@ export class ExecutionContext
   }
 
   /**
-   * Returns the claim under which child jobs are enqueued. Inside a transactional step, the result includes the step's
-   * transaction.
+   * Returns this job's claim, which the store checks before it saves a child job. Inside a transactional step, the
+   * result includes the step's transaction.
    */
   protected parent(): ParentClaim {
     const transaction = this.currentStep()?.transaction;
@@ -404,7 +410,10 @@ export class ExecutionContext
     return transaction ? { ...claim, transaction } : claim;
   }
 
-  /** Logs a warning instead of throwing, because the handler may be cleaning up after its signal was aborted. */
+  /**
+   * Reports a `snooze` call that came too late to have an effect. This logs a warning instead of throwing, because the
+   * handler may be cleaning up after `ctx.signal` was aborted.
+   */
   #warnOfLateSnooze(): void {
     if (this.#hasWarnedOfLateSnooze) return;
     this.#hasWarnedOfLateSnooze = true;
@@ -500,7 +509,7 @@ export class ExecutionProgress {
     return this.#last?.text;
   }
 
-  /** True once the execution is settled or has lost its claim. Later progress values are ignored. */
+  /** True once the execution has an outcome or has lost its claim on the job. Later progress values are ignored. */
   get stopped(): boolean {
     return this.#stopped;
   }
@@ -520,8 +529,9 @@ export class ExecutionProgress {
   }
 
   /**
-   * Pauses progress reports until the returned function is called. A report updates the stored job. If a handler or
-   * step runs in a transaction that reads from a snapshot, that update would make the transaction's last write fail.
+   * Pauses progress reports until the returned function is called. This is needed while a handler or step runs in a
+   * snapshot transaction, such as REPEATABLE READ. A report updates the job's row from outside, which would make the
+   * transaction's own write to that row fail.
    */
   hold(): () => void {
     this.#holdCount += 1;

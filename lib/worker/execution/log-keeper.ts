@@ -53,8 +53,8 @@ const LINE_OVERHEAD_BYTES = 250;
 /** The limits for one write request. */
 const BATCH = { executions: 250, bytes: 1_000_000 };
 /**
- * The limits for buffered lines. Above `tight`, each execution keeps only its last line. Above `full`, new lines are
- * dropped.
+ * The memory thresholds for buffered log lines, in bytes. Above `tight`, each execution keeps only its last line. Above
+ * `full`, new lines are dropped.
  */
 const MEMORY_BYTES = { tight: 16_000_000, full: 32_000_000 };
 const WHERE = 'saving the logs of jobs';
@@ -169,8 +169,9 @@ export class LogKeeper {
   }
 
   /**
-   * Deletes the logs or step records of each job with this name after it succeeds. The deletion is a separate request,
-   * because in the request that records the success it would also slow down jobs without logs or steps.
+   * Registers a job name, so that the logs or saved steps of such jobs are deleted after they succeed. The deletion
+   * uses its own database request. As part of the request that saves outcomes, it would also slow down jobs that have
+   * no logs or steps.
    */
   deleteAfterSuccess(jobName: string, what: keyof Leftovers): void {
     if (this.#dropping.size === 0) {

@@ -30,8 +30,8 @@ export type ExecutionSettings = Pick<
 >;
 
 /**
- * The codes of errors that are never retried. These errors come from a step record or from the handler's code, so every
- * replay would throw them again.
+ * The codes of errors that are never retried. Their cause lies in a saved step or in the handler's code, so every retry
+ * would throw them again.
  */
 const NEVER_RETRIED_CODES = new Set([
   'STEP_FAILED',
@@ -51,7 +51,10 @@ const FALLBACK_POLICY = new DefaultRetryPolicy();
  * returned or threw. A setting is taken from the job first, then from the job's definition, and then from the module.
  */
 export class SettlementMaker {
-  /** True once this execution has recorded a step. The job's failures from before that step no longer count. */
+  /**
+   * True once this execution has saved a step. The job has then made progress, so its earlier failures no longer count
+   * against its retries.
+   */
   hasAdvanced = false;
   /** The last value that the handler passed to `hold` and that could not be read as a time. */
   #unreadable: { readonly retryAfter: unknown } | undefined;
@@ -123,9 +126,9 @@ export class SettlementMaker {
   }
 
   /**
-   * Returns how long to hold a limit when the `Retry-After` value cannot be read as a time. By calling `hold`, the
-   * handler has shown that its service needs a pause. So if the handler's next error has the same `retryAfter`, that
-   * error snoozes the job instead of using a retry.
+   * Returns how long to pause a limit if the handler passed an unreadable `Retry-After` value to `hold`. The value is
+   * also remembered. If the handler then throws an error with the same `retryAfter`, the job is snoozed without using a
+   * retry, because the service clearly needs a pause.
    */
   backoffInsteadOf(retryAfter: unknown): number {
     this.#unreadable = { retryAfter };
@@ -142,8 +145,8 @@ export class SettlementMaker {
   }
 
   /**
-   * Returns the settlement for a job with steps that ends its execution without a result, for example at a wait.
-   * `Setbacks` handles the cases `lost` and `outage`.
+   * Returns the settlement for a job with steps whose execution ends before the handler has finished, for example to
+   * sleep or to wait for a signal. `Setbacks` handles the cases `lost` and `outage`.
    */
   left(end: Exclude<Extract<ReplayEnd, { left: string }>, { left: 'lost' | 'outage' }>): Settlement {
     switch (end.left) {
@@ -215,8 +218,8 @@ export class SettlementMaker {
 }
 
 /**
- * Returns the outcome that users see. The store records a wait as a snooze, and the finished undo of a canceled job as
- * a failure.
+ * Returns the outcome that users see, which differs from the stored outcome in two cases. `waited` (the job was
+ * suspended) is stored as a snooze. `undone` (a canceled job finished its compensations) is stored as a failure.
  */
 export function outcomeOf({ outcome, steps }: Settlement): Settlement['outcome'] | 'waited' | 'undone' {
   if (steps === 'waits') return 'waited';

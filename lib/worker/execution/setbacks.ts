@@ -15,7 +15,9 @@ import type { ExecutionLog, SettlementMaker } from './outcome.js';
 const MIN_PAUSE_MS = 5_000;
 export const MAX_PAUSE_MS = 60_000;
 const AFTER_LOST_CLAIMS = { firstMs: 500, maxMs: MAX_PAUSE_MS, jitter: 0 };
-/** Two lost claims of one job count as consecutive only if they are less than this time apart. */
+/**
+ * If a job loses its claim twice within this time, the two losses count as consecutive, and its next run is delayed.
+ */
 const SERIES_GAP_MS = 10 * MAX_PAUSE_MS;
 const MAX_REMEMBERED_JOBS = 10_000;
 const WARN_EVERY_MS = 10_000;
@@ -48,9 +50,10 @@ export class Setbacks {
   }
 
   /**
-   * Settles an execution whose claim seems to be lost, or whose commit has an unknown result. The claim may have been
-   * checked on an old primary after a failover, and may still be valid. So the job is released, which the real primary
-   * ignores if the claim is lost. If this happens twice or more in a row, the job's next run is delayed.
+   * Decides the outcome of an execution whose claim seems to be lost, or whose commit has an unknown result. The claim
+   * may in fact still be valid, for example if an outdated server answered after a database failover. So the job is
+   * released, which has no effect if the claim really is lost. If this happens twice or more in a row, the job's next
+   * run is delayed.
    */
   lostClaim(affected: Affected): Settlement {
     const { job, outcome, log } = affected;

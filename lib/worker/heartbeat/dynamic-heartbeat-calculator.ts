@@ -33,10 +33,11 @@ const HEARTBEATS_PER_GRACE = 3;
 
 /**
  * Calculates how long a node waits between two heartbeats. The interval gets shorter with more nodes, and with more
- * work that a crash would interrupt. It stays between min(5 s, grace / 3) and grace / 3, so that one lost heartbeat
- * never gets a node declared dead.
+ * work that a crash would interrupt. It is at most a third of the grace period, so that one lost heartbeat never gets a
+ * node declared dead. Within that bound, it is at least 5 s.
  *
- * The scaling factors come from the original Ratchet project, on which this package is based. The bounds do not.
+ * The scaling factors come from the original Ratchet project, on which this package is based. The minimum and maximum
+ * do not.
  */
 export class DynamicHeartbeatCalculator {
   constructor(private readonly limits: HeartbeatLimits) {}
@@ -70,8 +71,7 @@ export class DynamicHeartbeatCalculator {
       level: 'warn',
       line:
         `heartbeat.interval (${baseMs} ms) is outside the usable range. ${beats} ` +
-        `The interval is at most a third of the grace period of ${graceMs} ms, ` +
-        `and at least ${MIN_INTERVAL_MS} ms unless that third is shorter. Remove heartbeat.interval` +
+        `The usable range depends on heartbeat.grace, which is ${graceMs} ms. Remove heartbeat.interval` +
         (fitting < MIN_GRACE_MS ? '.' : `, or set heartbeat.grace to ${fitting} ms.`),
     };
   }

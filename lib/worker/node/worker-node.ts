@@ -37,8 +37,8 @@ import type { NodeStatsCollector } from './node-stats-collector.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
- * The backlog to assume if a bucket's last claim got all the jobs that it asked for. A larger backlog shortens the
- * heartbeat interval.
+ * If a bucket's last claim got as many jobs as it asked for, more are probably due, and this number is used as an
+ * estimate. A larger backlog shortens the heartbeat interval.
  */
 const FULL_CLAIM_BACKLOG = 200;
 
@@ -70,8 +70,8 @@ export interface WorkerNodeParts extends NodeBasics {
   readonly fallback: FallbackBuckets | undefined;
   readonly upkeep: StoreUpkeep | undefined;
   /**
-   * A periodic task that wakes waiting jobs which missed the wakeup for their signal or finished batch. Undefined if
-   * the store does not support steps.
+   * A periodic task that wakes suspended jobs if they were not woken when their signal arrived or their child jobs
+   * finished. Undefined if the store does not support steps.
    */
   readonly sweep: PeriodicTask | undefined;
   readonly createMaintenance: (node: NodeRef) => Maintenance;
@@ -101,7 +101,7 @@ export class WorkerNode {
     const { events, logger } = parts;
     this.lanes = parts.lanes;
     events.on('bucket', ({ bucket, lane, from, to }) =>
-      logger.debug?.(`bucket ${bucket} of lane "${lane}": ${from} to ${to}`),
+      logger.debug?.(`Bucket ${bucket} of lane "${lane}" changed its status from ${from} to ${to}.`),
     );
   }
 
@@ -115,7 +115,7 @@ export class WorkerNode {
     return this.#sum(({ running }) => running.size) + (this.parts.recurring?.running ?? 0);
   }
 
-  /** The number of outcomes that the database has rejected even when they were sent alone. */
+  /** The number of job outcomes that the database refuses to save, even when each is sent in its own request. */
   get refused(): number {
     return this.#sum(({ outbox }) => outbox.parked);
   }
@@ -244,8 +244,8 @@ export class WorkerNode {
   }
 
   /**
-   * Releases the unfinished jobs, and the jobs whose outcome the database rejected. Returns the number of unfinished
-   * jobs.
+   * Releases the jobs that are still unfinished, so that they can run again. Jobs whose outcome the database refused to
+   * save are released too. Returns the number of unfinished jobs.
    */
   release(): number {
     return this.#sum((bucket) => bucket.release());
@@ -268,7 +268,10 @@ export class WorkerNode {
     ]);
   }
 
-  /** Resolves when the late outcomes, which come from handlers that ended after an abort, have been written. */
+  /**
+   * A handler can end after its execution was aborted, for example by a timeout. Resolves when the outcomes of such
+   * handlers have been saved.
+   */
   whenLateOutcomesNoted(): Promise<void> {
     return this.parts.lateOutcomes.settled();
   }
@@ -279,8 +282,8 @@ export class WorkerNode {
   }
 
   /**
-   * Removes the node and its buckets from the database. Returns false if they must stay to be rescued, for example
-   * because outcomes could not be recorded.
+   * Removes the node and its buckets from the database. Returns false if they must stay so that another node can rescue
+   * their jobs, for example because outcomes could not be saved.
    */
   async leave(): Promise<boolean> {
     // Do not await the heartbeat's thread, which can be slow to end if the database is unreachable. Its later replies
@@ -329,7 +332,8 @@ export class WorkerNode {
     if (this.#state === 'serving') this.#startTimers(node);
     else if (this.#state !== 'ready') return;
     this.#restoreSchedules();
-    // Buckets of the old epoch no longer have an owner. The first node that notices them rescues their jobs.
+    // Buckets that this node opened before it registered again (under its old epoch) no longer have an owner. The first
+    // node that notices them rescues their jobs.
     for (const bucket of this.parts.buckets.all) if (bucket.ref.node.epoch !== node.epoch) bucket.lose();
   }
 
@@ -409,8 +413,8 @@ export class WorkerNode {
         lost: (mayDeclare) => void rescuer.run(this.ref ?? node, mayDeclare),
         noticed: (notices) => {
           for (const { jobId: id, claimSeq } of notices) {
-            // The node may not know this claim, if the reply that carried it was lost. The canceled job's permits must
-            // still be released.
+            // The node may be unaware that it has claimed the canceled job, if the database's reply to the claim was
+            // lost. The permits that the job holds under its limits must still be released.
             if (!this.parts.claimer.cancel(id, claimSeq)) this.parts.limits.releaseKept({ id, claimSeq });
           }
         },

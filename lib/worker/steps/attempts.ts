@@ -30,7 +30,10 @@ export interface AttemptParts extends StepTransactionParts {
   readonly resultBytes: number;
   readonly stepBytes: number | undefined;
   readonly timeoutMs: number | undefined;
-  /** Returns true once half of the drain time has passed. A step that starts after that would probably be cut off. */
+  /**
+   * Returns true if the node is shutting down and has used half of its time for draining. A step that starts after that
+   * would probably be cut off.
+   */
   readonly isDrainHalfOver: () => boolean;
 }
 
@@ -100,9 +103,9 @@ export class Attempts {
   }
 
   /**
-   * Runs the step until it succeeds or fails permanently, and returns its final record. The caller must pass the
-   * record's `answerNo` to `Answers.give` or `Answers.drop`, because the results of later steps are held back until
-   * then.
+   * Runs the step until it succeeds or fails permanently, and returns its final record. Step results reach the handler
+   * in order. So the caller must pass the record's `answerNo` to `Answers.give` or `Answers.drop`, or later results
+   * stay blocked.
    *
    * @throws Halt if the execution ends first.
    */
@@ -140,8 +143,9 @@ export class Attempts {
     let key = this.#keys.keyOf(name);
     if (typeof key !== 'string') key = await key;
     const undo = compensates ? 'owed' : undefined;
-    // Record the start of the step, so that the undo knows about a possible effect even if the process dies during the
-    // step. A transactional step does not need this, because its effect and its record commit together.
+    // Record the start of the step, so that the job knows that there may be an effect to compensate, even if the
+    // process dies during the step. A transactional step does not need this, because its effect and its record commit
+    // together.
     if (compensates && !transactional && !known) await replay.write({ records: [record], undo });
     if (replay.isOver()) throw new Halt();
     const retryWaitName = retryOf(name, record.tries);
@@ -182,8 +186,9 @@ export class Attempts {
       hasReturned = !replay.isOver();
       succeeded = success(result);
     } catch (error) {
-      // The function has returned, but its result cannot be stored. The effect has happened, and a failed step is never
-      // compensated. So fail the job instead, and leave the step open for a redrive.
+      // The step's function has succeeded, but its result cannot be stored. Marking the step as failed would be wrong,
+      // because its effect would then never be compensated. So fail the job, and leave the step unfinished for a
+      // redrive.
       if (hasReturned && step.compensate) this.#failJob(error);
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       const failing = { ...record, tookMs: tookMs() };
@@ -239,8 +244,8 @@ export class Attempts {
   }
 
   /**
-   * Returns an open record for a step that was rolled back and must run again. `tries` is increased, because the store
-   * overwrites a succeeded record only with a record that has more tries.
+   * Returns a record that marks a rolled-back step as unfinished, so that the step runs again. `tries` is increased,
+   * because the store overwrites a succeeded record only with a record that has more tries.
    */
   async #reopen(record: StepRecord): Promise<StepRecord> {
     const { value } = await this.loader().withResult(record);
@@ -281,8 +286,8 @@ export class Attempts {
   }
 
   /**
-   * Makes the step's record depend on the commit of the surrounding transaction. Returns undefined if that is
-   * unnecessary or impossible.
+   * For a step inside a transaction of the app, arranges that the step counts as done only if that transaction commits.
+   * Returns undefined if that is unnecessary or impossible.
    *
    * @throws Halt if the transaction has already failed.
    */
@@ -304,7 +309,7 @@ export class Attempts {
     return typeof entered === 'string' ? undefined : entered;
   }
 
-  /** Fails the job permanently, without an undo. */
+  /** Fails the job permanently, without running the compensations of its steps. */
   #failJob(error: unknown): never {
     this.replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) });
     throw new Halt();
@@ -359,9 +364,9 @@ export class Attempts {
         code: code && cleanText(code, 200),
         earlier,
       });
-      // Records are numbered in the order in which their steps started, but a failed step gets a new number. A redrive
-      // can then tell which steps started after the failure and may depend on it. The exception is a step whose earlier
-      // success must still be undone, because its number sets the order of the undo.
+      // Steps are numbered in the order in which they started, but a step gets a new number when it fails. A redrive
+      // can then tell which steps started after the failure and may depend on it. A step keeps its number if an earlier
+      // attempt succeeded and still needs its compensation, because the numbers also set the order of compensations.
       const no = earlier ? record.no : replay.records.nextNo();
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
       log.warn(
@@ -390,7 +395,7 @@ export class Attempts {
 }
 
 /**
- * Returns the result that the handler gets for an ended record.
+ * Returns the value that the handler receives from a finished step, given the step's saved record.
  *
  * @throws StepFailedError if the step has failed.
  */

@@ -1,7 +1,8 @@
 /**
- * Decides which open waits of a job end, and with which signal or timer. `OpenWaits` calls this, and it does no I/O.
+ * Decides which signal or timer ends each of a job's unfinished waits. `OpenWaits` calls this file, which does no I/O.
  * The earliest event wins, no matter how late the job checks. So a signal that was sent after a timer expired loses to
- * that timer. A job receives each signal only once, in the wait that started first.
+ * that timer. If a job waits for the same signal in several places, the signal goes only to the wait that started
+ * first.
  */
 import type { Moment, OpenBranch, SentSignal, SourceSignals } from '../../store/step-store.js';
 
@@ -11,8 +12,9 @@ export interface Match {
 }
 
 /**
- * An event that can end a wait. For a timer or the end of a batch, `branches` has one entry. For a signal, `branches`
- * has every branch that waits for the signal, in reverse order, so that `pop` returns the oldest wait.
+ * An event that can end a wait. A branch is one way for a wait to end, such as a signal or a timeout. For a timer or
+ * the end of a batch of jobs, `branches` has one entry. For a signal, it has every branch that expects the signal,
+ * newest first, so that `pop` returns the oldest.
  */
 interface Arrival {
   readonly moment: Moment;
@@ -23,9 +25,10 @@ interface Arrival {
 const byTime = (a: Moment, b: Moment): number => a.at - b.at || a.rank - b.rank;
 
 /**
- * Returns the branches that end a wait, in the order in which their events happened.
+ * Finds the waits that can end now, and returns the winning branch of each, earliest event first. A branch is one way
+ * for a wait to end, such as a signal or a timeout.
  *
- * @param branches - The open branches, in the order in which their waits started.
+ * @param branches - The branches of the unfinished waits, in the order in which the waits started.
  * @param taken - The identities of the signals that the job has received since `sources` was read.
  * @param knownUntil - Events after this moment are ignored, because an earlier signal may be missing from `sources`.
  */
@@ -52,9 +55,10 @@ export function matchWaits(
 }
 
 /**
- * Returns the moment up to which `sources` contains every signal, or undefined if there is no such limit.
+ * `sources` may lack the newest signals. Returns the moment up to which it is complete, or undefined if no signal is
+ * missing.
  *
- * @param isFresh - True if `sources` was read by the current check, so that no newer signal needs to be considered.
+ * @param isFresh - True if `sources` was just read from the store, so that no newer signal needs to be considered.
  */
 export function completeUntil(
   sources: ReadonlyMap<string, SourceSignals>,
@@ -84,7 +88,7 @@ function arrivalsOf(
     sourceBranches.reverse();
     const identities = new Set<string>();
     for (const signal of sources.get(source)?.signals ?? []) {
-      // Each wait takes at most one signal, so more signals than branches are never needed.
+      // Each wait consumes at most one signal, so stop once there are enough signals for all of the waits.
       if (identities.size === branches.length) break;
       if (taken.has(signal.identity) || identities.has(signal.identity)) continue;
       identities.add(signal.identity);

@@ -1,10 +1,11 @@
 /**
- * Opens and ends the waits of one execution: sleeps, signals, batches and the long retries of steps. `JobSteps` creates
- * this object at the first wait. While steps are running, it polls the database, so that a parallel wait ends on time.
- * When the handler has nothing else to do and no wait can end, the job leaves its handler.
+ * Tracks what one execution is waiting for: sleeps, signals, batches of child jobs and long delays before a step's
+ * retry. `JobSteps` creates this object when the handler first waits. While steps are running, the object polls the
+ * database, so that a parallel wait ends on time. When the handler can do nothing but wait, the execution ends and the
+ * job is suspended.
  *
- * The job may leave only after a check that started after its last wait was written. If that check misses a signal, the
- * signal's sender finds the wait in the database and wakes the job.
+ * Before the job is suspended, it must save all of its waits and then check for signals once more. If that check misses
+ * a signal, the signal's sender finds the saved wait in the database and wakes the job.
  */
 import type { OpenBranch, OpenWaitsState, StepRecord, StepWrite } from '../../store/step-store.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
@@ -16,26 +17,27 @@ import { Halt, type Replay, type ReplayParts, type WorkKind } from './replay.js'
 import type { Branch } from './step-arguments.js';
 
 /**
- * The interval between checks of the waits while steps are running. If a check is slow, a multiple of this interval is
- * used.
+ * How often a job checks for signals and expired timers while some of its steps are still running. If a check is slow,
+ * a multiple of this interval is used.
  */
 const POLL_MS = 100;
 const MAX_POLL_MS = 2_000;
 /**
- * How long prefetched signals stay usable. Each read must skip all signals that the job has already received, so
- * reading again for every wait in a loop would be slow.
+ * How long prefetched signals stay usable. Signals are prefetched because each query must skip all signals that the job
+ * has already received. A handler that waits in a loop would be slow with one query per signal.
  */
 const READ_AHEAD_MS = 250;
 const MIN_SIGNALS_AHEAD = 10;
 const MAX_SIGNALS_AHEAD = 1_000;
 /**
- * After a step inside a transaction has ended, a wait in another branch of the handler does not end the execution for
- * this long. This gives the step's branch time to commit and to reach its next step.
+ * After a step inside a transaction has ended, the job is not suspended for this long, even if parallel code in the
+ * handler is sleeping or waiting for a signal. This gives the handler time to commit the transaction and to reach its
+ * next step.
  */
 const COMMIT_MS = 1_000;
 /**
- * The maximum number of waits that one request ends. The limit is needed because the reply contains the signals'
- * payloads.
+ * One database request marks at most this many of a job's waits as finished. The limit is needed because the reply
+ * contains the payloads of the signals that the job was waiting for.
  */
 const MAX_ENDINGS = 100;
 
@@ -45,7 +47,7 @@ export interface OpenWaitsParts extends Pick<ReplayParts, 'job' | 'onAdvance'> {
 
 interface ReadAhead {
   readonly sources: OpenWaitsState['sources'];
-  /** All signal sources that the read included, even sources that had no signals. */
+  /** The signal sources (a name and a key) that were queried for this prefetch, including those that had no signals. */
   readonly covered: ReadonlySet<string | undefined>;
   readonly taken: Set<string>;
   readonly expiresMs: number;
@@ -60,8 +62,8 @@ export class OpenWaits {
   #signalsAhead = MIN_SIGNALS_AHEAD;
 
   /**
-   * @param onLeave - Called with the names of the open waits, just before the execution ends to let the job wait
-   * without a slot.
+   * @param onLeave - Called just before the job is suspended and frees its slot. Receives the names of the waits that
+   * have not ended.
    */
   constructor(
     private readonly parts: OpenWaitsParts,
@@ -74,9 +76,10 @@ export class OpenWaits {
   }
 
   /**
-   * Records a new wait unless it is already recorded, and resolves with the final record when the wait ends.
+   * Starts to wait, for example for a signal or a timer, and saves the wait unless an earlier execution has done so.
+   * When the wait ends, resolves with its step record, which holds the result.
    *
-   * @throws Halt if the execution ends before the wait is recorded.
+   * @throws Halt if the execution ends before the wait is saved.
    */
   async wait(name: string, branches: readonly Branch[], kind: WorkKind): Promise<StepRecord> {
     const { replay } = this;
@@ -87,8 +90,8 @@ export class OpenWaits {
   }
 
   /**
-   * Returns the record and the branches to write for a new wait. `shown` is stored in the record, so that users can see
-   * what the job is waiting for.
+   * Builds the data to save for a new wait: its step record, and one entry for each way in which it can end
+   * (`branches`). `shown` is stored in the step record, so that users can see what the job is waiting for.
    */
   opening(
     name: string,
@@ -103,8 +106,8 @@ export class OpenWaits {
   }
 
   /**
-   * Resolves with the final record of a wait that is already written. Never resolves if the execution ends first. Do
-   * not call this inside `Replay.busy`, because the execution could then not end and free its slot during the wait.
+   * Resolves when the saved wait with this name ends, and returns its step record. Never resolves if the execution ends
+   * first. Do not call this inside `Replay.busy`, because the job could then not be suspended and would keep its slot.
    */
   ended(name: string): Promise<StepRecord> {
     const record = this.replay.records.get(name);
@@ -178,8 +181,8 @@ export class OpenWaits {
   }
 
   /**
-   * Reads the state of the open waits from the store. A wait whose write is still in flight is left out, because
-   * `ended` requests another check for that wait.
+   * Reads the state of the job's unfinished waits from the store. A wait that is still being saved is left out. That is
+   * safe, because the method `ended` requests another check once the wait is saved.
    */
   async #read(signalsAhead: number | undefined): Promise<OpenWaitsState> {
     const { replay } = this;

@@ -17,8 +17,8 @@ export class StepWarnings {
   #hasLeft = false;
   #answerCount = 0;
   /**
-   * For each signal and key, the name of the latest wait, and how many results the handler had received when that wait
-   * started. Results that are replayed from records are not counted.
+   * Remembers the latest wait for each pair of signal name and key. `answerCount` is the number of step results that
+   * the handler had received when that wait started. Results that are replayed from earlier executions are not counted.
    */
   #signalWaits: Map<string, { readonly name: string; readonly answerCount: number }> | undefined;
 
@@ -64,9 +64,9 @@ export class StepWarnings {
   }
 
   /**
-   * Called when the execution ends at these waits. Warns that a step's long retry delay ends the execution without
-   * running the handler's `catch` and `finally` blocks. Calls inside a transaction need no warning, because they
-   * reject, so those blocks do run.
+   * Called when the job is suspended. Warns if this is for the long retry delay of a step, because the handler's
+   * `catch` and `finally` blocks then do not run. No warning is needed inside a transaction, because the step call
+   * rejects there, so those blocks do run.
    */
   leftAt(waits: readonly string[]): void {
     const { records, calls } = this.replay;
@@ -83,8 +83,9 @@ export class StepWarnings {
   }
 
   /**
-   * Called when the handler returns, throws or calls `ctx` after the execution has stopped. Warns if the execution had
-   * ended at a wait, because the handler must then still have been running async work outside any step.
+   * Called when the handler returns, throws or uses `ctx` after the execution has stopped. Warns if the job had been
+   * suspended, for example for a sleep. In that case, the handler must still have been running async work outside any
+   * step.
    */
   handlerContinued(what: string): void {
     if (!this.#hasLeft) return;

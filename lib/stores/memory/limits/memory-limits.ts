@@ -49,8 +49,9 @@ export class MemoryLimits extends LimitStore {
   }
 
   /**
-   * Stores the limits that a node declares, and deletes expired limits, holds and starts. Different nodes can have
-   * different jobs under the same limit, so the job names from all nodes are merged.
+   * Stores the limits that a node declares. It also deletes what has expired: unused limits, holds, and the job starts
+   * that were counted for rate limits. Different nodes can have different jobs under the same limit, so the job names
+   * from all nodes are merged.
    */
   override declare(limits: readonly DeclaredLimit[]): Promise<void> {
     return this.session.run((now) => {
@@ -79,8 +80,8 @@ export class MemoryLimits extends LimitStore {
     return this.session.run(() => {
       const streams = [...this.#table.queues.streams.values()];
       const waiting = names.filter((name) => streams.some(({ work: of }) => of.name === name));
-      // The queues of these jobs may have been set aside to wait for a limit that no longer exists, so make all queues
-      // ready again.
+      // These jobs may be in queues that are blocked by a limit that no longer exists. Unblock all queues, so that they
+      // are checked again.
       if (waiting.length > 0) this.#table.queues.relistAll();
       return waiting;
     });

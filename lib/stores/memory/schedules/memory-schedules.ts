@@ -281,8 +281,8 @@ export class MemorySchedules extends ScheduleStore<unknown> {
   }
 
   /**
-   * Decides for each run whether the run becomes a job, waits or is skipped, and stores the result. A run is ignored if
-   * an occurrence with the same time already exists, so that a scheduled time never creates two jobs.
+   * Decides whether each due run of a schedule becomes a job, is queued or is skipped, and stores the decision. A run
+   * is ignored if a decision for the same time is already stored, so that one scheduled time never creates two jobs.
    */
   #decide(
     schedule: MemorySchedule,

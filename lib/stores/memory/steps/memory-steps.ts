@@ -1,6 +1,7 @@
 /**
- * Implements `StepStore` for the memory store. Workers write step records and waits here, and the client sends signals
- * and batches. `store/rules/waits.ts` decides which signals count for a wait, and when a batch ends.
+ * Implements `StepStore` for the memory store. Workers save finished steps here, and what each job is waiting for. The
+ * client sends signals and enqueues batches of jobs. `store/rules/waits.ts` decides which signals a waiting job can
+ * receive, and when a batch ends.
  */
 import type { BatchProgress } from '../../../jobs/batches.js';
 import { HASHED_KEYS_MARK, type StepInfo, STEPS_MARK } from '../../../jobs/steps.js';
@@ -49,8 +50,8 @@ export class MemorySteps extends StepStore {
   }
 
   /**
-   * Returns all records of each job at once. This store never reports a job as `'large'`, because the records are
-   * already in memory.
+   * Returns all saved steps of each job at once. This store never replies `'large'` (too many steps for one reply),
+   * because the steps are already in memory.
    */
   override load(claims: readonly ClaimRef[]): ReturnType<StepStore['load']> {
     return this.session.run(() => this.#forHeld(claims, ({ steps }) => steps?.records ?? []).values);
@@ -149,8 +150,8 @@ export class MemorySteps extends StepStore {
       ])) {
         if (job.state.status === 'running') jobs.update(job, { woken: true });
         if (!isAtWait(job.state, now)) continue;
-        // A woken job has already waited in the queue once, so it goes ahead of the other jobs of the same lane and
-        // priority.
+        // A job that resumes after a sleep or a signal has already waited in the queue once. So it goes ahead of the
+        // other jobs of the same lane and priority.
         const { lane } = job.state;
         const { priority } = job;
         const firstJobs = jobs

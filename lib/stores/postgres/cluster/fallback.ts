@@ -18,7 +18,7 @@ import type { PostgresSession } from '../session.js';
 import { type MakeStatement, runnable, storeClock } from '../sql.js';
 import { PENDING, pendingLanes, SUSPECT, WAITING } from './lanes.js';
 
-/** The maximum number of unserved combinations of lane and priority that one check reports. */
+/** When a node checks for due jobs that no bucket serves, at most this many pairs of lane and priority are reported. */
 const MAX_STREAMS = 100;
 /**
  * The maximum number of rows that are read from each index for one lane and priority, while searching for jobs that
@@ -48,7 +48,8 @@ const inOrder = (schema: string, jobs: string, lane: string, priority: string, d
  * Selects the first jobs of one lane and priority that match the condition `due`. The jobs come from three indexes:
  * ordinary pending jobs, jobs with limits, and the few jobs that have crashed repeatedly.
  *
- * Free permits are not checked, because without a bucket no job would get a permit anyway.
+ * The query does not check whether a job's limits would let it start, because without a bucket the job cannot start
+ * anyway.
  */
 const stream = (schema: string, lane: string, priority: string, due: string): string => {
   const first = (jobs: string): string =>
@@ -173,11 +174,11 @@ export async function openFallback(
 }
 
 /**
- * Checks whether a lane still needs its fallback bucket. Parameters: `$1` lane, `$2` handler names, `$3` handler
- * versions.
+ * Checks whether a lane still needs its fallback bucket, because it has jobs that no regular bucket serves. Parameters:
+ * `$1` lane, `$2` handler names, `$3` handler versions.
  *
- * Jobs that are not due yet count too, because they would need the bucket again later. A priority with too many jobs to
- * read also counts, because the unread rows may contain a job for this node.
+ * Jobs that are not due yet count too, because they would need the bucket later. The bucket is also kept if a priority
+ * has too many jobs to read, because the unread rows may contain a job for this node.
  */
 export const selectNeed: MakeStatement = (schema) => ({
   text: `

@@ -43,8 +43,8 @@ export const releaseLease: MakeStatement = (schema) => ({
 const RETRY_DELAYS_MS = [20, 200];
 
 /**
- * Retries stop once a call has taken this long, for example after a lock or connect timeout, so that the caller is not
- * held up further.
+ * Retries stop once all attempts together have taken this long, so that the caller is not held up further. One lock
+ * timeout or connect timeout can be enough to reach this limit.
  */
 const MAX_RETRY_TIME_MS = 1_500;
 

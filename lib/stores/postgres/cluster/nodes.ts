@@ -51,11 +51,11 @@ export async function returnNode(
 }
 
 /**
- * Builds the statement that registers a node. The statement also cancels the pending removal of the node's schedules
- * (`orphaned_at`).
+ * Builds the statement that registers a node. The statement also clears `orphaned_at` on the schedules that the node
+ * declares, so that they are not removed as unused.
  *
- * That update locks the schedule's row, and a removal checks again under the same lock. So either the removal sees the
- * new node, or the node sees the removal when it reads its schedules afterwards.
+ * This statement and the cleanup of unused schedules both lock the schedule's row. So either the cleanup sees the new
+ * node and keeps the schedule, or the node later sees that the schedule was removed.
  */
 const registerText = (schema: string, onConflict: string): string => `
 with failure_handlers as (

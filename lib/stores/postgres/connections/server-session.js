@@ -7,9 +7,10 @@
 import pg from 'pg';
 
 /**
- * Reads the process id and the state of the server. `$1` is the settings as JSON. `$2` is the process id that the
- * client received at connect, which differs from the real one behind a pooler. On a direct connection, the statement
- * also applies the settings, because the startup options may have been dropped on the way, or may be the app's own.
+ * Reads the server's process id and state. `$1` is the session settings as JSON. `$2` is the process id that the client
+ * received when it connected. If the two ids match, there is no pooler, and the statement also applies the settings.
+ * This is needed because the connection's startup options may have been dropped on the way, or may have been chosen by
+ * the app.
  */
 const MEET = `select pg_backend_pid()::text as pid, count(set_config(key, value, false)),
                      extract(epoch from pg_postmaster_start_time())::text as server, pg_is_in_recovery()::text as standby,
@@ -47,8 +48,8 @@ export async function meetSession(client, settings = {}) {
 }
 
 /**
- * Keeps `session.isReadOnly` up to date. PostgreSQL reports a change of these two settings with the next reply, so no
- * extra statement is needed.
+ * Keeps `session.isReadOnly` up to date. PostgreSQL itself notifies the client when the settings behind this flag
+ * change, so no extra statement is needed.
  */
 function followReadOnly(client, session, settings) {
   const update = () => (session.isReadOnly = Object.values(settings).includes('on'));
@@ -61,8 +62,8 @@ function followReadOnly(client, session, settings) {
 }
 
 /**
- * Returns the real process id of a direct Neon connection. Neon's proxy gives the client a made-up id as a pooler does,
- * although each direct connection has its own session.
+ * Returns the real process id of a direct Neon connection. Like a pooler, Neon's proxy gives the client a made-up id.
+ * Unlike with a pooler, each direct connection has its own session.
  */
 async function directNeonPid(client) {
   if (!NEON_DIRECT_HOST.test(client.host)) return undefined;

@@ -22,7 +22,8 @@ select * from json_to_recordset($1::json) as l ("jobId" uuid, "claimSeq" bigint,
 
 /**
  * Deletes the oldest log lines of the jobs `$1`, so that each job keeps at most `$2` lines and `$3` bytes. The CTE
- * `edge` is the oldest line that is kept. The number of deleted lines is added to the `gap` of that line.
+ * `edge` finds the oldest line that is kept. That line's `gap` column, which counts the lines dropped before it, grows
+ * by the number of deleted lines.
  */
 const trimLines: MakeStatement = (schema) => ({
   text: `

@@ -52,8 +52,8 @@ interface Days {
 const NOTICE_AGE_MS = 86_400_000;
 
 /**
- * The number of pages that one run of retention scans for rows whose job no longer exists. The number applies
- * separately to payloads, logs, steps and waits.
+ * Each run of retention scans this many pages of a table for rows whose job no longer exists. The tables of payloads,
+ * logs, steps and waits each get this many pages.
  */
 const ORPHAN_PAGES = 5;
 
@@ -108,7 +108,10 @@ export class Retention {
    * retention from reading those partitions again every hour.
    */
   #emptied: ReadonlySet<string> = new Set();
-  /** The job id after which each scan for leftover rows of deleted jobs continues, keyed by the scan's statement. */
+  /**
+   * Several tables are scanned for rows that deleted jobs have left behind. This maps each scan's statement to the last
+   * job id that it reached, so that the next scan continues there.
+   */
   readonly #sweepCursors = new Map<MakeStatement, string>();
   /** The id after which the search for deletable dead letters continues. */
   #deadLetterCursor = FIRST_ID;
@@ -117,7 +120,7 @@ export class Retention {
     this.#patient = new PatientClient(session.engineConfig);
   }
 
-  /** Interrupts a detach or drop of a partition that is still waiting. */
+  /** Interrupts a statement that is still waiting to detach or drop a partition. */
   stop(): void {
     this.#patient.abandon();
   }
@@ -298,8 +301,8 @@ export class Retention {
 
   /**
    * Deletes the expired dead letters when some of them cannot be deleted, for example because of a foreign key or a
-   * trigger. Such a row would make the oldest chunk fail forever. So a failing chunk is halved until the row is
-   * isolated, and all other rows are deleted.
+   * trigger. One such row would make the delete of its whole chunk fail every time. So a failing chunk is split in half
+   * repeatedly until that row is found, and all other rows are deleted.
    */
   async #deleteAroundUndeletable(
     age: readonly number[],
@@ -338,8 +341,8 @@ export class Retention {
   }
 
   /**
-   * Deletes the batches that ended more than `historyMs` ago. A batch is kept that long even if its jobs leave no
-   * history.
+   * Deletes the batches of jobs that ended more than `historyMs` ago. A batch is kept that long even if its jobs have
+   * `history: 'drop'`.
    */
   async #deleteSpentBatches(historyMs: number, signal?: AbortSignal): Promise<void> {
     const { session } = this;
@@ -427,8 +430,8 @@ const IS_OLD = `ended_at < now() + $1::float8 * interval '1 millisecond' - $2::f
 
 /**
  * Builds a statement that deletes expired dead letters and their large payloads. `which` is the SQL that selects the
- * rows. A failed job is kept while its batch has not ended, because a batch counts its failures at its end by reading
- * the dead letter.
+ * rows. A failed job is kept while it belongs to an unfinished batch. When the batch ends, it needs these rows to count
+ * its failures.
  */
 const deleteOldDeadLetters =
   (which: string): MakeStatement =>
@@ -471,8 +474,9 @@ select count(*)::int as deleted from gone`,
 });
 
 /**
- * Deletes the notices that are older than `$2` milliseconds, whose nodes stopped before reading them. `$1` is the clock
- * offset. The table is small, and no other query reads notices by age, so this delete needs no index.
+ * Deletes the cancel notices that are older than `$2` milliseconds. Such notices remain if a node stops before reading
+ * them. `$1` is the clock offset. The table is small, and no other query reads notices by age, so this delete needs no
+ * index.
  */
 const deleteOldNotices: MakeStatement = (schema) => ({
   text: `delete from ${schema}.notice where created_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond'`,
@@ -491,12 +495,11 @@ select (select count(*) from page)::int as read, (select count(*) from gone)::in
 });
 
 /**
- * Builds a statement that scans one page of `table`, and deletes the rows whose job is in none of the tables `keptIn`.
- * The page starts after the job id `$1`, and covers only jobs older than `$3` milliseconds. `$2` is the clock offset.
+ * Builds a statement that deletes rows from `table` if their job exists in none of the tables `keptIn`. It scans one
+ * page of rows after the job id `$1`, and considers only jobs older than `$3` milliseconds. `$2` is the clock offset.
  *
- * One snapshot is enough to see that a job is gone, because a single statement always moves a job between tables, or
- * creates or deletes it together with its payload. Each id is looked up separately, because the planner would run a
- * join as a scan of all jobs.
+ * An existing job cannot be missed, because jobs move between tables atomically, and are created and deleted atomically
+ * with their payloads. Each id is looked up separately, because the planner would run a join as a scan of all jobs.
  */
 const deleteOrphans =
   (table: string, keptIn = ['job', 'dead_letter', 'job_history']): MakeStatement =>
@@ -521,8 +524,9 @@ const deleteOrphanedPayloads = deleteOrphans('job_payload');
 const deleteOrphanedLogs = deleteOrphans('job_log');
 const deleteOrphanedSteps = deleteOrphans('step');
 /**
- * Deletes the waits whose job is no longer live. A trigger normally deletes waits together with the job, but triggers
- * can be turned off, for example on a replica or during a restore.
+ * Deletes the rows of `step_wait`, which say what a job is waiting for, if the job is no longer live. A trigger
+ * normally deletes these rows together with the job, but triggers can be turned off, for example on a replica or during
+ * a restore.
  */
 const deleteOrphanedWaits = deleteOrphans('step_wait', ['job']);
 
@@ -541,10 +545,11 @@ select count(*)::int as deleted from gone`,
 });
 
 /**
- * Scans one page of batches after the id `$3`, and returns the batches that ended more than `$2` milliseconds ago and
- * are no longer needed. `$1` is the clock offset. A batch is still needed while one of its jobs is in the history or
- * the dead letter, or while its parent is live or failed. A failed job can be redriven, and the replay of a redriven
- * parent reads its batch.
+ * Finds the batches of jobs that ended more than `$2` milliseconds ago and are no longer needed. It scans one page of
+ * batches after the id `$3`. `$1` is the clock offset.
+ *
+ * A batch is still needed while one of its jobs is in the history or the dead letter. It is also needed while its
+ * parent job is live or has failed, because a redriven parent reads the batch again.
  */
 const selectSpent: MakeStatement = (schema) => ({
   text: `
@@ -562,8 +567,8 @@ select (select count(*) from page)::int as read, (select id from page order by i
 });
 
 /**
- * Deletes one chunk of the `batch_canceled` rows of the batches `$1`. The batches themselves are deleted with the last
- * chunk, because those rows can only be found through their batch.
+ * Deletes the batches with the ids `$1`, and their rows in `batch_canceled`. Each call deletes one chunk of those rows.
+ * The batches go last, because the rows can only be found through their batch.
  */
 const deleteBatches: MakeStatement = (schema) => ({
   text: `

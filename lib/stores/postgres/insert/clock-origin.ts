@@ -1,7 +1,8 @@
 /**
  * Measures the clock origin: the database's time at the moment when `performance.now()` of this process was 0.
- * `JobInserter` uses the origin to backdate buffered jobs to their `enqueue` call. A signal can follow that call within
- * microseconds, so an estimate from the insert's own trip to the server would not be precise enough.
+ * `JobInserter` uses the origin to give a buffered job the time of its `enqueue` call, instead of the time of its
+ * insert. The time must be precise, because a job is compared with signals that may be sent microseconds later. An
+ * estimate from the insert's own round trip would be too rough.
  */
 import { performance } from 'node:perf_hooks';
 import type { NewJob } from '../../../store/new-job.js';
@@ -11,7 +12,7 @@ import type { MakeStatement } from '../sql.js';
 import { isOrdered, SENT_AT } from './insert-jobs.js';
 
 /**
- * The number of queries in one measurement. Each result is too late by the time that the query took to reach the
+ * The number of queries that measure the database's clock. Each result is too high by the query's travel time to the
  * server, so the smallest result is the most accurate.
  */
 const PROBES = 4;
@@ -21,8 +22,8 @@ const PROBES = 4;
  */
 const MAX_AGE_MS = 1_000;
 /**
- * If a new measurement is earlier than the previous one by this much or more, the database's clock was set back. The
- * new measurement is then used without correction.
+ * If a new measurement of the database's clock is behind the previous one by this much or more, that clock was set
+ * back. The new measurement is then used as it is, even though times appear to go backwards.
  */
 const MAX_CORRECTION_MS = 1_000;
 
@@ -55,8 +56,9 @@ export class ClockOrigin {
   }
 
   /**
-   * Returns the database time that corresponds to a `performance.now()` of 0, for one insert. The time is moved later
-   * if a new measurement would otherwise put ordered jobs ahead of jobs that were enqueued earlier.
+   * Returns the database time that corresponds to a `performance.now()` of 0, for one insert. A new measurement can
+   * shift this time backwards. The result is corrected for that if jobs under an ordered limit would otherwise overtake
+   * jobs that were enqueued earlier.
    */
   originFor(jobs: readonly NewJob[]): number {
     const calls = jobs.filter(isOrdered).flatMap(({ calledAtMs }) => calledAtMs ?? []);

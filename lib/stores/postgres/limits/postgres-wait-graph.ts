@@ -1,7 +1,7 @@
 /**
  * Implements `WaitGraph` on PostgreSQL. The graph says which jobs wait for which, so that enqueues, `explain` and
  * `diagnose` can detect jobs that wait for each other in a cycle. Every read must use an index and have a LIMIT,
- * because a batch or a key queue can have millions of jobs.
+ * because millions of jobs can belong to one batch or wait for one limit.
  */
 import { BATCH_END } from '../../../store/step-store.js';
 import type { HeldQueue, WaitGraph, WaitLink } from '../../../store/wait-graph.js';
@@ -15,26 +15,28 @@ import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
 
 const MAX_ANCESTORS = 1_000;
 /**
- * The number of live children that are read from the start of a batch. Healthy children end, so the children that are
- * stuck in a cycle are eventually among the first.
+ * The search for a deadlock reads at most this many unfinished child jobs from the start of a batch. That is enough,
+ * because healthy children finish, so deadlocked children are eventually among the first.
  */
 const MAX_CHILDREN_READ = 100;
 /** The maximum number of children of one job that the search for a cycle follows. */
 const MAX_CHILDREN_FOLLOWED = 5;
 /**
- * A diagnosis reads at most this many of the rows that say a job is waiting for a batch, starting with the oldest
- * batch.
+ * When `diagnose` looks for deadlocks, it reads at most this many rows of jobs that wait for a batch of child jobs. The
+ * oldest batches are read first.
  */
 const MAX_BATCH_WAITS = 5_000;
-/** The maximum number of waiting parents from which a diagnosis starts to search for cycles. */
+/**
+ * `diagnose` starts its search for deadlocks from at most this many parent jobs that are waiting for their children.
+ */
 const MAX_STARTS = 200;
 
 const NOW = askedAt('$1');
 
 /**
- * Builds the query for the ancestors of the job `$1` that are in an ordered queue and wait for their children. A parent
- * counts as waiting while its record of `ctx.all` is open. That record is opened before the first child is sent, and a
- * redrive of a child does not reopen it.
+ * Builds the query for the ancestors of the job `$1` that are under an ordered limit and wait for their children. A
+ * parent counts as waiting until its `ctx.all` step has ended. That step is saved before the first child is enqueued.
+ * Redriving a child later does not make the parent wait again.
  */
 const ancestorsText = (schema: string): string => `
 with recursive ancestors as (
@@ -57,8 +59,8 @@ const awaitsOnlyChildren = (schema: string, j: string): string =>
     and (select bool_and(o.signal is not distinct from '${BATCH_END}') from ${schema}.step_wait o where o.job_id = ${j}.id))`;
 
 /**
- * Returns a query for the job that blocks `j` in its ordered queue. That is the first job of the queue, if it is
- * another job and waits only for its children.
+ * Returns a query for the job that blocks the job `j` under an ordered limit. The query finds the first job in the
+ * queue of `j`, but only if that is a different job that waits for nothing but its children.
  */
 const parentAhead = (schema: string, j: string): string => `
   select h.id, h.line_order from (${frontOf(schema, `${j}.line`, 1)}) f join ${schema}.job h on h.id = any (array[f.id])
@@ -67,8 +69,9 @@ const parentAhead = (schema: string, j: string): string => `
    limit 1`;
 
 /**
- * Builds the query for the jobs that the jobs `$2` wait for. `$1` is the clock offset. The children of a stopped batch
- * are being canceled, so such a child counts only if it must run an undo, which needs a permit.
+ * Builds the query that finds, for each job id in `$2`, the jobs that it is waiting for. `$1` is the clock offset. The
+ * child jobs of a stopped batch are being canceled, so they are left out. The exception is a child that must still run
+ * its compensations, because a limit can block those.
  */
 const linksText = (schema: string): string => `
 with asked as materialized (
@@ -90,8 +93,9 @@ select a.id::text, c.id::text, null, null from asked a cross join lateral (
 ) c where ${awaitsOnlyChildren(schema, 'a')}`;
 
 /**
- * Builds the query for parents that wait for a batch while they block an ordered queue. The query reads only the oldest
- * waits, by batch id. That is enough, because deadlocked waits never end, and so are soon among the oldest.
+ * Builds the query for parent jobs that wait for a batch of children while they block other jobs under an ordered
+ * limit. The query reads only the oldest batches. That is enough, because a deadlocked batch never ends, and so is soon
+ * among the oldest.
  */
 const blockingParentsText = (schema: string): string => `
 select j.id::text as id
@@ -128,8 +132,8 @@ export class PostgresWaitGraph implements WaitGraph {
   }
 
   /**
-   * Returns the jobs that wait for a batch while other jobs are in their ordered queue. Every cycle contains such a
-   * job.
+   * Returns the jobs that wait for a batch of children while they share an ordered limit's queue with other jobs. Every
+   * deadlock between jobs involves such a job.
    */
   async blockingParents(): Promise<string[]> {
     const rows = await this.ask({ text: blockingParentsText(this.session.schema) }, []);

@@ -17,8 +17,8 @@ import { holdsLine, placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
 
 /**
- * Selects the permits (rows `k`) that handlers still hold after a timeout or cancel. Such a permit counts only while
- * its bucket is in use, so the permits of a dead node become free.
+ * Selects the limit permits (as rows `k`) of handlers that are still running after a timeout or cancel. A permit counts
+ * only while the bucket that claimed the job is in use, so the permits of a dead node become free.
  */
 export const keptPermits = (now: string, schemaPrefix = ''): string => `
   select k.* from ${schemaPrefix}kept_permit k
@@ -38,9 +38,9 @@ export const limitOf = (turn: string): string =>
   `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
 
 /**
- * Queues of waiting jobs are indexed by job name, lane and a number that is normally the priority. This offset is added
- * to that number if the queue's first job was woken from a wait. Such queues are then indexed separately, so a claim
- * finds them however long the backlog is.
+ * Queues of jobs that wait for a limit are indexed by job name, lane and priority. If a queue's first job is resuming,
+ * for example after a sleep, this offset is added to the priority in the index. Such queues then have their own index
+ * range, so a claim finds them however long the backlog is.
  */
 export const WOKEN_STREAM_OFFSET = 5;
 
@@ -48,8 +48,8 @@ export const streamOf = (name: string, lane: string, number: string): string =>
   `hashtextextended(${name} || E'\\t' || ${lane} collate "C", ${number})`;
 
 /**
- * SQL condition: the queue of waiting jobs `l` has this job name, the bucket's lane and the number `p`. That number is
- * the priority, plus `WOKEN_STREAM_OFFSET` if the first job was woken from a wait.
+ * SQL condition: the queue of waiting jobs `l` has this job name, the bucket's lane and the priority `p`. `p` includes
+ * `WOKEN_STREAM_OFFSET` for a queue whose first job is resuming, for example after a sleep.
  */
 const isOfStream = (name: string): string =>
   `l.stream = ${streamOf(name, 'lane_name', 'p')} and l.name = ${name} and l.lane = lane_name and l.priority = p % ${WOKEN_STREAM_OFFSET}`;
@@ -72,8 +72,8 @@ const isAmong = (j: string): string =>
   `(among is null or ${j}.id = any (among) or ${j}.parent_id = any (among))`;
 
 /**
- * SQL condition: job `j` is waiting and due, this bucket can run the job, and the job needs the same permits as the key
- * queue `f`.
+ * SQL condition: job `j` is waiting and due, and this bucket can run it. The job must also have the same limits and
+ * keys as the jobs in the queue `f`.
  */
 const FITS_FRONT = `j.status = 3 and j.scheduled_at <= clock and j.lane = lane_name and j.priority = any (priorities) and ${canRun('j')}
              and j.turns = f.turns and j.rate_turns is not distinct from f.rate_turns`;
@@ -82,8 +82,8 @@ const CANDIDATE = `j.ctid as place, j.id, j.priority, j.scheduled_at, j.executio
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, ${isResumed('j')} as is_resumed`;
 
 /**
- * Selects, for each of the node's handlers, the earliest time at which a key queue is due to be checked. Only queues
- * that match the SQL condition `when` count.
+ * Jobs that wait for a limit are kept in one queue per key. For each of the node's handlers, this selects the earliest
+ * time at which one of its queues must be checked. Only queues that match the SQL condition `when` count.
  */
 export const firstKeyQueues = (when: string): string => `
     select h.name, h.version, min(l.due_at) as due_at
@@ -96,8 +96,8 @@ export const firstKeyQueues = (when: string): string => `
      group by h.name, h.version`;
 
 /**
- * The part of `admit` that computes the maximum number of jobs that may start for each job name. It only considers the
- * permits that all jobs of that name share.
+ * The part of the SQL function `admit` that computes, for each job name, how many jobs may start. It considers only
+ * limits that are shared by all jobs of that name, not limits per key.
  */
 export const OPEN_NAMES = `
     with due as materialized (${firstKeyQueues('l.due_at <= clock')}
@@ -122,9 +122,9 @@ export const OPEN_NAMES = `
       into open_names, open_versions, open_most, next_at from names;`;
 
 /**
- * The part of `admit` that applies holds to limits that have a concurrency per key, but one rate for all keys. The SQL
- * function `rate_room` never sees the keys of such a limit, so a key that is on hold is treated as having no free
- * permit.
+ * The part of the SQL function `admit` that blocks keys that are on hold, for limits with a concurrency per key but one
+ * shared rate. Holds are normally applied by the function `rate_room`, which never sees the keys of such a limit. So a
+ * key on hold is treated as if its concurrency were used up.
  */
 export const HELD_KEYS = `
   if has_rates then
@@ -143,26 +143,26 @@ export const IS_OPEN = `${isOfStream('n.name')} and l.due_at <= clock and ${fits
               and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))`;
 
 /**
- * Sorts the candidates `c` fairly between keys. This is the usual claim order, except that a job's waiting time counts
- * only from when its key queue last started a job.
+ * Sorts the candidate jobs `c` so that all keys of a limit get a fair share. This is the usual claim order, except that
+ * a job's waiting time restarts whenever another job from the queue of its key starts.
  */
 export const FAIR_ORDER = 'c.fair_level desc, c.fair_at, c.since, c.scheduled_at, c.id';
 
 const CLAIM_ORDER = 'c.level desc, c.scheduled_at, c.id';
 
 /**
- * SQL condition: the first job of the queue `l` was woken from a wait, and the queue goes before the backlog.
+ * SQL condition: the queue `l` goes before the other queues, because its first job is resuming, for example after a
+ * sleep or a signal.
  *
- * Two kinds of queues could starve the backlog this way: the queue of a job that waits in a loop, and the queue of a
- * key with more woken jobs than its last claim took. So these two kinds lose their advantage whenever `is_fair_round`
- * is true.
+ * This advantage could starve other jobs in two cases: a job sleeps or waits in a loop, or a key has more resuming jobs
+ * than one claim takes. In both cases, the queue loses its advantage whenever `is_fair_round` is true.
  */
 const GOES_FIRST = `l.resumed_after is not null
                   and not (is_fair_round and (l.resumed_after >= ${LOOP_EXECUTIONS} or (not l.ordered and l.since = l.served_at)))`;
 
 /**
- * SQL for the time from which the candidate `c` of the key queue `f` counts as waiting, if the candidate goes before
- * the backlog. Otherwise null.
+ * SQL for the time that sorts the candidate job `c` ahead of the backlog if it is resuming, for example after a sleep.
+ * The time comes from the job's queue `f`. Null if the job does not go ahead.
  */
 const FIRST_AT = 'case when c.is_resumed then f.first_at end';
 const FAIR_AT = `coalesce(${FIRST_AT}, greatest(c.scheduled_at, f.served_at))`;

@@ -2,10 +2,10 @@
  * SQL fragments for the status that users see for a live job. All queries that show or filter by status use these
  * fragments. The shown status differs from the stored status in two cases:
  *
- * - A job with limits is stored as waiting from its enqueue on, so that ordinary claims skip it. The job is shown as
- *   `pending` until it is due.
- * - A job that has stopped at a wait in its handler is stored like a job that is due later. The job is shown as
- *   `waiting` until a signal, a batch or its timer makes it due.
+ * - A job with limits is stored as waiting as soon as it is enqueued, so that ordinary claims skip it. The job is shown
+ *   as `pending` until it is due.
+ * - A suspended job, such as one that sleeps, is stored like a job that is due later. The job is shown as `waiting`
+ *   until its signal arrives, its child jobs finish or its timer expires.
  */
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { STATUS } from '../job-codes.js';

@@ -21,8 +21,8 @@ export interface ServerFacts {
   /** The schema name, quoted for SQL. */
   readonly schema: string;
   /**
-   * The minimum amount by which this process's clock is ahead of the database's clock. Negative if the process is
-   * behind.
+   * This process's clock is ahead of the database's clock by at least this many milliseconds. Negative if the process
+   * is behind.
    */
   readonly skewMs: number;
   readonly readOnly: boolean;
@@ -64,8 +64,8 @@ export type VacuumBlocker = {
 const CONNECTIONS_LOW_RATIO = 0.9;
 const LONG_TRANSACTION_MS = 60_000;
 /**
- * If the age in milliseconds is unknown, a transaction or replication slot counts as old after this many later
- * transactions.
+ * A transaction or replication slot counts as old once this many newer transactions have started. This is used only if
+ * its age in milliseconds is unknown.
  */
 const MANY_TRANSACTIONS = 50_000;
 /**

@@ -14,7 +14,7 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 import { nextRevision } from './write.js';
 import { STATUS, UNDO } from '../job-codes.js';
 
-/** The maximum number of occurrences that one statement deletes. */
+/** The maximum number of occurrences (the stored runs of a schedule) that one statement deletes. */
 const DELETE_CHUNK = 20_000;
 
 /** Locks the schedules with the ids in `$1`. A schedule cannot create jobs or occurrences while its row is locked. */
@@ -47,11 +47,11 @@ const CANCEL_CHUNK = 500;
 const SCHEDULE_ID_OF_JOB = `j.metadata ->> '${RECURRENCE_KEYS.schedule}'`;
 
 /**
- * Builds a statement that cancels one chunk of the schedules' jobs in the same way as `cancel`. Jobs that are running,
- * are being undone or do not match `condition` are left alone. The statement returns the canceled jobs, and a row with
- * a null id that holds the number of candidates.
+ * Builds a statement that cancels one chunk of the schedules' jobs, as `JobScheduler.cancel` would. It skips jobs that
+ * are running, have started their compensations, or do not match `condition`. The statement returns one row per
+ * canceled job. An extra row with a null id says how many jobs were selected for canceling.
  *
- * The candidates are sorted like their index. With any other order, or none, the planner might scan the whole table.
+ * The jobs are selected in index order. With any other order, or none, the planner might scan the whole table.
  */
 const cancelText = (schema: string, condition: string, locking: string): string => `
 with clock as materialized (select ${storeClock('$1')} as now),
@@ -101,14 +101,15 @@ const cancelJobsOfRemoved: MakeStatement = (schema) => ({
 });
 
 /**
- * Cleans up the schedules that decorators declare. A schedule that no node declares gets an `orphaned_at` time, which
- * is cleared if a node declares the schedule again. A schedule that stays orphaned for `$2` ms is marked as removed.
- * `$1` is the clock offset.
+ * Marks a schedule as removed when its decorator is gone from the code. A schedule that no node declares first gets an
+ * `orphaned_at` time, which is cleared if a node declares the schedule again. After `$2` ms, the schedule is marked as
+ * removed. `$1` is the clock offset.
  *
- * The update checks each row again under its lock. A registering node takes the same lock (see cluster/nodes.ts).
+ * The update locks each row and then checks it again. A node that is starting locks the same row (see
+ * cluster/nodes.ts).
  *
- * Returns rows with the tag `removed` for newly removed schedules. Rows with the tag `left` are schedules that an
- * earlier sweep removed, but that still have `orphaned_at` because their jobs have not been canceled yet.
+ * Newly removed schedules are returned with the tag `removed`. Schedules that were removed earlier, but whose jobs
+ * still have to be canceled, are returned with the tag `left`.
  */
 export const sweepSchedules: MakeStatement = (schema) => {
   const isPast = `s.orphaned_at <= c.now - $2::float8 * interval '1 millisecond'`;
@@ -153,8 +154,8 @@ update ${schema}.occurrence o set outcome = 'skipped', job_id = null, payload = 
 });
 
 /**
- * Deletes one chunk of the occurrences that became a job or were skipped more than `$2` ms ago, oldest first. Waiting
- * occurrences are kept. `$1` is the clock offset.
+ * Deletes one chunk of old occurrences (the stored runs of a schedule), oldest first. An occurrence is old if it became
+ * a job or was skipped more than `$2` ms ago. Occurrences that are still queued are kept. `$1` is the clock offset.
  */
 const forgetOccurrences: MakeStatement = (schema) => ({
   text: `
@@ -242,8 +243,8 @@ export class ScheduleRemoval {
   }
 
   /**
-   * Cancels the jobs of removed schedules, and then completes the removal. If a full chunk of jobs is locked by other
-   * sessions, the rest is left to the next sweep.
+   * Cancels the jobs of removed schedules, and then completes the removal. If a whole chunk of jobs is locked by other
+   * sessions, this method stops, and the next call of `sweep` cancels the remaining jobs.
    */
   async #complete(ids: readonly string[]): Promise<void> {
     const { session } = this;

@@ -1,8 +1,8 @@
 /**
- * The `Transactions` part of the PostgreSQL store, created by `postgres-store.ts`. It joins the transaction that the
- * app passes as the option `transaction`, or that the module option `transaction` returns. It also chooses where the
- * transactions of transactional handlers come from. TypeORM has its own code path, and `ClientCalls` serves all other
- * clients.
+ * The `Transactions` part of the PostgreSQL store, created by `postgres-store.ts`. It joins a transaction of the app,
+ * which is either passed to a call or found through the module option `transaction`. It also chooses the database
+ * client that starts the transactions of transactional handlers. TypeORM has its own code path, and `ClientCalls`
+ * serves all other clients.
  */
 import { clientOf } from '../clients/any-client.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';

@@ -37,14 +37,15 @@ interface JobCaseSubject {
 
 type JobFeature = 'claimAhead' | 'concurrentExchanges' | 'outages';
 /**
- * Optional methods, which a `Store` or its test setup (`StoreSubject`) may lack. Under `describeJobStoreContract`, the
- * cases for these methods always run.
+ * The names of the optional methods that a `Store` or its test setup (`StoreSubject`) may lack.
+ * `describeJobStoreContract` always tests these methods.
  */
 type JobMethod = 'insertClaimed' | 'probe' | 'foreign' | 'deleteBucket' | 'transactions';
 
 /**
- * Identifies the suite that runs the cases. `describeJobStoreContract` provides a full `JobStore` (`released`), and
- * `describeStoreContract` provides a check for the capabilities of its store (`has`).
+ * Says which contract suite is running the test cases. `describeJobStoreContract` passes a full `JobStore` as
+ * `released`. `describeStoreContract` passes `has`, a function that tells whether its store supports an optional method
+ * or feature.
  */
 type JobCaseSuite =
   | { readonly released: () => JobStoreSubject }
@@ -88,7 +89,10 @@ export class ContractBench {
     return this.#released.transaction(work);
   }
 
-  /** Runs `work` in a transaction of any kind of store. The case may only pass the transaction on to the store. */
+  /**
+   * Runs `work` in a transaction. The transaction's type depends on the store, so a test must not use it except to pass
+   * it to the store's methods.
+   */
   opaqueTransaction<T>(work: (transaction: unknown) => Promise<T>): Promise<T> {
     return this.current().transaction(work);
   }
@@ -112,9 +116,9 @@ export class ContractBench {
   }
 
   /**
-   * Returns an `it` for cases that apply only to stores with the given feature. Under `describeJobStoreContract`, the
-   * store does not exist yet when the cases are registered. For a store without the feature, the cases therefore pass
-   * instead of being skipped.
+   * Returns an `it` for tests that apply only to stores with the given feature. Under `describeJobStoreContract`, these
+   * tests pass instead of being skipped if the feature is missing, because the store does not exist yet when tests are
+   * registered.
    */
   itWith(feature: JobFeature): ContractRunner['it'] {
     if ('has' in this.suite) return this.suite.has(feature) ? this.runner.it : () => undefined;
@@ -229,7 +233,7 @@ export class ContractNode {
   }
 }
 
-/** Sends a heartbeat for the node, and returns the notices in the reply. */
+/** Sends a heartbeat for the node, and returns the notices in the reply, which tell the node about canceled jobs. */
 export async function noticesOf(store: JobParts, node: NodeRef): Promise<readonly Notice[]> {
   return (await store.beat({ node, graceMs: 3_600_000, running: 0, lagMs: 0 })).notices;
 }
