@@ -38,7 +38,10 @@ const POLICY_RULES = {
   limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
   upcast: accept.when(isUpcast, 'a function of the form (stored, fromVersion) => payload'),
-  schema: accept.when(isStandardSchema, 'a Standard Schema, such as a zod, valibot or arktype schema'),
+  schema: accept.when(
+    isStandardSchema,
+    'a Standard Schema, such as a zod, valibot or arktype schema. For a class-validator DTO, use classSchema().',
+  ),
   result: (input) =>
     isResultType(input.value) ||
     input.refuse('the value that resultType<T>() returns. Results are not validated when a job runs.'),

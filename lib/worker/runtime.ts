@@ -341,7 +341,8 @@ export class RatchetRuntime
       // Schedules with the scope `node` run without a lane, so a node that has only such schedules needs no warning.
       if (this.#parts.handlers.schedules().length > 0) return;
       this.#logger.warn(
-        `Node ${node.ref?.id ?? ''} has no @Job handler. It can enqueue jobs, but does not run any.`,
+        `Node ${node.ref?.id ?? ''} has no @Job handler. It can enqueue jobs, but does not run any. ` +
+          "To run jobs here, add the class with the @Job methods to a module's providers.",
       );
       return;
     }

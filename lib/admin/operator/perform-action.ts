@@ -146,7 +146,8 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     verb: 'send',
     past: 'Sent',
     thing: 'signal',
-    effect: 'Every job that waits for this signal will receive it, including jobs that start to wait later.',
+    effect:
+      'Only jobs that wait with the same key will receive the signal, including jobs that start to wait later.',
   },
 };
 

@@ -290,7 +290,7 @@ function noHandler(context: WorkCase): Obstacle | undefined {
     reason: 'no_handler',
     sentence: `No live node has a handler for job ${quoted(name)}.${hint}`,
     fix:
-      'Deploy a worker that has this @Job handler. ' +
+      'Deploy a worker that has the @Job or @Recurring method for this job. ' +
       `To cancel all jobs with this name permanently, run ${command('cancel', `--name=${listItem(name)}`)}. ` +
       'If the jobs have steps to undo, use "abandon" instead of "cancel", because an undo needs the handler.',
     name,

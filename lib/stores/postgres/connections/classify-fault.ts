@@ -63,6 +63,7 @@ const POOLER_MESSAGES: readonly (readonly [RegExp, string])[] = [
  */
 const FIXES: readonly (readonly [RegExp, string])[] = [
   [/^28...$/, 'Check the user name and password of the database role.'],
+  [/^ECONNREFUSED$/, 'Check the host and the port, and that PostgreSQL is running.'],
   [/^3D000$/, 'Create the database, or correct its name.'],
   [/^42501$/, 'Grant the database role the privileges that it needs to use the schema.'],
   [
