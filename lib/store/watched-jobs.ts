@@ -25,8 +25,9 @@ export interface WatchedAnswer extends EndedAnswer {
 }
 
 /**
- * Reads which of the watched jobs have ended, and adds the status and progress of the jobs with a second query. A job
- * that ends between the two queries is reported neither as ended nor as live. The next poll reports it.
+ * `answer` says which of the watched jobs have ended. This function reads the status and progress of all watched jobs
+ * with a second query, and adds them. A job that ends between the two queries is reported neither as ended nor as
+ * live. The next poll reports it.
  */
 export async function withFoundStates(
   store: { find(query: JobQuery, page: PageRequest): Promise<FoundJobs> },
