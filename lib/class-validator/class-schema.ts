@@ -209,7 +209,7 @@ function issuesOf(
 ): StandardSchemaV1.Issue[] {
   return errors.flatMap((error) => {
     const property = error.property as string | undefined;
-    // The error for an object that class-validator has no rules for comes without a property name.
+    // If class-validator has no rules for an object, it reports an error that has no property name.
     const here =
       property === undefined ? path : [...path, Array.isArray(owner) ? Number(property) : property];
     const messages = Object.values(error.constraints ?? {});

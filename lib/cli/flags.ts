@@ -192,8 +192,8 @@ export class Arguments {
   }
 
   /**
-   * Validates the value of a flag with `rule`, and returns the result. A value of only digits is passed to the rule as
-   * a number.
+   * Validates the value of a flag with `rule`, and returns the result. If the value contains only digits, `rule`
+   * receives it as a number.
    */
   read<T>(name: FlagName, rule: InputRule<T>): T | undefined {
     const text = this.text(name);

@@ -66,8 +66,8 @@ export class Session {
     const database = await this.database();
     if (database.version < database.needed && !anySchema)
       throw new Failure('database', ...this.describe(database));
-    // Close the first connection before the app opens its pool, because the role or the server may be at its connection
-    // limit.
+    // Close the session's own connection before the Nest app opens its pool, because the database role or the server
+    // may be at its connection limit.
     await this.close();
     const module = RatchetModule.forRoot({
       ...config,

@@ -11,8 +11,9 @@ import type { NewJob } from '../store/new-job.js';
 import type { WaitGraph } from '../store/wait-graph.js';
 
 /**
- * Throws if a child job has the same key at an ordered limit as its parent or another ancestor, because the two jobs
- * would wait for each other. Further ancestors are looked up in the store only if the parent itself belongs to a batch.
+ * Throws if a child job and one of its ancestors have the same key for an ordered limit, because the two jobs would
+ * wait for each other. Ancestors above the parent are looked up in the store only if the parent is itself part of a
+ * batch.
  *
  * @throws InvalidStepError
  */

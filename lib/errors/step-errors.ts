@@ -57,7 +57,7 @@ export class StepFailedError extends RatchetError {
 }
 
 /**
- * More jobs of a batch failed or were canceled than the batch allows. Unless the handler catches this error, the job
+ * Too many jobs of a batch failed or were canceled. Unless the parent's handler catches this error, the parent job
  * fails permanently.
  */
 export class BatchFailedError extends RatchetError {
@@ -118,16 +118,16 @@ export class StepsChangedError extends RatchetError {
 }
 
 /**
- * Returns advice for an error message, for the case that a parallel branch of a handler was too slow to reach a
- * recorded step during a replay. The sentence has no full stop.
+ * Returns a sentence of advice for an error message, without a full stop. It is used when a replay gave up waiting for
+ * a parallel branch of the handler to reach a recorded step.
  */
 export const slowBranchMend = (waitedMs: number): string =>
   `If the step is in a parallel branch that needs more than ${waitedMs / 1_000} s to reach it, ` +
   'move the slow work of that branch into a step';
 
 /**
- * A compensation failed permanently. The job is in the dead letter, and only some of its steps may be undone. A redrive
- * continues the undo.
+ * The compensation of a step failed permanently. The job is in the dead letter, and may be only partly undone. A
+ * redrive runs the remaining compensations.
  */
 export class UndoFailedError extends RatchetError {
   override readonly code = 'UNDO_FAILED';

@@ -1,7 +1,7 @@
 /**
- * An Observable that passes errors thrown by its subscribers to a callback, even after `pipe()`. `events$` and
- * `watch()` use it. Plain RxJS rethrows an error from a timer if a subscriber throws or has no `error` callback, and
- * that ends the process. A bug in a subscriber, such as a progress bar, must not crash a worker.
+ * An Observable that catches the errors of its subscribers and passes them to a callback, even after `pipe()`.
+ * `events$` and `watch()` use it. If a subscriber throws or has no `error` callback, plain RxJS rethrows the error
+ * asynchronously, which ends the process. A bug in a subscriber, such as a progress bar, must not crash a worker.
  */
 import {
   Observable,

@@ -36,8 +36,8 @@ export class DefaultRetryPolicy extends RetryPolicy {
 }
 
 /**
- * True if the error must not be retried. Checking the code and the name, and not the class, also recognizes the errors
- * of a second copy of this package, and another library's `UnrecoverableError`.
+ * True if the error must not be retried. The function checks the error's code and name instead of its class. That way,
+ * it also recognizes an `UnrecoverableError` from another library or from a second copy of this package.
  */
 export function isUnrecoverable(error: unknown): boolean {
   const { code, name } = describeError(error);

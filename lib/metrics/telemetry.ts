@@ -126,7 +126,10 @@ export class Telemetry
     );
   }
 
-  /** Releases the backlog lease. This must happen in this hook, while the store is still open. */
+  /**
+   * Releases the lease that lets this node report the backlog metrics. This must happen in this hook, while the store
+   * is still open.
+   */
   async onModuleDestroy(): Promise<void> {
     await this.#reporter?.stop();
   }

@@ -121,7 +121,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   lanes?: Record<string, LaneOptions> | undefined;
   /**
    * Restricts this node to the listed lanes, even if its handlers or the option `lanes` name others. To serve the
-   * default lane, include `'default'`. The node also opens no fallback bucket for other lanes.
+   * default lane, include `'default'`. The node does not run jobs of other lanes, even if no other node serves them.
    *
    * @defaultValue the default lane, the lanes in `lanes`, and the lanes of this node's handlers
    */
@@ -177,7 +177,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         max?: Duration | undefined;
         /**
          * The longest poll interval after the lane has been idle for `deepIdleAfter`. This interval applies only while
-         * the coordinator is connected.
+         * the coordinator, which delivers wakeups between nodes, is connected.
          *
          * @defaultValue `'60s'`
          */
@@ -194,9 +194,9 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   heartbeat?:
     | {
         /**
-         * The base time between two heartbeats. Ratchet adjusts the interval to the size and backlog of the cluster,
-         * but keeps it between 5 seconds and a third of `grace`. If a third of `grace` is less than 5 seconds, that
-         * third is used.
+         * The base time between two heartbeats. Ratchet adjusts the interval to the size and backlog of the cluster.
+         * The interval is never longer than a third of `grace`. It is at least 5 seconds, unless `grace` is below 15
+         * seconds.
          *
          * @defaultValue `'10s'`
          */
@@ -227,8 +227,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
    * How many times a job runs again after its node has crashed. After that, the job moves to the dead letter.
    *
-   * A job that was claimed in advance (see the lane option `bufferSize`) gets one extra run. With `0`, jobs are
-   * therefore not claimed in advance, unless a lane sets `bufferSize`.
+   * A job that was claimed in advance (see the lane option `bufferSize`) may run once more than this option allows. So
+   * `0` also turns off claiming in advance, unless a lane sets `bufferSize`.
    *
    * @defaultValue `3`
    */
@@ -264,8 +264,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   intake?:
     | {
         /**
-         * The maximum number of jobs in the buffer. When the buffer is full, `enqueue` waits for space. If this many
-         * jobs are also waiting for space, further calls are rejected.
+         * The maximum number of jobs in the buffer. When the buffer is full, `enqueue` waits for space. The same number
+         * of jobs may wait, and further calls are rejected.
          *
          * @defaultValue `10_000`
          */
@@ -305,8 +305,8 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          */
         resultBytes?: number | undefined;
         /**
-         * The maximum total size of the step records of one job, in bytes. A job that has reached this size fails
-         * instead of starting another step.
+         * The maximum total size of the data that is stored for the steps of one job, in bytes. A job that has reached
+         * this size fails instead of starting another step.
          *
          * @defaultValue no limit
          */

@@ -38,11 +38,12 @@ const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as c
 
 export function storeProviders(ports: RatchetPorts): Provider[] {
   /**
-   * Returns the provider of a port (a part of Ratchet that the app can replace) whose default comes from the store. The
-   * provider does not wait for the store to open, because one of the app's replacements may inject this port.
+   * Returns the provider of a port, which is a part of Ratchet that the app can replace. The port's default comes from
+   * the store. The provider does not wait for the store to open, because a custom provider of the app may inject this
+   * port.
    *
-   * The provider also injects `JobStore`, because Nest reports only direct dependency cycles. Without that, a custom
-   * `jobStore` that injects this port would hang the boot without an error.
+   * The provider also injects `JobStore`, because Nest reports only direct dependency cycles. Without that injection, a
+   * custom `jobStore` that injects this port would hang the boot without an error.
    */
   const fromStore = <Port extends keyof RatchetPorts>(
     port: Port,

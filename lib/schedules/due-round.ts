@@ -39,27 +39,30 @@ const STAND_BY_MS = 50;
  * block the event loop.
  */
 const MAX_SCHEDULES = 250;
-/** The maximum number of occurrences in one request to the store. A single schedule may have 1,000 to catch up on. */
+/**
+ * The maximum number of schedule runs to create in one request to the store. After an outage, a single schedule may
+ * have 1,000 missed runs.
+ */
 const MAX_RUNS = 1_000;
 /**
- * The time limit for deciding which occurrences of the due schedules run. After this time, the schedules that are ready
- * are fired, so that many moderately slow schedules do not add up to a long delay.
+ * The time limit for computing the runs of the due schedules. After this time, the schedules that are done are fired,
+ * and the rest wait for the next check. Otherwise many moderately slow schedules could add up to a long delay.
  */
 const PLAN_MS = 500;
 /**
- * Planning yields to the event loop after this time. The loop may be blocked for at most 10 ms, and counting the
- * occurrences of a long outage can take another 8 ms without yielding.
+ * The code that computes the runs of due schedules yields to the event loop after this time. The loop may be blocked
+ * for at most 10 ms, and counting the runs missed in a long outage can take 8 ms of that.
  */
 const SLICE_MS = 2;
 /**
- * The maximum time between two checks for due schedules while overdue occurrences are being counted in the background.
- * Each check extends this node's lease, so that no other node repeats the count. The check also notices if the schedule
- * was paused and the notification was lost.
+ * The maximum time between two checks for due schedules, while a schedule's missed runs are being counted in the
+ * background. Each check extends this node's lease for firing schedules, so that no other node repeats the count. A
+ * check also notices if the schedule was paused, even if the notification about the pause was lost.
  */
 const COUNTING_CHECK_MS = 2_000;
 /**
- * A schedule that another process has locked or changed is skipped while more schedules are due. It is tried again
- * after this many consecutive checks (rounds) without a new conflict.
+ * If another process has locked or changed a schedule, that schedule is skipped so that other due schedules can fire.
+ * It is tried again after this many checks in a row have found no new conflict.
  */
 const SKIP_ROUNDS = 10;
 
@@ -91,7 +94,7 @@ export interface DueRoundParts extends Pick<
   readonly planner: FiringPlanner;
   readonly report: OccurrenceReport;
   readonly broken: BrokenSchedules;
-  /** Aborts the counts of due occurrences that run in the background. */
+  /** Aborts the background tasks that count the missed runs of schedules. */
   readonly signal: AbortSignal;
   /**
    * Requests another check for due schedules. It is called when a schedule's overdue occurrences have been counted in
@@ -105,19 +108,21 @@ interface Findings {
   readonly broken: BrokenSchedule[];
   /** The ids of the schedules that could not be fired and may still be due, for example because of a lock. */
   readonly contended: string[];
-  /** True if the occurrences of a due schedule are being counted in the background, or are waiting to be counted. */
+  /**
+   * True if the missed runs of a due schedule are being counted in the background, or if that count has yet to start.
+   */
   counting: boolean;
   /** True if planning the occurrences took too long, so the remaining schedules must wait for the next check. */
   ranOutOfTime: boolean;
 }
 
 /**
- * Reads the due schedules and fires them. The read also takes a lease, but only to avoid duplicate work. Even if two
- * nodes fire at the same time, each occurrence is created once, because the store fires a schedule only if its due time
- * is still the one that was read. For the same reason, a round whose reply was lost can simply be repeated.
+ * Reads the due schedules and fires them. The read also takes a lease, but only to avoid duplicate work. The store
+ * fires a schedule only if its due time has not changed since the read. So each occurrence is created once, even if two
+ * nodes fire at the same time, or if a request is repeated after a lost reply.
  *
- * A schedule that cannot be planned or fired is marked as broken. Neither a broken schedule nor one whose occurrences
- * take long to count holds up the other schedules.
+ * A schedule that cannot be planned or fired is marked as broken, and does not hold up the other schedules. Neither
+ * does a schedule with many missed occurrences to count.
  */
 export class DueRound {
   readonly #parts: DueRoundParts;
@@ -125,8 +130,9 @@ export class DueRound {
   readonly #refused: OccurrenceCounter;
   readonly #counts: LongCounts;
   /**
-   * The ids of the schedules that another process had locked or changed. They are left out of the query while more
-   * schedules are due. Otherwise, schedules locked by an open transaction could fill every result.
+   * The ids of the schedules that another process had locked or changed. The query for due schedules leaves them out
+   * until the other due schedules have fired. Otherwise, schedules locked by an open transaction could fill every
+   * result.
    */
   readonly #skipped = new Set<string>();
   #uncontendedRounds = 0;
@@ -177,8 +183,8 @@ export class DueRound {
     const nextInMs = findings.counting ? Math.min(ownNextInMs ?? Infinity, COUNTING_CHECK_MS) : ownNextInMs;
     events.emit('schedules_looked', { due: due.length, held: false, nextInMs });
     if (!allMarked) findings.contended.push(...findings.broken.map(({ id }) => id));
-    // If the occurrences of every returned schedule are still being counted, do not query again immediately. The query
-    // would only return the same schedules.
+    // Do not query again immediately if all returned schedules are still waiting for their missed runs to be counted.
+    // The query would only return the same schedules.
     const more = findings.ranOutOfTime || (answer.more && firings.length + findings.broken.length > 0);
     const leads = due.length + answer.broken.length > 0;
     return { leads, ...this.#skipContended(findings.contended, more), promotable, nextInMs };
@@ -285,15 +291,15 @@ export class DueRound {
 }
 
 /**
- * True if the error is caused by the schedule itself, so only changing the schedule can fix it. A fatal rejection of a
- * row, for example by a trigger, does not count, because the database may accept the same row later.
+ * True if the error is caused by the schedule itself, so only changing the schedule can fix it. Returns false if, for
+ * example, a database trigger has rejected a row, because the database may accept the same row later.
  */
 function isOwnFault(error: unknown): boolean {
   const kind = faultKindOf(error);
   return kind === 'bad_row' || (kind === 'fatal' && !mayBeOneRow(error));
 }
 
-/** Splits firings into batches, so that each request to the store stays small. */
+/** Splits the schedules to fire into groups, so that each request to the store stays small. */
 function batchesOf(firings: readonly Firing[]): readonly (readonly Firing[])[] {
   const batches: Firing[][] = [];
   let capacity = 0;

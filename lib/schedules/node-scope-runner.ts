@@ -53,7 +53,7 @@ export class NodeScopeRunner {
   readonly #parts: NodeScopeParts;
   readonly #entries: readonly Entry[];
   readonly #timer: ScheduleTimer;
-  /** The functions that cancel the timers of runs that are waiting for their jitter delay. */
+  /** Each function cancels the timer of a due run that is being delayed by jitter. */
   readonly #delays = new Set<() => void>();
   readonly #idle = new Waiters();
   #started = false;

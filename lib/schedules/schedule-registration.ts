@@ -59,8 +59,8 @@ export class ScheduleRegistration {
   }
 
   /**
-   * Registers again the schedules that were removed while this node was unregistered. They start from their next due
-   * time. All other schedules are left unchanged, because nodes with newer code may have updated them.
+   * Restores the schedules that were removed while this node was unregistered. They start from their next due time. All
+   * other schedules are left unchanged, because nodes with newer code may have updated them.
    *
    * @throws The errors of {@link ScheduleRegistration.register}.
    */

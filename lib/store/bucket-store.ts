@@ -7,8 +7,8 @@ import type { BucketKind, BucketStatus, NodeRef } from './membership.js';
  * request in the database. The node that owns the bucket sees the request at its next claim or heartbeat, and acts on
  * it.
  *
- * Every method can safely be repeated, and reports what it changed. No method changes an epoch, so a node keeps its
- * bucket until the node itself gives the bucket up.
+ * Every method can safely be repeated, and reports what it changed. No method takes a bucket away from its node. The
+ * node keeps the bucket until it gives the bucket up itself.
  */
 export abstract class BucketStore {
   /** Lists all buckets, sorted by lane and then by age. Must stay cheap while 100,000 jobs are running. */
@@ -34,8 +34,8 @@ export abstract class BucketStore {
   abstract undrainNode(id: string): Promise<DrainedNode | undefined>;
 
   /**
-   * Lists the priorities that prevent a move, because the target lane has disabled them. An empty list means that the
-   * move is allowed.
+   * Checks whether jobs can be moved to another lane. Returns the priorities of those jobs that the target lane has
+   * disabled. An empty list means that the move is allowed.
    */
   abstract moveObstacles(move: LaneMove): Promise<readonly SwitchedOff[]>;
   /**
@@ -122,7 +122,10 @@ export interface LaneMove {
   readonly priority?: PriorityRank;
 }
 
-/** A priority of jobs that should be moved, but that all nodes of the target lane have disabled. */
+/**
+ * A priority that prevents a move between lanes. Some of the jobs have this priority, but all nodes of the target lane
+ * have disabled it.
+ */
 export interface SwitchedOff {
   readonly priority: PriorityRank;
   /** The ids of the nodes that have disabled the priority. */

@@ -34,8 +34,9 @@ export interface JobQueue {
    */
   reconcile(request: ReconcileRequest): Promise<ReconcileAnswer>;
   /**
-   * Adds a worker's late outcome to an execution that a crash, release, cancel or timeout has already closed. Only the
-   * first late outcome is stored, and nothing else changes. Returns `true` if the outcome was stored.
+   * Stores an outcome that arrived late, after a crash, release, cancel or timeout had already closed the execution.
+   * Only the first late outcome of an execution is stored, and the job does not change. Returns `true` if the outcome
+   * was stored.
    */
   recordLate(late: LateOutcome): Promise<boolean>;
 
@@ -52,8 +53,8 @@ export interface JobQueue {
    */
   probe?(request: ProbeRequest): Promise<ProbeAnswer>;
   /**
-   * Finds due jobs at the front of a lane that the node has no handler for. Without this method, a claim must be able
-   * to skip any number of such jobs.
+   * Finds due jobs that are at the front of a lane, but have no handler on the calling node. If a store omits this
+   * method, its claims must be able to skip any number of such jobs.
    */
   foreign?(request: ForeignRequest): Promise<readonly ForeignStream[]>;
   /**
@@ -76,8 +77,9 @@ export interface QueueFeatures {
    */
   readonly claimAhead?: boolean;
   /**
-   * True if the store keeps the `outage` flag of a settlement, and returns `outageMs` with a claim. Otherwise an error
-   * with `retryAfter` is an ordinary failure.
+   * True if the store tracks how long a job has been reporting that a service is down. It must store the `outage` flag
+   * of an outcome, and return `outageMs` with later claims. Otherwise an error with `retryAfter` is an ordinary
+   * failure.
    */
   readonly outages?: boolean;
 }
@@ -90,8 +92,8 @@ export interface FailoverWatcher {
    */
   jobIdsInTransaction(): readonly string[];
   /**
-   * Reports a failover. Before calling this method, the store must already reject all writes under claims that may
-   * depend on a lost commit.
+   * Reports a failover. Some claims may depend on commits that the failover lost. The store must already reject all
+   * writes for those claims when it calls this method.
    */
   failedOver(failover: Failover): void;
 }

@@ -22,7 +22,8 @@ export interface NodeRegistration {
   /** A string that is unique to this process. It distinguishes processes even if they have the same host and pid. */
   readonly process?: string;
   /**
-   * The jobs for which the node has a failure handler. `lane` is where the handler's job, `<name>#failed`, must run.
+   * The jobs for which the node has a failure handler. A failure handler runs as a separate job named `<name>#failed`,
+   * and `lane` is the lane of that job.
    */
   readonly failureHandlers?: readonly { readonly jobName: string; readonly lane: string }[];
   /**
@@ -56,7 +57,7 @@ export interface NodeProfile {
   readonly versions: readonly number[];
   /** Set if the node's release supports steps. */
   readonly steps?: true;
-  /** Set if the node's release can run jobs whose steps have idempotency keys in the hashed format. */
+  /** Set if the node's version of Ratchet supports steps whose idempotency keys contain a hash of the step name. */
   readonly hashedKeys?: true;
   /** A job that is canceled on this node keeps its permits until the node releases them, for at most this long. */
   readonly permitGraceMs?: number;
@@ -138,12 +139,12 @@ export interface BeatAnswer {
   readonly notices: readonly Notice[];
   /**
    * The milliseconds until the next recurring schedule in the cluster is due, or `undefined` if none will be due. The
-   * value is also 0 if a waiting occurrence can become a job.
+   * value is also 0 if a schedule's previous job has ended and its next run is already queued.
    */
   readonly scheduleInMs: number | undefined;
   /** True if an operator has drained this node, so it must not have any buckets. */
   readonly cordoned?: boolean;
-  /** True if other nodes have registered with `buffers`. Only nodes of earlier releases read this field. */
+  /** True if another node has set `buffers` in its registration. Only nodes of earlier releases read this field. */
   readonly buffersElsewhere?: boolean;
 }
 
@@ -180,8 +181,8 @@ export interface RescueRequest {
   readonly node: NodeRef;
   readonly maxCrashRedeliveries: number;
   /**
-   * If set, nodes whose last heartbeat is older than this are declared dead first. Otherwise, only buckets that already
-   * have no owner are rescued.
+   * If set, the rescue first declares a node dead if its last heartbeat is older than this. If absent, the rescue only
+   * covers buckets that already have no owner.
    */
   readonly graceMs?: number;
 }
@@ -193,10 +194,7 @@ export interface DeadNode extends NodeRef {
   readonly heartbeatAgeMs: number;
 }
 
-/**
- * A job that a rescue moved to the dead letter, because it was running in more crashes than `maxCrashRedeliveries`
- * allows.
- */
+/** A job that was moved to the dead letter because its node crashed more often than `maxCrashRedeliveries` allows. */
 export interface BuriedJob {
   readonly id: string;
   readonly name: string;
@@ -252,7 +250,8 @@ export interface DrainedBucket {
   /** The jobs that exceeded `maxCrashRedeliveries`. Absent if there are none. */
   readonly buried?: readonly BuriedJob[];
   /**
-   * The jobs that could not be rescued. The bucket then remains, and any node's rescue tries again after a few seconds.
+   * The ids of the jobs that could not be rescued. If there are any, the bucket is kept, and some node tries again
+   * after a few seconds.
    */
   readonly stuck: readonly string[];
 }

@@ -17,9 +17,12 @@ import type { RatchetTesterParts } from './test-executions.js';
 /** A schedule that has a next due time. */
 type Timed = ScheduleRow & { readonly nextAt: Date };
 
-/** The maximum number of runs in one firing. Further due occurrences go into the next firing. */
+/**
+ * The maximum number of due occurrences of one schedule that are fired in one request. The rest go into the next
+ * request.
+ */
 const MAX_RUNS = 1_000;
-/** The maximum number of schedules to list or promote in one query. */
+/** The maximum number of schedules that one query lists, or creates jobs for. */
 const LIMIT = 500;
 const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
 
@@ -55,10 +58,13 @@ export class TestSchedules {
     }
   }
 
-  /** Creates jobs for queued occurrences whose schedule's previous job has ended. */
+  /**
+   * Creates the next job of each schedule with `overlap: 'queue'`, if the previous job has ended and a run is queued.
+   */
   async promote(): Promise<void> {
     const { schedules, handlers } = this.parts;
-    // Skip the query if no occurrence can be waiting yet.
+    // Skip the query if this app has no `@Recurring` method and has not fired a schedule yet. No run can be queued
+    // then.
     if (!schedules || (!this.#hasFired && handlers.schedules().length === 0)) return;
     this.#report.fired(await schedules.promote(LIMIT, (held) => this.#report.held(held)));
   }
@@ -78,7 +84,8 @@ export class TestSchedules {
       }
     }
     const job = occurrenceJob(row, { previous: row.lastAt, ...overrides }, await source.store.jobs.now());
-    // A real node runs schedules of scope `node` in any case, so put the job in a lane that the tester serves.
+    // A real node runs a schedule with `scope: 'node'` regardless of its lane. To match that, put the job in a lane
+    // that the tester serves.
     const lane = (row.scope === 'node' ? this.parts.settings.serveLanes?.[0] : undefined) ?? job.lane;
     await intake.submit(Promise.resolve({ ...job, lane }));
     return job.id;
@@ -86,8 +93,8 @@ export class TestSchedules {
 
   /**
    * Returns this application's schedules that have a next due time, from both `@Recurring` and `RecurringScheduler`.
-   * `ScheduleStore.due` is not used, because it takes a lease. After the clock has moved, that lease would expire far
-   * in the future and block later tests.
+   * `ScheduleStore.due` is not used, because it takes the lease for firing schedules. If a test has moved the clock
+   * forward, that lease would expire far in the future and block later tests.
    */
   async #own(store: ScheduleStore): Promise<{ readonly now: Date; readonly schedules: readonly Timed[] }> {
     const { shared } = this.parts.source;
@@ -135,7 +142,10 @@ export class TestSchedules {
   }
 }
 
-/** Builds a job that looks like an occurrence to its handler, but is not recorded as an occurrence of the schedule. */
+/**
+ * Builds a job that looks to its handler like a scheduled run. The job does not appear in the schedule's list of
+ * occurrences.
+ */
 function occurrenceJob(
   { id: scheduleId, template }: ScheduleRow,
   { scheduledFor, previous, missed = 0 }: Partial<Omit<Recurrence, 'scheduleId'>>,

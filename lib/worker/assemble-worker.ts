@@ -61,7 +61,10 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
     HandlerTransactions,
     'fault' | 'openJobIds' | 'abandonAll' | 'exhaustedPool' | 'limit'
   >;
-  /** Wakes jobs that wait at a step. It is `undefined` if the store does not support steps. */
+  /**
+   * Wakes jobs that are suspended, for example until their child jobs end. It is `undefined` if the store does not
+   * support steps.
+   */
   readonly waker: (ParentWaker & { readonly sweep: PeriodicTask }) | undefined;
   /** Counts outcomes for the statistics. It is `undefined` if the store keeps no such counters. */
   readonly tally: NodeCounters | undefined;
@@ -140,8 +143,8 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
 
   // These are the node's background tasks.
   const scheduleStore = unlessMissing(input.schedules);
-  // If the store does not support schedules, `input.schedules` is a placeholder that throws. A node with schedules from
-  // decorators uses that placeholder on purpose, so that registering them reports the error.
+  // If the store does not support schedules, `input.schedules` is a placeholder that throws. A node that has
+  // `@Recurring` methods uses the placeholder on purpose, so that the user gets an error when they are registered.
   const recurringStore = annotated.length > 0 ? input.schedules : scheduleStore;
   const recurring =
     runsJobs && recurringStore
@@ -168,8 +171,8 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     onWork: wakeLanes,
     onFault: (error) => void faults.failed('rescue', error),
   });
-  // A rescue that dead-letters a job may insert a job for a failure handler, but does not report in which lane. So wake
-  // the lanes of all failure handlers.
+  // When the jobs of a dead node are rescued, some may move to the dead letter. That can enqueue jobs for their failure
+  // handlers. The `rescued` event does not say in which lanes, so wake the lanes of all failure handlers.
   events.on('rescued', ({ failed }) => {
     if (failed > 0) wakeLanes(failureLanes);
   });
@@ -228,9 +231,9 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
 }
 
 /**
- * Returns the object through which the claimer and the recorder send their exchanges (requests that claim jobs or
- * record outcomes). The two loops do not wait for each other, so a mutex sends the requests one at a time unless the
- * store has the feature `concurrentExchanges`.
+ * Returns the object that sends `exchange` requests, which claim jobs or record their outcomes. One loop claims and
+ * another records, and they do not wait for each other. So a mutex sends the requests one at a time, unless the store
+ * has the feature `concurrentExchanges`.
  */
 function exchangerOf(queue: JobQueue): Pick<JobQueue, 'exchange'> {
   if (queue.features?.concurrentExchanges) return queue;

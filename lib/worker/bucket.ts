@@ -97,13 +97,13 @@ export class WorkerBucket {
   /** True if the bucket's lane is paused, according to the latest reply from the database. */
   paused = false;
   /**
-   * True if the last claim of jobs with limits counted those jobs against a rate limit. The next such claim must
-   * confirm that the jobs have started.
+   * True if this bucket's last claim took jobs that count against a rate limit. The bucket must confirm that those jobs
+   * have started when it next claims jobs with limits.
    */
   hasUnconfirmedStarts = false;
   /**
-   * True if the last claim of jobs with limits left slots free for jobs without limits, but the claim that followed
-   * could not fill them. The next claim of jobs with limits then leaves no slots free.
+   * A bucket claims jobs with limits first, and leaves some slots for jobs without limits. This flag is true if those
+   * slots stayed empty last time. The next claim of jobs with limits may then use all slots.
    */
   leftSlotsUnused = false;
   /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
@@ -114,8 +114,8 @@ export class WorkerBucket {
   #sliceEndsMs: number | undefined;
   #idleEmitted = false;
   /**
-   * The claim request in flight: the number of reserved slots, and the cancellations (job id to `claimSeq`) that
-   * arrived before the reply.
+   * The claim request that is waiting for its reply. `slots` is the number of slots reserved for it. `canceled` lists
+   * the jobs that were canceled meanwhile, as a map from job id to `claimSeq`.
    */
   #request: { slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
 
@@ -183,8 +183,8 @@ export class WorkerBucket {
 
   /**
    * The number of slots that a claim may fill. Buffered jobs go first, so this is 0 while the buffer has jobs. The
-   * number is also limited by the free space in the queue of unwritten outcomes (`outbox`), because a job must not
-   * start if its outcome could not be queued.
+   * number never exceeds the free space in `outbox`, the queue of unwritten outcomes. A job must not start if its
+   * outcome could not be queued.
    */
   get freeSlots(): number {
     return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.capacity);
@@ -193,8 +193,8 @@ export class WorkerBucket {
   get pollSituation(): PollSituation {
     return {
       claiming: this.#state === 'serving',
-      // A bucket is notified of free slots only while it wants to claim. So a bucket that knows of no work must keep
-      // polling, even if other buckets have taken all slots.
+      // If the bucket knows of no due jobs, report unlimited slots, so that it keeps polling even when all slots are
+      // taken. Such a bucket is not notified when a slot becomes free.
       freeSlots: this.poll.mayHaveWork ? this.freeSlots : Infinity,
       wakeupsExpected: this.parts.messages.connected,
     };
@@ -264,8 +264,8 @@ export class WorkerBucket {
   }
 
   /**
-   * Applies the bucket's status from a reply: lost, drained or paused. Both the claimer and the recorder call this for
-   * every reply.
+   * Updates the bucket if a reply from the database says that the bucket is lost, drained or paused. Called for every
+   * reply, whether the request claimed jobs or recorded outcomes.
    */
   applyReply(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
     this.paused = answer.paused;
@@ -289,8 +289,8 @@ export class WorkerBucket {
   }
 
   /**
-   * True if the bucket may claim more jobs with limits. Such a claim also confirms that the jobs from the previous one
-   * have started, so the bucket must wait until their handlers have really been called.
+   * True if the bucket may claim more jobs with limits. That request also confirms that the previously claimed jobs
+   * with limits have started. So the bucket must wait until their handlers have really been called.
    */
   get mayAdmit(): boolean {
     return !(this.hasUnconfirmedStarts && this.running.awaitsStart);
@@ -318,8 +318,9 @@ export class WorkerBucket {
   }
 
   /**
-   * Notifies the bucket that there may be work, now or after `dueInMs`. Claims continue to scan where the last claim
-   * stopped. `behind` means that the job may sort before that position, where claims would not see it.
+   * Notifies the bucket that there may be work, now or after `dueInMs`. Each claim scans the pending jobs from where
+   * the last claim stopped. `behind` means that the new job may sort before that position, so a normal claim would miss
+   * it.
    */
   wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
     if (behind) this.cursors.behind();
@@ -353,9 +354,11 @@ export class WorkerBucket {
   }
 
   /**
-   * Drops the claims that `isVoid` selects, after the database has crashed or failed over. Then the bucket checks for
-   * work that lost commits have brought back. A job whose outcome was lost may be assigned to this bucket again. A job
-   * whose claim was lost is pending again, at a position that the bucket's claims have already scanned past.
+   * Called after the database has crashed or failed over, and may have lost commits. Drops the claims that `isVoid`
+   * selects, and then looks for two kinds of jobs:
+   *
+   * - If a job's outcome was lost, the job may be assigned to this bucket again.
+   * - If a job's claim was lost, the job is pending again, at a position that this bucket has already scanned.
    */
   afterFailover(isVoid: (claim: ClaimRef) => boolean): void {
     this.buffer.takeAll(isVoid);
@@ -364,7 +367,7 @@ export class WorkerBucket {
     this.dueAgain(undefined);
   }
 
-  /** Switches the bucket between the states `serving` and `held`. */
+  /** Suspends or resumes the bucket. In the state `held`, the bucket neither claims nor starts jobs. */
   hold(held: boolean): void {
     if (this.hasEnded) return;
     this.#state = held ? 'held' : 'serving';
@@ -384,7 +387,7 @@ export class WorkerBucket {
     if (dueInMs < Infinity) this.#wakeOtherNodes({ dueInMs });
   }
 
-  /** Moves the bucket to the state `lost`, which drops the buffered jobs and aborts the running jobs. */
+  /** Marks the bucket as taken away from this node (`lost`). Drops the buffered jobs and aborts the running jobs. */
   lose(): void {
     if (this.#state === 'lost') return;
     this.buffer.takeAll();
@@ -396,8 +399,8 @@ export class WorkerBucket {
   }
 
   /**
-   * Releases the jobs that are still running, and the jobs whose outcomes the database rejects. This is the last step
-   * of a `finishing` bucket. Returns the number of running jobs that were released.
+   * Releases the jobs that are still running, and any job whose outcome the database keeps rejecting. This is the last
+   * step of draining a bucket. Returns the number of running jobs that were released.
    */
   release(): number {
     this.outbox.beginLastFlush();
@@ -413,7 +416,10 @@ export class WorkerBucket {
     this.parts.faults.forget(this.ref.id);
   }
 
-  /** Starts jobs and notifies waiters after the bucket has changed, for example after a reply or a failed request. */
+  /**
+   * Starts buffered jobs, and notifies any code that waits for this bucket to change. Called after a database reply or
+   * a failed request, for example.
+   */
   changed(): void {
     this.advance();
     this.#notifyWaiters();
@@ -457,7 +463,7 @@ export class WorkerBucket {
     this.#lackingPermits.add(job);
     try {
       const turns = await limits.permitsFor(job);
-      // The job is marked as not started, so that losing this claim is not reported as a lost execution.
+      // Mark the job as not started. If the node then loses the claim, no lost execution is reported.
       const waits = turns && { ...turns, name, version, lane, priority };
       this.outbox.add({ ...job, begun: false }, { id, claimSeq, outcome: 'released', limits: waits });
     } catch (error) {

@@ -26,16 +26,19 @@ import { faultDelayMs, retry } from '../support/timing/retry.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**
- * After this node frees a permit, its next claim may reuse it. If that claim does not, or does not come within this
- * time, the other nodes are woken to use the permit.
+ * When this node frees a permit, it has this long to reuse the permit in its next claim. If the permit is not reused,
+ * the other nodes are woken to use it.
  */
 const OFFER_AFTER_MS = 3;
 /**
- * At this interval, the node declares its limits to the store, and checks for jobs that wait for limits that the
- * handlers on this node do not have.
+ * The interval of two periodic tasks. The node declares its limits to the store. It also checks for jobs that were
+ * enqueued with limits, although their handler on this node has none.
  */
 const CHECK_INTERVAL_MS = 30_000;
-/** A warning is logged when this many requests for jobs with limits in a row could not get their database lock. */
+/**
+ * Claiming jobs with limits needs a database lock. A warning is logged when this many claims in a row could not get
+ * that lock.
+ */
 const BUSY_ADMISSIONS_BEFORE_WARNING = 3;
 
 const RELEASE = 'release of kept permits';
@@ -68,8 +71,8 @@ export class NodeLimits {
   readonly #offer: Alarm;
   readonly #warnedNames = new Throttle();
   /**
-   * The ended claims whose permits the database may still count as taken, and that must be released. The request for
-   * the first entries may already be in flight.
+   * The claims that have ended, but whose permits must still be released in the database. A request to release the
+   * first entries may already be in flight.
    */
   readonly #toRelease: ClaimRef[] = [];
   readonly #stop = new AbortController();
@@ -113,9 +116,9 @@ export class NodeLimits {
   }
 
   /**
-   * Sends an admission, which claims jobs that can get all of their permits.
+   * Claims jobs with limits. A job is claimed only if it can get all of its permits.
    *
-   * @param alone - If true, the admission leaves no slots free for jobs without limits.
+   * @param alone - If true, the claim leaves no slots free for jobs without limits.
    */
   async admit(request: ExchangeRequest, alone: boolean): Promise<AdmissionAnswer & ExchangeAnswer> {
     const { store, logger } = this.parts;
@@ -202,8 +205,8 @@ export class NodeLimits {
   }
 
   /**
-   * Checks for jobs that wait for limits although their handler on this node has no limits. If there are any, the node
-   * starts to request jobs with limits too, because otherwise those jobs would wait forever.
+   * Checks for jobs that were enqueued with limits, although their handler on this node has none. If there are any, the
+   * node starts to claim jobs with limits too. Otherwise those jobs would wait forever.
    */
   async #checkForUnknownLimits(): Promise<void> {
     const { store, handlers, logger, wake } = this.parts;

@@ -36,8 +36,8 @@ export class OrphanedClaims {
   }
 
   /**
-   * Finds the jobs that the database has assigned to the bucket without the node knowing, and takes them on. This
-   * counts as the bucket's request in flight, so the bucket cannot get new claims during the search. Never rejects.
+   * Finds the jobs that the database has assigned to the bucket without the node knowing, and adds them to the bucket.
+   * A bucket sends only one request at a time, so it claims no new jobs during this search. Never rejects.
    */
   async adopt(bucket: WorkerBucket): Promise<void> {
     const { clock, events, logger } = this.parts;
@@ -50,8 +50,8 @@ export class OrphanedClaims {
 
       const jobs = strays.map(({ job }) => job);
       bucket.accept(jobs.filter(({ turns }) => !turns));
-      // Jobs with limits are released and not run. The permits were granted a while ago, so the starts may no longer
-      // count against a rate limit, and a limit may have been paused since.
+      // Release jobs with limits instead of running them, because their permits were granted a while ago. By now, the
+      // jobs may no longer count against a rate limit, or a limit may have been paused.
       bucket.releaseUnstarted(jobs.filter(({ turns }) => turns));
       // The adopted jobs may have been paused while the node did not know about them.
       bucket.buffer.requireCheck();

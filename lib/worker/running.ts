@@ -47,7 +47,10 @@ export interface RunningParts extends Pick<NodeBasics, 'clock' | 'events'> {
 export interface RunningListener {
   /** Called when an outcome or a progress report was queued for writing to the database. */
   readonly onReport: () => void;
-  /** Called when the transaction of a transactional job with limits has opened, and the handler was called. */
+  /**
+   * Called when the handler of a transactional job with limits is called. This happens only after the job's transaction
+   * has opened.
+   */
   readonly onLateStart: () => void;
   readonly onSlotFree: (tookMs: number, nowMs: number) => void;
   /** Called when a handler's own transaction has committed an outcome that makes the job due again after `delayMs`. */
@@ -177,7 +180,7 @@ export class RunningJobs implements ExecutionListener {
   }
 
   ended(execution: Execution, late: LateOutcome | undefined): void {
-    // A transactional execution ends without an outcome only if the claim turned out to be lost, before or after the
+    // If a transactional execution ends without an outcome, its claim must have been lost, either before or after the
     // handler ran.
     if (execution.commit === 'none' && this.#isHeld(execution)) this.#lose(execution, 'lost');
     if (late) this.#late(execution, late);
@@ -226,8 +229,9 @@ export class RunningJobs implements ExecutionListener {
 }
 
 /**
- * Returns the outcome that releases a claim. Its error message always says that the node shut down. The message is
- * stored only for jobs that have started, and a shutdown is the usual reason to release those.
+ * Returns the outcome that releases a claimed job, so that the job can run again. The error message in the outcome
+ * always says that the node shut down. That message is stored only for jobs that have started, and those are usually
+ * released because of a shutdown.
  */
 export function releaseOf({ id, claimSeq }: ClaimRef, { node }: BucketRef): Settlement {
   return { id, claimSeq, outcome: 'released', error: `Node ${node.id} shut down, so the job was released.` };
@@ -256,7 +260,7 @@ export function emitLost(
  * Logs and emits the outcome of an execution. Call it only after the outcome is committed, because a crash before the
  * commit would make the events untrue.
  *
- * @param beginsUndo - True if the store has replied that this failed job stays live to run its undo.
+ * @param beginsUndo - True if the job has failed, but stays live to run the compensations of its steps.
  */
 export function emitSettled(
   events: EngineEvents,

@@ -9,7 +9,10 @@ import { linkTo, type Query } from '../route.js';
 
 const SEARCH_DURATION_MS = 5_000;
 
-/** @param from - The cursor that came with the empty page, or `undefined` if all jobs have been scanned. */
+/**
+ * @param from - The cursor from the last search request, which found nothing. It is `undefined` if all jobs have been
+ * scanned.
+ */
 export function ContinueSearch({ filter, from }: { filter: Query; from: string | undefined }) {
   const cursor = useRef(from);
   const [halt, setHalt] = useState<string>();

@@ -15,7 +15,10 @@ import { mapInSlices } from '../../support/timing/slices.js';
 /** The fields that hold JSON data of the app. All other redacted fields are strings. */
 export const DATA_FIELDS: readonly string[] = ['payload', 'result', 'progress', 'metadata'];
 
-/** Maps each key of Ratchet's records that can hold user data to the `field` that is passed to the hook. */
+/**
+ * Lists the properties that can hold user data, each with the `field` name that the app's `redact` hook receives for
+ * it.
+ */
 const FIELD_OF_KEY = new Map<string, RedactContext['field']>([
   ['payload', 'payload'],
   ['result', 'result'],
@@ -87,8 +90,8 @@ export class Redaction {
     if (!isPlainObject(stored) || !isPlainObject(stored['job'])) return this.#redactValue(stored, context);
     const shown = this.#redactValue(this.of(stored, failedJob), context);
     if (!isPlainObject(shown) || !isPlainObject(shown['job'])) return shown;
-    // The default redaction mistakes a name such as `password:reset` for a secret. Restore such a value if the hook
-    // returned the same result as the default redaction. If the app's hook made a different change, keep that change.
+    // The default redaction mistakes a name such as `password:reset` for a secret. So restore the original value if the
+    // `redact` hook changed it exactly as the default would. If the hook made a different change, keep that change.
     for (const key of ['name', 'lane', 'businessKey', 'tags']) {
       const original = stored['job'][key];
       if (JSON.stringify(shown['job'][key]) === JSON.stringify(redactSecrets(original)))
@@ -118,8 +121,8 @@ export class Redaction {
       }
       if (shown === undefined || shown === null) return REDACTED;
       if (DATA_FIELDS.includes(context.field)) return JSON.parse(JSON.stringify(shown));
-      // A hook that was written for payloads may return an object for a string. The default redaction is used in that
-      // case.
+      // The app's `redact` hook may have been written for payloads, and return an object even when it is given a
+      // string. Use the default redaction in that case.
       return typeof shown === 'string' ? shown : redactSecrets(value);
     } catch (error) {
       // Only the error's name is logged, because its message may quote the secret value.

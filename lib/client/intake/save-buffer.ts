@@ -34,8 +34,8 @@ interface Caller {
  * Accepts buffered jobs immediately and saves them in call order, with one combined insert at a time. The inserts are
  * retried for as long as the database is unreachable.
  *
- * A job counts against the limits until that job is committed or rejected. When the buffer is full, further calls wait
- * in order. The waiting calls have the same limits as the buffer, and calls beyond those limits are rejected
+ * A job takes up space in the buffer until it is committed or rejected. When the buffer is full, further calls wait in
+ * order. The waiting calls may hold as many jobs and bytes as the buffer itself. Any further call is rejected
  * immediately.
  */
 export class SaveBuffer {
@@ -192,7 +192,7 @@ export class UnsavedReport {
     private readonly events: EngineEvents,
   ) {}
 
-  /** Reports jobs that were not saved, or whose insert is in doubt. */
+  /** Reports jobs that were not saved, or for which it is unknown whether the insert was committed. */
   unsaved(jobs: readonly NewJob[], error: unknown): void {
     this.#lastError = error;
     for (const { name } of jobs) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
@@ -203,7 +203,8 @@ export class UnsavedReport {
     }
     if (this.#nextLine.isSet) return;
     const waitMs = this.#loggedAtMs + LOG_INTERVAL_MS - realTime.monotonicMs();
-    // Always log from a timer, so that the other calls of the same failed insert appear in the same log line.
+    // Always log from a timer. One failed insert can affect several `enqueue` calls, and they should share one log
+    // line.
     this.#nextLine.set(waitMs, () => this.logNow());
   }
 

@@ -52,8 +52,8 @@ function describe(cycle: WaitCycle): string {
 }
 
 /**
- * Picks which wait in a deadlock the user is advised to break. A wait in an ordered queue that can be ended by pausing
- * a job is preferred, because pausing loses no work.
+ * When jobs wait for each other in a cycle, picks the link that the user is advised to break. The function prefers a
+ * link that can be broken by pausing a job in an ordered queue, because pausing loses no work.
  */
 function linkToBreak(cycle: WaitCycle): WaitLink | undefined {
   const queues = cycle.filter(({ limit }) => limit !== undefined);

@@ -299,8 +299,8 @@ function noHandler(context: WorkCase): Obstacle | undefined {
 }
 
 /**
- * Finds the last node that had the job's handler. Registered nodes are searched too, because a node that has stopped
- * sending heartbeats is not in `lastHandlers` until it is removed.
+ * Finds the last node that had the job's handler. `lastHandlers` only covers nodes that have been removed. So the
+ * registered nodes are searched too, because they may include a node that has stopped sending heartbeats.
  */
 function lastHandler({ job, cluster, now }: WorkCase): ReasonData['no_node'] & { clause: string } {
   const [last] = [
@@ -363,8 +363,8 @@ function noBucket({ job, live, withVersion, claiming }: WorkCase): Obstacle | un
       nodes,
     };
   }
-  // Normally a node opens a fallback bucket to run the jobs of a lane that no node serves. That does not happen while
-  // any node serves the lane and priority, even if that node lacks the handler.
+  // If no node serves a lane, some node normally runs its jobs in a fallback bucket. But no fallback bucket is opened
+  // while any node serves the job's lane and priority, even if that node lacks the handler.
   const others = idsOf(live.filter((node) => serves(node, job)));
   const fallback =
     others.length > 0 || withVersion.every(isDrained)

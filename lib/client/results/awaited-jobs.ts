@@ -40,7 +40,7 @@ export interface Awaiter {
 /** A pending call of `result()`. */
 export class ResultCall implements Awaiter {
   constructor(
-    /** The job name that the handle expects, if the handle got its result type from a definition. */
+    /** The name that the job must have. It is set if the result type of the job handle came from a job definition. */
     private readonly name: string | undefined,
     private readonly within: JobArrival | undefined,
     private readonly resolve: (result: unknown) => void,
@@ -125,8 +125,8 @@ const MAX_WATCHED_INTERVAL_MS = 250;
 export interface Poll {
   readonly ids: readonly string[];
   /**
-   * The number of ids at the start of `ids` that are polled ahead of the regular schedule, because a caller has just
-   * started to wait for the job or the job was reported as ended.
+   * The number of urgent job ids, which come first in `ids`. A job is urgent if a caller has just started to wait for
+   * it, or if it was reported as ended.
    */
   readonly urgentCount: number;
   /** True if the store must search all of its jobs, because an earlier, cheaper search did not find these ids. */
@@ -227,8 +227,8 @@ export class PollPlanner {
   }
 
   /**
-   * Returns the ids for the next poll: first the ids in `hurried`, and then as many as fit from the regular pass over
-   * all awaited ids. Starts a new pass if one is due.
+   * Returns the job ids for the next poll. The urgent ids (`hurried`) come first. The remaining space is filled from
+   * the regular pass over all awaited ids, and a new pass starts if one is due.
    */
   #fillFromRound(hurried: readonly string[], nowMs: number): string[] {
     const ids = [...hurried];
@@ -263,8 +263,8 @@ function take(ids: Set<string>, maxCount: number): string[] {
 }
 
 /**
- * Other nodes are asked to report a job's end only after a caller has waited this long. The first polls find the jobs
- * that end sooner.
+ * Other nodes are asked to report a job's end only after a caller has waited this long. Jobs that end sooner are found
+ * by polling.
  */
 const ANNOUNCE_AFTER_MS = 200;
 /**

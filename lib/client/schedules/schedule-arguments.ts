@@ -107,8 +107,8 @@ export interface ReadPatch {
 export function readPatch(id: unknown, given: unknown): ReadPatch {
   const label = labelOf('update', id);
   return readInput(given, 'patch', scheduleRefusal(label), (input) => {
-    // Inherited properties are ignored for the options in `SCHEDULE_RULES`. Only the patch's own properties can change
-    // them.
+    // For the options in `SCHEDULE_RULES`, only own properties of the patch object count. Inherited properties are
+    // ignored.
     const all = input.object(Object.keys(PATCH_RULES));
     const keys = Object.keys(PATCH_RULES).filter(
       (key) => !(key in SCHEDULE_RULES) || Object.hasOwn(all, key),

@@ -128,8 +128,8 @@ function fromOptions({ url: given, socketOptions, ...options }: ClientOptions): 
         clientProperties: { connection_name: 'ratchet' },
         ...(socketOptions as object | undefined),
         recovery: undefined,
-        // On close, amqplib waits for a reply from the broker. This signal is the only way to destroy the socket if no
-        // reply comes.
+        // On close, amqplib waits for a reply from the broker. If no reply comes, this abort signal is the only way to
+        // destroy the socket.
         signal: link.closeSignal(),
       };
       const connection = await connect(url?.href ?? options, settings);

@@ -24,8 +24,9 @@ const MAX_OFFSET_SECONDS = 16 * HOUR;
 /** An upper bound for how far clocks were ever put back. The largest change was one day, when the date line moved. */
 const MAX_OVERLAP_SECONDS = 26 * HOUR;
 /**
- * The distance between two samples of the offset. It must be shorter than the time between any two clock changes of a
- * zone. The shortest such time since 1970 is just under a week (Brazil, October 2000).
+ * Clock changes are found by sampling the UTC offset at this interval. The interval must be shorter than the time
+ * between any two clock changes of a zone. The shortest such time since 1970 is just under a week (Brazil, October
+ * 2000).
  */
 const STEP = 4 * 24 * HOUR;
 /**
@@ -86,8 +87,8 @@ export class TimeZone {
   }
 
   /**
-   * Returns the latest local time that the clocks have shown up to this instant. While an hour is being repeated after
-   * the clocks were put back, that is the end of that hour.
+   * Returns the latest local time that the clocks have shown up to this instant. For example, if the clocks were put
+   * back from 03:00 to 02:00, the result stays at the end of that hour while the hour repeats.
    */
   reached(second: number): number {
     let span = this.spanAt(second);

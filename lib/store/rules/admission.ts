@@ -10,12 +10,15 @@ import { holdKeyOf, LOOP_EXECUTIONS, type Turn } from '../../jobs/turns.js';
 import type { AdmissionRequest, LimitNumbers } from '../limit-store.js';
 
 /**
- * Until the node confirms that it has called a job's handler, the job's start counts against a rate limit for the
- * limit's window plus this time.
+ * A claimed job counts against a rate limit for the length of the limit's window. This extra time is added as long as
+ * the node has not confirmed that it has called the job's handler.
  */
 export const UNCONFIRMED_MS = 5_000;
 const WOKEN_HEAD_START_MS = 0.001;
-/** The delay before a used-up rate limit is checked again, while a node has not yet confirmed that it started a job. */
+/**
+ * The delay before an exhausted rate limit is checked again, if a node has yet to confirm the start of a job under that
+ * limit.
+ */
 const CONFIRMATION_MS = 20;
 
 /**
@@ -110,17 +113,20 @@ export interface Candidate extends DueJob {
    * keeps the backlog of one key from delaying other keys.
    */
   readonly since: Position;
-  /** True if the job was woken from a wait and goes before the backlog. The function `goesFirst` decides this. */
+  /**
+   * True if the job is resuming after a sleep or a wait, and may start before the other due jobs of its priority. The
+   * function `goesFirst` decides this.
+   */
   readonly goesFirst: boolean;
-  /** True if the job was running in two or more crashes. */
+  /** True if the job was running during two or more node crashes. */
   readonly isSuspect: boolean;
   readonly permits: readonly Permit[];
 }
 
 /**
- * Decides whether a job that was woken from a wait goes before the backlog of its priority. Usually it does, but two
- * cases could starve the backlog. A job may wait and wake in a loop, or one limit key may have more woken jobs than the
- * last claim took. So in one of every `FAIR_ROUND_EVERY` claims, such jobs wait like all other jobs.
+ * Decides whether a job that resumes after a sleep or a wait starts before the other due jobs of its priority. Usually
+ * it does. But the other jobs could starve if a job sleeps in a loop, or if one limit key has more resuming jobs than a
+ * claim can take. In these two cases, resuming jobs lose their head start in one of every `FAIR_ROUND_EVERY` claims.
  */
 export function goesFirst(
   job: { executions: number; isOrdered: boolean; wasQueueServed: boolean },
@@ -152,7 +158,10 @@ export interface Admissions<Job> {
   readonly cutOff: boolean;
   /** True if at least one job got all of its permits, even if a job without limits then won its slot. */
   readonly hadPermits: boolean;
-  /** The ids of the permits that are left for higher-ranked jobs of other buckets. `leftTo` lists those jobs. */
+  /**
+   * The ids of the permits that this bucket leaves unused, because jobs of other buckets should get them first.
+   * `leftTo` lists those jobs.
+   */
   readonly leftPermits: ReadonlySet<string>;
   readonly leftTo: readonly Job[];
 }
@@ -163,7 +172,8 @@ export function chooseAdmissions<Job extends Candidate>(
 ): Admissions<Job> {
   const max = request.want + request.wantAhead;
   const heads = queues.flatMap(([head]) => head ?? []);
-  // To put a woken job first, treat it as slightly older than the oldest job of its priority.
+  // A job that resumes after a sleep or a wait should start first. So treat it as slightly older than the oldest job of
+  // its priority.
   const firstMs = new Map<number, number>();
   const limited = [...heads, ...rivals].map(({ priority, since }) => ({ priority, atMs: since.atMs }));
   for (const { priority, atMs } of [...limited, ...unlimited])
@@ -200,8 +210,9 @@ export function chooseAdmissions<Job extends Candidate>(
   const leftPermits = new Set(own.flatMap((job) => outranked.get(job) ?? []));
   const winners = own.filter((job) => !outranked.has(job));
 
-  // The jobs that got permits compete for slots with jobs without limits, by priority and due time. The slots that they
-  // win are then shared out in the order of `winners`, which is fair across limit keys.
+  // Jobs with limits (`winners`) and jobs without limits compete for the free slots, by priority and due time. This
+  // only decides how many slots go to `winners`. Those slots are filled in the order of `winners`, which is fair across
+  // limit keys.
   const positions = winners.map((job) => positioned(job, job)).sort(inClaimOrder);
   const slots = [
     ...positions.map((position, index) => ({ place: position, job: winners[index] })),
@@ -250,8 +261,8 @@ export function byPosition(a: Position, b: Position): number {
 }
 
 /**
- * Returns a job's position among the jobs of one limit key that must run in order. A job that has already run keeps the
- * position from its enqueue, and a delayed job takes its position when it is due.
+ * Returns the time by which a job is sorted among the ordered jobs of its limit key. A job that has already run is
+ * sorted by its enqueue time. A delayed job that has not run yet is sorted by its due time.
  */
 export function orderedPositionMs(executions: number, createdAt: Date, scheduledAt: Date): number {
   return executions > 0 ? createdAt.getTime() : Math.max(createdAt.getTime(), scheduledAt.getTime());

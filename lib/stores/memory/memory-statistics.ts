@@ -148,8 +148,8 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
   }
 
   /**
-   * Returns the current interval for each interval length, and creates it if necessary. Also deletes the intervals that
-   * are too old for any time series.
+   * Job counters are kept in time intervals of several lengths. Returns the current interval of each length, and
+   * creates it if necessary. Also deletes the intervals that are too old for any time series.
    */
   #currentIntervals(now: Date): CounterInterval[] {
     const { tallies } = this.session.data;

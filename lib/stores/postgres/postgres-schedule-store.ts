@@ -35,8 +35,8 @@ import { writeMark, writeSchedules } from './schedules/write.js';
 import type { PostgresSession } from './session.js';
 
 /**
- * Stores recurring schedules, and uses the job store's connections and clock. Methods that a process without a worker
- * also calls use the app's connections. All other methods use the service connection. The job store opens and closes
+ * Stores recurring schedules, and uses the job store's connections and clock. Methods that only a worker calls use the
+ * worker's connection for background work. All other methods use the app's connections. The job store opens and closes
  * the connections.
  */
 export class PostgresScheduleStore extends ScheduleStore {

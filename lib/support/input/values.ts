@@ -59,7 +59,10 @@ const DURATION_PART = /(\d+(?:\.\d+)?|\.\d+)\s*([a-z]+)(?:(?:,?\s+and\s+|,\s*|\s
  */
 export const MAX_DURATION_MS = 100 * 365 * 86_400_000;
 
-/** Describes the formats of a duration in error messages. Use this when the option has its own maximum. */
+/**
+ * Describes the formats of a duration in error messages, without the general maximum of 100 years. Use this for an
+ * option that has its own maximum.
+ */
 export const DURATION_FORMS = "a number of milliseconds, or a string such as '30s', '5 min', '1h30m' or '7d'";
 
 /** Describes a valid duration in error messages, including the general maximum. */

@@ -6,7 +6,10 @@ import { Alarm, type Clock } from './clock.js';
 
 export interface PeriodicTaskOptions {
   readonly clock: Clock;
-  /** The pause between the end of one run and the start of the next. A function is called again before each pause. */
+  /**
+   * The pause between the end of one run and the start of the next. If this is a function, it is called before each
+   * pause.
+   */
   readonly everyMs: number | (() => number);
   readonly run: () => Promise<void> | void;
   /** Receives the error of a run that threw. Must not throw. */

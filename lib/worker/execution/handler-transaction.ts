@@ -24,8 +24,8 @@ import type { StoreRetries } from '../store-retries.js';
 import type { TransactionTrouble } from './transaction-trouble.js';
 
 /**
- * The failures of the transaction's last write that are not the handler's fault, such as a write conflict or a held
- * lock.
+ * If the last write of a handler's transaction fails in one of these ways, the handler is not to blame, and no retry is
+ * used. Examples are a write conflict and a lock that another session holds.
  */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];
 
@@ -137,9 +137,8 @@ export class HandlerTransaction {
   }
 
   /**
-   * Returns true if the handler's error should not use a retry. This applies to database errors that the store can
-   * repair, which a handler can get when it enqueues a child job. It applies only a few times in a row for each job.
-   * Called after the rollback.
+   * Returns true if the handler's error should not use a retry. For example, enqueuing a child job can cause a database
+   * error that the store is able to repair. A job gets only a few such free tries in a row. Called after the rollback.
    */
   async excuses(error: unknown): Promise<boolean> {
     const { excusedTries, job } = this.parts;
@@ -151,9 +150,9 @@ export class HandlerTransaction {
   }
 
   /**
-   * Returns a description if the database server caused the error of the handler or the commit, and otherwise
-   * undefined. Called after the rollback. The server is checked directly, because the error cannot prove that the
-   * server is unavailable: handlers wrap errors, and a handler can also break its own connection.
+   * Checks whether a problem of the database server made the handler or the commit fail. Returns a description of the
+   * problem, or undefined. Called after the rollback. The server is checked directly, because the error alone proves
+   * nothing: handlers wrap errors, and a handler can also break its own connection.
    */
   async serverFault(error: unknown): Promise<string | undefined> {
     const { source, trouble } = this.parts;
@@ -252,8 +251,8 @@ export class HandlerTransaction {
 }
 
 /**
- * The number of times in a row that a job can be released for an error that its handler did not cause. The next error
- * uses a retry.
+ * How many times in a row a job can run again without using a retry, after errors that its handler did not cause. The
+ * next such error uses a retry.
  */
 export const MAX_EXCUSED_TRIES = 3;
 /**

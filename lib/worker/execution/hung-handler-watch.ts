@@ -9,13 +9,13 @@ import type { HungHandlers } from '../../events/ratchet-monitor.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
 
 /**
- * The time for which an aborted handler may run before the first warning, and the minimum time between two warnings.
- * The wait doubles after each warning about a handler.
+ * A warning is logged if a handler is still running this long after it was aborted. This is also the minimum time
+ * between two warnings. The delay doubles after each warning about the same handler.
  */
 const FIRST_WARNING_MS = 5_000;
 /**
- * The time for which an aborted handler may run at shutdown before the warning. That warning is not repeated, because a
- * stopped node needs no slots.
+ * At shutdown, a warning is logged if a handler is still running this long after it was aborted. The warning is not
+ * repeated, because a stopped node no longer needs the handler's slot.
  */
 const SHUTDOWN_WARNING_MS = 400;
 /** Handlers whose warnings are due within this time of each other share one log line. */

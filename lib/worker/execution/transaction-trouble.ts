@@ -10,8 +10,8 @@ import type { Clock } from '../../support/timing/clock.js';
 import { MAX_PAUSE_MS } from './setbacks.js';
 
 /**
- * A failure is forgotten after this time. An affected job would have run again by then, so the job has ended or moved
- * to another node.
+ * A transaction failure is forgotten after this time. The affected job would have been retried by then. If no new
+ * failure was reported, that job has ended or moved to another node.
  */
 const FORGET_AFTER_MS = 3 * MAX_PAUSE_MS;
 const MAX_MESSAGE_LENGTH = 1_000;
@@ -32,8 +32,8 @@ export class TransactionTrouble {
   }
 
   /**
-   * The time since the last failure. Infinity once a later transaction has succeeded at the point where that one
-   * failed.
+   * The time since a transaction last failed to begin or commit. Infinity if there was no failure, or if the same
+   * operation has succeeded since.
    */
   get ageMs(): number {
     return this.clock.monotonicMs() - (this.#last?.atMs ?? -Infinity);

@@ -23,7 +23,10 @@ export interface BeatListener {
    * main thread runs again.
    */
   silenced(aliveAgoMs: number): void;
-  /** Reports that heartbeats are sent in a different way from here on. `message` is a warning for the log. */
+  /**
+   * Reports a change in how heartbeats are sent, such as a fallback to the main thread. `message` is a warning for the
+   * log.
+   */
   changed(message: string): void;
 }
 

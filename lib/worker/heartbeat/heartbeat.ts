@@ -40,8 +40,8 @@ export interface HeartbeatListener {
   /** Reports whether an operator has drained the node. Called after each heartbeat that found the node alive. */
   cordoned(yes: boolean): void;
   /**
-   * Reports that a schedule is due in `inMs` milliseconds. `inMs` is 0 if a schedule is due now, or if an occurrence
-   * that had to wait can now become a job.
+   * Reports that a schedule is due in `inMs` milliseconds. `inMs` is 0 if a schedule is due now, or if a schedule's
+   * previous job has ended and its next run is already queued.
    */
   scheduled(inMs: number): void;
   /** Reports that other nodes have declared this node dead, and are rescuing its jobs. */
@@ -64,9 +64,9 @@ export interface HeartbeatParts extends Pick<NodeBasics, 'clock' | 'events' | 'l
 
 const TICK_MS = 1_000;
 /**
- * The fraction of the grace period for which a node's own heartbeats must have succeeded before it may declare other
- * nodes dead. After a database outage or a pause of the machine, the last heartbeat of every node is old. The first
- * node to recover must give the others time to recover too.
+ * A node may declare other nodes dead only after its own heartbeats have succeeded for this fraction of the grace
+ * period. After a database outage or a pause of the machine, the last heartbeat of every node is old. The first node to
+ * recover must give the others time to recover too.
  */
 const STEADY_FRACTION = 1 / 2;
 /** A gap between two heartbeat replies counts as a pause if it is longer than this fraction of the grace period. */
@@ -98,7 +98,7 @@ export class Heartbeat {
   #hasLoggedLoss = false;
   #dead = false;
   #faults = 0;
-  /** The time since which every heartbeat has succeeded without a pause. */
+  /** The start of the current unbroken series of successful heartbeats. A failure or a long gap ends the series. */
   #steadySinceMs: number | undefined;
   #answeredMs: number | undefined;
   readonly #lagLines: Throttle;
@@ -209,8 +209,8 @@ export class Heartbeat {
   }
 
   /**
-   * Logs the loss or recovery of the lease. A node that has just registered again has no lease yet. That is normal, and
-   * is logged only once the grace period is over.
+   * Logs that the node has lost or regained its lease, which allows it to claim jobs. A node that has just registered
+   * again has no lease yet. That is normal, so it is logged only if the lease is still missing after the grace period.
    */
   #logLease(held: boolean): void {
     const { beater, clock, limits, logger } = this.#parts;
@@ -300,7 +300,7 @@ export class Heartbeat {
   }
 }
 
-/** Measures how long the event loop was blocked, by how late a timer fires that is due every `everyMs`. */
+/** Measures how long the event loop was blocked. A timer is due every `everyMs`, and the lag is how late it fires. */
 class LoopLag {
   #dueMs: number | undefined;
   readonly #nextTick: Alarm;

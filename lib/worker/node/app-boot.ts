@@ -6,9 +6,9 @@ import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { Clock } from '../../support/timing/clock.js';
 
-/** The time after which an app that is not initialized gets a warning, counted from the app's creation. */
+/** A warning is logged if the app is still not initialized this long after it was created. */
 const NO_INIT_MS = 10_000;
-/** The time after which an app that is not initialized gets a warning, counted from its first enqueue. */
+/** A warning is logged if the app is still not initialized this long after its first enqueue. */
 const NO_INIT_AFTER_ENQUEUE_MS = 2_000;
 /** The time after which a warning is logged if jobs are still waiting for the bootstrap hooks of other modules. */
 const LONG_HOOKS_MS = 10_000;

@@ -8,7 +8,7 @@ import { Alarm, type Clock } from '../../support/timing/clock.js';
 /** The time limits for one step of the shutdown. */
 export interface StepLimit {
   readonly maxMs: number;
-  /** The time by which the step may run past the drain's deadline. */
+  /** How long this step of the shutdown may continue after the shutdown's deadline has passed. */
   readonly overtimeMs: number;
 }
 
@@ -77,8 +77,8 @@ const ownListeners = new WeakSet<object>();
 type ExitEmitters = Record<string | symbol, { readonly count?: number } | undefined>;
 
 /**
- * Returns true if the app has its own listener for the signal. Listeners of the package signal-exit, which many tools
- * load, do not count, because they also act only when there is no other listener.
+ * Returns true if the app has its own listener for the signal. Many tools load the package signal-exit, but its
+ * listeners do not count. Like Ratchet's listeners, they act only when there is no other listener.
  */
 function othersListen(on: NodeJS.Process, signal: Signal): boolean {
   const bystanders =
@@ -126,8 +126,8 @@ function onSignal(signal: Signal): void {
     void Promise.resolve().then(listenIfNeeded);
     return;
   }
-  // Start the shutdown after the listeners of signal-exit have run. A drain removes this listener, and signal-exit
-  // would then end the process immediately.
+  // Start the shutdown only after the listeners of the package signal-exit have run. The shutdown removes Ratchet's
+  // listener. If signal-exit saw no other listener, it would end the process immediately.
   void Promise.resolve().then(() => {
     const all = [...shutdowns].map((shutDown) => shutDown(signal));
     void Promise.allSettled(all).then(() => process.kill(process.pid, signal));
@@ -135,9 +135,9 @@ function onSignal(signal: Signal): void {
 }
 
 /**
- * Listens for signals during a drain, because a second signal means that the sender does not want to wait any longer. A
- * listener keeps a signal from ending the process. So this listener is removed after the drain, and a signal for which
- * the app has no listener is then sent again.
+ * Listens for SIGTERM and SIGINT during a drain, because a second signal means that the sender does not want to wait
+ * any longer. While a listener exists, a signal does not end the process. So the listener is removed after the drain.
+ * If a signal has arrived and the app has no listener for it, the signal is then sent again.
  */
 export class DrainSignals {
   /** Resolves when the first signal arrives during the drain. */

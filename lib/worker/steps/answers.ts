@@ -1,6 +1,6 @@
 /**
- * Delivers answers to a handler one at a time, in a fixed order. An answer is the result or last failure of a step, or
- * the end of a wait. Each new answer gets a number that is stored in its record, and a replay follows these numbers. So
+ * Delivers the results of steps and waits to a handler one at a time, in a fixed order. The code calls such a result an
+ * answer, even if it is an error. Each new answer is stored with a number, and a replay follows these numbers. So
  * parallel branches interleave in every replay as they did in the first run, and `Promise.race` has the same winner.
  * Each `Replay` owns one instance.
  *
@@ -10,7 +10,10 @@
 import { setImmediate } from 'node:timers';
 
 export interface Answer {
-  /** Fetches the large result that `settle` needs. Never rejects. */
+  /**
+   * Fetches a step result that was too large to be loaded with the other results. Called before `settle`. Never
+   * rejects.
+   */
   load?: (() => Promise<void>) | undefined;
   /** Resolves or rejects the promise that the handler is awaiting. */
   readonly settle: () => void;
@@ -19,8 +22,8 @@ export interface Answer {
 export interface RecordedAnswer {
   readonly no: number;
   /**
-   * True if the handler may never call this step or wait again. Later results are then delivered without waiting for
-   * this one.
+   * True if the replayed handler might not call this step or wait. Later results are then delivered without waiting for
+   * this result.
    */
   readonly isOptional: boolean;
 }
@@ -66,8 +69,8 @@ export class Answers {
   }
 
   /**
-   * True if a result is ready but held back, because the handler has not yet called a step or wait whose result comes
-   * earlier.
+   * True if a result is ready but cannot be delivered yet. An earlier result must be delivered first, and the handler
+   * has not asked for it.
    */
   get isHolding(): boolean {
     return this.#state === 'resting' && this.#readyCount > 0 && this.#first()?.kind === 'recorded';
@@ -81,9 +84,9 @@ export class Answers {
   }
 
   /**
-   * Sets up the order of a replay.
+   * Sets the order in which a replay delivers the results of steps and waits.
    *
-   * @param recorded - The recorded answers, sorted by number.
+   * @param recorded - The results that earlier executions have stored, sorted by their number in the delivery order.
    */
   expect(recorded: readonly RecordedAnswer[], lastNo: number): void {
     for (const { no, isOptional } of recorded) {
@@ -94,8 +97,8 @@ export class Answers {
   }
 
   /**
-   * Returns the number in the delivery order for a result that is about to be written. Later results are held back
-   * until `give` or `drop` is called with this number.
+   * Reserves the next position in the delivery order for a step result that is about to be stored. Later results are
+   * held back until `give` or `drop` is called with the returned number.
    */
   reserve(): number {
     this.#lastNo += 1;
@@ -105,7 +108,9 @@ export class Answers {
     return this.#lastNo;
   }
 
-  /** Frees a number from `reserve` whose result will never be delivered, so that later results can proceed. */
+  /**
+   * Frees a position that `reserve` returned, when no result will be delivered for it. Later results can then proceed.
+   */
   drop(no: number | undefined): void {
     const slot = no === undefined ? undefined : this.#slots.get(no);
     if (no === undefined || slot?.kind !== 'new') return;

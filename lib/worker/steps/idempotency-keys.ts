@@ -40,8 +40,8 @@ export class IdempotencyKeys {
   }
 
   /**
-   * Records that the job uses hashed keys, so that nodes of older releases no longer claim it. Steps that an older
-   * release has already started keep their readable keys.
+   * Records that the job's idempotency keys contain a hash of the step name. Older releases do not know that format, so
+   * their nodes then no longer claim the job. Steps that an older release has already started keep their unhashed keys.
    */
   #mark(): Promise<void> {
     const { records } = this.replay;

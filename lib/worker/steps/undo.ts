@@ -21,8 +21,8 @@ import type { Compensate, Step } from './step.js';
 import type { InContext } from './surrounding-transactions.js';
 
 /**
- * The longest time that the undo waits for the replayed handler to end, unless the handler is known to have opened a
- * transaction.
+ * Before the compensations run, the replayed handler is given at most this long to end. This limit does not apply if
+ * the handler is known to have opened a transaction.
  */
 const HANDLER_END_MS = 1_000;
 
@@ -37,8 +37,8 @@ export class Undo {
   /** The names of the steps that must be undone, but that the replay has not reached yet. */
   readonly #missing: Set<string>;
   /**
-   * True if the job was running in crashes. The handler's own code may be what crashes the process, so the replay stops
-   * at the last step that must be undone.
+   * True if a node has crashed while running this job. The handler's own code may be the cause, so the replay stops at
+   * the last step that must be undone.
    */
   readonly #stopsReplayEarly: boolean;
   #handlerEnd: HandlerEnd | undefined;
@@ -96,10 +96,10 @@ export class Undo {
   }
 
   /**
-   * Runs the undo, and returns how the execution ends.
+   * Runs the job's compensations, and returns the outcome of the execution.
    *
-   * @throws Halt if the execution ends first, or the handler's own error if the handler throws before all compensations
-   * are found.
+   * @throws Halt if the execution ends before the compensations have finished.
+   * @throws the handler's own error, if the replayed handler throws before all compensations are found.
    */
   async run(invokeHandler: () => void): Promise<ReplayEnd> {
     const { replay, cause } = this;
@@ -192,9 +192,9 @@ export class Undo {
   async #compensateAll(): Promise<ReplayEnd | undefined> {
     const { records } = this.replay;
     const owed = records.owed();
-    // Two kinds of steps run again before the compensations. A step whose writes were rolled back runs again, so that
-    // its compensation finds the rows that it expects. An interrupted step runs again with the same idempotency key, so
-    // that its compensation gets a result.
+    // Two kinds of steps run again before the compensations:
+    // - A step whose writes were rolled back, so that its compensation finds the rows that it expects.
+    // - A step that was interrupted, so that its compensation gets a result. The step keeps its idempotency key.
     const rolledBack = owed.filter(
       ({ state, isRolledBack, wroteRows }) => state !== 'failed' && isRolledBack && wroteRows,
     );

@@ -31,7 +31,9 @@ export class JobSteps {
   readonly waits = new Map<string, StoredBranch[]>();
   /** The identities of the signals that have already ended a wait of this job. */
   readonly taken = new Set<string>();
-  /** True if the job has opened a wait since it was enqueued or last redriven. */
+  /**
+   * True if the job has started to sleep, or to wait for a signal or a batch, since it was enqueued or last redriven.
+   */
   hasWaited = false;
 
   get records(): StepRecord[] {
@@ -60,7 +62,7 @@ export class JobSteps {
     });
   }
 
-  /** Changes fields of an existing record. Does nothing if the record does not exist. */
+  /** Changes fields of the stored step record with this name. Does nothing if there is no such record. */
   amend(name: string, fields: Partial<StepRecord>, endedAt?: Date): void {
     const known = this.stored.get(name);
     if (known)
@@ -79,8 +81,8 @@ export class JobSteps {
   }
 
   /**
-   * Adds branches, the events that can end a wait, to the job's waits. A branch that already exists stays unchanged, so
-   * its timer does not restart.
+   * Stores the events that the job waits for, such as a signal or a timer. Each event is called a branch. A branch that
+   * already exists stays unchanged, so its timer does not restart.
    */
   open(branches: readonly WaitBranch[], now: Date): void {
     const rank = performance.now();

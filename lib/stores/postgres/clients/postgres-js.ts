@@ -33,7 +33,10 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
   };
 }
 
-/** Wraps the two methods of `sql` that Drizzle calls, so that they fail once `requireOpen` throws. */
+/**
+ * Wraps the two methods of `sql` that Drizzle calls. Each wrapper first calls `requireOpen`, which throws if the
+ * transaction has ended.
+ */
 export function guardedSql(sql: Sql, requireOpen: (statement: unknown) => void): Sql {
   return withMethods(sql, {
     unsafe(text: string, ...rest: unknown[]) {

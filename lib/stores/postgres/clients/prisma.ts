@@ -85,7 +85,8 @@ export const prisma: Client = {
       key: scope ?? at(tx, ID) ?? Symbol(),
       database,
       async query(text, parameters) {
-        // After a nested transaction has ended, Prisma would send its statements into the outer transaction.
+        // Check that the nested transaction is still open. Otherwise Prisma would silently run the statement in the
+        // outer transaction.
         if (Array.isArray(openScopes) && !openScopes.includes(at(scope, 'scopeId')))
           throw TransactionNotActiveError.ended();
         const rows = (await tx.$queryRawUnsafe(text, ...parameters)) as ClientRows;

@@ -83,8 +83,8 @@ export function driverErrorOf(thrown: unknown): Error & { readonly code?: string
     new Error(field('originalMessage', 'message', 'kind') ?? describeError(thrown).message),
     {
       code: CONNECTION_LOST.test(code ?? '') ? '08006' : code,
-      // Some clients drop the severity. The placeholder marks the error as a server reply, so that `isRefusal` decides
-      // by the code whether the session is still open.
+      // Some clients drop the error's `severity`. The placeholder `untold` still marks the error as a reply from the
+      // server. `isRefusal` then uses the error code to decide whether the session is still open.
       severity: field('severity') ?? (isServerReply ? 'untold' : undefined),
       routine: field('routine'),
       constraint: field('constraint', 'constraint_name'),

@@ -42,8 +42,8 @@ export function mergeTls(query: URLSearchParams, option: unknown): MergedTls | u
 }
 
 /**
- * Returns the mode that a string means as the value of `ssl`, in the options or in a URL. As in `pg` 8, `prefer` and
- * `require` mean full verification.
+ * Converts a string value of `ssl`, from the options or from a URL, to a TLS mode. As in `pg` 8, `prefer` and `require`
+ * mean full verification.
  */
 export function modeOfWord(text: string): Mode | undefined {
   const word = text.trim().toLowerCase();

@@ -15,9 +15,9 @@ import { type PostgresSession, setForStep } from '../session.js';
 import { isInBatch } from '../steps/batches.js';
 
 /**
- * The value of the counter `batch.redrives` that marks a batch as superseded: its parent was redriven, and will send a
- * new batch. The parent's records show this too, but those records can be deleted before the failed children are. The
- * counter is otherwise only compared for equality, and stays negative after an increment.
+ * This value in `batch.redrives` marks a batch as superseded: its parent job was redriven, and will send a new batch.
+ * The parent's step records show this too, but they may be deleted earlier than the batch's failed jobs. The counter is
+ * otherwise only compared for equality, and stays negative after an increment.
  */
 const SUPERSEDED = -(2 ** 31);
 
@@ -41,8 +41,8 @@ const hasUnfinishedUndo = (schema: string, jobId: string): string =>
   `(${hasNote(schema, jobId, NOTES.undo)} and not ${hasNote(schema, jobId, NOTES.undone)})`;
 
 /**
- * Returns SQL for the number of the earliest step that an undo compensates, or null if there is none. A redrive starts
- * over from that step.
+ * Returns SQL for the number of the earliest step whose compensation runs when the job is undone, or null if there is
+ * none. A redrive starts over from that step.
  */
 const firstCompensated = (schema: string, jobId: string): string => `(
   select min(u.no) from ${schema}.step u where u.job_id = ${jobId} and u.compensates and u.state <> 'failed'
@@ -53,9 +53,11 @@ const hasWorkToUndo = (schema: string, jobId: string): string =>
   `(${firstCompensated(schema, jobId)} is not null or ${hasRecord(schema, jobId, `r.kind = 'batch' and r.state = 'open'`)})`;
 
 /**
- * Returns an SQL condition that is true if the parent of the batch `b` will send a new batch in its place. Either the
- * parent was undone to a point before the batch, or the parent has started over and no longer has a record of the
- * batch.
+ * Returns an SQL condition that is true if the parent job will replace the batch `b` with a new batch. This happens in
+ * two cases:
+ *
+ * - The parent's compensations have reversed the step that sent the batch.
+ * - The parent has started over, and no longer has a step record for the batch.
  */
 const isSuperseded = (schema: string): string => `(b.parent_id is not null and (b.redrives < 0 or coalesce(
   (select ${hasNote(schema, 'b.parent_id', NOTES.undo)} and (s.state = 'open' or s.no > ${firstCompensated(schema, 'b.parent_id')}) is true
@@ -64,9 +66,11 @@ const isSuperseded = (schema: string): string => `(b.parent_id is not null and (
 
 /**
  * Returns the CTEs that find the failed jobs which a bulk redrive must leave out. `failed` names a CTE with the columns
- * `id`, `parent_id` and `version` of dead letter rows. The CTE `lineage` pairs each job's batch with all of its
- * ancestor batches. The CTE `left_out (id)` lists the jobs that descend from a superseded batch. A job whose own undo
- * failed is not left out, because its redrive only finishes that undo.
+ * `id`, `parent_id` and `version` of dead letter rows.
+ *
+ * - `lineage` pairs each job's batch with all of its ancestor batches.
+ * - `left_out (id)` lists the jobs that descend from a batch which its parent job will replace. A job with a failed
+ *   compensation is not listed, because its redrive only runs the remaining compensations.
  */
 function leftOutOf(schema: string, failed: string): string {
   return `
@@ -117,8 +121,8 @@ spared as materialized (
 }
 
 /**
- * Returns a CTE that marks batches as superseded if their redriven parents will send them again. `redriven` names a CTE
- * with the columns `id` and `version`.
+ * Returns a CTE that marks a batch as superseded if its parent job was redriven and will send a new batch. `redriven`
+ * names a CTE with the columns `id` and `version`.
  */
 export function notedSuperseded(schema: string, redriven: string): string {
   return `noted_superseded as (
@@ -131,8 +135,8 @@ export function notedSuperseded(schema: string, redriven: string): string {
 }
 
 /**
- * Counts, for a preview, how many jobs the action would start over, undo or leave out. The matching jobs are read once.
- * No jobs are read if the database has no steps and no batches.
+ * Counts the jobs that a redrive or cancel would start over, undo or leave out, for a preview of that action. The
+ * matching jobs are read once. No jobs are read if the database has no steps and no batches.
  */
 export async function countWorkflows(
   session: PostgresSession,
@@ -168,8 +172,8 @@ select (select count(*) from left_out)::text as left_out,
 }
 
 /**
- * Builds the query that counts the jobs which a cancel would undo. The query is recursive, because the undo of a parent
- * cancels the live jobs of its open batches, and those jobs are then undone too.
+ * Builds the query that counts the jobs whose compensations would run after a cancel. The query is recursive, because
+ * undoing a parent also cancels its unfinished child jobs, which are then undone too.
  */
 function cancelCounts(schema: string, condition: string): string {
   return `

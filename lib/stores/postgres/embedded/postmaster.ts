@@ -122,9 +122,9 @@ function programOf(pid: number): string | undefined {
 }
 
 /**
- * Connects to the server and checks which data folder it uses, because a reused process id may belong to the server of
- * another folder. The result `elsewhere` means another folder, `silent` means no reply, and `stranger` means that
- * Ratchet's login was rejected.
+ * Connects to the server and checks which data folder it uses. A process id can be reused, so the server may belong to
+ * another folder, in which case the result is `elsewhere`. The result `silent` means no reply, and `stranger` means
+ * that Ratchet's login was rejected.
  */
 async function identifyServer(
   { port }: Postmaster,

@@ -1,7 +1,8 @@
 /**
  * Encodes claimed jobs in SQL and decodes them in Node.js. Every statement that claims jobs uses this format. All jobs
- * of a reply are one JSON string, in which each job is an array that omits the fields that few jobs have. A result row
- * with two dozen columns for each job would cost the server and the driver more time than all other work of the worker.
+ * of a reply are sent as one JSON string. Each job is an array, and rarely used fields are left out unless they are
+ * set. Ordinary rows with two dozen columns would cost the server and the driver more time than all other work of the
+ * worker.
  */
 
 import { claimOrder, type PriorityRank } from '../../../jobs/priority.js';
@@ -120,8 +121,8 @@ function decodeClaimedJob(row: EncodedJob, lane: string, nowUs: number): Claimed
     place,
     createdAt: new Date(createdUs / 1000),
     waitedMs: (nowUs - scheduledUs) / 1000,
-    // For a job that was claimed ahead (buffered), the database counts this execution only when the outcome is
-    // recorded.
+    // If the job was claimed before a slot was free, the database counts this execution only when the outcome is
+    // recorded. So add 1 here.
     executions: begun ? executions : executions + 1,
     begun: begun === 1,
     failures: 0,

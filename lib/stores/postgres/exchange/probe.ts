@@ -53,8 +53,8 @@ export async function probe(session: PostgresSession, request: ProbeRequest): Pr
 
 const MAX_NAMES = 50;
 /**
- * The names of this many of the newest due jobs are also read for each priority, because new job names appear among
- * those jobs first.
+ * For each priority, the query also reads the names of the newest due jobs, because a new job name appears there first.
+ * This is the number of jobs that it reads.
  */
 const NEWEST_ROWS = 2_000;
 /**
@@ -64,9 +64,9 @@ const NEWEST_ROWS = 2_000;
 const MAX_SCAN_ROWS = 500_000;
 
 /**
- * Finds the priorities whose first due jobs this node has no handler for. For each, the query returns the position of
- * the first job that the node can run. The long scan for that job only happens if jobs without a handler are among the
- * rows that a claim reads. `$1` is the clock offset.
+ * Finds the priorities in which the first due jobs have no handler on this node. For each such priority, the query
+ * returns the position of the first job that the node can run. Finding that job can take a long scan. So the scan runs
+ * only if a normal claim would meet jobs without a handler. `$1` is the clock offset.
  */
 const selectForeign: MakeStatement = (schema) => {
   const now = `(now() + $1::float8 * interval '1 millisecond')`;

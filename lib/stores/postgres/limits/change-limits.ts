@@ -1,7 +1,9 @@
 /**
- * Writes to limits for the limit store: declarations by nodes, holds, released permits, and changes by operators. A
- * change that may let a job start sooner must also insert a row into `line_change` whose `line` is null. That row makes
- * the next claim check again all queues that were postponed for lack of a permit.
+ * The writes of the limit store. They declare limits, put limits on hold, release permits, and apply changes by
+ * operators.
+ *
+ * If a change may let a job start sooner, it must also insert a row into `line_change` with a null `line`. That row
+ * makes the next claim check again all jobs that were postponed because a limit had no free permit.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { ClaimRef } from '../../../store/exchange.js';
@@ -20,9 +22,11 @@ const noteChange = (schema: string, cte: string): string =>
   `noted as (insert into ${schema}.line_change (line) select null where exists (select from ${cte}))`;
 
 /**
- * Stores the declared limits in the JSON array `$2`. `$1` is the clock offset. Nodes with different handlers declare
- * different jobs for the same limit, so the job names are merged. The statement also deletes unused limits and expired
- * rows: holds, permits of hung handlers, and the job starts that counted against a rate.
+ * Stores the limits that a node declares. `$1` is the clock offset, and `$2` is the limits as a JSON array. Nodes with
+ * different handlers declare different jobs for the same limit, so the job names are merged.
+ *
+ * The statement also deletes unused limits and three kinds of expired rows: holds, permits of hung handlers, and job
+ * starts that counted against a rate.
  */
 const upsertLimits: MakeStatement = (schema) => ({
   text: `
@@ -75,8 +79,8 @@ export async function declareLimits(
 }
 
 /**
- * Returns the job names in `$1` that have jobs waiting for a limit. The key queues of those jobs may be postponed for a
- * limit that no longer exists, so the statement also requests a new check of all postponed queues.
+ * Returns the job names in `$1` that have jobs waiting for a limit. That limit may no longer exist. So the statement
+ * also makes the next claim check again all jobs that a limit has postponed.
  */
 const selectWaitingNames: MakeStatement = (schema) => ({
   text: `
@@ -93,8 +97,8 @@ export async function waitingNames(session: PostgresSession, names: readonly str
 }
 
 /**
- * Deletes the permits that were kept for handlers that were still running. `$1` is the job ids, and `$2` their claim
- * numbers.
+ * Deletes the permits of canceled or timed-out jobs. These permits were kept while the handlers were still running.
+ * `$1` lists the job ids, and `$2` their claim numbers.
  */
 const deleteKeptPermits: MakeStatement = (schema) => ({
   text: `
@@ -162,8 +166,8 @@ freed as (delete from ${schema}.limit_hold h where starts_with(h.turn, $1::text 
 changed as (select from resumed union all select from freed where until > ${storeClock('$2')})`,
     ),
   /**
-   * Overrides the numbers of the limit `$1`. `$2` is the concurrency, and the rate is `$3` starts in `$4` milliseconds.
-   * A null keeps the current value.
+   * Overrides the concurrency and the rate of the limit `$1`. `$2` is the concurrency, and the rate is `$3` job starts
+   * in `$4` milliseconds. A null keeps the current value.
    */
   set: (schema) => {
     const wanted =
@@ -183,7 +187,7 @@ changed as (select from resumed union all select from freed where until > ${stor
         'num_nonnulls(r.concurrency, r.rate_max) > 0',
       ),
     ),
-  /** Lets the key queue `$1` continue although a failed job was blocking the queue. */
+  /** Unblocks a queue of ordered jobs that is held up by a failed job. `$1` is the id of the queue. */
   unblock: (schema) => ({
     text: `
 with changed as (update ${schema}.dead_letter d set unblocked = true where d.line = $1::uuid and ${holdsLine('d')} returning d.line, d.name)

@@ -27,7 +27,10 @@ export function splitTurn(text: string): { readonly limit: string; readonly key:
   return { limit: text.slice(0, tab), key: text.slice(tab + 1) };
 }
 
-/** Returns the id of the key queue that holds all ordered jobs whose first limit and key are the given ones. */
+/**
+ * Ordered jobs wait in one queue for each limit and key. Returns the id of that queue. For a job with several limits,
+ * pass its first limit.
+ */
 export const orderedLine = (limit: string, key: string): string => idOf(turnText(limit, key));
 
 /** Returns SQL that computes the same id as `orderedLine`, from the stored name of a permit. */
@@ -35,9 +38,9 @@ export const orderedLineOf = (turn: string): string =>
   `left(encode(sha256(convert_to(${turn}, 'UTF8')), 'hex'), 32)::uuid`;
 
 /**
- * Returns the limit columns of a waiting job as the fields of a JSON object, without the braces. Unordered jobs share a
- * key queue only if they have the same name, version, lane, priority and keys. So if the first job of a queue cannot
- * start, no other job in that queue can.
+ * Returns the limit columns of a waiting job as the fields of a JSON object, without the braces. The column `line`
+ * identifies the queue in which the job waits. Unordered jobs share a queue only if they have the same name, version,
+ * lane, priority and limit keys. So if the first job of a queue cannot start, no other job in that queue can.
  */
 export function turnFields(
   { name, version, lane, priority }: Pick<NewJob, 'name' | 'version' | 'lane' | 'priority'>,

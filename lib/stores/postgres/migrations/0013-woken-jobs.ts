@@ -10,16 +10,20 @@ import { hasMark, withoutMark } from '../version-marks.js';
 import { batchOf } from './0011-steps.js';
 import type { Migration } from './migration.js';
 
-/** SQL condition: the live job `j` has been at a wait or is being undone, so its next start continues earlier work. */
+/**
+ * SQL condition: the next start of the live job `j` continues earlier work. Either the job has been suspended at a
+ * sleep or a wait, or it is running its compensations.
+ */
 export const isResumed = (j: string): string =>
   `(${j}.waits is not null or ${j}.undo is not distinct from 2)`;
 
 /**
- * SQL condition: job `j` has steps and is not ordered, so the job must wait for its permits in a separate queue.
+ * SQL condition: job `j` has steps and is not ordered, so it must not share a queue with the other jobs that wait for
+ * the same permits.
  *
- * A claim checks only the first job of an unordered queue. In its original queue, a job that was woken from a wait
- * would be stuck behind the backlog. At the front of that queue, the job would hide all other jobs from nodes that
- * cannot run steps.
+ * A claim checks only the first job of an unordered queue. In a shared queue, a job that resumes after a sleep or a
+ * wait would be stuck behind the backlog. If it were moved to the front instead, nodes that cannot run steps would
+ * never see the jobs behind it.
  */
 const needsOwnKeyQueue = (j: string): string => `${j}.line_order = 0 and ${j}.version > ${HASHED_KEYS_MARK}`;
 

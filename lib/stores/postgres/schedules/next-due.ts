@@ -14,7 +14,7 @@ export const hasLiveJob = (schema: string, id: string): string =>
 
 /**
  * SQL condition: the schedule `s` may create jobs, because it is neither broken nor removed. A paused schedule
- * qualifies too, because its waiting occurrences were accepted before the pause, or were triggered manually.
+ * qualifies too. It may still have queued runs that became due before the pause, or that were triggered manually.
  */
 export const MAKES_JOBS = 's.fault is null and s.removed_at is null';
 
@@ -23,9 +23,9 @@ export const isSwitchedOff = (schema: string): string =>
   `exists (select from ${schema}.lane l where l.name = s.lane and l.disabled <> '{}' and s.priority = any (l.disabled))`;
 
 /**
- * Selects the `schedule_id` of each schedule that has a waiting occurrence but no live job, in ascending order. The
- * query jumps from schedule to schedule in the index of waiting occurrences, and stops as soon as the caller has enough
- * rows.
+ * Selects the `schedule_id` of each schedule that has a queued run (a waiting occurrence) but no live job, in ascending
+ * order. The query jumps from schedule to schedule in the index of queued runs, and stops as soon as the caller has
+ * enough rows.
  */
 export const promotableSchedules = (schema: string): string => {
   const nextWaiting = (after: string): string =>

@@ -1,6 +1,6 @@
 /**
- * Promotes waiting occurrences: when a schedule has no live job any more, its oldest waiting occurrence becomes a job.
- * The PostgreSQL schedule store calls this file.
+ * Turns the queued runs of schedules (waiting occurrences) into jobs. When a schedule has no live job any more, its
+ * oldest queued run becomes a job. The PostgreSQL schedule store calls this file.
  */
 import { describeError } from '../../../errors/describe-error.js';
 import { showValue } from '../../../errors/wording.js';
@@ -23,7 +23,9 @@ import {
 } from './occurrence-jobs.js';
 import { markParameters, markSchedule } from './write.js';
 
-/** Selects up to `$1` schedules that have a waiting occurrence which could become a job now. */
+/**
+ * Selects up to `$1` schedules whose previous job has ended, and whose next run is queued and could become a job now.
+ */
 const selectPromotable: MakeStatement = (schema) => ({
   text: `
 select s.id, s.revision::text as revision from (${promotableSchedules(schema)} limit $1::int) p
@@ -103,8 +105,8 @@ const RETRY_DELAYS_MS = [20, 80, 200];
 const MAX_LOG_LINES = 5;
 
 /**
- * Turns waiting occurrences into jobs. If the database rejects the data of such a job, the schedule is marked as
- * broken. Otherwise the insert would be retried for ever, and the user would never see the problem.
+ * Turns the queued runs of schedules into jobs. If the database rejects the data of such a job, the schedule is marked
+ * as broken. Otherwise the insert would be retried for ever, and the user would never see the problem.
  */
 export class Promotion {
   static readonly #logger = loggerOf('RatchetStore');
@@ -153,8 +155,8 @@ export class Promotion {
       } catch (error) {
         if (isKeyRace(error)) continue;
         if (!mayBeOneRow(error)) return jobs;
-        // Mark the schedule as broken only if the job's data is invalid (`bad_row`). Other errors may pass: a database
-        // trigger that rejects the job now may accept it later.
+        // Mark the schedule as broken only if the job's data is invalid (`bad_row`). Other errors may be temporary: a
+        // database trigger that rejects the job now may accept it later.
         if (faultKindOf(error) !== 'bad_row') {
           refusals.push(error);
           continue;

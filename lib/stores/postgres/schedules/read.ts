@@ -113,8 +113,8 @@ function decodeSchedule(row: Row): ScheduleRow {
 }
 
 /**
- * Selects the occurrences of a schedule, newest first. A job cannot end before it was created, so the lookup of its
- * status skips older partitions of the history.
+ * Selects the occurrences of a schedule, newest first, each with the status of its job. A job cannot end before it was
+ * created, so older partitions of the history are not searched.
  *
  * Parameters: `$1` schedule id, `$2` limit, `$3` exclusive upper bound of the due time or null, `$4` inclusive lower
  * bound or null, `$5` clock offset.

@@ -28,16 +28,16 @@ import type { MakeStatement } from '../sql.js';
 import { LINE_ORDER, STATUS } from '../job-codes.js';
 
 /**
- * The number of oldest jobs to read, divided among all lanes and priorities. Each of them gets at least
- * `SMALL_LANE_JOBS`, as long as the total stays within `MAX_OLDEST_JOBS`.
+ * How many of the oldest jobs to read in total. This number is divided among all pairs of lane and priority. Each pair
+ * gets at least `SMALL_LANE_JOBS`, as long as the total stays within `MAX_OLDEST_JOBS`.
  */
 const OLDEST_JOBS = 2_000;
 const SMALL_LANE_JOBS = 500;
 const MAX_OLDEST_JOBS = 20_000;
 const MAX_SAMPLED_KEY_QUEUES = 5_000;
 /**
- * The total number of jobs to read from key queues (jobs that wait for the same limit keys) that may run several jobs
- * at once. The number is divided evenly among those queues.
+ * Jobs that wait for the same limit keys form a queue. This is the total number of jobs to read from the queues that
+ * may run several jobs at once. The number is divided evenly among those queues.
  */
 const JOBS_IN_KEY_QUEUES = 20_000;
 
@@ -80,7 +80,10 @@ interface KeyQueueFront extends Omit<StartableJobs, 'count'> {
   readonly isStrict: boolean;
   /** True if more jobs may be waiting for this limit key than the query has read. */
   readonly isCut: boolean;
-  /** True if these jobs were found by sampling the limit keys, and not by looking at the keys of the oldest jobs. */
+  /**
+   * True if these jobs were found in a sample of all limit keys. False if they were found through the keys of the
+   * oldest jobs.
+   */
   readonly isSampled: boolean;
 }
 
@@ -88,7 +91,10 @@ interface Facts {
   readonly fronts: readonly KeyQueueFront[];
   /** The number of free permits for each permit id, or null if unlimited. */
   readonly free: Readonly<Record<string, number | null>>;
-  /** The id of the last sampled key queue, or null if the sample reached the end of all queues. */
+  /**
+   * Jobs that wait for the same limit keys form a queue, and the queues are sampled in id order. This is the id of the
+   * last sampled queue, or null if the sample covers all queues.
+   */
   readonly lastLine: string | null;
 }
 
@@ -97,9 +103,9 @@ const ruleOf = (turn: string, field: string, type = 'int'): string =>
   `((select by_name from rules) -> ${limitOfTurn(turn)} ->> '${field}')::${type}`;
 
 /**
- * Reads the first jobs of the key queues, and the number of free permits. A permit id starts with `c` for a concurrency
- * limit and with `r` for a rate limit. The statement never joins two large CTEs, because some connections only allow
- * nested loops.
+ * Reads the first jobs that wait for each combination of limit keys, and the number of free permits. A permit id starts
+ * with `c` for a concurrency limit and with `r` for a rate limit. The statement never joins two large CTEs, because
+ * some connections only allow nested loops.
  *
  * - `$1`: the clock offset.
  * - `$2`: the lanes and priorities, as JSON.

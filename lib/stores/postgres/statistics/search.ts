@@ -71,8 +71,8 @@ async function searchWindow(
   // Read all tables in one statement, so that a job that ends during the search is found exactly once.
   const text = `select u.id::text, hit::text, edge::text from (${windows.join(' union all ')}) u order by u.id desc`;
   const rows = await ask({ text }, parameters.values);
-  // Each table is scanned from the newest id down to a last id, its `edge`. Matches below the highest of these ids are
-  // dropped, because one table has not been scanned that far.
+  // Each table is scanned from its newest id downwards, and `edge` marks where a scan stopped. The tables may stop at
+  // different ids. Drop the matches below the highest `edge`, because not all tables were scanned that far.
   const edge = rows.find((row) => row['edge'] === 'true')?.['id'] as string | undefined;
   const hits = rows
     .filter((row) => row['hit'] === 'true')
@@ -114,7 +114,7 @@ function windowOf(
 }
 
 /**
- * Returns a filter for the whole days of history that can contain matches. Whole days let the planner skip partitions.
+ * Widens the query's time range to whole days, for a scan of the history. Whole days let the planner skip partitions.
  * With a finer filter, rejected rows would not count towards the scan's LIMIT, so the scan could read any number of
  * rows.
  */
@@ -158,8 +158,8 @@ function readBudgetOf({ errorGroups }: JobQuery): ReadBudget {
 }
 
 /**
- * Returns a FROM item, under the table's alias, with a small set of rows that contains all matches. Returns `undefined`
- * if no index narrows the search that far.
+ * Tries to narrow the search to a few rows with an index. Returns SQL for a FROM clause that selects those rows under
+ * the table's alias, or `undefined` if no index narrows the search enough.
  */
 async function fewRows(
   ask: RunQuery,
@@ -224,8 +224,8 @@ function indexRanges(place: JobPlace, query: JobQuery, parameters: Parameters): 
 }
 
 /**
- * Returns the index condition for jobs with limits, which are shown as pending until they are due. The index is sorted
- * by lane, priority and then due time, so the due time only helps if the filter names lanes.
+ * Returns the index condition for jobs with limits. Users see these jobs as pending until they are due. The index is
+ * sorted by lane, priority and due time. So a condition on the due time only helps if the filter also names lanes.
  */
 function rangeOfWaiting(
   { statuses, lanes, priorities = ALL_RANKS }: JobQuery,

@@ -45,8 +45,8 @@ type StoredRecord = [
 ];
 
 /**
- * Selects the records of small jobs, and only flags the large jobs. `$1` lists the job ids, and `$2` their claim
- * numbers. `pg_column_size` gives the size of a value without reading the value.
+ * Selects the step records of jobs that have only a few small records. Other jobs are only flagged as large. `$1` lists
+ * the job ids, and `$2` their claim numbers. `pg_column_size` gives the size of a value without reading the value.
  */
 const selectSmallJobs: MakeStatement = (schema) => ({
   name: 'ratchet-load-steps',
@@ -72,8 +72,8 @@ export async function loadRecords(
 }
 
 /**
- * Selects one page of a job's records. `$1` is the job id, `$2` the claim number, and `$3` the last name of the
- * previous page. The value of an open wait is left out, because that value is only for display.
+ * Selects one page of a job's step records. `$1` is the job id, `$2` the claim number, and `$3` the last step name of
+ * the previous page. The value of a wait that has not ended is left out, because that value is only for display.
  */
 const selectPage: MakeStatement = (schema) => {
   const isLeftOut = `s.bytes > ${MAX_PAGE_RESULT_BYTES} and s.state = 'succeeded' and s.kind in ('step', 'wait')`;

@@ -26,7 +26,7 @@ interface Marked {
   readonly opened: ClientTransaction;
   /** The database id of the whole transaction, or `undefined` if the store does not report an id. */
   readonly id: Promise<string | undefined>;
-  /** The number of running calls that write inside this transaction and rely on its `mark`. */
+  /** The number of Ratchet calls, such as `enqueue`, that are currently writing inside this transaction. */
   calls: number;
 }
 
@@ -40,7 +40,7 @@ export class ClientCalls {
   /** The marks (values that identify a transaction) that running calls still use, with the oldest first. */
   readonly #inUse = new Set<Marked>();
   /**
-   * For each transaction, the identifying value (mark) that was sent to the database but is not confirmed yet. This
+   * The unique value (mark) that is being set to identify each transaction, until the database confirms it. This map
    * lets all calls of one `Promise.all` share a single mark.
    */
   readonly #pendingMarks = new Map<unknown, Marked>();
@@ -135,8 +135,8 @@ export class ClientCalls {
   /**
    * Tags the transaction with a unique value (its mark), and returns the database id of the transaction.
    *
-   * @throws TransactionNotActiveError if the handle was in a different transaction before. The handle's own transaction
-   * has then ended, and its connection is being reused.
+   * @throws TransactionNotActiveError if the app's transaction object had a different id in an earlier call. That means
+   * that the original transaction has ended, and its connection is being reused.
    */
   async #enlist({ scope }: ClientTransaction, transaction: StoreTransaction): Promise<string | undefined> {
     const { id } = await this.store.enlist(transaction);

@@ -33,7 +33,7 @@ export interface PostgresCoordinatorOptions {
 
 /**
  * Receives wakeups on a dedicated connection, which is opened when the worker starts. A worker sends wakeups on its
- * connection for background work, and a process without a worker sends them through the pool that it uses for enqueues.
+ * connection for background work. A process without a worker sends them through the pool that it uses for enqueues.
  */
 export class PostgresCoordinator extends BroadcastCoordinator {
   readonly #session: PostgresSession;
@@ -96,7 +96,8 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     const warning =
       `This node is not listening for wakeups on channel ${this.#channel} (${redactSecrets(reason)}). ` +
       'It finds jobs from other nodes by polling, and keeps trying to listen again.';
-    // The store has already logged a warning about the pooler, so no second warning is needed.
+    // If the cause is a connection pooler that shares sessions, the store has already logged a warning, so do not log
+    // another.
     this.#health.down(reason, reason === SHARED_SESSIONS ? undefined : warning);
   }
 }

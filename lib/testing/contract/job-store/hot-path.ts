@@ -103,7 +103,8 @@ export function describeAhead(bench: ContractBench): void {
     const executions = await bench.store.executions(ahead.id);
     bench.expect(executions).toMatchObject([{ outcome: 'released', number: 1 }]);
     bench.expect(executions[0]?.beganAt).toBe(undefined);
-    // The crashed node has lost its claim, so its late check and its late outcome are both rejected.
+    // The crashed node has lost its claim. So the store must reject both its request to verify the claim and its
+    // outcome.
     bench
       .expect(await node.exchange({ check: [keyOf(ahead)] }))
       .toMatchObject({ owned: false, gone: [ahead.id] });

@@ -198,8 +198,8 @@ export function describeOutages(bench: ContractBench): void {
   const down = { outcome: 'snoozed', delayMs: 0, error: 'down', outage: true } as const;
 
   /**
-   * Settles one job with each of the outcomes, an hour apart. Returns the `outageMs` of the claim that follows each
-   * outcome, in hours.
+   * Runs one job several times, an hour apart, and ends each run with the next of the given outcomes. Returns the
+   * `outageMs` that the claim after each outcome reports, converted to hours.
    */
   const hoursAfter = async (
     outcomes: readonly Parameters<ContractNode['settle']>[1][],
