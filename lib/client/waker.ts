@@ -1,7 +1,7 @@
 /**
- * Wakes the jobs that wait for a signal or a batch, once the signal or the end of the batch is committed.
- * `Batches`, `sendSignal` and the code that ends jobs notify the waker after their commits, but only to save time. If a
- * process dies before that notification, every worker also runs a periodic check (the sweep) that wakes the jobs.
+ * Wakes jobs that are waiting for a signal or for a batch of child jobs. `Batches`, `sendSignal` and the code that ends
+ * jobs notify this class after their commits, but only to save time. A process may die before that notification, so
+ * every worker also runs a periodic check (the sweep) that wakes the jobs.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { batchIdOf } from '../jobs/batches.js';
@@ -17,8 +17,8 @@ import type { JobControl } from './job-control.js';
 /** The interval of the sweep, the periodic task that wakes waiting jobs and ends finished batches. */
 const SWEEP_MS = 1_000;
 /**
- * How often the waker checks whether any job waits or any batch is open. If there are none, its other periodic queries
- * are skipped.
+ * How often to check whether any job is suspended or any batch of jobs is unfinished. If there are none, the other
+ * periodic queries of this file are skipped.
  */
 const USAGE_CHECK_MS = 30_000;
 /**
@@ -75,7 +75,10 @@ export class Waker extends Loop {
     this.#isInUse = true;
   };
 
-  /** Schedules a check of whether a batch has ended. Call this after the batch was closed or stopped. */
+  /**
+   * Schedules a check of whether all jobs of a batch have ended. Call this after the batch's last job was enqueued, or
+   * after the batch was stopped.
+   */
   check(batchId: string): void {
     this.#batches.add(batchId);
     this.poke();
@@ -87,7 +90,10 @@ export class Waker extends Loop {
     if (batchId !== undefined) this.check(batchId);
   }
 
-  /** Resolves when all requested wakes, batch checks and batch cancellations are done. */
+  /**
+   * Resolves when all requested work is done: waking jobs, checking whether batches have ended, and canceling their
+   * jobs.
+   */
   async whenIdle(): Promise<void> {
     do {
       await Promise.all(this.#stopping.values());

@@ -62,8 +62,8 @@ export class ClusterMessages {
   }
 
   /**
-   * True if the signal came from this process. Two processes can briefly share a node id, so the result may be wrong,
-   * which is acceptable because signals are only hints.
+   * True if this process sent the message. Two processes can briefly share a node id, so the result may be wrong. That
+   * is acceptable, because messages between nodes are only hints.
    */
   isOwn({ source }: Pick<ClusterSignal, 'source'>): boolean {
     return source === this.source;

@@ -20,7 +20,10 @@ const CHECK_EVERY_MS = 30_000;
 const LOG_EVERY_MS = 60_000;
 /** The maximum number of names that a log line lists. Further names are only counted. */
 const MAX_LISTED_NAMES = 10;
-/** The maximum number of lanes that can wait for a check. So many unknown lanes cannot be explained by a typo. */
+/**
+ * The maximum number of unknown lane names that are remembered until they can be checked. Typos cannot explain more
+ * names than this.
+ */
 const MAX_UNKNOWN_LANES = 1_000;
 /** The store stops counting due jobs at this number. */
 const MAX_COUNTED_JOBS = 1_000;
@@ -62,8 +65,8 @@ export class LaneWatch implements OnApplicationBootstrap {
   #checkedAtMs = Number.NEGATIVE_INFINITY;
   #checking: Promise<void> | undefined;
   /**
-   * The unknown lanes to check once the list of nodes has been read. Each value says what used the lane, for the
-   * warning.
+   * The unknown lanes to check once the list of nodes has been read. Each value describes the enqueue or handler that
+   * used the lane, so that the warning can name it.
    */
   readonly #unknownLanes = new Map<string, string>();
   readonly #lines: Throttle;

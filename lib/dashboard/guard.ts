@@ -56,7 +56,7 @@ export interface DashboardGuard<Request = DashboardRequest> {
 export type Gate = (call: Call, access: DashboardGuardContext['access']) => string | Promise<string>;
 
 const GUARD_TIMEOUT_MS = 10_000;
-/** Matches the result of a template string whose user is missing, such as `"undefined undefined"`. */
+/** Matches a user name that was built from missing fields, such as `"undefined undefined"`. */
 const MISSING_NAME = /^\s*(?:(?:undefined|null)\b\s*)+$/;
 
 export function createGate(guard: DashboardGuardFunction): Gate {

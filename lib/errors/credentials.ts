@@ -35,8 +35,8 @@ const SECRET_NAMES = [
   '(?<!(?:page|next|continuation|sync)[_-]?)token',
 ];
 /**
- * Matches the end of a secret value. An unescaped secret may contain any character, so the value only ends at the next
- * parameter, a closing quote, or an escaped line break or quote.
+ * Matches the end of a secret value in a URL's query string. An unescaped secret may contain any character, so the
+ * value only ends at the next parameter, a closing quote, or an escaped line break or quote.
  */
 const VALUE_END = String.raw`[&;#?,][\w.%;[\]-]{1,64}=|'[,)\]}]|\\(?:[nr]|$)`;
 /**
@@ -82,7 +82,8 @@ const KNOWN_TOKEN = new RegExp(
   String.raw`^(?:(?:${TOKEN_PREFIX}|(?:ya29|SG|hvs)\.)[\w.-]{12}|eyJ[\w-]+\.[\w-]*\.|[\da-f]{32,}$)`,
 );
 /**
- * Matches a user name that is too random for a person: 30 or more characters, with digits and letters of both cases.
+ * Matches a URL's user name that looks like a random token: 30 or more characters, with digits and letters of both
+ * cases.
  */
 const RANDOM_TOKEN = /^(?=.*\d)(?=.*[a-z])(?=.*[A-Z]).{30}/;
 

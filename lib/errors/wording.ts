@@ -99,8 +99,8 @@ export function listWithCounts(names: readonly string[]): string {
 }
 
 /**
- * Returns the text that says that an option name is unknown, to pass to `wrongValue` as `allowed`. The text suggests
- * the most similar known name, or else lists all known names.
+ * Returns the message for an unknown option name. The message suggests the most similar known name, or else lists all
+ * known names. Pass it to `wrongValue` as the argument `allowed`.
  */
 export function unknownKey(key: string, keys: readonly string[]): string {
   const near = nearest(key, keys);

@@ -10,7 +10,7 @@ export interface MeasuredJob {
 }
 
 /**
- * Counts what happens to every job, such as its enqueue, start and end. The metrics learn of anything rarer from
+ * Counts what happens to every job, such as its enqueue, start and end. Rarer events reach the metrics through
  * `EngineEvents` instead.
  */
 export interface JobMeter {
@@ -23,7 +23,7 @@ export interface JobMeter {
    * @param outage - True if the handler's error said that a service is down.
    */
   settled(job: MeasuredJob, outcome: string, tookMs: number | undefined, outage?: boolean): void;
-  /** Counts a step, a compensation or a batch whose end has been recorded. */
+  /** Counts a step, a compensation or a `ctx.all` call whose result has been recorded. */
   stepEnded(job: MeasuredJob, failed: boolean): void;
   /** Counts a wakeup that this node received. */
   woken(): void;

@@ -27,7 +27,7 @@ export interface RatchetEventMap {
    * A job was postponed by `ctx.snooze()`, or by an error that says that a service is down. This does not use a retry.
    */
   'job.snoozed': JobSnoozedEvent;
-  /** A job reached a wait, such as `ctx.sleep()`. The job uses no slot until the wait ends. */
+  /** A job was suspended by a call such as `ctx.sleep()`. The job uses no slot until it continues. */
   'job.waiting': JobWaitingEvent;
   /**
    * A job failed permanently or was canceled, and its steps are being undone. `job.failed` or `job.canceled` follows.
@@ -57,15 +57,15 @@ export interface RatchetEventMap {
    * `node`.
    */
   'schedule.fired': ScheduleFiredEvent;
-  /** This node found occurrences of a schedule that were not fired in time and will not run. */
+  /** This node found planned runs of a recurring schedule that were missed and will not be made up. */
   'schedule.missed': ScheduleMissedEvent;
-  /** An occurrence of a schedule was due, but this node skipped it. See `reason`. */
+  /** A run of a recurring schedule was due, but this node skipped it. See `reason`. */
   'schedule.skipped': ScheduleSkippedEvent;
-  /**
-   * This node opened a fallback bucket to run overdue jobs, because no live node serves their lane or their priority.
-   */
+  /** This node began to run overdue jobs as a fallback, because no live node serves their lane or their priority. */
   'fallback.opened': FallbackEvent;
-  /** This node closed a fallback bucket, because a live node serves those jobs again or no jobs are left. */
+  /**
+   * This node stopped running a lane's jobs as a fallback, because a live node serves them again or no jobs are left.
+   */
   'fallback.retired': FallbackEvent;
   /** A person performed an action, such as a cancel, in the dashboard that this process serves. */
   'operator.acted': OperatorActedEvent;
@@ -138,7 +138,10 @@ export interface LimitChangedEvent {
 export interface LimitHeldEvent {
   /** The name of the limit. */
   readonly limit: string;
-  /** The key whose jobs are on hold. Absent if the hold applies to all jobs of the limit. */
+  /**
+   * The limit key, such as a customer id, whose jobs may not start for now. Absent if the hold applies to all jobs of
+   * the limit.
+   */
   readonly key?: string;
   /** The requested length of the hold, in milliseconds. A longer hold may already be in effect. */
   readonly forMs: number;
@@ -173,7 +176,10 @@ export interface ExecutionEvent extends JobEvent {
    * crash, where it is the node that crashed.
    */
   readonly node: string;
-  /** The number of the claim. Together with `jobId`, it uniquely identifies the execution. */
+  /**
+   * A number that increases each time a node claims the job. Together with `jobId`, it uniquely identifies the
+   * execution.
+   */
   readonly claimSeq: string;
   /** The number of this execution. The first execution of a job is 1. */
   readonly execution: number;
@@ -244,7 +250,10 @@ export interface JobFailedEvent extends ExecutionEvent {
 
 /** The data of `job.snoozed`. */
 export interface JobSnoozedEvent extends ExecutionEvent {
-  /** The stored text of the error that said that a service is down. Absent if the handler called `ctx.snooze()`. */
+  /**
+   * If the handler threw an error that reports a service outage, the stored text of that error. Absent if the handler
+   * called `ctx.snooze()`.
+   */
   readonly error?: string;
   /** The time until the job is due again, in milliseconds. */
   readonly delayMs: number;
@@ -281,7 +290,7 @@ export interface StepSucceededEvent extends StepEvent {
 
 /** The data of `step.failed`. */
 export interface StepFailedEvent extends StepSucceededEvent {
-  /** The stored error text of the step. Absent for `ctx.all`, where each failed job of the batch has its own error. */
+  /** The stored error text of the step. Absent for `ctx.all`, where each failed child job has its own error. */
   readonly error?: string;
 }
 

@@ -9,14 +9,14 @@ import type { EnqueueOverrides } from './enqueue-options.js';
 import type { JobStatus } from './job-status.js';
 
 /**
- * The maximum number of jobs in a batch. The id of a job in a batch ends in the job's number. The random end of other
- * job ids is usually larger than this maximum, so `batchIdOf` can tell without a query that they belong to no batch.
+ * The maximum number of jobs in a batch. Inside a batch, the last digits of a job's id hold its position. In other job
+ * ids these digits are random, and usually exceed this maximum. So `batchIdOf` can rule out most jobs without a query.
  */
 export const MAX_BATCH_JOBS = 2 ** 26 - 1;
 
 /**
- * The length of the part of a UUIDv7 that is unique by itself: the timestamp and the counter. The last 8 hex digits are
- * normally random. In a batch, they hold the number of the job instead.
+ * The length of the first part of a UUIDv7, which holds the timestamp and the counter and is unique by itself. The
+ * remaining 8 hex digits are normally random. For a job in a batch, they hold the job's position instead.
  */
 const ID_PREFIX_LENGTH = 28;
 

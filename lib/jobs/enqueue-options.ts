@@ -27,7 +27,10 @@ export interface IdempotencyKey {
  */
 export type EnqueueWhen =
   | {
-      /** How long after its insert the job is due, by the database's clock. */
+      /**
+       * How long the job waits before it is due. The delay counts from when the job is inserted, by the database's
+       * clock.
+       */
       delay?: Duration | undefined;
       runAt?: undefined;
     }
@@ -58,8 +61,8 @@ export interface EnqueueOverrides extends PlainAttributes, WithRetry {
   /** JSON that is stored with the job, at most 16 kB. The handler reads it from `ctx.metadata`. */
   metadata?: unknown;
   /**
-   * Groups jobs for their concurrency and rate limits, for example by customer. The key is a string of 1 to 200
-   * characters, or a number, and replaces the values that the limits' `key` functions return. If no limit has a `key`
+   * Groups jobs for their concurrency and rate limits, for example by customer. Pass a string of 1 to 200 characters,
+   * or a number. It is used instead of the values that the limits' `key` functions return. If no limit has a `key`
    * function, the definition's own `concurrency` and `rateLimit` apply to each `limitKey` separately.
    */
   limitKey?: string | number | undefined;

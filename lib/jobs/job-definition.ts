@@ -302,8 +302,9 @@ export abstract class JobContext<out P = unknown> {
    * Waits for a duration or until a date, without using a slot. A duration counts from when the job first reaches this
    * call.
    *
-   * Like every wait, this call leaves the handler, which is replayed later. `catch` and `finally` blocks do not run at
-   * that point, and async work that is not in a step is abandoned.
+   * The handler stops at this call. When the time is up, the handler runs again from its first line, and completed
+   * steps return their recorded results. `catch` and `finally` blocks do not run when the handler stops, and async work
+   * outside a step is abandoned.
    */
   sleep(name: string, time: SleepTime): Promise<void> {
     return noSteps('sleep');
@@ -369,9 +370,9 @@ export abstract class JobContext<out P = unknown> {
     return noSteps('all');
   }
   /**
-   * Runs `cleanup` when this execution ends for any reason. That includes a wait or a long retry delay of a step, where
-   * `finally` blocks do not run. Cleanups run in reverse order, and each is awaited for up to 5 s. An error in a
-   * cleanup is logged, and does not change the outcome of the job.
+   * Runs `cleanup` when this execution ends for any reason. That includes a job that is suspended for a sleep, a signal
+   * or a long retry delay, when `finally` blocks do not run. Cleanups run in reverse order, and each is awaited for up
+   * to 5 s. An error in a cleanup is logged, and does not change the outcome of the job.
    *
    * @throws InvalidStepError if `cleanup` is not a function.
    *

@@ -79,9 +79,9 @@ export class JsonWriter {
   readonly #ancestors: object[] = [];
 
   /**
-   * @param onChange - Reports what `clean` mode changes. Pass it if the app's code will continue with the value, as
-   * with a step's result. The writer then rejects a value that is nested too deeply, or whose getter or `toJSON`
-   * throws, instead of writing a placeholder.
+   * @param onChange - Called for each value that is changed in `clean` mode. Pass it if the app's code will continue
+   * with the written value, as with a step's result. With this callback, the writer throws where it would otherwise
+   * write a placeholder: for too deep nesting, or for a getter or `toJSON` that throws.
    */
   constructor(
     private readonly mode: WriterMode,

@@ -43,7 +43,7 @@ export interface LazySource {
   readonly abortedBy?: { readonly signal: AbortSignal };
   /**
    * When this execution ends, Ratchet unsubscribes from the returned Observable. The promise of its final value then
-   * stays pending, because a handler that was suspended at a wait no longer needs the value.
+   * stays pending, because a handler that was suspended, as by `ctx.sleep`, no longer needs the value.
    */
   readonly endedBy?: { defer(cleanup: () => unknown): void };
 }

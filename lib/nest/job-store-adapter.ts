@@ -60,9 +60,9 @@ function forwardTo(connection: StoreConnection): JobStore {
 }
 
 /**
- * Returns the connection that Ratchet uses, given the value of the `JobStore` token. If the app has replaced
- * `JobStore`, the other parts of the original connection are left out, because they would operate on a different set of
- * jobs.
+ * Returns the store connection that Ratchet uses, based on what the app provides as `JobStore`. If the app has replaced
+ * `JobStore`, the other parts of the original store, such as limits, are left out. They would operate on a different
+ * set of jobs.
  *
  * @param connection - The original connection, or `null` if the options have a `jobStore` but no database.
  */

@@ -27,8 +27,9 @@ import { engineProviders } from './providers.js';
 
 /**
  * Notifies `AppBoot` when the bootstrap hooks of all other modules have finished. Nest has no hook after
- * `onApplicationBootstrap`, but it calls that hook module by module, starting farthest from the root. This module sets
- * its distance to -1, so its bootstrap hook runs last and its shutdown hook runs first.
+ * `onApplicationBootstrap`. But it calls that hook module by module, starting with the module that is farthest from the
+ * root module. This module sets its distance from the root to -1, so its bootstrap hook runs last and its shutdown hook
+ * runs first.
  */
 @Module({ providers: [AppBoot], exports: [AppBoot] })
 class RatchetBootModule implements OnApplicationBootstrap, OnModuleDestroy {

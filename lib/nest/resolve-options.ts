@@ -108,7 +108,7 @@ export function requireFactory(given: unknown): void {
 }
 
 /**
- * Runs `read`, and converts an error that a getter or a proxy in the options throws.
+ * Runs `read`. If a getter or a proxy in the options throws, the error is wrapped.
  *
  * @throws InvalidOptionError with the original error as its cause.
  */
@@ -259,8 +259,8 @@ function readHeartbeat(heartbeat: OptionSection): WorkerSettings['heartbeat'] {
 }
 
 /**
- * Reads `priorityBoost`, where `0` turns the boost off. Values below one second are rejected, because they would only
- * be an expensive way to run the oldest job first.
+ * Reads `priorityBoost`, where `0` turns the boost off. Values below one second are rejected. With such a value, jobs
+ * would simply run oldest first, but at a higher cost.
  */
 function readBoost(reader: OptionSection): number {
   const ms = reader.duration('priorityBoost', DEFAULTS.priorityBoost);

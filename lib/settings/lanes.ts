@@ -57,8 +57,8 @@ export function readLanes(
         'Raise concurrency, or reserve fewer slots.',
     );
   } else if (reserved === concurrency && reserving.length !== serveLanes?.length) {
-    // Reserving every slot is allowed only if each lane in `serveLanes` has reserved slots. Without `serveLanes`, the
-    // node also needs slots for the default lane, and for lanes that no other node serves.
+    // Lanes may reserve all slots of the node only if every lane in `serveLanes` has a reservation. Without
+    // `serveLanes`, the node also needs slots for the default lane, and for lanes that no other node serves.
     options.refuse(
       'lanes',
       `reserves every slot of the node (concurrency is ${concurrency}), so other lanes and fallback buckets could ` +
@@ -162,9 +162,9 @@ interface Settings {
 }
 
 /**
- * Returns the default `bufferSize` of a lane, which is how many jobs a bucket may claim before slots are free. The
- * first crash of such a buffered job is not counted, so the job could run twice. An app that forbids this with
- * `maxCrashRedeliveries: 0` therefore gets no buffer by default.
+ * Returns the default `bufferSize` of a lane, which is how many jobs a bucket may claim before slots are free. If a
+ * node crashes, the first crash is not counted against such a job, so the job could run twice. An app that forbids a
+ * second run with `maxCrashRedeliveries: 0` therefore gets no buffer by default.
  */
 export function defaultBufferSize(maxCrashRedeliveries: number | undefined): number {
   return maxCrashRedeliveries === 0 ? 0 : DEFAULTS.lane.bufferSize;
@@ -249,8 +249,8 @@ export function laneNameWarnings(
     .filter((lane) => lane !== 'default' && !lanes.has(lane))
     .flatMap((lane) => {
       const near = nearest(lane, configured);
-      // `near` is the configured lane that the handler's lane may be a misspelling of. If no handler uses `near`,
-      // `unusedLaneWarnings` already warns about the two names, so do not warn twice.
+      // `near` is a configured lane with a similar name. If no handler uses `near`, `unusedLaneWarnings` already warns
+      // about the two names, so do not warn twice.
       if (near === undefined || !named.includes(near)) return [];
       return [
         `A handler of this node uses the lane ${showValue(lane)}, which is not in the option lanes. ` +

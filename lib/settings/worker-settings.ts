@@ -34,11 +34,17 @@ export interface WorkerSettings {
     /** How long heartbeats continue while the event loop is blocked. */
     readonly stallMs: number;
   };
-  /** If no node serves a due job for longer than this, a node opens a fallback bucket for the job's lane. */
+  /**
+   * If no node serves a due job for longer than this, a node that has the job's handler starts to serve its lane as a
+   * fallback.
+   */
   readonly fallbackAfterMs: number;
   readonly maxCrashRedeliveries: number;
   readonly drainTimeoutMs: number;
-  /** The longest time for which a handler keeps its permits after a timeout or cancel. */
+  /**
+   * The longest time for which a job keeps counting against its limits, if its handler still runs after a timeout or
+   * cancel.
+   */
   readonly permitGraceMs: number;
   /** If true, SIGTERM and SIGINT start a drain, unless other code listens to these signals. */
   readonly shutdownSignals: boolean;

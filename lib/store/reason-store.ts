@@ -43,11 +43,14 @@ export interface Examination {
 
 /** The attributes of a job that decide which nodes can run it. */
 export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
-  /** True if the job has recorded steps, so nodes whose release does not support steps will not claim it. */
+  /**
+   * True if the job has recorded steps. Nodes with an older Ratchet version that does not support steps will not claim
+   * such a job.
+   */
   readonly hasSteps?: boolean;
   /**
-   * The job's version as it is stored. Only set if it may include `HASHED_KEYS_MARK`, a number that is added to the
-   * version when the job's steps use hashed idempotency keys.
+   * The job's version as it is stored. If the job's steps use hashed idempotency keys, the number `HASHED_KEYS_MARK`
+   * has been added to the stored version. This field is only set if that may be the case.
    */
   readonly hashedVersion?: number;
 };
@@ -59,9 +62,11 @@ export interface JobFacts {
     Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
     Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
     Pick<JobView, 'waitingFor' | 'undoing'>;
-  /** True if the job's undo is complete. */
+  /** True if the job has finished undoing its steps. */
   readonly isUndone?: boolean | undefined;
-  /** Details of the job's steps. Only set if the job is at a wait or is being undone. */
+  /**
+   * Details of the job's steps. Only set if the job is suspended, as in `ctx.sleep`, or if its steps are being undone.
+   */
   readonly steps?: StepFacts | undefined;
   /** A cycle of jobs that wait for each other. The job is part of the cycle, or waits for a job in it. */
   readonly cycle?: WaitCycle | undefined;
@@ -74,18 +79,18 @@ export interface JobFacts {
   readonly orphaned?: boolean;
   /** The database session that keeps the row of this due job locked. */
   readonly holder?: RowHolder | undefined;
-  /** Advice on how to end the lock of `holder` in this kind of database. */
+  /** Advice on how to make the session `holder` release its lock, for this kind of database. */
   readonly holderAdvice?: string | undefined;
   /**
-   * The number of due jobs without limits that are ahead in the lane, because they have a higher priority, or the same
-   * priority and are older. Counting stops at 1,000.
+   * The number of due jobs that are ahead of this job in its lane, by priority and then by age. Jobs with limits are
+   * not counted. Counting stops at 1,000.
    */
   readonly ahead?: number;
   readonly cluster: ClusterFacts;
 }
 
 export interface StepFacts {
-  /** The records of the steps that the job's `waitingFor` names. */
+  /** The stored records of the steps that are listed in the job's `waitingFor` field. */
   readonly records: readonly {
     readonly name: string;
     readonly beganAt: Date;
@@ -94,9 +99,9 @@ export interface StepFacts {
     /** For a wait for signals, the time from which a signal counts. Signals that were sent earlier are ignored. */
     readonly countsFromAt?: Date;
   }[];
-  /** The undo that is in progress. `error` is absent if a cancel started the undo. */
+  /** Set while the job's steps are being undone. `error` is absent if the job was canceled rather than failed. */
   readonly undo?: { readonly beganAt: Date; readonly error?: string };
-  /** The first batch that the job waits for. All counts except `total` stop at 1,000. */
+  /** The first batch of child jobs that the job is waiting for. All counts except `total` stop at 1,000. */
   readonly batch?: Pick<BatchProgress, 'id' | 'name' | 'total' | 'live' | 'failed' | 'canceled'> & {
     /** The id of the batch's first live job. */
     readonly exampleId?: string;
@@ -132,7 +137,7 @@ export interface NodeFacts {
   readonly vitals?: NodeVitals | undefined;
   /** When the node collected its stats (`vitals`). */
   readonly vitalsAt?: Date;
-  /** Advice on what the store's own coordinator needs in order to work. */
+  /** Advice on what the store needs in order to deliver wakeups between nodes. */
   readonly coordinatorAdvice?: string;
 }
 
@@ -142,8 +147,8 @@ export interface BucketFacts {
   readonly kind: BucketKind;
   readonly status: BucketStatus;
   /**
-   * The number of jobs that the bucket has claimed, counted up to the number of slots of its node. Only needed for a
-   * lane in which an examined job is due.
+   * The number of jobs that the bucket has claimed. Counting stops at the node's number of slots. A store only needs to
+   * set this if one of the jobs being examined is due in the bucket's lane.
    */
   readonly claimed?: number;
   /** The number of claimed jobs that were running in two or more crashes. */
@@ -172,8 +177,8 @@ export interface JobsFacts {
   readonly now: Date;
   readonly cluster: ClusterFacts;
   /**
-   * The first pending and waiting jobs of each lane and priority, in groups. Jobs that no node can run pile up at the
-   * front, so they appear here.
+   * The jobs at the front of each lane and priority, grouped by name and version. Jobs that no node can run pile up at
+   * the front, so they appear here.
    */
   readonly waiting: readonly WaitingJobs[];
   /** The backlog of each lane. Only needed if jobs with limits are due, and some job has been due for 10 seconds. */
@@ -190,14 +195,17 @@ export interface JobsFacts {
     readonly jobId: string;
     readonly failedAt: Date;
   })[];
-  /** The groups of jobs that wait for each other in a cycle, through limits that run the jobs of a key in order. */
+  /**
+   * The groups of jobs that are deadlocked. An ordered limit runs the jobs of one key in sequence, and with several
+   * such limits, jobs can wait for each other in a cycle.
+   */
   readonly cycles?: readonly WaitCycle[];
   /** Set if the result is incomplete. Lanes whose names sort after this lane were left out. */
   readonly cutAfterLane?: string;
   /** The number of jobs, by name, that moved to the dead letter within the last hour. Counting stops at 1,000. */
   readonly failed: readonly { readonly name: string; readonly count: number }[];
   readonly brokenSchedules: readonly { readonly id: string; readonly fault: string }[];
-  /** The store's own findings about how it keeps jobs. */
+  /** Problems that the store has found in its own storage of jobs. */
   readonly findings?: readonly FindingDraft[];
 }
 

@@ -1,17 +1,17 @@
 /**
- * Computes the `waitingFor` field of a waiting job, from the state of its limits or from its open waits. The PostgreSQL
- * store and the memory store read that state and pass it to this file, which does no I/O.
+ * Computes the `waitingFor` field of a job: the limit, signal, timer or child jobs that it is waiting for. The
+ * PostgreSQL store and the memory store read the data and pass it to this file, which does no I/O.
  */
 import type { LimitOrder } from '../jobs/limits.js';
 import { holdKeyOf, type Turn } from '../jobs/turns.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
 import { BATCH_END, type WaitBranch } from './step-store.js';
 
-/** The maximum number of job ids in `behind` and `keptBy`. */
+/** The maximum number of blocking jobs whose ids are listed in `waitingFor.behind` or `waitingFor.keptBy`. */
 export const MAX_BEHIND = 5;
 
 /**
- * The state of one limit for one job. If no node has declared the limit, only the fields of `Turn` are set, and the
+ * The state of one limit for one job. If no node has declared the limit, only the inherited fields are set, and the
  * limit does not hold the job back.
  */
 export interface TurnFacts extends Turn {
@@ -29,8 +29,8 @@ export interface TurnFacts extends Turn {
   readonly running?: number | undefined;
   readonly holders?: readonly string[] | undefined;
   /**
-   * The ids of the first few jobs that keep a permit after a timeout or cancel. `keptUntil` is when the earliest of
-   * those permits expires.
+   * The ids of the first few jobs that have timed out or were canceled, but still count against the limit. `keptUntil`
+   * is when the first of them stops counting.
    */
   readonly keptBy?: readonly string[] | undefined;
   readonly keptUntil?: Date | undefined;
@@ -51,15 +51,16 @@ export interface WaitingFacts {
    */
   readonly headDueAt?: Date | undefined;
   /**
-   * The id of the job that blocks an ordered queue with `onFailure: 'hold'` (the order `held`). This is a failed job
-   * that was not unblocked, or a paused job at the front of the queue.
+   * The id of the job that blocks the later jobs of its key, under an ordered limit with `onFailure: 'hold'`. This is a
+   * failed job that was not unblocked, or a paused job at the front of the queue.
    */
   readonly blockedBy?: string | undefined;
 }
 
 /**
- * Returns the cause that will probably hold the job back longest, or `undefined` if the job has no limits. Causes
- * without an end come first, then the cause with the latest end time, and then causes that end when other jobs finish.
+ * Returns the reason that will probably delay the job longest, or `undefined` if the job has no limits. A reason with
+ * no end in sight, such as a paused limit, is preferred. Next is the reason with the latest end time. Last are reasons
+ * that end when other jobs finish.
  */
 export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
   const { turns, order, ahead, headDueAt, blockedBy } = facts;
@@ -112,17 +113,20 @@ function because(
   };
 }
 
-/** The maximum number of entries in `waits`. */
+/** The maximum number of signals, timers and batches that are listed for a suspended job. */
 export const MAX_WAITS = 100;
 
-/** Matches the prefix of Ratchet's internal waits. The rest of the name is the step to which the wait belongs. */
+/**
+ * Matches the name prefix of a wait that Ratchet adds to a step, such as `@retry 2 ` for a retry delay. The rest of the
+ * name is the step's name.
+ */
 const INTERNAL_WAIT_PREFIX = /^@(?:(retry) \d+|end) /;
 
 /**
  * Describes what a suspended job is waiting for.
  *
- * @param branches - The events that can end the job's open waits (signals, timers or the end of a batch), in the order
- * in which the waits began. A timer must have its `until` set.
+ * @param branches - The signals, timers and batches of child jobs that the job is waiting for, in the order in which it
+ * began to wait. A timer must have its `until` set.
  */
 export function waitingAtStep(
   branches: readonly Pick<WaitBranch, 'step' | 'signal' | 'key' | 'until'>[],

@@ -7,22 +7,24 @@
 import type { ClaimedJob, ClaimRef } from '../store/exchange.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
 
-/** The buffer's target size is the number of jobs that both started and ended within this time. */
+/** The buffer aims to hold as many jobs as were started and finished within the last period of this length. */
 const WINDOW_MS = 50;
-/** The target size is multiplied by this factor while claims return as many jobs as they asked for. */
+/** While every claim gets all the jobs that it asks for, the buffer's target size is multiplied by this factor. */
 const FULL_CLAIM_FACTOR = 5;
 /** To measure the recent throughput, finished executions are counted in intervals of this length. */
 const CELL_MS = 10;
-/** When a job has waited this long, the jobs above the buffer's target size are released. */
+/**
+ * When a job has waited this long in the buffer, the buffer shrinks to its target size and releases the surplus jobs.
+ */
 const MAX_WAIT_MS = 500;
 /** While jobs are buffered or being claimed, a timer fires at this interval to detect a frozen process. */
 const TICK_MS = 50;
 /** If the buffer's timer has not fired for this long, the process was frozen. */
 const FROZEN_AFTER_MS = 150;
 /**
- * A message that jobs may have been paused makes the buffer check its jobs against the database, and no buffered job
- * starts during that check. A flood of such messages could block the buffer. So above this many messages per second,
- * checks are `BETWEEN_CHECKS_MS` apart.
+ * When a message says that jobs may have been paused, the buffer checks its jobs against the database. No buffered job
+ * starts during that check, so a flood of messages could block the buffer. Above this many messages per second, the
+ * checks are therefore `BETWEEN_CHECKS_MS` apart.
  */
 const MAX_DOUBTS_PER_SECOND = 20;
 const BETWEEN_CHECKS_MS = 100;
@@ -58,8 +60,9 @@ export class JobBuffer {
   #waiting: BufferedJob[] = [];
   #lastClaim: 'short' | 'full' | 'cut_off' = 'short';
   /**
-   * The maximum number of jobs to claim ahead. If a claim ends early, for example because of large payloads, it has
-   * locked the remaining rows for nothing. So the next claim asks for only about twice as many jobs as that claim got.
+   * The maximum number of jobs to claim in advance. A claim can return fewer jobs than it has locked, for example if
+   * the payloads are large. To avoid such wasted locks, the next claim asks for only about twice as many jobs as were
+   * returned.
    */
   #maxClaimAhead = Infinity;
   #expecting = false;
@@ -131,8 +134,8 @@ export class JobBuffer {
   }
 
   /**
-   * Notes that a request that may return jobs for the buffer is being sent. Detection of a frozen process starts here,
-   * because the jobs can become outdated before the reply is read. `expectNone` ends this state.
+   * Call this when sending a request that may return jobs for the buffer. It starts the timer that detects a frozen
+   * process, because the jobs can become outdated before the reply is read. `expectNone` reverses this call.
    */
   expect(nowMs: number): void {
     this.#expecting = true;
@@ -179,7 +182,10 @@ export class JobBuffer {
     return this.#waiting.map(({ job: { id, claimSeq } }) => ({ id, claimSeq }));
   }
 
-  /** Ends a check. Removes and returns the jobs whose ids are in `gone`, because those jobs must not start. */
+  /**
+   * Ends the check of the buffered jobs against the database. Removes and returns the jobs whose ids are in `gone`,
+   * because those jobs must not start.
+   */
   checked(gone: readonly string[], nowMs: number): ClaimedJob[] {
     if (this.#trust === 'checking') this.#trust = 'trusted';
     this.#checkedMs = nowMs;

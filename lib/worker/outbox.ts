@@ -22,9 +22,14 @@ const MAX_PARKED = 1_000;
 /** A batch carries at most this many bytes of results, errors and progress, unless a single item is larger. */
 export const MAX_BATCH_BYTES = 1_000_000;
 export const SKIPS_BEFORE_WAITING = 5;
-/** After a request has waited for locked jobs without success, no request waits again for this long. */
+/**
+ * If a request has waited in vain for locked job rows, later requests skip locked rows instead of waiting, for this
+ * long.
+ */
 const WAIT_AGAIN_MS = 30_000;
-/** The backoff for outcomes of locked jobs while no request may wait for the locks. */
+/**
+ * The backoff for writing the outcome of a job whose row is locked. It applies while requests may not wait for locks.
+ */
 const LOCKED_BACKOFF: RetryPace = { firstMs: 20, maxMs: 1_000, jitter: 0 };
 /**
  * If writing an outcome in a request of its own fails with a possibly temporary error, the write is tried this many
@@ -32,13 +37,13 @@ const LOCKED_BACKOFF: RetryPace = { firstMs: 20, maxMs: 1_000, jitter: 0 };
  */
 const TRIES_ALONE = 5;
 /**
- * An outcome is retried for this long while its error might affect all outcomes, such as a lock on the whole history
- * table or a broken trigger.
+ * How long the write of an outcome is retried if the error might affect all outcomes. Examples are a lock on the whole
+ * history table and a broken trigger.
  */
 const GENERAL_ERROR_RETRY_MS = 5 * 60_000;
 /**
- * If the database rejects an outcome, it is replaced by a failure that includes the database's error, and then by a
- * failure without it. If both replacements are rejected too, the outcome is parked: set aside and retried once a
+ * If the database rejects a job's outcome, the node tries to record a failure instead: first with the database's error
+ * message, and then without it. If both tries are rejected too, the outcome is set aside (parked) and retried once a
  * minute.
  */
 const REFUSALS_BEFORE_PARKING = 2;
@@ -83,18 +88,20 @@ export interface Outcome {
   skips: number;
   refused: Refusals | undefined;
   /**
-   * A result that the handler returned after this outcome was decided, as after a timeout. That result is stored once
-   * this outcome has closed the execution.
+   * A result that the handler returned too late, for example after a timeout. It is stored after this outcome has been
+   * recorded.
    */
   late: LateOutcome | undefined;
   /** True while the handler is still running although the outcome is decided, as after a timeout. */
   isHandlerRunning: boolean;
-  /** True if the outcome was sent while its handler was running, so the database may have kept the job's permits. */
+  /**
+   * True if the outcome was sent while the handler was still running. The job may then still count against its limits.
+   */
   mayKeepPermits: boolean;
 }
 
 interface Refusals {
-  /** The number of successful batches at the time when this outcome was first part of a failed batch. */
+  /** The total number of successful writes at the moment when a write that contained this outcome first failed. */
   readonly since: number;
   /** How often the outcome was sent on its own and failed with an error that may be temporary. */
   tries: number;
@@ -110,8 +117,8 @@ interface Refusals {
 
 export interface Batch {
   /**
-   * A `split` batch is a part of a batch that failed because of a rejected outcome. A `locked` batch has outcomes that
-   * the database has repeatedly skipped because their jobs were locked, so its request waits for the row locks.
+   * A `split` batch is one half of a batch of outcomes that the database has rejected. A `locked` batch holds outcomes
+   * that were repeatedly skipped because their job rows were locked, so its request waits for the locks.
    */
   readonly kind: 'usual' | 'split' | 'locked';
   /** A batch has at most one outcome for each job, because the reply identifies outcomes by job id. */
@@ -132,7 +139,7 @@ export interface Batch {
  */
 export class Outbox {
   #fresh: Outcome[] = [];
-  /** Batches that are sent before new outcomes, each in a request of its own. */
+  /** Batches of outcomes that each need a request of their own. They are sent before any new outcomes. */
   readonly #separate: Batch[] = [];
   readonly #sent = new Set<Batch>();
   /** Outcomes of locked jobs, each with the time of its next try. */
@@ -151,8 +158,8 @@ export class Outbox {
   readonly #stuck = new Set<Outcome>();
   readonly #progress = new Map<string, ProgressReport>();
   /**
-   * For each kind of outcome, the number of the last successful batch that had such an outcome. It is updated only
-   * while some outcome is being retried alone or in a separate batch.
+   * For each kind of outcome, the sequence number of the last successful write that contained that kind. The map is
+   * only updated while some outcome is being retried separately.
    */
   readonly #passedAt = new Map<string, number>();
   #passed = 0;
@@ -322,8 +329,8 @@ export class Outbox {
    * Schedules another try for an outcome that was sent on its own and failed with a possibly temporary error. Returns
    * false if the outcome has no tries left.
    *
-   * If the error might affect all outcomes (`mayBeGeneral`), the tries go on for `GENERAL_ERROR_RETRY_MS`, unless
-   * another outcome of the same kind has been recorded in the meantime.
+   * If the error might affect all outcomes (`mayBeGeneral`), the tries go on for `GENERAL_ERROR_RETRY_MS`. That
+   * extension ends once another outcome of the same kind has been recorded.
    */
   backOff(outcome: Outcome, mayBeGeneral: boolean, nowMs: number): boolean {
     const refused = this.#refusalsOf(outcome);
@@ -372,8 +379,8 @@ export class Outbox {
   }
 
   /**
-   * Begins the last flush before the bucket is removed. From here on, requests wait for locked jobs, and a job whose
-   * outcome is rejected is released, so that it can run again elsewhere.
+   * Begins the last flush of outcomes before the bucket is removed. From now on, requests wait for locked job rows. If
+   * the database rejects an outcome, its job is released, so that it can run again elsewhere.
    */
   beginLastFlush(): void {
     this.#lastFlush = true;
@@ -419,8 +426,8 @@ export class Outbox {
     this.#parked.set(outcome, nowMs + PARKED_MS);
     if (this.#stuck.has(outcome)) return false;
     this.#stuck.add(outcome);
-    // The job's result was dropped, so the outcome no longer counts towards the byte limit. The outcome may never be
-    // recorded, so it must also stop blocking other suspects (jobs that were running in repeated crashes).
+    // The job's result was dropped, so the outcome no longer counts towards the byte limit. A node also runs only one
+    // job with repeated crashes at a time. This outcome may never be recorded, so it must not block the next such job.
     this.#discount(outcome);
     return true;
   }

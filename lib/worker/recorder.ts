@@ -1,7 +1,7 @@
 /**
- * The recorder is the loop that writes the outcomes and progress of a node's jobs, whenever a bucket triggers it. It
- * takes batches from each bucket's outbox of unwritten outcomes, and sends each batch as a single request (an
- * exchange).
+ * The recorder is the loop that writes the outcomes and progress of a node's jobs to the database. Each bucket collects
+ * its unwritten outcomes in an outbox. The recorder takes them out in batches, and sends each batch as a single
+ * request.
  *
  * No outcome may be dropped before the database has replied, and a rejected outcome must not hold up the others.
  */
@@ -25,18 +25,18 @@ import type { OrphanedClaims } from './orphaned-claims.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**
- * After this many failed requests in a row, the recorder tests whether the outcomes are the cause, whatever kind of
- * error it got.
+ * After this many failed writes in a row, the recorder tests whether one of the job outcomes is causing the failures.
+ * It does so whatever the error was.
  */
 const FAILURES_BEFORE_SUSPICION = 4;
 /**
- * If a request that inserts jobs takes this long, claims may already start their scans beyond the new jobs when these
- * are committed. The wakeup must then tell the buckets to check the earlier positions again.
+ * If a request that inserts jobs takes this long, workers may already have claimed later jobs by the time it commits.
+ * Their claims would then skip the new jobs, so the wakeup must tell them to look further back.
  */
 const SLOW_EXCHANGE_MS = 100;
 /**
- * The name of the error that the node's health shows while the database rejects an outcome, and also the failures that
- * replace it.
+ * The name of an error in the node's health report. It is shown while the database rejects both a job's outcome and the
+ * failure that is recorded instead.
  */
 const STUCK = 'recording of an outcome';
 
@@ -61,8 +61,8 @@ export interface RecorderParts extends Pick<
  */
 export class Recorder extends Loop {
   /**
-   * The buckets that have a slow batch in flight, which the loop does not wait for. Such a bucket sends nothing more
-   * until that batch is done.
+   * The buckets that have a slow write of outcomes in flight. The loop does not wait for such a write, and the bucket
+   * sends nothing more until it is done.
    */
   readonly #busyOutsideRounds = new Set<WorkerBucket>();
 
@@ -89,7 +89,8 @@ export class Recorder extends Loop {
   }
 
   /**
-   * Sends a batch without making the loop wait, because its request may take seconds and must not delay other buckets.
+   * Sends a batch of outcomes without making the loop wait, because the request may take seconds and must not delay
+   * other buckets.
    */
   async #recordOutsideRounds(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const comesFirst = batch.kind !== 'locked';
@@ -100,7 +101,10 @@ export class Recorder extends Loop {
     this.poke();
   }
 
-  /** Writes a batch, or first looks up its outcomes if an earlier reply was lost. Never rejects. */
+  /**
+   * Writes a batch of outcomes. If the reply to an earlier try was lost, it first checks whether they were already
+   * written. Never rejects.
+   */
   async #record(bucket: WorkerBucket, batch: Batch): Promise<void> {
     const { outbox, ref } = bucket;
     const had = { stuck: outbox.hasStuck, suspect: outbox.hasSuspect };
@@ -137,9 +141,9 @@ export class Recorder extends Loop {
   }
 
   /**
-   * Asks the store to keep the job's permits if its handler is still running, as after a timeout. This is decided just
-   * before sending, because a handler that obeys its abort signal has usually ended by then. In that case the outcome
-   * frees the permits without an extra request.
+   * If a handler is still running, as after a timeout, asks the store to keep counting the job against its limits. This
+   * is decided just before the outcome is sent, because a handler that obeys its abort signal has usually ended by
+   * then. Writing the outcome then frees the job's permits without an extra request.
    */
   #withKeptPermits(outcome: Outcome, settlement: Settlement): Settlement {
     const keepPermitsMs = this.parts.settings.permitGraceMs;
@@ -160,8 +164,8 @@ export class Recorder extends Loop {
       else if (!lost.has(id)) this.#recorded(bucket, outcome, answer);
       else if (outcome.commit !== 'looked_up') this.#lost(bucket, outcome);
       else {
-        // The earlier request, whose reply was lost, may have committed this outcome after the lookup. That would also
-        // be reported as a lost claim, so look the outcome up again.
+        // An earlier try, whose reply was lost, may have committed this outcome since we last checked. The database
+        // would report that as a lost claim too, so check again.
         outcome.commit = 'unknown';
         again.push(outcome);
       }
@@ -174,7 +178,7 @@ export class Recorder extends Loop {
   }
 
   /**
-   * Finds out which outcomes were committed by a request whose reply was lost. The rest of the batch is sent the next
+   * After a reply was lost, finds out which of the outcomes were committed. The other outcomes are sent again the next
    * time the loop runs.
    */
   async #lookUp(bucket: WorkerBucket, batch: Batch, unknown: readonly Outcome[]): Promise<void> {
@@ -195,7 +199,7 @@ export class Recorder extends Loop {
       this.#wakeAfterReleases(bucket, unknown);
       recordFailures.worked('reconcile');
       if (recorded.size + lost.size === unknown.length) recordFailures.worked('exchange');
-      // The lost reply may have reported new jobs for failure handlers, so check for work.
+      // The request whose reply was lost may have created jobs for `@OnJobFailure` handlers, so check for work.
       if (recorded.size > 0) bucket.wake();
       events.emit('reconciled', {
         cause: 'unknown_commit',
@@ -229,7 +233,7 @@ export class Recorder extends Loop {
     if (late) lateOutcomes.record(late);
     // Pass the job's new due time to the bucket, because a claim that is already in flight cannot have seen it.
     if (settlement.delayMs !== undefined) bucket.dueAgain(settlement.delayMs);
-    // The undo runs as another execution of the job, which keeps its old due time.
+    // The job's steps are undone in another execution, and the job keeps its old due time for that.
     else if (beginsUndo) bucket.dueAgain(undefined);
   }
 
@@ -237,7 +241,8 @@ export class Recorder extends Loop {
     const { events, lateOutcomes } = this.parts;
     const { job, settlement, beganMs, late } = outcome;
     bucket.outbox.remove(outcome);
-    // The claim may have been lost to a cancellation, which keeps the job's permits until this node releases them.
+    // The job may have been canceled. A canceled job keeps counting against its limits until this node releases its
+    // permits.
     this.#releaseKept(outcome);
     // The job never started, so there is no lost execution to report.
     if (!job.begun && beganMs === undefined) return;
@@ -251,9 +256,9 @@ export class Recorder extends Loop {
   }
 
   /**
-   * Wakes this bucket and other nodes, once for the whole batch, if jobs were released. A release counts even if the
-   * database reported its claim as lost. An earlier try may have released the job, which leaves no record if the job
-   * never started.
+   * If any job in the batch of outcomes was released, sends one wakeup to this bucket and to other nodes. This also
+   * happens if the database replied that the claim was lost, because an earlier try may already have released the job.
+   * That cannot be checked, because releasing a job that never started leaves no trace.
    */
   #wakeAfterReleases(bucket: WorkerBucket, outcomes: readonly Outcome[]): void {
     if (outcomes.some(({ settlement, commit }) => settlement.outcome === 'released' && commit === 'answered'))
@@ -277,8 +282,9 @@ export class Recorder extends Loop {
     recordFailures.failed('exchange', error, this.parts.clock.monotonicMs(), kind === 'bad_row');
     if (kind === 'unknown') for (const outcome of outcomes) outcome.commit = 'unknown';
     if (!(await this.#isFaultOfOutcomes(bucket, batch, error))) return outbox.putBack(batch);
-    // Retry without a backoff, because each try narrows down the rejected outcome and the other outcomes are waiting.
-    // The batch's progress reports are dropped, because they are not worth a second try.
+    // Retry without a backoff. Each try gets closer to finding the one outcome that the database rejects, and the other
+    // outcomes are waiting. The progress reports of the failed request are dropped, because they are not worth a second
+    // try.
     recordFailures.endWait();
     const [only] = outcomes;
     if (!only) recordFailures.worked('exchange');
@@ -287,9 +293,9 @@ export class Recorder extends Loop {
   }
 
   /**
-   * Returns true if the outcomes caused the batch to fail, and false if every request would fail. The error cannot show
-   * that, because a trigger may raise any error, so the test is whether an empty request succeeds. Before that test,
-   * the store gets a chance to repair the cause.
+   * Returns true if the request failed because of the outcomes in it, and false if any request would have failed. The
+   * error does not tell, because a trigger may raise any error. So this method first lets the store try to repair the
+   * cause, and then tests whether an empty request succeeds.
    */
   async #isFaultOfOutcomes(bucket: WorkerBucket, batch: Batch, error: unknown): Promise<boolean> {
     const { exchanger, clock } = this.parts;
@@ -324,8 +330,8 @@ export class Recorder extends Loop {
   #refusedAlone({ outbox, ref }: WorkerBucket, outcome: Outcome, error: unknown): void {
     const { clock, faults } = this.parts;
     const nowMs = clock.monotonicMs();
-    // A server error never counts against the outcome, even if other outcomes succeed: on a full disk, smaller outcomes
-    // may still fit.
+    // Never blame the outcome for a problem of the database server, even if other outcomes are written successfully. On
+    // a full disk, for example, smaller outcomes may still fit.
     if (isServerFault(error)) return outbox.waitForServer(outcome, nowMs);
     const kind = faultKindOf(error);
     const mayBeGeneral =
@@ -341,16 +347,16 @@ export class Recorder extends Loop {
 }
 
 /**
- * Returns the settlement to send. For a job that was claimed ahead, it adds how long ago the handler started, because
- * the database does not know that.
+ * Returns the outcome in the form that is sent to the store. A job that waited in the node's buffer started later than
+ * it was claimed. The database does not know when, so the time since the start is added.
  */
 function settlementOf({ settlement, job, beganMs }: Outcome, nowMs: number): Settlement {
   return job.begun || beganMs === undefined ? settlement : { ranMs: nowMs - beganMs, ...settlement };
 }
 
 /**
- * Returns true if the batch's request may take long, because it waits for locked jobs or looks up outcomes after a lost
- * reply.
+ * Returns true if writing this batch of outcomes may take long. That is so if the request waits for locked job rows, or
+ * must first check what an earlier try has committed.
  */
 function mayTakeLong({ outbox }: WorkerBucket, { kind, outcomes }: Batch): boolean {
   return kind === 'locked' || outbox.isLastFlush || outcomes.some(({ commit }) => commit === 'unknown');

@@ -117,8 +117,8 @@ export class RatchetRuntime
   #opening: Promise<void> = Promise.resolve();
   #startFault: string | undefined;
   /**
-   * How long the app's startup has waited for a node that is still starting. An `app.close()` may have waited just as
-   * long, so this time is subtracted from the drain timeout.
+   * How long the app's startup has waited for the node to start. A call of `app.close()` during the startup is delayed
+   * just as long, so this time is subtracted from the drain timeout.
    */
   #bootWaitMs = 0;
   #deadline: DrainDeadline | undefined;
@@ -187,8 +187,8 @@ export class RatchetRuntime
     const inTime = await within(clock, settings.drainTimeoutMs + BOOT_OVERTIME_MS, starting);
     if (this.#state === 'starting') {
       this.#bootWaitMs = clock.monotonicMs() - beganMs;
-      // If an `app.close()` was waiting for the startup, it follows at once. So forget the time spent waiting soon
-      // afterwards, to give any later drain its full timeout.
+      // An `app.close()` that was delayed by the startup begins right away, and its drain timeout is reduced by
+      // `#bootWaitMs`. Reset that value soon, so that a later drain gets its full timeout.
       clock.timer(BOOT_OVERTIME_MS, () => (this.#bootWaitMs = 0), true);
     }
     if (inTime) return starting;
@@ -200,8 +200,8 @@ export class RatchetRuntime
   }
 
   /**
-   * Nest calls this hook to start the drain. The hook does not wait for the drain to end. Before the next hook, Nest
-   * waits for the HTTP server to close, and a single open stream can block that.
+   * Nest calls this hook, which starts the drain but does not wait for it to end. The drain must start here: before the
+   * next hook, Nest waits for the HTTP server to close, and a single open response stream can block that.
    */
   onModuleDestroy(): void {
     if (this.#draining) return;
@@ -257,7 +257,8 @@ export class RatchetRuntime
       );
       this.#draining = this.#drain(this.#deadline);
     } else if (this.#drainStartedByNest && options.timeout !== undefined) {
-      // This call comes from a hook of the app that Nest runs after Ratchet's hook, so the app's timeout applies.
+      // Nest has already started the drain, and now one of the app's shutdown hooks calls `drain()`. Apply the timeout
+      // that the app passes.
       this.#deadline?.moveTo(this.#timeoutMs(options.timeout));
     }
     this.#drainStartedByNest = false;
@@ -390,8 +391,8 @@ export class RatchetRuntime
     this.#step('timers', beganMs);
     // Save enqueued jobs first, because jobs that are only in memory are lost when the process exits.
     this.#step('intake', beganMs, await deadline.wait(this.#parts.intake.flush(), STEP_LIMITS.wait));
-    // If the wait times out, move the deadline to now. A handler that blocked the event loop past the deadline must not
-    // use up the extra time of the remaining steps.
+    // If the running jobs do not finish in time, move the deadline to now. A handler may have blocked the event loop
+    // long past the deadline, and the remaining shutdown steps still need their time.
     if (!(await deadline.wait(node.whenIdle(), STEP_LIMITS.wait))) deadline.moveTo(0);
     this.#step('wait', beganMs);
     await debug.reach('drain.releasing', node.ref?.id ?? '');
@@ -414,8 +415,8 @@ export class RatchetRuntime
   }
 
   /**
-   * Saves the enqueued jobs that are still in memory. They are abandoned only if saving times out, because HTTP
-   * requests that are still being served must be able to enqueue.
+   * Saves the enqueued jobs that are still in memory. Buffered enqueues are given up only if saving times out, because
+   * HTTP requests that are still being served must be able to enqueue.
    */
   async #saveOrAbandon(deadline: DrainDeadline, limit: StepLimit): Promise<void> {
     if (!(await deadline.wait(this.#parts.intake.flush(), limit))) this.#parts.intake.abandon();

@@ -17,17 +17,17 @@ export interface BucketSlots {
   reserve(max: number): number;
   unreserve(count: number): void;
   /**
-   * Takes a slot, even if none is free. A job whose claim the node discovers only later, after a lost reply, must still
-   * run.
+   * Takes a slot, even if none is free. If the reply to a claim is lost, the node learns of the claimed jobs only
+   * later, and they must still run.
    */
   take(): void;
   release(): void;
   /**
-   * Sets whether the bucket wants more slots. The bucket calls this after every change, and passes false after it has
-   * stopped claiming.
+   * Sets whether the bucket wants more slots. The bucket calls this whenever its state changes, and passes false after
+   * it has stopped claiming.
    *
-   * A bucket that wants slots and finds none is notified when a slot becomes free. Until then, the waiting bucket's
-   * fair share limits how many slots other buckets may take.
+   * A bucket that wants slots and finds none is notified when a slot becomes free. While it waits, the other buckets
+   * may be limited to their fair share of the slots.
    */
   wants(yes: boolean): void;
 }
@@ -65,7 +65,8 @@ export interface BucketShareOptions {
 export class NodeSlots {
   readonly #lanes = new Map<string, Lane>();
   /**
-   * The buckets that wait for slots. Buckets with `first` are at the front, and otherwise the longest wait is first.
+   * The buckets that are waiting for slots. Buckets with the option `first` come first. The others are sorted by how
+   * long they have waited, longest first.
    */
   readonly #queue: Share[] = [];
   #used = 0;
@@ -245,9 +246,9 @@ class Share {
 const SUSPECT_CRASHES = 2;
 
 /**
- * Suspects are jobs that were running in two or more crashes, so a suspect may be the job that crashes the process. A
- * node runs at most one suspect at a time. The next crash then counts against only that suspect and against jobs with
- * few crashes, and not against the same group of innocent jobs again.
+ * Suspects are jobs that were running in two or more crashes, so one of them may be what crashes the process. A node
+ * runs at most one suspect at a time. This keeps innocent suspects from crashing together with the guilty job again and
+ * again.
  */
 export class Suspects {
   #running = 0;

@@ -1,10 +1,10 @@
 /**
- * Decides where a bucket's claims start to scan each stream (the pending jobs of one lane and priority, in due order).
- * Claims normally start at the head of the stream. But dead index entries there can slow down every claim, and so can
- * jobs that this node has no handler for. `ScanCursors` skips the former, and `PassOver` skips the latter.
+ * Decides where a bucket's claims start to scan each stream. A stream is the pending jobs of one lane and priority,
+ * sorted by due time. Claims normally start at the oldest job, but two things can pile up there and slow down every
+ * claim. `ScanCursors` skips dead index entries, and `PassOver` skips jobs that this node has no handler for.
  *
- * Each bucket has one `StreamCursors`, which runs the background queries for both. One of these queries, the probe,
- * finds the oldest runnable job of a stream, so that a job that claims have skipped is always found again.
+ * Each bucket has one `StreamCursors`, which runs the background queries for both classes. One of these queries, the
+ * probe, finds the oldest runnable job of a stream, so that a job that claims have skipped is always found again.
  */
 
 import { isDeepStrictEqual } from 'node:util';
@@ -36,8 +36,9 @@ export const FAST_PROBE_MS = 1;
 const SLOW_PROBES_BEFORE_CURSOR = 2;
 const MIN_PROBE_INTERVAL_MS = 1_000;
 /**
- * Each claimed job leaves a dead index entry. After this many jobs, a bucket that does not skip such entries yet
- * measures their cost with a probe query, without waiting for `MIN_PROBE_INTERVAL_MS`.
+ * Each claimed job leaves a dead index entry, which slows down later claims. After this many claimed jobs, the bucket
+ * measures the slowdown without waiting for `MIN_PROBE_INTERVAL_MS`. This only applies while claims do not skip dead
+ * entries yet.
  */
 const JOBS_BEFORE_PROBE = 3_000;
 /**
@@ -49,8 +50,9 @@ const INTERVAL_BY_DURATION = 20;
 export type Positions = Partial<Record<PriorityRank, StreamPlace>>;
 
 /**
- * The positions at which a claim starts to scan (`floors`). `generation` is a counter that rises whenever a position is
- * moved back to a skipped job. It keeps a claim that was sent earlier from moving the position forward again.
+ * `floors` holds the index positions at which a claim starts to look for jobs. `generation` is a counter that rises
+ * whenever a position is moved back because a job was skipped. The counter keeps the reply to an older claim from
+ * moving the position forward again.
  */
 export interface CursorsInUse {
   readonly floors: Positions;
@@ -68,25 +70,25 @@ export interface CursorChange {
 }
 
 interface Stream {
-  /** The position of the last job that was claimed from this stream. */
+  /** The index position of the last job that was claimed from this lane and priority. */
   lastClaimed: StreamPlace;
-  /** The position at which claims start to scan, or `undefined` if they start at the head of the stream. */
+  /** The index position at which claims start to look for jobs, or `undefined` if they start at the beginning. */
   cursor: StreamPlace | undefined;
   /**
-   * The position that claims had reached when `cursor` was moved back. The query for skipped jobs reads up to here, so
-   * that `cursor` can move forward again when none are left.
+   * The furthest position that claims had reached before `cursor` was moved back to a skipped job. The search for more
+   * skipped jobs stops here. When it finds none, `cursor` can move forward again.
    */
   highWaterMark: StreamPlace | undefined;
   slowInRow: number;
 }
 
 /**
- * Computes the scan cursors of one bucket, without a clock or a database. A long transaction of any session keeps dead
- * index entries at the head of each stream, and every claim would have to read past them. A scan cursor skips them. A
- * stream goes through three stages:
+ * Computes the cursors of one bucket: the index positions at which its claims start. While any long transaction is
+ * open, PostgreSQL keeps the dead index entries of claimed jobs, and every claim would have to read past them. A cursor
+ * skips them. This class uses no clock and no database. Each priority goes through three stages:
  *
- * 1. There is no cursor. After claims that found jobs, a probe reads up to the last claimed position. A fast probe
- *    means that no dead entries have piled up.
+ * 1. There is no cursor. After claims that found jobs, a test query (the probe) reads up to the last claimed position.
+ *    A fast probe means that no dead entries have piled up.
  * 2. One probe was slow. There is still no cursor.
  * 3. Two probes in a row were slow. Claims start at the cursor and move it forward. Probes continue even while the
  *    bucket is idle, and move the cursor back to any job that they find before it.
@@ -111,7 +113,7 @@ export class ScanCursors {
     return { floors, generation: this.#generation };
   }
 
-  /** Notes the reply to a claim. `last` has the position of the last claimed job in each stream. */
+  /** Notes the reply to a claim. `last` has the position of the last claimed job of each priority. */
   claimed(used: CursorsInUse, last: Positions, jobs = 0): void {
     this.#jobsSinceProbe += jobs;
     for (const [priority, place] of entries(last)) {
@@ -141,7 +143,10 @@ export class ScanCursors {
     if (this.#hasCursor()) this.#behind = true;
   }
 
-  /** Returns the milliseconds until the next probe is due, or `undefined` while no probe is needed. */
+  /**
+   * Returns the milliseconds until the next query for the oldest runnable job (the probe), or `undefined` if none is
+   * needed.
+   */
   nextProbeInMs(nowMs: number): number | undefined {
     if (this.#probing || this.#streams.size === 0) return undefined;
     const since = nowMs - this.#lastEndMs;
@@ -153,7 +158,7 @@ export class ScanCursors {
     return Math.max(0, Math.max(minMs, INTERVAL_BY_DURATION * this.#lastTookMs) - since);
   }
 
-  /** Begins a probe. The caller must pass the reply to `probed`, or call `probeFailed`. */
+  /** Begins a query for the oldest runnable job. The caller must pass the reply to `probed`, or call `probeFailed`. */
   beginProbe(): CursorProbe {
     this.#probing = true;
     this.#jobsSinceProbe = 0;
@@ -243,15 +248,16 @@ const SCAN_INTERVAL_MS = 1_000;
  */
 const MIN_SCAN_INTERVAL_MS = 100;
 /**
- * A full scan for jobs that this node cannot run is repeated only after this many times its duration. Until then, each
- * scan continues where the previous scan ended.
+ * Limits the cost of full scans for jobs that this node cannot run. The interval between two full scans is the duration
+ * of the last one times this factor, up to `PASS_OVER_MS`. In between, each scan continues where the previous scan
+ * ended.
  */
 const RESCAN_FACTOR = 20;
 
 /**
- * Computes where claims start in order to skip the jobs that this node has no handler for. Many such jobs would slow
- * down every claim, and would hide this node's own jobs that come after them. After claims, a scan checks which jobs
- * are at the head of each stream. This class uses no clock and no database.
+ * Computes where claims start, so that they skip the jobs that this node has no handler for. Many such jobs would slow
+ * down every claim, and would hide the runnable jobs behind them. After claims, a scan checks which jobs are first in
+ * the queue of each priority. This class uses no clock and no database.
  */
 export class PassOver {
   #positions: Positions = {};
@@ -260,10 +266,16 @@ export class PassOver {
   #lastScanMs = Number.NEGATIVE_INFINITY;
   #gapAfterShortMs = SCAN_INTERVAL_MS;
   #fromHeadsAtMs = Number.NEGATIVE_INFINITY;
-  /** Where the scan in progress has started: at the head of the streams, or where the previous scan ended. */
+  /**
+   * Where the current scan for jobs that this node cannot run has started: at the oldest pending jobs, or where the
+   * previous scan ended.
+   */
   #scan: 'from_heads' | 'onward' = 'from_heads';
 
-  /** Returns the positions at which claims start in order to skip other nodes' jobs, or none if they have expired. */
+  /**
+   * Returns the positions at which claims start, in order to skip jobs that this node cannot run. Returns no positions
+   * if the last scan is too old.
+   */
   positions(nowMs: number): Positions {
     if (nowMs >= this.#untilMs) this.#forget();
     return this.#positions;
@@ -275,8 +287,8 @@ export class PassOver {
   }
 
   /**
-   * Returns when to scan again, after a claim, for jobs that this node cannot run. The scan is needed even if the claim
-   * got all the jobs it asked for, because one priority may have filled the claim while another is blocked.
+   * Returns the time of the next scan for jobs that this node cannot run. A scan is needed even after a claim that got
+   * all the jobs it asked for. Those jobs may all have one priority, while another priority is blocked.
    */
   nextScanAtMs(short: boolean): number {
     return this.#lastScanMs + (short ? this.#gapAfterShortMs : SCAN_INTERVAL_MS);
@@ -296,7 +308,8 @@ export class PassOver {
     if (this.#scan === 'from_heads') {
       this.#forget();
       this.#untilMs = nowMs + PASS_OVER_MS;
-      // If `clear` was called during this scan, this time stays in the past, so the next scan starts at the head again.
+      // If `clear` was called during this scan, this time stays in the past, so the next scan starts at the oldest job
+      // again.
       this.#fromHeadsAtMs = this.#lastScanMs + Math.min(worthMs, PASS_OVER_MS);
     }
     for (const stream of streams) {
@@ -349,15 +362,15 @@ export class StreamCursors {
   readonly #probeAlarm: Alarm;
   readonly #scanAlarm: Alarm;
   /**
-   * Set from a claim until the next scan for jobs that this node cannot run. The value is `short` if any claim since
-   * the last scan got fewer jobs than requested.
+   * Set if a scan for jobs that this node cannot run is pending, which is the case after every claim. The value is
+   * `short` if any claim since the last scan got fewer jobs than requested.
    */
   #pendingScan: 'short' | 'full' | undefined;
-  /** True if the last scan found no jobs in the way that this node cannot run. */
+  /** True if the last scan found that no claim is being slowed down by jobs that this node cannot run. */
   #isClear = false;
   /**
-   * The last claimed job of each stream. Its id lets a scan cursor advance among thousands of jobs that have the same
-   * due time.
+   * The last claimed job of each priority. With its id, the next claim can continue after that job, even among
+   * thousands of jobs that have the same due time.
    */
   readonly #lastClaimed = new Map<PriorityRank, { id: string; place: StreamPlace; generation: number }>();
   #scanning = false;
@@ -392,8 +405,8 @@ export class StreamCursors {
    * that would come too soon is delayed, but never skipped.
    */
   claimed(used: CursorsInUse, claimed: readonly ClaimedJob[], short: boolean): void {
-    // A suspect (a job that was running in repeated crashes) must not move a cursor. A suspect can be claimed from
-    // anywhere in the stream, so earlier jobs may still be pending.
+    // A job that was running in repeated crashes is claimed out of order, so earlier jobs may still be pending. Such a
+    // job must not move the position at which the next claim starts.
     const lastByPriority = new Map<PriorityRank, ClaimedJob>();
     for (const job of claimed) if (!Suspects.is(job)) lastByPriority.set(job.priority, job);
     const last: Positions = {};
@@ -408,7 +421,9 @@ export class StreamCursors {
     this.#planScan();
   }
 
-  /** Notes that a job before the current start positions may have become claimable. */
+  /**
+   * Notes that a job may have become claimable before the position at which claims start, so that claims would miss it.
+   */
   behind(): void {
     this.#passOver.clear();
     this.#cursors.behind();
@@ -443,7 +458,8 @@ export class StreamCursors {
       const changes = this.#cursors.probed(probe, answer, this.#nowMs());
       events.emit('probe', { bucket, lane, streams: probe.streams.length, tookMs: answer.tookMs });
       for (const change of changes) events.emit('cursor_moved', { bucket, lane, ...change });
-      // Claim again even if no cursor has moved: a job can have the cursor's due time but an id before the cursor's id.
+      // Claim again even if no start position has moved. The job that was found can have the same due time as the start
+      // position but a lower id, and so may have been skipped.
       const behind = Object.keys(answer.oldest).some((priority) => priority in this.#cursors.inUse().floors);
       if (behind || changes.some(({ change }) => change !== 'raised')) this.onChange();
     } catch (error) {

@@ -12,11 +12,14 @@ import type { Redaction } from './redaction.js';
 import { stepOf } from './step-words.js';
 
 export interface TimelineEntry {
-  /** The kind of entry. An `undo` entry covers the whole undo, from its cause to its last `compensation`. */
+  /**
+   * The kind of entry. A `compensation` reverses one step. An `undo` entry spans from the job's failure or cancel to
+   * its last compensation.
+   */
   readonly kind: Exclude<StepKind, 'note'> | 'undo' | 'compensation';
   /** The step's name. For a compensation, this is the step that it undoes. Empty for the `undo` entry. */
   readonly step: string;
-  /** `unfinished` means that the step had started, but had not ended when the job ended or its undo started. */
+  /** `unfinished` means that the step started but did not end, because the job ended or began to undo its steps. */
   readonly state: 'running' | 'waiting' | 'retrying' | 'unfinished' | 'succeeded' | 'failed';
   readonly beganAt: Date;
   readonly endedAt: Date | undefined;
@@ -35,7 +38,10 @@ export interface TimelineEntry {
    * JSON.
    */
   readonly value?: unknown;
-  /** The signals and timers of an open wait, or the time of the next attempt of a step that is being retried. */
+  /**
+   * The signals and timers that the job is still waiting for, or the time of the next attempt of a step that is being
+   * retried.
+   */
   readonly waits?: readonly StepWait[];
   /** If the job waited for one of several signals or timers, the key of the one that ended the wait. */
   readonly endedBy?: string;
@@ -59,8 +65,8 @@ interface Sources {
 
 const MAX_VALUE_LENGTH = 4_000;
 /**
- * The maximum number of open batches that are counted for one timeline. Counting an open batch reads all of its live
- * jobs.
+ * The maximum number of unfinished batches of child jobs whose progress is shown in one timeline. Computing the
+ * progress of a batch reads all of its unfinished jobs.
  */
 const MAX_COUNTED_BATCHES = 5;
 
@@ -80,8 +86,8 @@ export async function timelineOf(sources: Sources, maxEntries: number): Promise<
 }
 
 /**
- * True if canceling the job now would start an undo. That is the case if a batch is still open, or if a step after the
- * last `ctx.commit` has a compensation.
+ * True if canceling the job now would undo some of its work. That is so if a batch of child jobs is unfinished, or if a
+ * step after the last `ctx.commit` has a compensation.
  */
 export function owesUndo(records: readonly StepInfo[]): boolean {
   const lastCommitIndex = records.findLastIndex(({ kind }) => kind === 'commit');
@@ -162,7 +168,7 @@ function branchesOf({ name: step, value, beganAt }: StepInfo): StepWait[] {
 }
 
 /**
- * Shortens a long value. Call this after `redact`, because the hook would not recognize a secret that was cut in half.
+ * Shortens a long value. Call this after the `redact` hook, which would not recognize a secret that was cut in half.
  */
 function truncate(value: unknown): unknown {
   if (value === undefined || value === null) return undefined;

@@ -165,8 +165,8 @@ export class RatchetStatistics {
 }
 
 /**
- * Fills the gaps in the backlog values of a time series. A point can cover less time than the interval at which the
- * backlog is measured, and then has no value. Such a point reuses the last value, unless that value is more than two
+ * Fills the gaps in the backlog values of a time series. If the points are closer together than the measurements of the
+ * backlog, some points have no value. Such a point reuses the last value, unless that value is more than two measuring
  * intervals old.
  */
 function withBacklogBetweenSamples(points: readonly SeriesPoint[], stepMs: number): SeriesPoint[] {

@@ -27,15 +27,15 @@ import { jobTable, laneHints } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
 
 type Target = 'lane' | 'node' | 'bucket' | 'schedule';
-/** The targets other than jobs that a command accepts, each with its action and its help text. */
+/** What a command can act on besides jobs, such as a lane. Each target has an action and a help text. */
 type Targets = Partial<Record<Target, readonly [kind: Action['kind'], meaning: string]>>;
 
 /** The number of jobs that a preview lists. */
 const PREVIEW_JOB_COUNT = 5;
 /**
- * The options for `session.app` in commands that change something. The pool has a single connection, so that the wakeup
- * for the nodes reuses the open connection. With a larger pool, the command could exit while the wakeup still waits for
- * a new connection.
+ * The options for `session.app` in commands that change something. After the change, such a command sends a wakeup to
+ * the nodes. A pool of one makes that wakeup reuse the open connection. With a larger pool, the command could exit
+ * while the wakeup still waits for a new connection.
  */
 export const ACTION_APP_OPTIONS = { connections: 1 };
 
@@ -134,7 +134,8 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
 }
 
 /**
- * Returns hints for users who typed `pause --lane mail` (the current jobs), but may mean `pause lane mail` (the lane).
+ * Returns hints for a user who may have meant to act on a whole lane. For example, `pause --lane mail` pauses only the
+ * jobs that are in the lane now, while `pause lane mail` pauses the lane itself.
  */
 function wholeLaneHints(
   { session }: CommandContext,

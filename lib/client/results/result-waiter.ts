@@ -66,7 +66,7 @@ export interface ResultWaiterParts {
   readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency'>;
   /** Used to find out which jobs are deleted when they succeed (`history: 'drop'`). */
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
-  /** Called once, when the first wait in this process starts. */
+  /** Called the first time that any code in this process waits for a job. */
   readonly onFirstWait?: () => void;
 }
 
@@ -81,8 +81,8 @@ export interface AwaitedJob {
 export type Results = Pick<ResultWaiter, 'result' | 'watch'>;
 
 /**
- * A warning is logged after waiting this long for a job that is not saved yet, for example inside the transaction that
- * enqueued it.
+ * A warning is logged if a caller waits this long for a job that is not saved yet. That happens, for example, if
+ * `result()` is awaited inside the transaction that enqueued the job.
  */
 const UNSAVED_WARNING_MS = 5_000;
 const APPEAR_WITHIN_MS = 2_000;
@@ -107,7 +107,7 @@ export class ResultWaiter {
   readonly #faults: FaultLog;
   readonly #laneWaits: LaneWaits;
   readonly #awaited = new AwaitedJobs();
-  /** The awaiters that come from `watch()`, each with the id of the watched job. */
+  /** The subscribers of `watch()`, each with the id of the watched job. */
   readonly #watchers = new Map<Watcher, string>();
   readonly #planner = new PollPlanner(() => this.#watchers.size > 0);
   readonly #subscriberThrottle: Throttle;
@@ -227,9 +227,9 @@ export class ResultWaiter {
   };
 
   /**
-   * Registers an awaiter and schedules a poll for its job.
+   * Registers a caller that is waiting for a job, and schedules a poll for that job.
    *
-   * @param onLeave - Called when the wait ends.
+   * @param onLeave - Called when the caller stops waiting.
    */
   #wait(
     { id, within: arrival }: AwaitedJob,
@@ -307,8 +307,8 @@ export class ResultWaiter {
   }
 
   /**
-   * Removes the awaiter and then notifies it. The order matters, because a subscriber is called synchronously and may
-   * subscribe again or throw in its teardown.
+   * Removes a waiting caller, and only then notifies it. The order matters, because a subscriber of `watch()` is called
+   * synchronously, and may subscribe again or throw in its teardown.
    */
   #dismiss(id: string, awaiter: Awaiter, notify: () => void): void {
     this.#leave(id, awaiter);
@@ -382,9 +382,9 @@ export class ResultWaiter {
       const watchers = all.filter((awaiter) => awaiter instanceof Watcher);
       if (watchers.length === 0) continue;
       awaiters.watchers.set(id, watchers);
-      // The store leaves a job out of the reply if its state still matches `mark`. The newest watcher's `mark` is safe
-      // to use for all watchers of the job, because that watcher has either no state yet or the same state as the
-      // others.
+      // `mark` identifies the last job state that a watcher has seen, and the store omits a job that is still in that
+      // state. One `mark` serves all watchers of the job: the newest watcher has seen either nothing yet or the same
+      // state as the others.
       awaiters.marks.set(id, watchers.at(-1)?.mark);
     }
     return awaiters;
@@ -466,7 +466,7 @@ function resultSettings(options: unknown): ResultSettings {
 }
 
 /**
- * Shares one abort listener among all waits that use the same signal. Node warns of a leak above 10 listeners, and a
+ * Shares one abort listener among all callers that pass the same signal. Node warns of a leak above 10 listeners, and a
  * handler may wait for 1000 child jobs with its `ctx.signal`.
  */
 class AbortListeners {

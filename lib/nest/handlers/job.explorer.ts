@@ -34,7 +34,8 @@ interface MethodLocation extends ProviderMethod {
 
 type FoundHandler = RegisteredHandler & MethodLocation;
 /**
- * A discovered schedule. `by` is the metadata object of its decorator, which identifies a schedule that is found twice.
+ * A discovered schedule. `by` is the metadata object of its decorator, and is used to detect that the same schedule was
+ * found twice.
  */
 type Scheduled = FoundSchedule & MethodLocation & { readonly by: object };
 
@@ -204,8 +205,8 @@ function addHandler(handlers: Map<string, FoundHandler>, handler: FoundHandler):
 }
 
 /**
- * True if both are the same method of the same instance, which must not count as a duplicate handler. Discovery finds
- * an instance twice if a factory provider returns another provider that it injected.
+ * True if both are the same method of the same instance, which must not count as a duplicate handler. An instance is
+ * discovered twice if a factory provider just returns one of its injected dependencies.
  */
 function isSameMethod(one: MethodLocation, other: MethodLocation): boolean {
   return one.instance === other.instance && one.key === other.key;

@@ -1,6 +1,7 @@
 /**
- * Iterates over the occurrences of a rule. The schedule runners use it to count past occurrences, and
- * `RecurringScheduler.preview` to list future ones. A long count must not block the event loop.
+ * Iterates over the times at which a schedule is due (its occurrences). The schedule runners use this to count past
+ * occurrences, and `RecurringScheduler.preview` to list future ones. Counting many occurrences must not block the event
+ * loop.
  */
 
 import { performance } from 'node:perf_hooks';
@@ -18,15 +19,15 @@ export interface Occurrences {
 }
 
 /**
- * How long a count runs before it yields. The event loop may be blocked for at most 10 ms, and the last step can take
- * the remaining time if it has to load time zone offsets.
+ * How long the loop that counts a schedule's due times runs before it yields. The event loop may be blocked for at most
+ * 10 ms. The rest is a margin, because the last iteration may have to load time zone offsets.
  */
 const SLICE_MS = 8;
 
 /**
- * Counts the occurrences from `first` to `until`, inclusive. Returns their number, the newest `keep` of them, and the
- * next occurrence. The count is exact for an outage of any length. An interval is counted by arithmetic. A cron
- * expression is counted one occurrence at a time, with regular yields to the event loop.
+ * Counts the due times (occurrences) of a schedule from `first` to `until`, inclusive. Returns the count, the last
+ * `keep` occurrences, and the next occurrence. The count is exact however long the period is. An interval is counted by
+ * arithmetic. A cron expression is counted one occurrence at a time, with regular yields to the event loop.
  *
  * @param first - The first occurrence to count. If it is later than `until`, the count is 0 and `first` is returned as
  * `next`.

@@ -12,8 +12,8 @@ export function command(...words: readonly string[]): string {
 }
 
 /**
- * Returns the arguments for a name. A name that starts with a dash gets `--` before it, so that it is not parsed as a
- * flag.
+ * Returns the command-line arguments for passing a name. A name that starts with a dash gets `--` before it, so that it
+ * is not parsed as a flag.
  */
 export function asPositional(name: string): string[] {
   return name.startsWith('-') ? ['--', name] : [name];

@@ -16,8 +16,8 @@ import {
 } from './job-state.js';
 
 /**
- * True if the action applies to the job. A running job can be paused only if no pause is requested yet, and resumed
- * only if one is.
+ * True if the action applies to the job. A running job can be paused only once, and can be resumed only after a pause
+ * was requested.
  */
 export function isControllable(job: JobState, action: ControlAction['kind']): boolean {
   if (!ACTS_ON[action].includes(job.status)) return false;
@@ -29,8 +29,8 @@ export function isControllable(job: JobState, action: ControlAction['kind']): bo
  * Returns the change that an action makes to a job, or `undefined` if the action does not apply. Before a redrive, the
  * store must check that no live job holds the business key.
  *
- * @param firstStepAt - When the job's first step began. For a job that was claimed for a node's buffer, this is the
- * only evidence that the job has started.
+ * @param firstStepAt - When the job's first step began. A node may claim a job in advance and start it without telling
+ * the store. This time is then the only evidence that the job has started.
  */
 export function afterAction(
   job: JobState,

@@ -55,8 +55,8 @@ export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lan
 }
 
 /**
- * Removes the schedule's keys from the metadata. Otherwise the failure handler's job would count as an occurrence of
- * the schedule, and could keep the next occurrence from running.
+ * Removes the metadata fields that link a job to a recurring schedule. Otherwise the failure handler's job would count
+ * as a run of that schedule, and could block the next run.
  */
 function withoutOccurrence(metadata: object): string | undefined {
   const keys: readonly string[] = Object.values(RECURRENCE_KEYS);

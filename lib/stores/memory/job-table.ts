@@ -19,26 +19,26 @@ import { deepCopy } from './copy.js';
 import { MemoryJob } from './memory-job.js';
 
 /**
- * `backlogOf` counts at most `MAX_COUNTED` jobs in each group of similar jobs (`Stream`), and returns at most
- * `MAX_NAMES` job names.
+ * Limits for `backlogOf`, which summarizes the due jobs. It counts at most `MAX_COUNTED` jobs in each group of similar
+ * jobs, and returns at most `MAX_NAMES` job names.
  */
 const MAX_COUNTED = 1_000;
 const MAX_NAMES = 10;
 
 /**
- * The live jobs of one lane that are not running, and that have the same kind, name, version and priority. Within a
- * stream, a claim only needs to compare due times.
+ * A group of unfinished jobs that are not running, and that have the same lane, kind, name, version and priority. To
+ * pick the next job from such a group, a claim only needs to compare due times.
  */
 export interface Stream {
   /**
-   * A normal claim takes `plain` jobs, and `suspect` jobs, which were running in two or more crashes. `limited` jobs
-   * need permits, so `limits/admission.ts` claims them.
+   * A normal claim takes `plain` and `suspect` jobs. A `suspect` job was running in two or more crashes. A `limited`
+   * job has a concurrency or rate limit, and is claimed by `limits/admission.ts`.
    */
   readonly kind: 'plain' | 'suspect' | 'limited' | 'paused';
   readonly name: string;
   readonly version: number;
   readonly priority: PriorityRank;
-  /** The jobs in due order. This list is never empty, because a stream is deleted when its last job leaves. */
+  /** The jobs, sorted by due time. This list is never empty, because the group is deleted when its last job leaves. */
   readonly jobs: SortedList<MemoryJob>;
 }
 

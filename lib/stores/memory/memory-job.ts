@@ -1,6 +1,6 @@
 /**
- * Represents a job in the memory store, whether live or ended. `JobTable` creates and owns every `MemoryJob`. The
- * payload, result and progress are stored as JSON strings, and parsed again for each view.
+ * Represents a job in the memory store, whether or not it has ended. `JobTable` creates and owns every `MemoryJob`. The
+ * payload, result and progress are stored as JSON strings, and parsed again each time the job is read.
  */
 import { performance } from 'node:perf_hooks';
 import type { JobStatus } from '../../jobs/job-status.js';
@@ -23,7 +23,7 @@ import type { JobSteps } from './steps/job-steps.js';
 
 export interface StoredExecution extends Execution {
   late?: { readonly outcome: string; readonly error: string | undefined; readonly at: Date };
-  /** True if the job's undo started when this execution ended. */
+  /** True if the job began to undo its completed steps when this execution ended. */
   readonly beganUndo?: boolean;
 }
 
@@ -107,7 +107,8 @@ export class MemoryJob {
     const index = known.findLastIndex((existing) => compareLines(existing, line) <= 0);
     if (known[index] && compareLines(known[index], line) === 0) return;
     if (index === known.length - 1) return this.log.add(line, logLines, logBytes);
-    // Lines from a lost claim can arrive after the lines of the next claim. Rebuild the log to keep the lines in order.
+    // Log lines from an earlier execution can arrive after those of the next execution. Rebuild the log to keep the
+    // lines in order.
     this.log = new LogTail();
     for (const existing of known.toSpliced(index + 1, 0, line)) this.log.add(existing, logLines, logBytes);
   }

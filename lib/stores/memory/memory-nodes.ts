@@ -231,8 +231,8 @@ export class MemoryNodes implements NodeRegistry {
   }
 
   /**
-   * Always reports zero jobs. This store deletes only empty buckets, so a running job can never be left without a
-   * bucket.
+   * Always reports that no jobs were rescued. The memory store deletes only empty buckets, so a running job can never
+   * be left without a bucket.
    */
   rescueOrphans(): Promise<RescueReport> {
     return this.session.run(() => ({ buckets: 0, recovered: 0, failed: 0 }));

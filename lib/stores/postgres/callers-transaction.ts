@@ -40,11 +40,11 @@ const markTransaction: MakeStatement = () => markText(READ_ROLE);
 const markHandlerTransaction: MakeStatement = () => markText(NOTE_ROLE);
 
 /**
- * Marks the current transaction with the unique string `$1`, for a client that does not report its savepoints and
- * commits. Returns the transaction id, which is null on a standby, because a standby cannot assign ids.
+ * Marks the current transaction with the unique string `$1`. This is for database clients that do not report their
+ * savepoints and commits. Returns the transaction id, which is null on a standby, because a standby cannot assign ids.
  *
- * Each call through such a client adds a new mark. To keep calls from getting slower and slower, the statement removes
- * the old marks from `$2` (inclusive) to `$3` (exclusive).
+ * Each call through such a client adds a new string. To keep calls from getting slower and slower, the statement
+ * removes the old strings from `$2` (inclusive) to `$3` (exclusive).
  */
 const markClientCall: MakeStatement = () => ({
   text: `select set_config('${SETTING}', concat_ws(' ', string_agg(mark, ' '), $1::text), true) is null as ignored,
@@ -82,9 +82,9 @@ export function isInside(mark: string): string {
 }
 
 /**
- * Builds two forms of a statement: a plain form, and a `marked` form that only takes effect inside the transaction that
- * `mark` identifies. `text` receives a SQL condition, which is `isInside(mark)` in the marked form and `true` in the
- * plain form.
+ * Builds two forms of a statement. The plain form always takes effect. The `marked` form only takes effect inside the
+ * transaction that `mark` identifies. `text` receives the SQL condition to include: `true` for the plain form, and
+ * `isInside(mark)` for the marked form.
  */
 export function markable(mark: string, text: (schema: string, inside: string) => string): MarkableStatement {
   return {
@@ -120,7 +120,8 @@ export async function reachedBy(session: PostgresSession, transaction: StoreTran
     transaction.onReadOnly?.();
     throw readOnlyFault('the connection of the transaction');
   }
-  // Leave out the error code 25006, because that code would mean that the caller's transaction is read-only.
+  // Leave out the error code 25006 (read-only transaction). It would blame the caller's transaction, but it is
+  // Ratchet's connection that is read-only.
   if (ours?.['readonly'] === 'on')
     throw new StoreError('unavailable', readOnlyFault("Ratchet's own connection").message, undefined);
   return false;
@@ -221,9 +222,9 @@ export async function transactionEnds(
 }
 
 /**
- * Returns the id of the transaction or savepoint that wrote the job `$1`, if the transaction marked with the string
- * `$2` is still open. The row's `xmin` holds only the lower 32 bits of that id. The full id can be computed, because a
- * savepoint's id comes after the id of its transaction.
+ * Returns the id of the transaction or savepoint that wrote the job `$1`. `$2` is the unique string that identifies the
+ * app's transaction, which must still be open. The row's `xmin` holds only the lower 32 bits of the wanted id. The full
+ * id can be computed, because a savepoint's id comes after the id of its transaction.
  */
 const selectWriter: MakeStatement = (schema) => ({
   text: `select (t.id + ((j.xmin::text::bigint - t.id) & 4294967295))::text as id

@@ -32,18 +32,20 @@ export const NOTE_ROLE = `set_config('${BEGAN_AS}', ${CURRENT}::text, true) as b
 export const READ_ROLE = `current_setting('${BEGAN_AS}', true) as began`;
 
 /**
- * Checks whether the role must be switched: it has changed, or it may not use the schema named `$1`. The second case
- * happens if a TypeORM subscriber set the role before Ratchet's first statement.
+ * Checks whether Ratchet must switch the database role for its statement. That is needed if the role has changed since
+ * the transaction began, or if the role has no access to the schema named `$1`. The second case happens if a TypeORM
+ * entity subscriber set the role before Ratchet's first statement.
  */
 const SELECT_NEEDS_SWITCH = `select (nullif(current_setting('${BEGAN_AS}', true), '') is not null
   and (current_setting('${BEGAN_AS}', true) <> ${CURRENT}::text or not has_schema_privilege($1::text, 'usage')))::text as needed`;
 
 /**
- * Saves a call in a local setting, for the DO block to run. `$1` is the schema name. `$2` is an array of the call's id,
- * its SQL and its parameters.
+ * Saves a statement in a local setting, from which a DO block reads and runs it. `$1` is the schema name. `$2` is an
+ * array of an id, the statement's SQL and its parameters.
  *
- * The role to switch to is added at the front of the array. It is the transaction's original role or else `none`,
- * whichever may delete from the table `job`. If neither may, the role is null, and the handler's role stays active.
+ * The role that should run the statement is added at the front of the array. The candidates are the transaction's
+ * original role and then `none`, and the first that may delete from the table `job` is chosen. If neither may, the role
+ * is null, and the handler's role stays active.
  */
 const STORE_CALL = `select (set_config('${CALL}', array_prepend((
     select candidate.role
@@ -55,7 +57,7 @@ const STORE_CALL = `select (set_config('${CALL}', array_prepend((
      order by candidate.rank limit 1), $2::text[])::text, true) is null)::text as ignored`;
 
 /**
- * Builds the DO block that switches the role, runs the saved call and switches back.
+ * Builds the DO block that switches the database role, runs Ratchet's saved statement and switches back.
  *
  * If the connection started without a role, the block resets the role for the whole session, and restores the handler's
  * role only until the commit. Otherwise, a handler's `SET ROLE` without `LOCAL` would stay on the pooled connection,

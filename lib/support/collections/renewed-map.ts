@@ -4,7 +4,7 @@
  */
 
 /**
- * The map is copied once the number of deletions exceeds twice its size plus this number. The extra deletions keep a
+ * `RenewedMap` copies itself once the number of deletions exceeds twice its size plus this number. This number keeps a
  * small map from being copied too often.
  */
 const EXTRA_DELETIONS = 64;

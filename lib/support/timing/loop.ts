@@ -65,9 +65,8 @@ export abstract class Loop {
       const work = this.round();
       if (typeof work === 'number') return this.#rest(work);
       if (this.#state !== 'stopped') this.#state = 'busy';
-      // The next iteration starts as soon as the work resolves, so its request goes out before the process handles the
-      // results of this iteration. Waiting for `setImmediate` as well keeps two iterations from starting in the same
-      // tick.
+      // Do not delay the next iteration once the work has resolved, so that its database request goes out before the
+      // results of this iteration are handled. `setImmediate` only keeps two iterations from starting in the same tick.
       await Promise.all([work, new Promise(setImmediate)]);
       if (this.#move('busy', 'due')) void this.#run();
     } catch (error) {

@@ -13,7 +13,10 @@ import type { LaneWatch } from '../../cluster/lane-watch.js';
 import { OwnedBucket } from './owned-bucket.js';
 import type { NodeBasics } from '../node-basics.js';
 
-/** A node checks for unserved lanes five times within `afterMs`, and at least every 30 seconds. */
+/**
+ * The longest interval between two checks for lanes that no node serves. Below this limit, the interval is a fifth of
+ * `afterMs`.
+ */
 const MAX_CHECK_INTERVAL_MS = 30_000;
 const CHECKS_PER_PERIOD = 5;
 /** The fraction of the interval that is random, so that nodes that started together do not check together. */
@@ -48,8 +51,8 @@ export interface FallbackBucketsParts extends Pick<NodeBasics, 'clock' | 'events
 }
 
 /**
- * When `LaneWatch` finds that a lane is starving, a node that has the handlers opens a fallback bucket for the lane.
- * That bucket runs jobs of every priority.
+ * Opens a fallback bucket for a lane whose due jobs no node has served for too long. Only a node that has the handlers
+ * for those jobs does so. The bucket runs jobs of every priority.
  *
  * The fallback bucket is closed when other buckets serve the same jobs, or after being idle for a while. If the node
  * leaves or dies, the bucket is removed or rescued like any other, and another node opens a new fallback bucket at the

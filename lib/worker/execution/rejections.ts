@@ -15,8 +15,8 @@ type RejectionLogger = Pick<LineLogger, 'error'>;
 const watchers = new Set<RejectionLogger>();
 
 /**
- * Starts to log each unhandled rejection of a handler together with its job. By default, Node would end the process.
- * Rejections of other code keep that default, or go to the app's own listeners.
+ * Starts to log the unhandled rejections of job handlers, and names the job in each log line. By default, Node would
+ * end the process. Rejections of other code keep that default, or go to the app's own listeners.
  *
  * All workers of the process share one listener. Returns a function that stops the watching.
  */

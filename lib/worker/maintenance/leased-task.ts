@@ -54,8 +54,8 @@ export class LeasedTask {
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#abortController?.abort(new Error('The node is stopping.'));
-    // Send the release before the first `await`, because the caller may start a new task right away that needs the same
-    // lease.
+    // Release the lease before the first `await`, because the caller may immediately start a new task that needs the
+    // same lease.
     const releasing = this.#rounds.isRunning ? undefined : this.#releaseKeptLease();
     await this.#rounds.stop();
     await (releasing ?? this.#releaseKeptLease());

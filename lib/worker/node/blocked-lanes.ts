@@ -68,7 +68,8 @@ export class BlockedLanes {
   }
 
   /**
-   * Returns the long-running executions, if they alone leave the lane without a slot. Otherwise returns an empty list.
+   * Returns the long-running executions if they occupy every slot that the lane could use. Otherwise returns an empty
+   * list.
    */
   #blockers({ lane, concurrency }: LaneSlots): readonly SlotHolder[] {
     const old = this.parts.buckets.all

@@ -1,7 +1,7 @@
 /**
- * Counts this node's executions in memory, and adds the counts to the cluster's statistics once in each interval
- * (`STEP_MS`). `RunningJobs` and the recorder report to this class. A job costs a few additions, and an idle node runs
- * no timer. Counts that cannot be written are dropped, because statistics must never delay a job or a shutdown.
+ * Counts this node's executions in memory, and adds the counts to the cluster's statistics every `STEP_MS`.
+ * `RunningJobs` and `Recorder` report to this class. Counting is cheap, and an idle node runs no timer. Counts that
+ * cannot be written are dropped, because statistics must never delay a job or a shutdown.
  */
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
@@ -25,11 +25,13 @@ export class NodeCounters {
   readonly #alarm: Alarm;
   readonly #hourly: Throttle;
   /**
-   * The time from which writes are scheduled, at whole multiples of `STEP_MS`. If the writes drifted, some intervals
-   * would get no write, and charts would show false dips.
+   * The counts are written at this time plus whole multiples of `STEP_MS`. If the writes drifted, some intervals would
+   * get no write, and charts would show false dips.
    */
   #firstMs: number | undefined;
-  /** True if the last backlog sample found due jobs. The node then takes one more sample when the work ends. */
+  /**
+   * True if the last measurement of the backlog found due jobs. The node then measures once more when it becomes idle.
+   */
   #sawBacklog = false;
   #leaving = false;
   #writing = Promise.resolve();

@@ -33,11 +33,11 @@ export interface RegistrationParts extends Pick<NodeBasics, 'events' | 'logger'>
 }
 
 /**
- * The identity of this process in the database. If a later process registers with the same id, this process continues
- * under a new id. Taking the id back would make two live processes supersede each other for ever.
+ * The identity of this process in the database. If a later process registers with the same node id, this process
+ * continues under a new id. If it took the old id back, the two processes would take the id from each other for ever.
  *
- * Losing the id does not by itself end the buckets that were opened under that id. The database reports the loss of
- * each bucket separately.
+ * Buckets that were opened under the old id are not closed here. The database reports the loss of each bucket
+ * separately.
  */
 export class Registration {
   readonly #process = randomUUID();
@@ -47,12 +47,15 @@ export class Registration {
 
   constructor(private readonly parts: RegistrationParts) {}
 
-  /** The node's current id and epoch. Undefined until the node is registered. */
+  /**
+   * The node's current id, and its epoch, which tells registrations with the same id apart. Undefined until the node is
+   * registered.
+   */
   get node(): NodeRef | undefined {
     return this.#node;
   }
 
-  /** Every id and epoch under which this process has been registered. */
+  /** Every identity (node id and epoch) under which this process has been registered. */
   get all(): readonly NodeRef[] {
     return this.#node ? [...this.#past, this.#node] : this.#past;
   }

@@ -5,8 +5,8 @@
 import { RatchetError } from '../../errors/ratchet-error.js';
 
 /**
- * The handler called a wait inside a transaction of the app. A wait ends the execution without returning to the
- * handler, so the transaction would never end.
+ * The handler called a method such as `ctx.sleep` inside a transaction of the app. Such a call suspends the job without
+ * returning to the handler, so the transaction would never end.
  */
 export class WaitInTransactionError extends RatchetError {
   override readonly code = 'WAIT_IN_TRANSACTION';
@@ -21,8 +21,8 @@ export class WaitInTransactionError extends RatchetError {
 }
 
 /**
- * A step rejects with this error when its execution ends for a reason other than an abort. The step itself has not
- * failed.
+ * A `ctx.step` call rejects with this error when the job's execution ends without having been aborted. The step itself
+ * has not failed.
  */
 export class ExecutionEndedError extends RatchetError {
   override readonly code = 'EXECUTION_ENDED';

@@ -1,7 +1,7 @@
 /**
- * Keeps `ctx.logger` from repeating its lines in every replay. `JobSteps` passes in the lines that the handler logs
- * between steps. While the replay repeats code that an earlier execution has run, those lines are held back, and the
- * next recorded step discards them. If the handler ends or reaches a new step instead, the held lines are new and are
+ * Keeps `ctx.logger` from repeating its lines each time a handler is replayed. `JobSteps` passes in the lines that the
+ * handler logs between steps, and they are held back during a replay. If the handler next reaches a recorded step, an
+ * earlier execution has logged them, so they are discarded. If the handler ends or reaches a new step instead, they are
  * written.
  */
 import type { Replay } from './replay.js';
@@ -11,8 +11,8 @@ const MAX_HELD_LINES = 100;
 export class RepeatedLines {
   #held: (() => void)[] = [];
   /**
-   * True from the start of a replay with an open wait until the handler gets a result that was not recorded before. An
-   * earlier execution has run all code up to that wait, including the code after the last recorded result.
+   * True if the job was suspended, for example in `ctx.sleep`, and the replayed handler has not received a new result
+   * yet. An earlier execution has already run all code up to the call that suspended the job.
    */
   #awaitsNewAnswer: boolean;
 
@@ -28,8 +28,8 @@ export class RepeatedLines {
   }
 
   /**
-   * Discards the held lines. Called when the handler reaches a step that shows that an earlier execution has logged
-   * those lines.
+   * Discards the log lines that were held back. Called when the handler reaches a recorded step, which proves that an
+   * earlier execution has logged them.
    */
   forget(): void {
     this.#held.length = 0;

@@ -31,11 +31,11 @@ export type HandlerEnd = { readonly result: unknown } | { readonly error: unknow
 /** How an execution with steps ends. */
 export type ReplayEnd =
   | HandlerEnd
-  /** The execution ends at a wait or a long retry delay, and the job continues later in a replay. */
+  /** The job is suspended for a sleep, a signal or a long retry delay. It continues later in a new execution. */
   | { readonly left: 'waiting' }
   /**
-   * The claim is lost, or the node does not know what was written. The job is released, and the next replay reads the
-   * records from the store.
+   * The claim is lost, or the node does not know which step results were written. The job is released, and the next
+   * execution reads the results from the store.
    */
   | { readonly left: 'lost' }
   /** The job is released between two steps. This does not count as an attempt. */
@@ -45,9 +45,9 @@ export type ReplayEnd =
    * attempt.
    */
   | { readonly left: 'outage'; readonly cause: unknown }
-  /** The job was canceled, and its undo is complete. */
+  /** The job was canceled, and its completed steps have been undone. */
   | { readonly left: 'canceled' }
-  /** The job fails permanently, and no further undo starts. */
+  /** The job fails permanently, and no more of its steps are undone. */
   | { readonly left: 'failed'; readonly text: string };
 
 /** An internal error that stops the engine's work when the execution is ending. A handler never sees this error. */
@@ -56,9 +56,9 @@ export class Halt extends Error {}
 /**
  * Decides when work that is passed to `Replay.busy` may start.
  *
- * - `new` work waits until the replay has reached all records. It does not start if the execution is ending.
- * - A `rerun` of a rolled back step does not wait, because the handler needs the step's result to reach the later
- *   records.
+ * - `new` work waits until the handler has replayed all recorded steps. It does not start if the execution is ending.
+ * - A `rerun` repeats a step whose transaction was rolled back. It does not wait, because the handler needs its result
+ *   to get to the later recorded steps.
  * - `own` work is Ratchet's internal work, and always starts immediately.
  */
 export type WorkKind = 'new' | 'rerun' | 'own';
@@ -97,25 +97,28 @@ export class Replay {
     (transaction) => this.parts.node.surrounding.spoil(transaction, this.parts.job),
   );
   readonly heldUp = new HeldUpTime();
-  /** The open waits of the execution (see open-waits.ts). Undefined until the first wait. */
+  /**
+   * The pending calls such as `ctx.sleep` and `ctx.waitForSignal` (see open-waits.ts). Undefined until the first such
+   * call.
+   */
   waits: { readonly size: number; advance(): void; close(): void } | undefined;
   /**
-   * A counter that increases whenever work or a wait starts. A check of the waits compares it to detect that its result
-   * is stale.
+   * A counter that increases whenever the handler starts work or begins to wait. The code that checks whether the job
+   * can stop waiting reads the counter before and after, to detect that its result is stale.
    */
   changes = 0;
   /**
-   * While this is `running`, the execution may wait for the handler before it ends. An undo leaves this at
-   * `not awaited`, because `Undo` waits for the handler itself.
+   * While this is `running`, the execution may wait for the handler before it ends. When the job's steps are being
+   * undone, this stays `not awaited`, because the class `Undo` does the waiting.
    */
   handler: 'running' | 'not awaited' = 'not awaited';
   #busyCount = 0;
   #rerunCount = 0;
-  /** The number of pieces of new work that are waiting for the replay to reach all records. */
+  /** The number of new steps and other work that cannot start until the handler has replayed all recorded steps. */
   #waitingWorkCount = 0;
-  /** The callbacks of the `ctx.changed` calls that are waiting for the replay to reach all records. */
+  /** The callbacks of the `ctx.changed` calls that are waiting until the handler has replayed all recorded steps. */
   #pendingChangeChecks: ((hasCaughtUp: boolean) => void)[] = [];
-  /** The result of a handler that returned before the replay had reached all records. */
+  /** The result of a handler that returned before it had replayed all recorded steps. */
   #returned: HandlerEnd | undefined;
   #caughtUp: Waiters | undefined;
   #idle: Waiters | undefined;
@@ -150,8 +153,8 @@ export class Replay {
   }
 
   /**
-   * True if no work is in progress and no result is being delivered, so that the handler can continue only when a wait
-   * ends.
+   * True if no work is in progress and no result is being delivered. The handler can then continue only when something
+   * that it waits for happens, such as a signal or the end of a sleep.
    */
   get isIdle(): boolean {
     return (
@@ -160,8 +163,8 @@ export class Replay {
   }
 
   /**
-   * True if open waits may end now. The end of a wait gives the handler a new result, so it is normally delayed until
-   * the handler has reached all recorded steps.
+   * True if pending calls such as `ctx.sleep` and `ctx.waitForSignal` may resolve now. That gives the handler a new
+   * result, so it is normally delayed until the handler has replayed all recorded steps.
    */
   get mayEndWaits(): boolean {
     return this.records.firstUnreached === undefined || this.#rerunCount > 0 || this.records.isUndoing;
@@ -176,8 +179,9 @@ export class Replay {
   }
 
   /**
-   * Ends the execution without waiting for the handler's result. Those of the handler's pending `ctx` calls that must
-   * reject do so with `reason`, or else with an `ExecutionEndedError`. The others never settle.
+   * Ends the execution without waiting for the handler's result. The handler's pending `ctx` calls reject with
+   * `reason`, or by default with an `ExecutionEndedError`. If the job is being suspended or undone, only calls inside a
+   * transaction reject, and the others never settle.
    */
   end(end: ReplayEnd, reason?: Error): void {
     const isLost = 'left' in end && end.left === 'lost';
@@ -186,14 +190,15 @@ export class Replay {
       const rejected = isWaiting || this.records.isUndoing ? 'calls in a transaction' : 'all calls';
       this.calls.stop(rejected, () => reason ?? reasonOf(end, this.parts.job));
     }
-    // A lost claim overrides an earlier end, because no other outcome can be recorded without the claim.
+    // A lost claim overrides any earlier reason to end the execution, because no outcome can be recorded without the
+    // claim.
     if (!this.#end || isLost) this.#end = end;
     if (reason && describeError(reason).code === 'JOB_ABORTED') this.#abortWhenIdle ??= reason;
     this.answers.close();
     this.#stopWaiting();
   }
 
-  /** Ends the execution because of an error outside a step's function, such as a failed write of a record. */
+  /** Ends the execution because of an error outside a step's function, such as a failure to save a step's result. */
   fail(error: unknown): void {
     this.end(isOutage(error) ? { left: 'outage', cause: error } : { error });
   }
@@ -223,10 +228,10 @@ export class Replay {
   }
 
   /**
-   * Rejects a call that will get no result, or parks it, so that its promise never settles. Normally this is delayed
-   * until all running steps have ended, because the handler could otherwise end its transaction while a step is still
-   * writing. After an abort, a call outside a transaction is not delayed, because a running step may ignore the abort
-   * for a long time.
+   * Handles a `ctx` call that will get no result: its promise either rejects or stays pending for ever. Normally this
+   * is delayed until all running steps have ended, because the handler could otherwise end its transaction while a step
+   * is still writing. After an abort, a call outside a transaction is not delayed, because a running step may ignore
+   * the abort for a long time.
    */
   halt(call: AnyCall): void {
     const waitsForOthers = !this.#isAborted || call.kind.transaction !== undefined;
@@ -243,8 +248,8 @@ export class Replay {
   /**
    * Called when the handler has returned or thrown.
    *
-   * @param isComplete - True if the handler returned normally, and so should have reached all records. If it has not,
-   * the end is delayed, because a branch that the handler did not await may still reach them.
+   * @param isComplete - True if the handler returned normally, and so should have replayed all recorded steps. If some
+   * are missing, the execution does not end yet, because code that the handler did not await may still call them.
    */
   handlerEnded(end: HandlerEnd, isComplete: boolean): void {
     this.handler = 'not awaited';
@@ -269,7 +274,9 @@ export class Replay {
     return (this.#progress ??= new Waiters()).wait();
   }
 
-  /** Notes that the handler has reached the step or wait with this name, and returns its record if there is one. */
+  /**
+   * Notes that the handler has reached the step or wait with this name. Returns what was recorded for it, if anything.
+   */
   markReached(name: string): StepRecord | undefined {
     const record = this.records.markReached(name);
     this.#progress?.notify();
@@ -281,8 +288,8 @@ export class Replay {
   }
 
   /**
-   * Resolves to true if the handler reaches all its records while the calling branch is blocked. With `isPatient`, the
-   * handler has `graceMs` to reach each next record. Otherwise the handler has only one tick of the event loop.
+   * Resolves to true if the handler replays all recorded steps while the caller is waiting for this promise. With
+   * `isPatient`, the handler gets `graceMs` for each next step. Otherwise it gets only one tick of the event loop.
    */
   async catchesUp(isPatient: boolean): Promise<boolean> {
     if (!isPatient) await new Promise(setImmediate);
@@ -319,8 +326,8 @@ export class Replay {
   }
 
   /**
-   * Runs all attempts of a step that was rolled back. In the meantime, the handler is not expected to reach its later
-   * records.
+   * Runs a step again, with its retries, because its transaction was rolled back. In the meantime, the handler is not
+   * expected to reach the later recorded steps.
    */
   async rerun<T>(work: () => Promise<T>): Promise<T> {
     this.#rerunCount += 1;
@@ -332,7 +339,7 @@ export class Replay {
   }
 
   /**
-   * Writes records to the store, and then updates the records in memory. Must be called inside `busy`.
+   * Writes step records to the store, and then updates their copies in memory. Must be called inside `busy`.
    *
    * @throws Halt if the claim is lost, or the store's error if the database rejects the write.
    */
@@ -343,7 +350,7 @@ export class Replay {
       .then((answer) => (answer === LOST ? this.lose() : this.written(write)));
   }
 
-  /** Applies a write that the store has committed to the records in memory. */
+  /** Updates the step records in memory, after the store has committed a write. */
   written({ records, forget = [], advances }: Write): void {
     for (const name of forget) this.records.forget(name);
     for (const record of records) this.records.putWritten(record);
@@ -351,12 +358,12 @@ export class Replay {
   }
 
   /**
-   * Returns the ended record with an `answerNo`, its position in the order in which the handler receives results. The
-   * caller must pass that number to `answers.give` or `answers.drop`.
+   * Gives the record of a finished step an `answerNo`: its position in the order in which the handler receives results.
+   * The caller must pass that number to `answers.give` or `answers.drop`.
    */
   numbered(record: StepRecord): StepRecord {
-    // A rolled back step keeps its original number. Later steps depended on the original order, and other systems have
-    // already seen the idempotency keys of those steps.
+    // A step that was rolled back keeps its position in the order of results. Later steps depended on that order, and
+    // other systems have already seen the idempotency keys of those steps.
     const keepsPlace = record.isRolledBack && record.answerNo !== undefined;
     return {
       ...record,
@@ -366,8 +373,8 @@ export class Replay {
   }
 
   /**
-   * Writes a record whose result the handler will receive. Returns the record with its position in the delivery order
-   * (`answerNo`).
+   * Saves a step result that the handler will receive. Returns the saved record, with its position in the order of
+   * results (`answerNo`).
    */
   async writeAnswer(record: StepRecord, rest: Omit<Write, 'records'> = {}): Promise<StepRecord> {
     const numbered = this.numbered(record);
@@ -381,8 +388,8 @@ export class Replay {
   }
 
   /**
-   * Moves the execution on by ending it, checking for a stalled replay, or checking the waits. Call this after every
-   * change of state.
+   * Does whatever the execution needs next: ends it, checks whether the replay is stuck, or checks whether the handler
+   * can stop waiting. Call this after every change of state.
    */
   advance(): void {
     this.#progress?.notify();
@@ -409,8 +416,9 @@ export class Replay {
   }
 
   /**
-   * Ends the execution with the handler's own result or error. Steps that are still running deliver their results.
-   * After an error, the next step of each remaining branch rejects, so that the branch can clean up.
+   * Ends the execution with the handler's own result or error. Steps that are still running deliver their results. If
+   * the handler threw, any of its code that still runs in parallel gets a rejection at its next step, so that it can
+   * clean up.
    */
   #endByHandler(end: HandlerEnd): void {
     if (!this.#isAborted) {

@@ -1,7 +1,7 @@
 /**
- * Encodes the result of a step as JSON for `Attempts`. The handler continues with the stored value, so a step's result
- * is never replaced by a placeholder, as a job's result can be. A result that cannot be stored fails the step. A result
- * that loses data in JSON causes one warning.
+ * Encodes the result of a step as JSON, for the class `Attempts`. The handler continues with the stored value. So a
+ * result that cannot be stored fails the step, and is never replaced by a placeholder. If the conversion to JSON loses
+ * data, one warning is logged.
  */
 import { types } from 'node:util';
 import { InvalidStepError } from '../../errors/step-errors.js';
@@ -10,8 +10,8 @@ import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '
 import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
 
 /**
- * Limits the warnings about lost data. Step names that contain ids without digits all look like different steps, and
- * would otherwise fill the log and the memory.
+ * The maximum number of warnings that a step's result lost data in JSON. Each step name gets its own warning, so names
+ * that contain random ids could otherwise fill the log and the memory.
  */
 const MAX_WARNINGS_PER_JOB_NAME = 50;
 
@@ -95,7 +95,10 @@ const PROBLEMS: Readonly<Record<Exclude<JsonChange, 'instance'>, string>> = {
     'for example with response.json().',
 };
 
-/** Describes the data that a change has lost, and how to avoid the loss. Returns undefined if no data was lost. */
+/**
+ * Describes the data that a value lost in the conversion to JSON, and how to avoid the loss. Returns undefined if no
+ * data was lost.
+ */
 function problemOf(change: JsonChange, value: unknown): string | undefined {
   return change === 'instance' ? instanceProblemOf(value as object) : PROBLEMS[change];
 }
@@ -150,8 +153,8 @@ function gettersOf(prototype: object | null): readonly string[] {
 const warnings = new WeakMap<object, Map<string, Set<string>>>();
 
 /**
- * Returns true if the node has not warned about this loss yet. Steps whose names differ only in a number or an id, such
- * as `pay 1` and `pay 2`, share one warning for each problem.
+ * Returns true if the node has not yet warned that this step's result loses this data in JSON. Steps whose names differ
+ * only in a number or an id, such as `pay 1` and `pay 2`, share one warning for each problem.
  */
 function isFirstLoss(step: string, { problem }: Loss, { node, job }: StepValueParts): boolean {
   const byJobName = warnings.get(node) ?? new Map<string, Set<string>>();

@@ -44,8 +44,8 @@ export interface ClientTransaction {
   /** An object that identifies the database. Transactions on different databases never share this object. */
   readonly database: object;
   /**
-   * An object that belongs to this transaction only. It is set for clients whose handle still works after the
-   * transaction has ended, and would then send statements into the connection's next transaction.
+   * An object that belongs to this transaction only. It is set for clients that keep accepting statements after the
+   * transaction has ended. Such statements would end up in the connection's next transaction.
    */
   readonly scope?: object;
   /** True if a statement that is queued after the COMMIT or ROLLBACK may hang, without being sent or rejected. */

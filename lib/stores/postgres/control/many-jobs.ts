@@ -32,9 +32,15 @@ import { canceling, flagsOf, redriving } from './one-job.js';
 import { sparedByRedrive } from './workflows.js';
 import { STATUS } from '../job-codes.js';
 
-/** The maximum number of jobs that one step changes. Their rows stay locked for some tens of milliseconds. */
+/**
+ * The maximum number of jobs that one statement of a bulk action changes. Their rows stay locked for some tens of
+ * milliseconds.
+ */
 export const CONTROL_CHUNK = 500;
-/** The maximum number of rows that one step scans. This keeps a step short when only a few rows match the query. */
+/**
+ * The maximum number of rows that one statement of a bulk action scans. This keeps the statement short when only a few
+ * rows match the query.
+ */
 export const CONTROL_WINDOW = 20_000;
 
 /**
@@ -61,13 +67,13 @@ export function actedOn(kind: ControlAction['kind']): string {
   return `(${each.join(' or ')})`;
 }
 
-/** Says how a step finds its jobs. */
+/** Says how a bulk action finds its next chunk of jobs. */
 export type ControlSource =
   /** Scans the table in id order, starting after this id. */
   | { readonly after: string }
   /**
-   * Looks up these ids, and keeps the jobs that still match the query. If the query names more ids, `next` is the id
-   * after which the next step continues.
+   * Looks up these ids, and keeps the jobs that still match the query. If the query has more ids, the next chunk starts
+   * after the id `next`.
    */
   | { readonly ids: readonly string[]; readonly next?: string | undefined };
 
@@ -260,7 +266,9 @@ changed as (
 )`;
 }
 
-/** The total time that a step waits for rows and business keys that other transactions have locked. */
+/**
+ * The total time that one chunk of a bulk action waits for rows and business keys that other transactions have locked.
+ */
 const MAX_LOCK_WAIT_MS = 2_000;
 /**
  * How long a redrive waits for a business key that an open transaction has locked. The wait is short, because the
@@ -269,8 +277,8 @@ const MAX_LOCK_WAIT_MS = 2_000;
 const MAX_KEY_WAIT_MS = 100;
 
 /**
- * The result of the first attempt at a chunk. If `isStuck` is true, the attempt changed nothing, and every job must be
- * tried separately. Otherwise only the rows that were skipped because of a lock remain.
+ * The result of the first attempt to change a chunk of jobs. If `isStuck` is true, the attempt changed nothing, and
+ * every job must be tried separately. Otherwise only the locked rows that it skipped must be tried again.
  */
 interface FirstAttempt {
   readonly acted: ActionResult;
@@ -279,8 +287,8 @@ interface FirstAttempt {
 
 interface ActionResult {
   /**
-   * The ids of the matched jobs, except for the jobs that a redrive has left out, and the parents that it has postponed
-   * until their children are redriven.
+   * The ids of the matched jobs. In a redrive, two groups are not listed: jobs that are left out, and parent jobs that
+   * must wait until their children are redriven.
    */
   readonly matched: readonly string[];
   readonly leftOut: number;
@@ -332,9 +340,9 @@ export class BulkStep {
   }
 
   /**
-   * Returns the position at which the next step continues, or `undefined` if the action is complete. A redrive
-   * postpones parent jobs until their children are redriven. After the last page, it continues with those parents, the
-   * most deeply nested first.
+   * Returns the position at which the next chunk starts, or `undefined` if the bulk action is complete. A redrive
+   * postpones parent jobs until their children are redriven. After the last regular chunk, it continues with those
+   * parents, the most deeply nested first.
    */
   #next(source: ControlSource, { last, asOf, deferred: more }: ActionResult): ControlPlace | undefined {
     const { place } = this;
@@ -348,7 +356,10 @@ export class BulkStep {
     return place && left.length > 0 ? { ...place, deferred: left, isScanned: true } : undefined;
   }
 
-  /** Chooses how this step finds its jobs. Jobs whose ids are known are looked up directly, one chunk at a time. */
+  /**
+   * Chooses how to find the jobs of this chunk. If their ids are known, they are looked up directly instead of by a
+   * scan.
+   */
   #source(): ControlSource {
     const { isScanned, deferred = [] } = this.place ?? {};
     if (isScanned) return { ids: deferred.slice(0, CONTROL_CHUNK).map(({ id }) => id) };

@@ -5,12 +5,12 @@
 import { STATUS } from '../job-codes.js';
 
 /**
- * Returns SQL for the time at which the running job `j` started. The value is the row's own `begun_at`, or else the SQL
- * expression `known`, or else the time that an older node recorded in the table `start_mark`. For a buffered job
- * without any of these, the value is null until the outcome reports the start.
+ * Returns SQL for the time at which the running job `j` started. The first available value is used: the row's own
+ * `begun_at`, the SQL expression `known`, or the time that an older node wrote to the table `start_mark`. A job that
+ * was claimed in advance may have none of these, and the value is then null.
  *
- * The newest rows of `start_mark` are searched first, because a bucket has many dead rows there while an old snapshot
- * blocks vacuum.
+ * The newest rows of `start_mark` are searched first, because many dead rows pile up there while an old snapshot blocks
+ * vacuum.
  */
 export const startTimeOf = (
   schema: string,

@@ -42,6 +42,7 @@ const selectServing: MakeStatement = (schema) => ({
 const SIGNS_OF_HANDOVER = new Set(['57P01', '25006']);
 /**
  * A connection failure is forgotten if the same server acknowledges a heartbeat at least this long after the failure.
+ * Such a failure was not the start of a failover.
  */
 const FORGET_BREAK_AFTER_MS = 3_000;
 /**
@@ -66,8 +67,8 @@ export class FailoverCheck {
    */
   #firstBreak: { readonly isHandover: boolean; readonly atMs: number } | undefined;
   /**
-   * The lost writes found so far. They are kept until the check is complete, because releasing the jobs removes the
-   * evidence. If the reply to that release is lost, a retry could not find the loss again.
+   * The lost writes found so far. They are remembered until the failover check is complete, because releasing the
+   * affected jobs removes the evidence from the database. Without this field, a retry of the check could miss the loss.
    */
   #lost: LostWrites | undefined;
 
@@ -133,15 +134,15 @@ export class FailoverCheck {
     const [row] = await session.service(enterGeneration, [session.generation]);
     const generation = row?.['generation'] as string;
     if (generation === session.generation) {
-      // Another connection has noticed a failover, but the `service` connection has not. It may still lead to the old
-      // primary, so reconnect.
+      // Another connection has noticed a failover. The connection for background work (`service`) may still lead to the
+      // old primary, so reconnect it.
       if (expectsChange && session.engine.service.load === 0) session.engine.service.disconnect();
       return;
     }
     if (this.#nodes.length === 0) return session.enterGeneration(generation);
 
-    // Close the connections for claims and outcomes first. A late reply from the old primary would acknowledge a write
-    // that this check does not cover.
+    // First close the connections that claim jobs and record outcomes. Otherwise a late reply from the old primary
+    // could acknowledge a write that the search for lost writes has not covered.
     session.engine.loops.disconnect();
     const inTransaction = this.watcher?.jobIdsInTransaction() ?? [];
     const { recentWrites } = session;

@@ -15,14 +15,15 @@ import type { Statement } from '../sql.js';
 export const UNCHECKED_GENERATION = 'RTG01';
 
 /**
- * The minimum amount by which the generation number rises after a failover or crash. A migration contains this value,
- * so it must not change.
+ * The database has a counter, its generation, that rises by at least this amount after a failover or crash. A migration
+ * contains this value, so it must not change.
  */
 export const GENERATION_GAP = 1_000_000;
 
 /**
- * The SQL placeholder for the last generation that this process has checked for lost writes. The placeholder is valid
- * SQL for generation 0, which lasts until the first failover or crash. After that, `forGeneration` replaces it.
+ * The SQL placeholder for the last generation that this process has checked for lost writes. The generation is a
+ * counter that starts at 0 and rises with each failover or crash. The placeholder is valid SQL for 0, and
+ * `forGeneration` replaces it with any later value.
  */
 export const CHECKED_GENERATION = '0 /* generation */';
 
@@ -34,9 +35,9 @@ export const requireGeneration = (schema: string): string =>
   `(select ${schema}.require_generation(${CHECKED_GENERATION}))`;
 
 /**
- * Returns the SQL for a job's next claim number. If that number would reach the range that is reserved for claims after
- * the next failover, the job uses the current time in milliseconds instead. A migration contains this SQL, so it must
- * not change.
+ * Returns the SQL for a job's next claim number. Higher numbers are reserved for claims after the next failover. If the
+ * next number would reach that range, the current time in milliseconds is used instead. A migration contains this SQL,
+ * so it must not change.
  */
 export const nextClaimSeq = (claimSeq: string, generation: string): string =>
   `greatest(${claimSeq} + 1, case when ${claimSeq} < ${generation}::bigint + ${GENERATION_GAP - 1} then ${generation}::bigint + 1

@@ -32,9 +32,9 @@ const ownJobs = (schema: string): string => `
  * Checks whether the recent writes of this process still exist. Parameters: `$1` node ids, `$2` node epochs, `$3` the
  * recent writes as JSON.
  *
- * A loss that another node has found counts too, because the handlers of this process may have lost their own rows at
- * the same time. Step records are only checked for jobs that this process still runs. For any other job, the check of
- * its outcome or its claim reveals a loss.
+ * It also counts as a loss if another node has found lost commits, because the handlers of this process may have lost
+ * their own writes at the same time. Saved step results are only checked for jobs that this process still runs. For any
+ * other job, a missing outcome or claim reveals the loss.
  */
 const selectLost: MakeStatement = (schema) => {
   const given = (field: string, columns: string): string =>
@@ -101,9 +101,9 @@ export async function findLostWrites(
 }
 
 /**
- * Releases running jobs after a failover. A job that was claimed ahead may have started, so its execution count rises.
- * The row in `execution` gets no start time. That shows a later `reconcile` that the node's own outcome did not end the
- * execution.
+ * Releases running jobs after a failover. A job that was claimed in advance may have started, so its execution count
+ * rises too. The new row in `execution` gets no start time. From that, `reconcile` can later tell that this release
+ * ended the execution, and not an outcome that the node sent.
  *
  * Parameters: `$1` node ids, `$2` node epochs, `$3` job ids (null for all), `$4` clock offset, `$5` the reason, `$6`
  * true if commits were certainly lost.

@@ -1,6 +1,7 @@
 /**
- * SQL fragments that read the state of limits and their key queues (`line`), for listings, statistics and explanations.
- * No fragment writes anything. In SQL, a `turn` identifies a permit: the name of a limit, a tab, and a key.
+ * SQL fragments that read the state of limits, for listings, statistics and explanations. No fragment writes anything.
+ * In the SQL, a `line` is the queue of jobs that wait for one key of a limit. A `turn` names a permit: the limit's
+ * name, a tab, and a key.
  */
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { keptPermits } from '../migrations/0014-candidates.js';
@@ -8,7 +9,10 @@ import { STATUS } from '../job-codes.js';
 
 export const limitOfTurn = (turn: string): string => `split_part(${turn}, E'\\t', 1)`;
 
-/** Returns SQL for the permit name (`turn`) of a limit with the empty key, which all jobs of the limit share. */
+/**
+ * Returns SQL for the name of the permit that all jobs of a limit share. It is the limit's name and a tab, with no key
+ * after it.
+ */
 export const sharedTurn = (name: string): string => `(${name} || E'\\t')`;
 
 /**
@@ -23,23 +27,23 @@ export const rateMsOf = (r: string): string =>
   `coalesce(${r}.rate_ms, (${r}.declared #>> '{rateLimit,durationMs}')::float8)`;
 
 /**
- * Returns SQL for the permit name (`turn`) under which a job's key is put on hold. The name is built from the job's
- * rate key. If the rate has no key, because all jobs share it, the concurrency key is used instead.
+ * Returns SQL for the name under which a job's limit key is put on hold. That is the name of the job's permit for the
+ * rate limit. If all jobs share one rate limit, the name of its concurrency permit is used instead.
  */
 export const holdTurnOf = (turn: string, rateTurn: string): string =>
   `case when right(${rateTurn}, 1) = E'\\t' then ${turn} else ${rateTurn} end`;
 
 /**
- * Returns SQL for the time at which the holds on a limit key and on its whole limit have ended. The value is null if
- * there is no hold.
+ * Returns SQL for the time until which a limit key is on hold. Both a hold on the key and a hold on the whole limit
+ * count. The value is null if there is no hold.
  */
 export const heldUntil = (schema: string, turn: string, now: string): string => `
   (select max(h.until) from ${schema}.limit_hold h
     where h.turn = any (array[${turn}, ${sharedTurn(limitOfTurn(turn))}]) and h.until > ${now})`;
 
 /**
- * Returns the SQL columns `"heldUntil"` and `"nextFreeAt"` for one key of the limit `r`. The columns say when the key's
- * hold ends, and when the hold and the rate allow the next start.
+ * Returns two SQL columns for one key of the limit `r`. `"heldUntil"` is when the hold on the key ends. `"nextFreeAt"`
+ * is when both the hold and the rate limit allow the next job to start.
  */
 export function freeTimes(
   schema: string,
@@ -54,8 +58,8 @@ export function freeTimes(
 }
 
 /**
- * Returns a query for the first `most` jobs of a key queue, read from the queue's index. `where` can refer to a job as
- * `q`.
+ * Returns a query for the first jobs that are waiting for one key of a limit. It reads up to `most` jobs from the
+ * index. `where` can refer to a job as `q`.
  */
 export const frontOf = (schema: string, line: string, most: string | number, where = 'true'): string => `
   select q.id, q.status, q.line, q.scheduled_at, q.turns, q.rate_turns, ${placeOf('q')} as place from ${schema}.job q

@@ -109,7 +109,10 @@ union all ${selectOther("case when l.off then 'off' else 'fired' end", 'l.id')} 
 union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`,
 });
 
-/** Sorts the firings by id, because all statements must lock schedules in the same order. */
+/**
+ * Builds the parameters for firing schedules. The schedules are sorted by id, because all statements must lock them in
+ * the same order.
+ */
 export function fireParameters(firings: readonly Firing[], offsetMs: number): unknown[] {
   const inOrder = [...firings].sort((a, b) => (a.id < b.id ? -1 : 1));
   return [offsetMs, jsonText(inOrder.map(firingRow))];
@@ -171,7 +174,7 @@ function decodeFired(firings: readonly Firing[], rows: readonly Row[]): FiringOu
   });
 }
 
-/** The maximum number of occurrences that one statement writes, unless a single firing has more. */
+/** The maximum number of schedule runs (occurrences) that one statement writes, unless a single schedule has more. */
 const MAX_OCCURRENCES = 2_000;
 
 /**

@@ -2,8 +2,8 @@
  * The statements for the table `tally`, which holds the counters behind the charts. The PostgreSQL statistics store
  * sends them. Charts cannot use the history, which has no index by time and lacks jobs with `history: 'drop'`.
  *
- * The table has one ring buffer for each lane and resolution, and one for the total of all lanes. Each count is added
- * at every resolution, so a chart reads at most two ring buffers.
+ * Counters are kept at several time resolutions. For each resolution, the table has one ring buffer per lane, and one
+ * for the total of all lanes. Each count is added at every resolution, so a chart reads at most two ring buffers.
  */
 import { BACKLOG_SAMPLE_MS, TALLY_SLOTS, TALLY_STEPS_MS } from '../../../store/statistics-store.js';
 import { type MakeStatement, storeClock } from '../sql.js';

@@ -37,8 +37,8 @@ export interface ListenConnectionParts {
   readonly timing: ListenTiming;
   readonly onPayload: (payload: string) => void;
   /**
-   * Sends a statement on another connection to the same address. Listening behind a pooler is only possible with this
-   * function.
+   * Sends a statement on a second connection to the same address. Without this function, `LISTEN` cannot be used behind
+   * a connection pooler such as PgBouncer.
    */
   readonly elsewhere?: Query;
   /** Returns the id of the server that the node's other connections write to, or `undefined` if that is not known. */
@@ -56,20 +56,26 @@ export interface ListenConnectionParts {
 }
 
 const CLOSE_MS = 500;
-/** How long to wait before checking again whether a pooler still shares its sessions. */
+/**
+ * If a connection pooler shares its server sessions among clients, `LISTEN` cannot work. This is the delay before the
+ * next attempt.
+ */
 const SHARED_RETRY_MS = 10 * 60_000;
-/** A busy pooler picks a session by chance, so steps that depend on the session are repeated this many times. */
+/**
+ * A busy connection pooler picks a server session at random. So a statement whose effect depends on the session is
+ * repeated this many times.
+ */
 const ROUNDS = 10;
 
 /**
- * A connection that is only used for `LISTEN`. A dead socket looks the same as a quiet channel, so the connection
- * regularly asks the server whether the session is still listening. If in doubt, the socket is destroyed and a new one
- * is opened. An old primary is just as quiet after a failover, so the connection also leaves a server that the node
- * does not write to. Attempts continue until {@link ListenConnection.close} is called, and never throw.
+ * A connection that is only used for `LISTEN`. A dead socket looks the same as a quiet channel, so this class regularly
+ * asks the server whether the session is still listening. If in doubt, it destroys the socket and opens a new one. It
+ * also reconnects if the node now writes to another server, because an old primary stays silent after a failover.
+ * Attempts continue until {@link ListenConnection.close} is called, and never throw.
  *
  * A successful LISTEN proves nothing. Behind a pooler in transaction mode, LISTEN succeeds too, but stays in a session
- * that other clients use. So LISTEN is only sent if this connection keeps its session, and is only trusted after an
- * echo has arrived.
+ * that other clients use. So LISTEN is only sent if this connection keeps its session, and is only trusted after a test
+ * notification has arrived.
  */
 export class ListenConnection {
   readonly #parts: ListenConnectionParts;
@@ -272,8 +278,8 @@ export class ListenConnection {
 }
 
 /**
- * True if a pooler gives this connection the same session every time, and never gives that session to the other
- * connection. The check leaves no state in any session.
+ * True if the connection pooler always gives `here` the same server session, and never gives that session to
+ * `elsewhere`. The check leaves no state in any session.
  */
 async function keepsSession(here: Query, elsewhere: Query): Promise<boolean> {
   const first = await pidOf(here);

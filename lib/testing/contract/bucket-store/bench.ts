@@ -13,7 +13,7 @@ export interface BucketParts {
   readonly jobs: JobParts;
 }
 
-/** Creates lanes, nodes and jobs for the cases. Every case uses its own lanes and nodes, so cases can share a store. */
+/** Creates lanes, nodes and jobs for the tests. Every test uses its own lanes and nodes, so tests can share a store. */
 export class BucketBench {
   constructor(
     readonly runner: ContractRunner,

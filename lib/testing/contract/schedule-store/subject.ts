@@ -38,17 +38,18 @@ export interface ScheduleParts {
 
 export const LEASE_MS = 60_000;
 /**
- * The node that queries due schedules. All cases use the same node, because its lease lasts for a minute and would
- * block any other node.
+ * The node that queries due schedules. All tests use the same node, because a query gives the node a one-minute lease
+ * that would block any other node.
  */
 export const HOLDER: NodeRef = { id: 'contract', epoch: '1' };
 const MAX_DUE = 1_000;
 
-/** The fields of a schedule that a case wants to set. The other fields get defaults. */
+/** The fields of a schedule that a test wants to set. The other fields get defaults. */
 type PartialSpec = Partial<Omit<ScheduleSpec, 'template'>> & { readonly template?: Partial<JobTemplate> };
 
 /**
- * Registers cases. Each case gets its own lane, node and schedules. The node and the schedules are deleted afterwards.
+ * Registers test cases. Each test gets its own lane, node and schedules. The node and the schedules are deleted
+ * afterwards.
  */
 export class ScheduleBench {
   constructor(
@@ -155,7 +156,10 @@ export class ScheduleCase {
     return { at, jobId: uuidv7(), delayMs: 0, missed: 0, ifBusy: 'skip', ...overrides };
   }
 
-  /** Builds a firing that has one run at the schedule's due time, and makes the schedule due again a minute later. */
+  /**
+   * Builds a request to fire the schedule. The request creates one run at the schedule's due time, and makes the
+   * schedule due again a minute later.
+   */
   firing(schedule: Pick<ScheduleRow, 'id' | 'revision' | 'nextAt'>, overrides: Partial<Firing> = {}): Firing {
     const nextAt = schedule.nextAt ?? this.now;
     return {

@@ -1,10 +1,10 @@
 /**
  * Lists the optional parts and methods of a store. The caller of `describeStoreContract` declares which of them its
- * store lacks, and one case compares that declaration with the actual store.
+ * store lacks, and one test compares that declaration with the actual store.
  */
 import type { StoreConnection } from '../../../store/store.js';
 
-/** The only optional method of `StoreSubject` that counts as a capability. */
+/** The test setup (`StoreSubject`), reduced to the one optional method that a caller can declare as missing. */
 interface Subject {
   readonly deleteBucket?: unknown;
 }

@@ -168,8 +168,8 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
 const STEP_MS = TALLY_STEPS_MS[2];
 
 /**
- * Moves the clock to one minute after the start of the next series interval, so that the interval cannot end during the
- * case. Returns the new time in milliseconds.
+ * Moves the clock to one minute into the next interval of the time series, so that the interval cannot end during the
+ * test. Returns the new time in milliseconds.
  */
 async function travelIntoStep({ jobs, travel }: Scene): Promise<number> {
   travel(STEP_MS - (Number(await jobs.now()) % STEP_MS) + MINUTE_MS);

@@ -167,8 +167,8 @@ export function describeSignals({ it, expect }: Cases): void {
     for (const [index, job] of (await scene.node.claim(20)).entries()) {
       let sending: Promise<void> | undefined;
       /**
-       * Sends the signal concurrently with one of the job's three requests: writing the wait, checking for signals, or
-       * settling. The job's index selects the request.
+       * Sends the signal at the same time as one of three requests for the job: saving that it waits, checking for
+       * signals, or recording its outcome. The job's index selects the request.
        */
       const sendAt = (request: number): void => {
         if (index % 3 !== request) return;
