@@ -162,7 +162,8 @@ export class Batches implements ChildBatches {
   ): Promise<boolean> {
     const { store, intake } = this.parts;
     const { call, definition, payloads, maxFailures, failsFast, transaction } = request;
-    // Validate the options with an empty list first, so that invalid options do not leave an empty batch behind.
+    // Create an empty list of jobs first, only to validate the options. Otherwise invalid options would leave an empty
+    // batch behind.
     await this.parts.maker.makeMany(definition, [], request.options);
     const batch = { id, name: definition.name, parentId: parent?.id, maxFailures, failsFast };
     const { sent, status } = await intake.within(transaction, (inside) => store.openBatch(batch, inside));
@@ -319,8 +320,8 @@ export class Batches implements ChildBatches {
         });
         return { items, next: from + ids.length < batch.sent ? from + ids.length : undefined };
       }
-      // The jobs were too large for one reply. The store returns the newest jobs first, but this page must start with
-      // the oldest, so query again with fewer ids.
+      // The store returned only some of the jobs, because they were too large for one reply. It returns the newest jobs
+      // first, but this page must start with the oldest, so query again with fewer ids.
       ids = ids.slice(0, Math.min(found.jobs.length, ids.length - 1));
     }
     return { items: [], next: undefined };

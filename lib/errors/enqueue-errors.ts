@@ -27,8 +27,8 @@ export class InvalidEnqueueOptionError extends RatchetError {
 }
 
 /**
- * A live job already has this business key, or two items of one `enqueueMany` call share the key. If you passed a
- * transaction, you can still use it.
+ * A live job already has this business key, or two items of one `enqueueMany` call share the key. This error does not
+ * abort a transaction that you passed.
  */
 export class BusinessKeyHeldError extends RatchetError {
   override readonly code = 'BUSINESS_KEY_HELD';

@@ -12,8 +12,9 @@ export const ERROR_GROUP = {
    */
   varying: '[A-Za-z_.+-]*[0-9@][A-Za-z0-9@_.+-]*',
   /**
-   * The number of characters that are compared, after ids and numbers are masked. This is less than `readLength`,
-   * because two lines that differ only in the length of their ids are cut at different words, so their ends differ.
+   * Errors are grouped by this many characters, counted after ids and numbers are masked. The value is less than
+   * `readLength` on purpose. A longer id makes the cut at `readLength` fall on an earlier word, so similar errors can
+   * differ at the end.
    */
   comparedLength: 120,
   /** The number of hex digits in the hash that identifies a group. */

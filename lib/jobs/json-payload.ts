@@ -1,9 +1,10 @@
 /**
- * Declares the types with which `defineJob` rejects, at compile time, a payload type that JSON would change.
- * `payload-codec.ts` makes the real check at run time, and these types only show its result early, in the editor.
- * There are two steps, because a single type would be slow or give unreadable errors. `JsonForm` decides whether a type
- * is valid, and is cheap for recursive types. `PayloadFault` builds the error text, and is evaluated only for an
- * invalid type.
+ * Declares the types that let `defineJob` reject, at compile time, a payload that would not survive JSON serialization.
+ * The real check happens at run time, in `payload-codec.ts`.
+ *
+ * The work is split between two types, because a single type would be slow or give unreadable errors. `JsonForm`
+ * decides whether a payload type is valid, and is cheap for recursive types. `PayloadFault` builds the error text, and
+ * is evaluated only for an invalid type.
  */
 
 /** A primitive value that survives a round trip through JSON unchanged. */

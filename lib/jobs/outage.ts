@@ -7,12 +7,15 @@ import { durationMs } from '../support/input/values.js';
 import { nextBackoffMs, type ResolvedBackoff } from './backoff.js';
 import { isUnrecoverable } from './retry-policy.js';
 
-/** After a job has met only outage errors for this long, they count as ordinary failures. */
+/**
+ * Errors that say that a service is down normally do not use up a job's retries. Once a job has had only such errors
+ * for this long, they count as ordinary failures.
+ */
 export const MAX_OUTAGE_MS = 86_400_000;
 
 /**
- * The prefix of the stored error of an execution that was snoozed because the database or the app's database client
- * failed. `explain` searches for this text.
+ * When a job is snoozed because the database or the app's database client failed, the stored error starts with this
+ * text. `explain` searches for it.
  */
 export const DATABASE_FAULT = 'Database fault: ';
 
@@ -49,8 +52,8 @@ export function outageOf(error: unknown, nowMs: number): Outage | undefined {
   const retryAfter = propertyOf(error, 'retryAfter');
   const namedMs = waitMsOf(retryAfter, nowMs);
   const seconds = sdkSecondsOf(error);
-  // An app's error may wrap the error of an SDK that counts in seconds. If the outer error has a different
-  // `retryAfter`, that value wins. If it only copied the SDK's number, the number still means seconds.
+  // An app's error may wrap an SDK's error that gives `retryAfter` in seconds. If the app's error has a different
+  // `retryAfter`, use that value. If it only copied the SDK's number, the number still means seconds.
   if (seconds !== undefined && (namedMs === undefined || retryAfter === seconds))
     return { ...outageFor(seconds * 1_000), isBareNumber: true };
   if (namedMs !== undefined) {
@@ -111,9 +114,11 @@ function countsInSeconds(error: unknown): boolean {
 }
 
 /**
- * Returns how long to snooze a job after an error that says that a service is down, in milliseconds. If the service
- * gave no retry time, the job's backoff applies, and grows with each consecutive error. If the service's time may be
- * too short (`isBareNumber`), the job waits at least for its backoff from the second error on.
+ * Returns how many milliseconds to snooze a job after an error that says that a service is down.
+ *
+ * - If the error gives no retry time, the job's backoff applies, and grows with each consecutive error.
+ * - If the error's retry time may be too short (`isBareNumber`), it is used only for the first error. After later
+ *   errors, the job waits at least as long as its backoff.
  *
  * @param sinceMs - The time since the first of the consecutive outage errors.
  * @returns undefined if the outage has lasted too long, so that the error must count as a failure.

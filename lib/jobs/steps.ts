@@ -22,9 +22,9 @@ import type { Transactional } from './transactional.js';
 export const STEPS_MARK = 2_100_000_000;
 
 /**
- * An offset that is added to a job's stored `version`, instead of `STEPS_MARK`, before one of its steps gets a hashed
- * idempotency key. Old nodes (schema version 11) would compute a different key for that step. They do not know this
- * offset, so the job's version looks too new to them and they do not run the job.
+ * An offset that is added to a job's stored `version`, instead of `STEPS_MARK`, to keep old nodes (schema version 11)
+ * from running the job. It is added before a step of the job gets a hashed idempotency key, because old nodes would
+ * compute a different key. They do not know this offset, so the job's version looks too new to them.
  */
 export const HASHED_KEYS_MARK = 2_050_000_000;
 
@@ -251,7 +251,9 @@ export interface StepInfo {
   readonly kind: StepKind;
   /** `open` means that the step has started, is waiting, or will be retried. */
   readonly state: StepState;
-  /** The recorded result. For a wait that is still open, this describes what the job waits for. */
+  /**
+   * The recorded result. For a sleep or a signal wait that has not ended, this describes what the job is waiting for.
+   */
   readonly value: unknown;
   /** The error of the last failed attempt. */
   readonly error: string | undefined;

@@ -293,8 +293,8 @@ function enqueueProviders(): Provider[] {
   ];
 }
 
-// Each list names the dependencies of one service, which a function below builds or configures. The test kit reuses the
-// lists and the functions to build its own versions of these services.
+// Each of the following lists names the dependencies of one service. A function further down builds or configures that
+// service. The test kit reuses the lists and the functions to build its own versions of these services.
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
@@ -333,8 +333,8 @@ export function recurringScheduler(
 }
 
 /**
- * Returns the transaction support of a store. If the store has none, the result throws for every call that passes a
- * transaction.
+ * Returns the transaction support of a store. For a store without such support, returns a stub that throws whenever a
+ * transaction is passed.
  */
 function transactionsOf({ name, transactions }: StoreConnection): Transactions {
   return (

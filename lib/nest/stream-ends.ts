@@ -1,7 +1,7 @@
 /**
- * Completes `events$` and every `watch()` Observable when Nest shuts the app down. This must happen after the drain, so
- * that subscribers still see the events of the drain. But this cannot wait for `onApplicationShutdown`: Nest closes the
- * HTTP server before that hook, and the server waits for every open `@Sse` response.
+ * Completes `events$` and every `watch()` Observable when Nest shuts the app down. This happens after the running jobs
+ * have been drained, so that subscribers still get the events of those jobs. `onApplicationShutdown` would be too late:
+ * Nest closes the HTTP server before that hook, and the server waits for every open `@Sse` response.
  */
 import type { Server } from 'node:http';
 import { setImmediate } from 'node:timers/promises';
@@ -21,9 +21,9 @@ export class StreamEnds implements BeforeApplicationShutdown {
   ) {}
 
   /**
-   * Starts to complete `events$` and the `watch()` Observables, but does not wait for the result. Waiting would keep
-   * the HTTP server accepting requests for the whole drain. Errors are ignored, because they must not fail the
-   * shutdown.
+   * Arranges for `events$` and the `watch()` Observables to complete after the running jobs have been drained. This
+   * hook does not wait for that, because the HTTP server would keep accepting requests in the meantime. Errors are
+   * ignored, because they must not fail the shutdown.
    */
   beforeApplicationShutdown(): void {
     this.#end().catch(() => undefined);

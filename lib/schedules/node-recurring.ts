@@ -23,8 +23,9 @@ export interface NodeRecurringParts extends RecurringParts {
 }
 
 /**
- * How long a newly started node waits before it fires schedules, so that older nodes go first. The wait is longer than
- * the lease for firing, so an older node can take over even if the lease holder has just been killed.
+ * How long a newly started node waits before it fires schedules, so that older nodes go first. Only the node that holds
+ * a lease may fire. The wait is longer than that lease, so an older node can take it over even if its holder has just
+ * been killed.
  */
 const NEWCOMER_YIELDS_MS = LEASE_MS + 500;
 /** Nodes that started within this time of each other count as equally old. */
@@ -59,8 +60,8 @@ export class NodeRecurring {
    */
   async register(until: ScheduleRegistrationParts['until'], node: NodeRef): Promise<void> {
     await new ScheduleRegistration({ ...this.#parts, until }).register(this.#parts.annotated);
-    // A new node treats occurrences that were due before its start as missed, while an older node can still fire them
-    // as on time. So let the older nodes go first.
+    // If a schedule was due just before this node started, this node would count that run as missed. An older node can
+    // still fire the run normally, so let the older nodes go first.
     if (await this.#olderNodesRun(node).catch(() => false)) this.#yieldMs = NEWCOMER_YIELDS_MS;
   }
 
@@ -92,7 +93,10 @@ export class NodeRecurring {
     this.#unregister = parts.messages.onWakeupOf(RECURRING_LANE, () => nodeScopeRunner.changed());
   }
 
-  /** Passes on the database's report that a schedule is due in `ms` milliseconds. */
+  /**
+   * Makes the node check the schedules in `ms` milliseconds, because the database has reported that a schedule is due
+   * then.
+   */
   dueIn(ms: number): void {
     this.#runner?.dueIn(ms);
   }

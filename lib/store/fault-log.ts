@@ -45,9 +45,8 @@ export class FaultLog {
   /**
    * Records a failed operation, and returns the kind of the failure.
    *
-   * With `retryInMs`, the failure counts as ongoing until the caller calls `worked` or `forget`. Without it, the caller
-   * retries immediately or at its next interval, and need not report back. `owner` distinguishes callers that run the
-   * same operation.
+   * If `retryInMs` is given, the failure counts as ongoing until the caller calls `worked` or `forget`. Otherwise the
+   * caller does not need to call either method. `owner` distinguishes callers that run the same operation.
    */
   failed(where: string, error: unknown, retryInMs = 0, owner = ''): StoreFaultKind {
     const kind = faultKindOf(error);
@@ -159,14 +158,14 @@ function adviceFor(error: unknown): string {
 const MAX_IMMEDIATE_RETRIES = 10;
 
 /**
- * Counts the consecutive failures of one sender of requests that claim jobs or record outcomes, and computes when the
- * sender may retry. The node's health shows these failures until a request succeeds.
+ * Counts the consecutive failed requests of one worker loop, which claims jobs or records outcomes, and computes when
+ * the loop may retry. The node's health check shows these failures until a request succeeds.
  */
 export class FailureStreak {
   #count = 0;
   #untilMs = 0;
 
-  /** @param owner - Distinguishes this sender from other senders in the fault log. */
+  /** @param owner - The name under which `FaultLog` tracks these failures, separately from those of other callers. */
   constructor(
     private readonly faults: FaultLog,
     private readonly owner: string,
@@ -180,7 +179,7 @@ export class FailureStreak {
     return Math.max(0, this.#untilMs - nowMs);
   }
 
-  /** @param atOnce - True to retry without a delay, because the sender knows how to handle this error. */
+  /** @param atOnce - True to retry without a delay, because the caller knows how to handle this error. */
   failed(where: 'exchange' | 'reconcile', error: unknown, nowMs: number, atOnce = false): void {
     this.#count += 1;
     const delayMs = atOnce || this.#canRetryAtOnce(faultKindOf(error)) ? 0 : faultDelayMs(this.#count);
@@ -197,7 +196,9 @@ export class FailureStreak {
     this.faults.worked(where, this.owner);
   }
 
-  /** Removes this sender's failures from the node's health, because the sender has stopped. */
+  /**
+   * Removes the counted failures from the node's health check. Called when the loop that sent the requests has stopped.
+   */
   forget(): void {
     this.faults.forget(this.owner);
   }

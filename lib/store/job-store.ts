@@ -1,5 +1,5 @@
 /**
- * Declares `JobStore`, the released class that apps can inject or replace. It predates `Store`, and
+ * Declares `JobStore`, a public class that apps can inject or replace. It is older than the `Store` interface, and
  * `nest/job-store-adapter.ts` converts between the two. Apps extend this class, so a new method needs a default or must
  * be optional.
  */
@@ -109,11 +109,11 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
 
   /**
    * Joins a transaction or savepoint of the app. Ratchet calls this method before it sends anything else to the
-   * transaction, and the store must send its statement before the call returns.
+   * transaction. The store must send its SQL statement synchronously, before the method returns its promise.
    *
-   * `transaction.mark` identifies the transaction. A later insert with the same `mark` writes inside that transaction
-   * or not at all. After a commit or rollback, the insert rejects with `TransactionNotActiveError`. If the connection
-   * is in another transaction by then, that transaction must stay usable.
+   * `transaction.mark` is a unique string that identifies the transaction. A later insert with the same `mark` must
+   * write inside that transaction or not at all. If the transaction has ended, the insert rejects with
+   * `TransactionNotActiveError`. That rejection must not abort a newer transaction on the same connection.
    *
    * @returns The isolation level as PostgreSQL spells it, such as `read committed`. If `transaction.unheard` is set,
    * the result also has the `id` to pass to {@link JobStore.transactionEnds}. Without an id, the transaction's jobs
@@ -213,9 +213,9 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
    */
   hasLostServer?(): Promise<boolean>;
   /**
-   * Finds out whether a {@link JobStore.settleWithin} was committed, when the result of the commit is unknown. Waits
-   * until that transaction has ended on the server. `standing` means that the transaction was rolled back and the claim
-   * is still held.
+   * Finds out whether the outcome from {@link JobStore.settleWithin} was committed, for example after the reply to the
+   * COMMIT was lost. Waits until that transaction has ended on the server. The result `standing` means that the
+   * transaction was rolled back and the claim is still held.
    */
   abstract fateOf(claim: {
     readonly id: string;
@@ -251,14 +251,15 @@ export interface JobStoreFeatures {
    */
   readonly concurrentExchanges?: boolean;
   /**
-   * True if the store supports `wantAhead` and `check`, which let a node claim more jobs than it has free slots. When
-   * the store rescues such an extra job, it must count an execution, because the job may have started.
+   * True if the store lets a node prefetch: claim more jobs than it has free slots (the request fields `wantAhead` and
+   * `check`). When the store rescues a prefetched job, it must count an execution, because the job may have started.
    */
   readonly claimAhead?: boolean;
   /** True if the store supports the filter `errorGroups`. Otherwise a query with that filter is rejected. */
   readonly errorGroups?: boolean;
   /**
-   * True if the store keeps the `outage` flag of a settlement, and returns `outageMs` with a claim. Otherwise an error
+   * True if the store tracks how long a job has been failing because a service is down. The store must save a
+   * settlement's `outage` flag, and return `outageMs` when the job is claimed again. Without this feature, an error
    * with `retryAfter` is an ordinary failure.
    */
   readonly outages?: boolean;

@@ -47,13 +47,13 @@ export interface NewJob extends Readonly<PlainAttributes> {
   readonly limitKey?: string;
   /**
    * The job's batch, and its position in that batch. All jobs of one insert are consecutive jobs of the same batch. The
-   * result is `fenced` if the batch already has other jobs at these positions, or accepts no more jobs. Only sent to
-   * stores with the feature `steps`.
+   * insert is rejected with the outcome `fenced` if these positions are taken, or if the batch accepts no more jobs.
+   * Only sent to stores with the feature `steps`.
    */
   readonly batch?: { readonly id: string; readonly index: number };
   /**
-   * The value of `performance.now()` when the enqueue was called. The job can receive signals sent from that moment on,
-   * so a store with the feature `steps` backdates the job's creation to it.
+   * The value of `performance.now()` when the enqueue was called. A store with the feature `steps` uses that moment as
+   * the job's creation time, so that the job receives all signals that were sent after the call.
    */
   readonly calledAtMs?: number;
   /** Set if the enqueue returned before the job was saved, so the caller may already have sent a signal. */
@@ -84,8 +84,8 @@ export type Inserted =
   | { readonly outcome: 'left_out' };
 
 /**
- * Turns the results that the jobs would have had individually into the results of one atomic insert. If any job is
- * `held`, the jobs that would have been created become `left_out`.
+ * Takes the result that each job would have had if it were inserted alone, and applies the all-or-nothing rule. If a
+ * job's business key is taken (`held`), the jobs that would have been created become `left_out`.
  */
 export function allOrNothing(answers: readonly Inserted[]): readonly Inserted[] {
   if (!answers.some(({ outcome }) => outcome === 'held')) return answers;

@@ -13,15 +13,15 @@ export interface NodeVitals {
   /** The node's wall clock, in milliseconds since 1970. */
   readonly clockMs: number;
   /**
-   * The running time of each job that started from the node's buffer, keyed by `id/claimSeq`. The database has no start
-   * time for these jobs.
+   * How long each prefetched job has been running, keyed by `id/claimSeq`. The database has no start time for these
+   * jobs, because they were claimed before a slot was free.
    */
   readonly runningMs: Readonly<Record<string, number>>;
   /** The jobs that have a slot, but whose handlers are waiting for a transaction. Each entry is `id/claimSeq`. */
   readonly awaitingTransaction?: readonly string[] | undefined;
   /**
-   * All handlers that are still running after their signal was aborted, even if only briefly. The database does not
-   * show the slots that they occupy.
+   * The handlers that are still running although their `ctx.signal` was aborted, however recently. They still occupy
+   * slots, which the database does not show.
    */
   readonly aborted: readonly HungHandlers[];
   /** The handlers that have ignored their aborted signal for long enough to be reported as hung. */

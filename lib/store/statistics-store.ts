@@ -7,8 +7,8 @@ import type { PriorityRank } from '../jobs/priority.js';
 import type { JobQuery, JobView, PageRequest } from './job-control.js';
 
 /**
- * The lengths of the intervals in which counters are stored. A store keeps the latest `TALLY_SLOTS` intervals of each
- * length.
+ * Job counters are stored per time interval, in these three resolutions. For each resolution, a store keeps the latest
+ * `TALLY_SLOTS` intervals.
  */
 export const TALLY_STEPS_MS = [5_000, 60_000, 600_000] as const;
 export const TALLY_SLOTS = 200;
@@ -23,11 +23,14 @@ export const MAX_ERROR_GROUPS = 100;
  */
 export abstract class StatisticsStore {
   /**
-   * Counts the live jobs, sorted by lane and then by descending priority. Also stores the counts as a sample, if the
-   * database role may write.
+   * Counts the live jobs for each lane and priority, sorted by lane and then by descending priority. If the database
+   * role may write, the counts are also saved for the backlog history that `series` returns.
    */
   abstract backlog(): Promise<readonly BacklogView[]>;
-  /** Returns one point for each interval up to the current one, oldest first. */
+  /**
+   * Returns the job statistics as a time series, with one point per interval. The oldest point comes first, and the
+   * last point is the current interval.
+   */
   abstract series(request: SeriesRequest): Promise<readonly SeriesPoint[]>;
   /** Summarizes the failed jobs, grouped by name and error. */
   abstract deadLetter(): Promise<DeadLetterSummary>;
@@ -40,13 +43,13 @@ export abstract class StatisticsStore {
 /** Stores the counters that workers report. A worker calls these methods on its own connections. */
 export interface TallyStore {
   /**
-   * Adds the counters to the current interval. `sampled` is true if any process has counted the backlog within the last
-   * 30 seconds.
+   * Adds a node's job counters to the totals of the current time interval. In the result, `sampled` is true if any
+   * process has counted the backlog within the last 30 seconds.
    */
   add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }>;
   /** Counts the backlog and stores the result as a sample. Returns `true` if any jobs are due. */
   sample(): Promise<boolean>;
-  /** Deletes the intervals that are too old to appear in any series. */
+  /** Deletes the counters that are too old to appear in any time series. */
   forget(): Promise<void>;
 }
 
@@ -75,13 +78,13 @@ export interface BacklogView {
    */
   readonly due: number;
   /**
-   * The sum of `heldByLimit` and `atWait`. More slots would not start these jobs, so they are not included in `due` or
-   * `oldestDueMs`.
+   * The number of jobs that are blocked by a limit (`heldByLimit`) or suspended (`atWait`). More slots would not start
+   * these jobs, so they are not included in `due` or `oldestDueMs`.
    */
   readonly waiting: number;
   /**
-   * The number of due jobs that a limit holds back. The cause may be the limit's concurrency or rate, an earlier job of
-   * the same key, a hold or a pause. Ratchet always sets this field.
+   * The number of due jobs that a limit keeps from starting. The limit may be full, paused or on hold, or the job may
+   * be queued behind an earlier job with the same key. Ratchet always sets this field.
    */
   readonly heldByLimit?: number;
   /** The number of jobs that are waiting for a signal, a time or a batch. Ratchet always sets this field. */
@@ -143,8 +146,8 @@ export interface DeadLetterGroup {
 export interface DeadLetterSummary {
   readonly total: number;
   /**
-   * True if older jobs were only sampled. Counts and times are then approximate, and a small group of old jobs may be
-   * missing.
+   * True if there were too many failed jobs to read, so only a sample of the older jobs was read. Counts and times are
+   * then approximate, and a small group of old jobs may be missing.
    */
   readonly estimated: boolean;
   /** The 100 largest groups, largest first. */
@@ -153,7 +156,10 @@ export interface DeadLetterSummary {
 
 export interface JobCount {
   readonly count: number;
-  /** True if older jobs were only sampled. Some jobs may then match even if `count` is 0. */
+  /**
+   * True if there were too many jobs to read, so only a sample of the older jobs was read. Some jobs may then match
+   * even if `count` is 0.
+   */
   readonly estimated: boolean;
 }
 

@@ -6,8 +6,8 @@
 import type { JobView } from './job-control.js';
 
 /**
- * Says that one job waits for another. `waitsFor` is a child of the job or, if `limit` is set, the first job of its
- * ordered queue.
+ * Says that one job waits for another job, `waitsFor`. Without `limit`, a parent waits for its child. With `limit`, the
+ * job waits for the first job of its ordered queue.
  */
 export interface WaitLink {
   readonly jobId: string;
@@ -38,9 +38,12 @@ export interface WaitGraph {
    */
   queuesOfAncestors(jobId: string): Promise<readonly HeldQueue[]>;
   /**
-   * Returns a link from each of these jobs to every job that must end before it can continue. A job that also waits for
-   * a signal or a timer can continue without its children, so it has no links to them. An ordered queue whose
-   * concurrency is no longer 1 creates no links either. A link to a job that waits for nothing may be left out.
+   * Returns a link from each of these jobs to every job that must end before it can continue.
+   *
+   * - A parent that also waits for a signal or a timer has no links to its children, because it can continue without
+   *   them.
+   * - An ordered queue creates no links if its concurrency is no longer 1.
+   * - The store may leave out a link whose target is not waiting for anything.
    */
   linksFrom(jobIds: readonly string[]): Promise<readonly WaitLink[]>;
 }
@@ -50,8 +53,8 @@ const MAX_ROUNDS = 100;
 const MAX_JOBS = 2_000;
 
 /**
- * Returns the cycle that a job is part of or waits behind. The store is queried only if the job waits for its children,
- * or for earlier jobs in an ordered queue.
+ * Returns the deadlock (a cycle of waiting jobs) that this job is part of or is blocked by. The store is queried only
+ * if the job waits for its children, or for earlier jobs in an ordered queue.
  */
 export async function findCycleOf(
   graph: Pick<WaitGraph, 'linksFrom'>,
@@ -65,7 +68,10 @@ export async function findCycleOf(
   return cycles.find((cycle) => cycle.some(({ jobId }) => jobId === id)) ?? cycles[0];
 }
 
-/** Returns the cycles that these jobs are part of or wait behind. No job appears in more than one cycle. */
+/**
+ * Returns the deadlocks (cycles of waiting jobs) that these jobs are part of or are blocked by. No job appears in more
+ * than one cycle.
+ */
 export async function findCycles(
   graph: Pick<WaitGraph, 'linksFrom'>,
   jobIds: readonly string[],

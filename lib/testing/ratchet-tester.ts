@@ -20,7 +20,8 @@ import { TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 
 /**
- * The maximum number of times that one clock move stops to fire occurrences. The remaining occurrences fire at its end.
+ * While the test clock moves forward, it stops each time a recurring schedule is due, at most this many times per move.
+ * Any remaining runs fire at the end of the move.
  */
 const MAX_CLOCK_STOPS = 250;
 const NOTHING: Awaited<ReturnType<TestSchedules['fireDue']>> = { fired: false };
@@ -134,7 +135,7 @@ export class RatchetTester {
    * Returns the jobs that are waiting to run, due or not, in the order in which this application enqueued them.
    *
    * A due job with limits has the status `waiting`, and its `waitingFor` shows whether a limit is blocking it. A job
-   * that has stopped at a wait in its handler also has the status `waiting`.
+   * that is suspended in a call such as `ctx.sleep` also has the status `waiting`.
    *
    * @param definition - Returns only the jobs of this definition. Leave it out to get all jobs.
    */

@@ -26,7 +26,10 @@ export class Traces {
     return [...this.#limitKeys.values()];
   }
 
-  /** True if this application did not create the job, and an enqueue only returned it because the key was the same. */
+  /**
+   * True if this application did not create the job. An enqueue only returned its id, because it had the same
+   * idempotency key or business key.
+   */
   wasFound(id: string): boolean {
     return this.#found.has(id);
   }

@@ -44,7 +44,7 @@ export function paceOf(settings: PollSettings, quietMs: number, wakeupsExpected:
   if (quietMs < BURST_POLLS * burstMs && quietMs < deepIdleAfterMs)
     return { state: 'burst', waitMs: burstMs };
   if (quietMs >= deepIdleAfterMs && wakeupsExpected) {
-    // The interval equals the time already spent in deep idle, so it doubles with each poll.
+    // The interval equals the time already spent in the state `deep_idle`, so it doubles with each poll.
     return { state: 'deep_idle', waitMs: clamp(maxMs, quietMs - deepIdleAfterMs, deepIdleMs) };
   }
   return { state: 'idle', waitMs: clamp(minMs, quietMs, maxMs) };
@@ -93,8 +93,8 @@ export class PollPace {
   }
 
   /**
-   * Returns the current poll state and interval without changing anything. A snapshot may be taken while a claim has
-   * reserved all slots, and that must not start a burst.
+   * Returns the current poll state and interval for monitoring, without changing anything. A claim in flight briefly
+   * reserves all slots, and reading the state at that moment must not trigger fast polling afterwards.
    */
   peek({ claiming, freeSlots, wakeupsExpected }: PollSituation): Pace {
     if (freeSlots === 0) return { state: 'saturated', waitMs: undefined };

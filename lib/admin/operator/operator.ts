@@ -150,8 +150,8 @@ export class Operator {
           scheduler.steps(id, { results: maxSteps }),
         ])
       : [[], [], []];
-    // The explanation of an undo can quote two errors: the error that caused the undo, and the error that is being
-    // retried.
+    // While a job runs its compensations, its explanation can quote two errors: the one that failed the job, and the
+    // one from a step or compensation that is being retried.
     const retried = job?.undoing ? [job.error, ...records.map(({ error }) => error)] : [];
     const quoted = ['error' in explanation ? explanation.error : undefined, ...retried];
     const sentence = await this.#redactQuotedErrors(explanation.sentence, quoted, job?.name);
@@ -176,7 +176,7 @@ export class Operator {
   }
 
   #timeline(job: JobInfo, records: readonly StepInfo[], maxSteps: number): Promise<Timeline> {
-    // The batch may not exist yet, because its step is recorded before the batch is created.
+    // The batch may not exist yet, because the parent job records its `ctx.all` step before it creates the batch.
     const progressOf = (id: string) =>
       this.batch(id).catch((error: unknown) => {
         if (error instanceof BatchNotFoundError) return undefined;

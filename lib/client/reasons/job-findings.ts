@@ -76,8 +76,9 @@ function noNode({ waiting, now }: JobsFacts): FindingDraft {
 }
 
 /**
- * Yields one finding for each obstacle (such as a missing handler), and one for each lane that is far behind without an
- * obstacle. The groups in `waiting` are sorted by due time, so the first group of a lane is the oldest.
+ * Yields one finding for each obstacle that keeps jobs from starting, such as a missing handler. Also yields one for
+ * each lane that has no obstacle but a long backlog. `waiting` is sorted by due time, so a lane's first entry has its
+ * oldest job.
  */
 function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterable<FindingDraft> {
   const held = new Map<string, { obstacle: Obstacle; first: WaitingJobs; count: number }>();
@@ -85,8 +86,8 @@ function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterab
   for (const jobs of waiting) {
     const obstacle = obstacleTo(jobs, cluster, now);
     if (!obstacle) {
-      // Jobs are expected to queue up behind a limit. They count as a backlog only if they wait for a slot, not a
-      // permit.
+      // It is normal for jobs to queue up behind a limit. Such jobs count as a backlog only if the limit would let them
+      // start, but no worker has a free slot.
       const isBacklog = !jobs.limited || (jobs.cause === 'claim' && lacksSlot(jobs, cluster));
       if (isBacklog && !oldest.has(jobs.lane)) oldest.set(jobs.lane, jobs);
     } else if (obstacle.reason !== 'lane_paused') {

@@ -19,16 +19,19 @@ type Runner = Pick<JobContext, 'name' | 'lane'>;
 
 /** The minimum time between two log lines about the deadlock in which waiting handlers hold all slots. */
 const MIN_LOG_GAP_MS = 60_000;
-/** The key under which waits are counted for the whole node, because all lanes share the node's slots. */
+/**
+ * The map key for the node-wide count of handlers that wait for a result. All other keys are lane names. The node needs
+ * its own count, because all lanes share the node's slots.
+ */
 const NODE = Symbol('node');
 
 /**
  * Tracks handlers that hold a slot while they wait for the result of another job. If such handlers fill their lane or
  * the whole node, no slot is left to run the awaited jobs.
  *
- * A wait for a job in the handler's own lane logs a warning, once for each pair of job names. An error is logged when
- * all slots are in fact held by waiting handlers. Waits from other lanes are ignored if the awaited job's lane has
- * reserved slots.
+ * - A warning is logged when a handler waits for a job in its own lane, once for each pair of job names.
+ * - An error is logged when waiting handlers do hold all slots.
+ * - A handler that waits for a job in another lane is ignored if that lane has reserved slots.
  */
 export class LaneWaits {
   /**

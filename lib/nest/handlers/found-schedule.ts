@@ -75,8 +75,8 @@ export function buildSchedule(
   const text = withPayloadError(owner, id, () =>
     payloadText(definition, payload?.value, defaults.payloadBytes),
   );
-  // Without a `@Job`, the generated definition holds the retry and timeout settings, so these settings are not copied
-  // into each job. A deploy that changes these settings then also applies to jobs that are already waiting.
+  // If the method has no `@Job`, Ratchet generates a definition with the retry and timeout settings. The settings are
+  // not copied into each job, so a deploy that changes them also affects jobs that are already waiting.
   const jobOptions = job
     ? options
     : { ...options, maxRetries: undefined, backoff: undefined, timeoutMs: undefined };

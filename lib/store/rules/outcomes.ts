@@ -19,10 +19,10 @@ import {
 export const NEVER_DUE = new Date('9999-01-01T00:00:00Z');
 
 /**
- * Returns the change to a running job whose claim is still held. Afterwards, the store must delete a job that succeeded
- * with `drop`, and insert the failure handler's job for a job that failed.
+ * Returns how an outcome changes a running job. The job's claim must still be held. Two tasks are left to the store:
+ * deleting a job that succeeded with `drop`, and enqueuing the failure handler for a job that failed.
  *
- * @param firstTimer - The earliest timer of the job's open waits.
+ * @param firstTimer - The earliest time at which one of the job's sleeps or wait timeouts ends.
  */
 export function afterOutcome(
   before: JobState,
@@ -69,7 +69,8 @@ function afterFailure(job: JobState, { steps, error: given = '' }: Settlement, n
 
 /** Handles a retry, a snooze and a release, after which the job runs again. */
 function afterRequeue(job: JobState, { outcome, error, delayMs, outage }: Settlement, now: Date): JobChange {
-  // A release says nothing about whether the failing service is back, so it does not end an outage.
+  // `outageSince` is when a service that the job calls went down. Releasing the job does not show that the service is
+  // back, so keep that time.
   const outageSoFar = outage || outcome === 'released' ? job.outageSince : undefined;
   const state = {
     ...released(job),

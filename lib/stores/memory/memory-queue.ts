@@ -1,7 +1,7 @@
 /**
- * Implements `JobQueue` for the memory store. A worker calls `exchange`, which settles finished jobs and claims new
- * jobs in one request. Pending jobs are grouped by name and version, and a claim reads only the groups that the node
- * has handlers for. So this store ignores `floors`, the positions at which a claim would start to scan.
+ * Implements `JobQueue` for the memory store. A worker calls `exchange`, which records the outcomes of finished jobs
+ * and claims new jobs in one request. Pending jobs are grouped by name and version, and a claim reads only the groups
+ * that the node has handlers for. So this store does not need the request's scan cursors (`floors`), and ignores them.
  */
 import { PRIORITY_RANKS } from '../../jobs/priority.js';
 import type {
@@ -46,7 +46,8 @@ export class MemoryQueue implements JobQueue {
       const gone = check.filter(
         (claim) => !mayStart || this.#held(claim, bucket)?.state.pauseRequested !== false,
       );
-      // Claim before settling, so that a job that this request retries is not claimed again by the same request.
+      // Claim jobs before recording the outcomes. Otherwise a job that has just failed could be claimed for its retry
+      // by this same request.
       const claimed = this.#claim(request, mayClaim, now);
       return { ...ownership, gone: gone.map(({ id }) => id), ...claimed, ...this.#settle(request, now) };
     });

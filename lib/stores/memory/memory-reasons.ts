@@ -136,8 +136,9 @@ export class MemoryReasons extends ReasonStore implements Examination {
   }
 
   /**
-   * Groups the pending jobs by lane, name, version and priority, and describes each group by its oldest job. If a limit
-   * blocks that job, a second entry with the count 0 describes the oldest job that only needs a free slot.
+   * Groups the pending jobs by lane, name, version and priority, and returns one entry for each group, based on its
+   * oldest job. If a limit blocks that job, the group gets an extra entry with the count 0. The extra entry is based on
+   * the oldest job that only needs a free slot.
    */
   #groupWaitingJobs(now: Date): WaitingJobs[] {
     const { jobs, limits } = this.#data;

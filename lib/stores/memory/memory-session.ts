@@ -28,7 +28,8 @@ export interface CounterInterval {
   readonly atMs: number;
   readonly lanes: Map<string, LaneTally>;
   /**
-   * The highest number of due jobs that any sample has found, keyed by lane. The empty key is the total for all lanes.
+   * The highest number of due jobs that was counted during this interval, keyed by lane. The empty key is the total for
+   * all lanes.
    */
   readonly backlogs: Map<string, number>;
 }

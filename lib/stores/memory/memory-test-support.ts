@@ -1,7 +1,7 @@
 /**
- * Implements `TestSupport` for the memory store, so that the tester of `manualRatchet` can clean up after a test. The
- * cleanup uses the store's time without the offset of `travel`. Any data that was written later than that time must
- * come from time travel.
+ * Implements `TestSupport` for the memory store, so that the tester of `manualRatchet` can clean up after a test. A
+ * test may have moved the store's clock forward with `travel`. The cleanup ignores that offset, so it can recognize
+ * data from after such a move by its future timestamp.
  */
 import { parentIdOf } from '../../store/rules/claims.js';
 import type { TestSupport, TestTraces } from '../../store/test-support.js';

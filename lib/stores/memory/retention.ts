@@ -51,8 +51,8 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
 }
 
 /**
- * Returns the oldest days whose jobs must be deleted so that the history fits in `maxBytes`. The current day is never
- * returned.
+ * Returns the days whose jobs must be deleted so that the history fits in `maxBytes`. The oldest days go first, and the
+ * current day is never returned.
  */
 function daysToDelete(maxBytes: number, history: readonly MemoryJob[], now: Date): string[] {
   const bytesByDay = new Map<string, number>();

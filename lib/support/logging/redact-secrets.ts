@@ -1,7 +1,8 @@
 /**
  * Defines the `redact` hook and its default, `redactSecrets`, which hides secrets in the dashboard, the command line
- * and logs. The input is untrusted, so redaction must run in linear time. Every pattern must start at a fixed string or
- * at the start of a word, and must not scan without a bound over text in which another match could start.
+ * and logs. The input is untrusted, so redaction must run in linear time. Every regular expression must therefore start
+ * at a fixed string or at the start of a word. An unbounded quantifier must not run over text in which another match
+ * could start.
  */
 import { REDACTED, TOKEN_PREFIX, withoutUrlCredentials } from '../../errors/credentials.js';
 

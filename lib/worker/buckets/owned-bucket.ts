@@ -38,8 +38,8 @@ export class OwnedBucket {
   }
 
   /**
-   * Notes that the bucket was drained by hand, so the stored status is `completing`. No event is emitted, because the
-   * process that changed the status has already emitted the event.
+   * Updates this object after an operator has drained the bucket, which set its status in the database to `completing`.
+   * No event is emitted, because the operator's process has already emitted one.
    */
   markDrainedByHand(): void {
     if (this.#status === 'active') this.#status = 'completing';

@@ -14,7 +14,10 @@ import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { ExecutionLog } from './outcome.js';
 
 export interface HoldFallback {
-  /** Returns the number of milliseconds to hold the limit for when the duration cannot be read as a time. */
+  /**
+   * Returns how many milliseconds to hold the limit if the handler passed an unreadable duration, such as a malformed
+   * `Retry-After` header.
+   */
   backoffInsteadOf(retryAfter: unknown): number;
 }
 
@@ -66,9 +69,9 @@ export function readHold(
       );
     return { ...target, call, forMs };
   }
-  // A duration that may come from a `Retry-After` header is capped at a day, and any other duration at a year. A number
-  // comes from the app, and may be meant for a monthly quota. A string such as '7d' could be a header, but without a
-  // `scope` it is trusted, because existing apps rely on the full duration.
+  // A `Retry-After` header is untrusted, so a duration that may come from one is capped at a day. Other durations are
+  // capped at a year: a number comes from the app, and may be meant for a monthly quota. A string such as '7d' is
+  // trusted only if no `scope` is given, because existing apps rely on that.
   const mayBeHeader = typeof duration === 'string' && scope !== undefined;
   const maxMs = mayBeHeader || durationMs(duration) === undefined ? MAX_OUTAGE_MS : YEAR_MS;
   if (askedMs <= maxMs) return { ...target, call, forMs: Math.round(askedMs) };
@@ -84,8 +87,9 @@ export function readHold(
 }
 
 /**
- * Finds the key to hold for scope `key`, with which a handler holds only the jobs of its own customer. If the named
- * limit has no key, and exactly one other limit of the job has a key, that key is taken to identify the customer.
+ * Finds the limit and key to hold when the handler passes `scope: 'key'`, for example to pause only one customer's
+ * jobs. This is normally the job's key for the limit that the handler named. If that limit has no key, but exactly one
+ * other limit of the job has one, the other limit's key is held instead.
  */
 function keyedTarget(turn: Turn, turns: readonly Turn[], call: string, log: ExecutionLog): HoldTarget {
   const keyed = holdKeyOf(turn) ? [turn] : turns.filter(holdKeyOf);

@@ -24,8 +24,8 @@ const HOUR_MS = 60 * MINUTE_MS;
 const SWEEP_LEASE_KEEP_MS = 0.9 * MINUTE_MS;
 
 /**
- * A failure handler is unregistered when no node has had it for this long. The time must be longer than the downtime of
- * a service that is being deployed, or is scaled to zero overnight.
+ * An `@OnJobFailure` handler is removed from the database when no running node has declared it for this long. The time
+ * must be longer than the downtime of a service that is being deployed, or is scaled to zero overnight.
  */
 const FAILURE_HANDLER_AGE_MS = 24 * HOUR_MS;
 

@@ -20,7 +20,8 @@ import type { OtherProcess, Registration } from './registration.js';
 import type { NodeBasics } from '../node-basics.js';
 
 /**
- * The minimum time between two extra heartbeats with which a manually drained node checks whether it is still drained.
+ * A node that an operator has drained sends extra heartbeats to find out whether it is still drained. This is the
+ * minimum time between two of them.
  */
 const CHECK_EVERY_MS = 1_000;
 
@@ -180,8 +181,8 @@ export class NodeBuckets implements FallbackHost {
     const bucket = this.all.find((member) => member.row === row);
     if (!bucket || bucket.hasEnded) return;
     bucket.finish();
-    // Mark the bucket as `completing`. While the store shows it as `active`, no other node opens a fallback bucket for
-    // the same jobs.
+    // Mark this fallback bucket as `completing`. As long as the store shows it as `active`, no other node would open a
+    // fallback bucket for the same jobs.
     const complete = async (): Promise<unknown> => row.status !== 'active' || row.moveTo('completing');
     const completed = retries.logFailure(
       'end of a bucket',
@@ -225,16 +226,16 @@ export class NodeBuckets implements FallbackHost {
       const answer = await retries.until('opening of a bucket', open, name);
       if ('id' in answer) return answer;
       if (answer.drained) return undefined;
-      // The new node id should never be taken as well. If that happens anyway, pause so that this loop does not flood
-      // the database.
+      // If another process has this node's id, the node registers with a new id. That should not happen twice in a row.
+      // If it does, pause so that this loop does not flood the database.
       if (renames > 0) await retries.pause(renames);
       await registration.replace(node, answer.by);
     }
   }
 
   /**
-   * Starts to claim jobs into a bucket. A bucket without a plan entry is a fallback bucket, which has no buffer and is
-   * not replaced when it ends.
+   * Starts to claim jobs into a bucket. `entry` is undefined for a temporary fallback bucket, which prefetches no jobs
+   * and is not replaced when it ends.
    */
   #use(row: OwnedBucket, entry: PlanEntry | undefined): void {
     const bucket: WorkerBucket = this.parts.createBucket({
@@ -291,16 +292,17 @@ export class NodeBuckets implements FallbackHost {
   async #removeOnce(row: OwnedBucket): Promise<boolean> {
     if (this.#state === 'stopped') return false;
     return row.remove().catch((error: unknown) => {
-      // After the stop, this error is expected, because the connections are closed. The shutdown logs that the node's
-      // rows remain.
+      // Once the node has stopped, this error is expected, because the connections are closed. The shutdown already
+      // logs that the node's rows remain in the database.
       if (this.#state !== 'stopped') this.parts.faults.failed('drain', error);
       return false;
     });
   }
 
   /**
-   * Resolves when the node is undrained or shuts down. An undrain sends wakeups for the node's lanes, but so does new
-   * work. So a wakeup triggers a heartbeat, whose reply says whether the node is still drained.
+   * Resolves when the node is undrained or shuts down. An undrain sends wakeups for the node's lanes, but new jobs send
+   * the same wakeups. So after a wakeup the node sends a heartbeat, and the reply says whether the node is still
+   * drained.
    */
   #whenUndrained(): Promise<void> {
     const { messages, logger, clock, lanes, registration, beatNow } = this.parts;

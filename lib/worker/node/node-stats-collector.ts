@@ -50,8 +50,8 @@ export class NodeStatsCollector {
   }
 
   /**
-   * Collects the current stats. `urgent` is true if a problem or a long job has started or ended, which should not wait
-   * for the next regular heartbeat.
+   * Collects the node's current stats. `urgent` is true if they should be sent before the next regular heartbeat,
+   * because a problem or a long-running job has started or ended.
    */
   take(
     report: NodeReport,

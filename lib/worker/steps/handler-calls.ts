@@ -1,8 +1,8 @@
 /**
- * Tracks the promises that `ctx.step`, `ctx.all`, the waits and similar calls have returned to a handler. Each `Replay`
- * owns one instance. If the execution stops while calls are pending, each call is halted, which means that it is either
- * rejected or parked. A rejection lets the handler's `catch` and `finally` blocks run. A parked promise never settles,
- * which is how a job leaves its handler at a wait.
+ * Tracks the promises that `ctx.step`, `ctx.all`, `ctx.sleep` and similar calls have returned to a handler. Each
+ * `Replay` owns one instance. If the execution stops, each pending promise is either rejected or parked. A rejection
+ * lets the handler's `catch` and `finally` blocks run. A parked promise never settles, so a job can suspend (for
+ * example for a long sleep) without running any more of its handler.
  */
 import { setImmediate } from 'node:timers';
 import { realTime } from '../../support/timing/clock.js';
@@ -20,9 +20,10 @@ export interface CallKind {
 }
 
 /**
- * Slows down a handler that catches every rejection and calls `ctx` again. After this many rejections in a row, the
- * execution ends without waiting for the handler, and the next rejection is delayed by `PAUSE_MS`. The limit doubles
- * after each pause. So a loop over a list still reaches its `finally`, while an endless loop does not hog the CPU.
+ * After an execution has stopped, its `ctx` calls are rejected, but a handler may catch each error and call again.
+ * After this many rejections in a row, the execution ends without waiting for the handler, and the next rejection is
+ * delayed by `PAUSE_MS`. The threshold doubles after each pause. So a loop over a list still reaches its `finally`,
+ * while an endless loop does not hog the CPU.
  */
 const FIRST_ROUNDS = 20;
 const PAUSE_MS = 5_000;
@@ -54,7 +55,10 @@ export class HandlerCalls {
    */
   hasRejected = false;
   hasParked = false;
-  /** The monotonic time at which a call inside a transaction last got its result. Starting a wait resets this field. */
+  /**
+   * The monotonic time at which a `ctx` call inside a transaction of the app last got its result. The field is reset
+   * when the handler starts to wait, for example with `ctx.sleep`.
+   */
   answeredInTransactionMs = -Infinity;
   readonly #pending = new Set<AnyCall>();
   #halted: AnyCall[] = [];
@@ -77,14 +81,16 @@ export class HandlerCalls {
     return this.#stop !== undefined;
   }
 
-  /** True if some calls have been passed to `halt`, which has not processed them yet. */
+  /**
+   * True if the execution has stopped, and some `ctx` calls are still queued to be rejected or abandoned (see `halt`).
+   */
   get isHalting(): boolean {
     return this.#halted.length > 0;
   }
 
   /**
-   * True if the handler has kept calling after `FIRST_ROUNDS` rejections. The execution then stops waiting for the
-   * handler.
+   * True if the handler still calls `ctx` although its calls have been rejected `FIRST_ROUNDS` times in a row. The
+   * execution then ends without waiting for the handler.
    */
   get isExhausted(): boolean {
     return this.#pauseAfterRounds > FIRST_ROUNDS;
@@ -128,8 +134,9 @@ export class HandlerCalls {
   }
 
   /**
-   * Rejects a call that will get no result, or parks it, so that its promise never settles. This happens in a later
-   * tick of the event loop, so that a handler that catches the error and calls again cannot block the node.
+   * Ends a `ctx` call that cannot get a result because the execution has stopped. The call's promise is either rejected
+   * or left pending forever. This happens in a later tick of the event loop, so that a handler that catches the error
+   * and calls again cannot block the node.
    */
   halt(call: AnyCall): void {
     if (!this.#pending.delete(call) || this.#halted.push(call) > 1) return;

@@ -1,7 +1,8 @@
 /**
- * Implements `ctx.step`, the waits, `ctx.all`, `ctx.commit` and `ctx.changed` for one execution. The execution creates
- * this object, and the job context forwards the handler's calls to it. A call with a finished record is answered from
- * that record, and any other call starts new work. docs/steps-reference.md lists the guarantees that must hold.
+ * Implements `ctx.step`, `ctx.all`, `ctx.commit`, `ctx.changed` and the calls that wait, such as `ctx.sleep`. Each
+ * execution creates one instance, and the job context forwards the handler's calls to it. If an earlier execution has
+ * recorded a call's result, the call returns that result. Otherwise the call does its work. docs/steps-reference.md
+ * lists the guarantees that must hold.
  */
 import { propertyOf } from '../../errors/describe-error.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
@@ -22,7 +23,7 @@ import { type Branch, readStep } from './step-arguments.js';
 import { StepWarnings } from './step-warnings.js';
 import { Undo } from './undo.js';
 
-/** A job with this many records gets a warning, because every replay reads all records of the job. */
+/** A warning is logged when a job has this many step records, because they are all read each time the job resumes. */
 const MANY_RECORDS = 1_000;
 const MAX_RECORDS = 10_000;
 
@@ -31,7 +32,9 @@ export interface JobStepsParts extends AttemptParts, Pick<ReplayParts, 'timeLeft
   readonly onEnded: (record: StepRecord) => void;
 }
 
-/** Converts the signal or timer that ended a wait into the value that the handler gets. */
+/**
+ * Builds the value that a call such as `ctx.waitForAny` returns, from the signal or timer that the job was waiting for.
+ */
 export type WaitResult<T> = (ended: { readonly key: string; readonly value: unknown }) => T;
 
 /** One call from the handler, such as `ctx.step`, after its name has been validated. */
@@ -53,10 +56,13 @@ export class JobSteps {
   #waits: OpenWaits | undefined;
   /** Created when the execution resumes a job that has records, or when a large result must be fetched. */
   #loader: RecordLoader | undefined;
-  /** Only set if the job already had records when the execution started. */
+  /**
+   * Keeps a resumed handler from writing the same log lines again. Only set if the job already had step records when
+   * the execution started.
+   */
   #lines: RepeatedLines | undefined;
   #undo: Undo | undefined;
-  /** The number of records that were loaded, plus the number that the handler's calls have started since. */
+  /** The job's number of step records: those loaded from the store, plus those that this execution has added. */
   #recordCount = 0;
   /**
    * The names of the failed steps whose errors the handler did not catch, or that failed while the execution was
@@ -105,7 +111,8 @@ export class JobSteps {
   }
 
   /**
-   * Resumes a job that has records. Loads the records, and then calls the handler to continue the job or to undo it.
+   * Resumes a job that already has step records. Loads the records, and then calls the handler, either to continue the
+   * job or to run its compensations.
    */
   resume(invokeHandler: () => void): void {
     const replay = this.#replay;
@@ -272,8 +279,8 @@ export class JobSteps {
     const callKind = { isWait: kind === 'wait' || kind === 'batch', transaction };
     const scope = this.parts.context.currentStep();
     const outer = scope?.isOver === false ? scope : undefined;
-    // In a stopped execution, a call may get a promise that never settles. A call from inside a step must throw below
-    // instead, because the execution waits for that step, which would otherwise never end.
+    // Once the execution has stopped, a `ctx` call may get a promise that never settles. A call from inside a step must
+    // not get such a promise, because the execution waits for that step to end. That call throws further down instead.
     if (replay.calls.isStopped && !outer) {
       this.#warnings.handlerContinued(`called ctx.${method}`);
       return this.#refuse(callKind);
@@ -351,9 +358,9 @@ export class JobSteps {
   }
 
   /**
-   * Starts the work for a call that has no recorded result. If `work` rejects, the execution ends, and the handler does
-   * not get that error. The error is not recorded, so a `catch` block could take a path that the next replay does not
-   * take.
+   * Starts the work for a `ctx` call that has no recorded result. If `work` rejects, the execution ends, and the
+   * handler does not get the error. The error is not recorded, so a handler that caught it could take a different path
+   * than when it is replayed.
    */
   #startNewWork<T>(request: Request, answerOf: AnswerOf<T>, work: () => Promise<StepRecord>): Promise<T> {
     const replay = this.#replay;
@@ -400,9 +407,10 @@ export class JobSteps {
   }
 
   /**
-   * Decides and records the result of `ctx.changed`. If recorded steps remain that the handler cannot reach while this
-   * call is pending, older code must have passed this line already, and the result is false. A parallel branch may just
-   * be slow to reach its steps, so the first such call waits up to `graceMs` before it decides.
+   * Decides and records the result of `ctx.changed`. The result is false if an older version of the handler has already
+   * run past this line. That is the case if recorded steps remain that the handler cannot reach until this call
+   * returns. A parallel branch may just be slow to reach its steps, so the first `ctx.changed` waits up to `graceMs`
+   * before it returns false.
    */
   async #recordChange(name: string): Promise<StepRecord> {
     const replay = this.#replay;
@@ -414,16 +422,16 @@ export class JobSteps {
       value: String(isNew),
     };
     if (isNew) return replay.writeAnswer(record);
-    // A false result must reach the handler before the results that are already recorded, so it gets no number in the
-    // delivery order (`answerNo`).
+    // Recorded results are replayed in the order of their `answerNo`. A false result of `ctx.changed` must reach the
+    // handler before them, so it is written without an `answerNo`.
     this.#wasStartedByOlderCode = true;
     await replay.write({ records: [record] });
     return record;
   }
 
   /**
-   * Records that a deploy has added a compensation to a recorded step. From then on, a permanent failure or a cancel of
-   * the job needs an undo.
+   * Records that a step which has already run now has a `compensate` function, because a deploy added one. From then
+   * on, the job must run its compensations if it fails permanently or is canceled.
    */
   #noteCompensation(record: StepRecord): void {
     const { records } = this.#replay;

@@ -1,7 +1,7 @@
 /**
- * Holds the step records of one job in memory during an execution. It tracks which records the replay has not reached
- * yet, which steps an undo must compensate, and which records a redrive deletes. `Replay` owns the instance. This file
- * does no I/O, so callers must store the writes that its methods return.
+ * Holds the step records of one job in memory during an execution. It tracks which recorded steps the replayed handler
+ * has not reached yet, which steps need a compensation, and which records a redrive deletes. `Replay` owns the
+ * instance. This file does no I/O: its methods return the changes, and the caller must save them.
  */
 import type { StepKind } from '../../jobs/steps.js';
 import { NOTES, RETRY_WAIT, type StepRecord, type StepWrite } from '../../store/step-store.js';
@@ -9,31 +9,31 @@ import type { RecordedAnswer } from './answers.js';
 
 /** Returns the record name for a step's compensation. */
 export const undoOf = (step: string): string => `${NOTES.undo} ${step}`;
-/** Returns the record name for the wait before a step's next attempt. */
+/** Returns the name of the internal record that stores the delay before a step is retried. */
 export const retryOf = (step: string, tries: number): string => `${RETRY_WAIT}${tries} ${step}`;
-/** Returns the record name for the wait for the end of a batch. */
+/** Returns the name of the internal record which stores that the job is waiting for a batch of child jobs to end. */
 export const endOf = (step: string): string => `@end ${step}`;
 
 /** The name of the internal record that lists the failed steps whose errors the handler did not catch. */
 export const ESCAPED = '@escaped';
-/** The name of the internal record that stores the job's `Round`. */
+/** The name of the internal record that stores what a job must remember across redrives (see `Round`). */
 const ROUND = '@round';
 
 /** The state that a job keeps across redrives. */
 export interface Round {
   /**
-   * How many times the job has started over after an undo. The count is part of the idempotency keys, so that other
-   * systems do not ignore the repeated steps as duplicates.
+   * How many times the job was redriven and started over after its compensations had run. The count is part of the
+   * steps' idempotency keys, so that other systems do not ignore the repeated steps as duplicates.
    */
   readonly restarts: number;
   /**
-   * The ranges of record numbers that the handler need not reach in a replay. These records came after a step that a
-   * redrive has reset, and the handler may take a different path after the redrive.
+   * The step records that a replayed handler is allowed to skip, as ranges of record numbers. They were written after a
+   * step that a redrive runs again, and the handler may take a different path this time.
    */
   readonly optional: readonly (readonly [after: number, upTo: number])[];
   /**
-   * True if every step gets a hashed idempotency key. A restart sets this flag, unless an older release did the
-   * restart.
+   * True if every step gets a hashed idempotency key. The flag is set when a redrive makes the job start over. Older
+   * releases of Ratchet do not set it.
    */
   readonly hashesAllKeys?: boolean;
   /**
@@ -64,9 +64,9 @@ export class Records {
 
   constructor(loaded: readonly StepRecord[]) {
     if (loaded.length === 0) return;
-    // `answerNo` stores the order in which the handler received its results. An older release ignores that order when
-    // it replays, and the steps that it adds depend on the order that it used instead. So drop `answerNo` from all
-    // records that ended before the last record from an older release.
+    // `answerNo` stores the order in which the handler received its step results. Older releases of Ratchet replay
+    // results in a different order, and the steps that they added depend on that order. So if such a release has run
+    // this job, drop `answerNo` from all records that ended before its last record.
     const unorderedUntil = Math.max(0, ...loaded.filter(isOfOlderRelease).map(({ endedAt = 0 }) => endedAt));
     const lastWaitNo = Math.max(
       0,
@@ -76,8 +76,9 @@ export class Records {
       const { answerNo = 0, endedAt = Infinity, isRolledBack, wroteRows, state, no } = record;
       this.#lastAnswerNo = Math.max(this.#lastAnswerNo, answerNo);
       if (endedAt < unorderedUntil) record = { ...record, answerNo: undefined };
-      // The handler caught this step's rollback and continued to a wait. The step lost no writes, so treat it as
-      // committed. Otherwise the step would repeat its effect after every wait.
+      // The transaction around this step was rolled back, but the handler caught the error and went on to a sleep or
+      // another wait. The step wrote no rows, so nothing was lost: treat it as committed. Otherwise the step would run
+      // again each time the job resumes.
       if (isRolledBack && !wroteRows && state === 'succeeded' && no < lastWaitNo)
         record = { ...record, isRolledBack: false };
       this.put(record);
@@ -98,7 +99,10 @@ export class Records {
     return this.#all.has(NOTES.undo);
   }
 
-  /** True if a wait is open. An earlier execution has then already run the handler's code up to that wait. */
+  /**
+   * True if an earlier execution started a sleep or another wait that has not ended yet. The handler's code up to that
+   * point has then already run.
+   */
   get hasOpenWait(): boolean {
     return this.#names(({ kind, state }) => kind === 'wait' && state === 'open').length > 0;
   }
@@ -185,8 +189,8 @@ export class Records {
   }
 
   /**
-   * Returns true if the step started after the last `ctx.commit` and may have had an effect. A failed step qualifies
-   * only if an earlier run succeeded and was rolled back.
+   * Returns true if the step may need a compensation: it started after the last `ctx.commit`, and may have had an
+   * effect. A failed step counts only if an earlier attempt succeeded in a transaction that was then rolled back.
    */
   isUndoable(record: StepRecord): boolean {
     const { kind, state, no } = record;
@@ -195,8 +199,8 @@ export class Records {
   }
 
   /**
-   * Returns the record whose result a step gets when the handler is replayed for an undo, or undefined if the step gets
-   * no result.
+   * To collect a job's compensations, the handler is replayed. Returns the record from which this step gets its result
+   * in that replay, or undefined if the step gets no result.
    *
    * A step may have succeeded, been rolled back, and then run again without success. Such a step gets its first result,
    * so that the handler follows its original path to the later compensations. But if the handler caught the second
@@ -219,8 +223,8 @@ export class Records {
   }
 
   /**
-   * Returns the steps since the last `ctx.commit` whose compensation has yet to run, the latest step first. This
-   * includes unfinished steps, which the undo runs again first.
+   * Returns the steps since the last `ctx.commit` that still need their compensation, the latest step first. This
+   * includes unfinished steps, which are run again before they are compensated.
    */
   owed(): StepRecord[] {
     return [...this.#all.values()]
@@ -233,9 +237,9 @@ export class Records {
   }
 
   /**
-   * Returns the write that closes the waits which an undo does not need, or undefined if there are no such waits. These
-   * are the handler's own waits and the retry delays of its steps. The retry delays of compensations and the waits for
-   * open batches stay open.
+   * Returns the changes that end the job's waits before its compensations run, or undefined if there is nothing to end.
+   * This ends the handler's sleeps and signal waits, and the retry delays of its steps. The job keeps waiting for
+   * unfinished batches, and for the retry delays of compensations.
    */
   endWaitsBesideUndo(): Pick<StepWrite, 'records' | 'forget' | 'unawait'> | undefined {
     const owed = this.owed().map(({ name }) => retryOf(undoOf(name), this.get(undoOf(name))?.tries ?? 0));
@@ -249,13 +253,13 @@ export class Records {
   }
 
   /**
-   * Applies a pending redrive to the records, and returns the write that stores the changes. Returns undefined if the
-   * job was not redriven.
+   * Applies a pending redrive to the records, and returns the changes to save. Returns undefined if the job was not
+   * redriven.
    *
-   * - After a failed undo, the undo continues.
+   * - If a compensation had failed, the job continues with its compensations.
    * - Otherwise the steps that made the job fail run again.
-   * - After a complete undo, everything from the first undone step also runs again, because later steps depended on
-   *   that step.
+   * - If all compensations had finished, the earliest compensated step runs again too. So do all later steps, because
+   *   they depended on that step.
    */
   takeRedrive(): Pick<StepWrite, 'records' | 'forget' | 'undo' | 'hashesKeys'> | undefined {
     if (!this.#all.has(NOTES.redriven)) return undefined;
@@ -263,7 +267,8 @@ export class Records {
     const { round } = this;
     const lastNo = this.#lastNo;
     const undoContinues = this.#all.has(NOTES.undo) && !this.#all.has(NOTES.undone);
-    // Delete the open waits, because the store deleted their branches when the job went to the dead letter.
+    // Delete the records of unfinished sleeps and signal waits. The store removed their timers and signal subscriptions
+    // when the job went to the dead letter.
     const gone = [NOTES.redriven, ...this.#names(({ kind, state }) => kind === 'wait' && state === 'open')];
     const records: StepRecord[] = [];
     if (undoContinues)
@@ -282,8 +287,8 @@ export class Records {
         ({ state, no, name }) =>
           state === 'failed' && no < undoneFrom && (no > lastGood || escaped.includes(name)),
       );
-      // A failed batch is reopened and keeps its child jobs, which the user redrives separately. A batch that an undo
-      // has stopped is enqueued again from scratch.
+      // A failed batch is reopened and keeps its child jobs, which the user redrives separately. A batch that was
+      // stopped for the parent's compensations is enqueued again from scratch.
       const reopenedBatches = failed.filter(({ kind }) => kind === 'batch');
       const stopped = this.#all.has(NOTES.undone) ? this.openBatches() : [];
       const toRunAgain = [

@@ -1,7 +1,7 @@
 /**
  * Runs one attempt of a transactional step, so that the step's writes and its record commit in one transaction.
- * `Attempts` calls this. Only the step's own errors may use a retry. If the database is unavailable, the job runs again
- * later. If Ratchet's own statements hit a conflict, the attempt is repeated.
+ * `Attempts` calls this. Only the step's own errors count against its `maxRetries`. If the database is unavailable, the
+ * job runs again later. If Ratchet's own statements hit a conflict, the attempt is repeated.
  */
 import { describeError } from '../../errors/describe-error.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
@@ -18,8 +18,8 @@ import { Halt, type Replay, type Write } from './replay.js';
 import type { StepsContext, StepScope } from './step.js';
 
 /**
- * The delays before an attempt is repeated without using a retry. When the list is used up, the next error counts as a
- * failure of the step.
+ * If an attempt fails through no fault of the step, it is repeated after each of these delays, without counting against
+ * `maxRetries`. After the last delay, the next error counts as a failure of the step.
  */
 const FREE_RETRY_DELAYS_MS = [5, 10, 20, 50, 100, 200, 400, 800];
 
@@ -67,9 +67,9 @@ export class StepTransactions {
   async run(attempt: TransactionalAttempt): Promise<StepRecord> {
     const { transactions, context, job } = this.parts;
     if (!transactions.mayBeStrict?.(attempt.settings)) return this.#runWithFreeRetries(attempt);
-    // Above READ COMMITTED, writing the record fails if another session changes the job's row during the transaction.
-    // Under SERIALIZABLE, a change by the transaction itself conflicts with other jobs. So update the row only before
-    // and after the transaction, and hold back progress reports in between.
+    // Above READ COMMITTED, the step's record cannot be written if another session changes the job's row during the
+    // transaction. Under SERIALIZABLE, changing that row inside the transaction would conflict with other jobs. So
+    // update the job's row only before and after the transaction, and delay progress reports until it has ended.
     const { undo, forget = [], advances } = attempt.write;
     const releaseProgress = context.holdProgress();
     try {
@@ -165,7 +165,7 @@ export class StepTransactions {
     } catch (error) {
       if (error instanceof Halt || replay.isOver()) throw new Halt();
       // The step's function has not run, so this is not a failure of the step. A configuration error fails the job
-      // without an undo, and a redrive continues at this step.
+      // without running its compensations, and a redrive continues at this step.
       if (describeError(error).code === 'STORE_FAULT') replay.end({ left: 'outage', cause: error });
       else replay.end({ left: 'failed', text: outcome.errorOf(error) });
       throw new Halt();
@@ -189,7 +189,8 @@ export class StepTransactions {
         async () => ((await node.store.loadResults(job, [record.name])) ?? replay.lose()).has(record.name),
       );
       if (!isCommitted) {
-        // Use `end` instead of `lose`, because the claim may still be held. Parallel steps can then finish.
+        // The claim may still be held, so call `replay.end` and not `replay.lose`. That lets steps that run in parallel
+        // finish.
         replay.end({ left: 'lost' });
         throw new Halt();
       }

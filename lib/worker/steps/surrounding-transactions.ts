@@ -36,8 +36,8 @@ export interface EnteredStep {
 export type InContext = <T>(work: () => T) => T;
 
 /**
- * The longest time that `spoil` waits for the transaction's connection. After this time, the handler is stopped even if
- * the connection is still busy.
+ * When an execution stops, `spoil` sends a statement that makes the open transaction of the app fail. If the connection
+ * is busy, `spoil` waits at most this long, and the handler is then stopped anyway.
  */
 const MAX_SPOIL_MS = 1_000;
 
@@ -62,8 +62,9 @@ export class SurroundingTransactions {
   }
 
   /**
-   * Makes a step's record count only if the transaction commits. Returns `needless` if the transaction has ended or is
-   * read-only, and `impossible` if the transaction is on another database.
+   * Ties a step to the app's transaction, so that the step counts as done only if the transaction commits. Returns
+   * `needless` if the transaction has ended or is read-only, and `impossible` if the transaction is on another
+   * database.
    *
    * @throws if an earlier failed statement has aborted the transaction.
    */
@@ -109,9 +110,9 @@ export class SurroundingTransactions {
    * Captures the current async context without the transaction `handle`, and returns a function that runs work in that
    * context.
    *
-   * A plain snapshot is not enough. nestjs-cls keeps the tenant and the transaction in one store that `cls.set` changes
-   * in place, and a nested `@Transactional()` keeps its copy of the handle after a rollback. So this method copies each
-   * store that the `transaction` option reads, and leaves out the entry that holds the handle.
+   * `AsyncLocalStorage.snapshot()` is not enough. nestjs-cls keeps the transaction in the same mutable object as other
+   * values, such as the tenant. Also, a nested `@Transactional()` still has the handle after a rollback. So this method
+   * copies each context object that the module option `transaction` reads, and leaves the handle out of the copy.
    */
   captureContext(handle: unknown): InContext {
     let capture = (): InContext => AsyncLocalStorage.snapshot();

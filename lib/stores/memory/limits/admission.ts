@@ -1,10 +1,10 @@
 /**
- * Claims jobs that need permits from limits, in the memory store. Such a claim is called an admission, and
- * `MemoryLimits` starts it by calling `admit`. This file collects the first jobs of the queues that wait for limits
- * (see `key-queues.ts`), and `store/rules/admission.ts` chooses among those jobs.
+ * Claims jobs that have concurrency or rate limits, in the memory store. Such a claim is called an admission, and
+ * `MemoryLimits` starts it by calling `admit`. Jobs with limits wait in queues (see `key-queues.ts`). This file
+ * collects the first jobs of those queues, and `store/rules/admission.ts` chooses which of them to claim.
  *
- * A permit may be left for another bucket that shares the limit but runs different jobs. The code calls that bucket a
- * rival, and the permit an offer.
+ * Buckets that share a limit but run different jobs are called rivals. A bucket may leave a free permit of the limit
+ * for a rival, which is called an offer.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { uuidv7 } from 'uuidv7';
@@ -26,11 +26,13 @@ import { claimableStreams, dueJobs, passesOnlyFilter } from '../memory-queue.js'
 import type { MemoryData } from '../memory-session.js';
 import { isResumed, laterPosition, type ListedQueue, type QueueStream } from './key-queues.js';
 
-/** While jobs wait for running jobs to free a permit, the bucket polls at this interval, even if no wakeup arrives. */
+/**
+ * While a concurrency limit is full and jobs wait for it, the bucket polls at this interval, even if no wakeup arrives.
+ */
 const POLL_MS = 1_000;
 /**
- * How long a permit stays reserved for another bucket. The reservation must expire, so that a busy or dead node cannot
- * block the other nodes.
+ * When a bucket leaves a limit's free permit for another bucket, the permit stays reserved for this long. The
+ * reservation must expire, so that a busy or dead node cannot block the other nodes.
  */
 const OFFER_MS = 1_250;
 /**
@@ -43,8 +45,8 @@ const RECHECK_MS = 100;
  */
 const RESERVE_MS = 1_000;
 /**
- * The maximum number of searches in one claim of jobs with limits. If a search finds only jobs whose permits go to
- * other buckets, the next search skips the queues of those jobs.
+ * One claim searches for jobs with limits at most this many times. A search is repeated if other buckets have priority
+ * for all the permits that it needs. The repeat skips the queues that need those permits.
  */
 const MAX_ROUNDS = 5;
 
@@ -60,8 +62,8 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
   const emptyReply = { ...ownership, claimed: [], cutOff: false, counted: false, busy: false };
   const bucket = data.cluster.bucket(ref);
   const nowMs = now.getTime();
-  // By now, the node has called the handlers of the jobs that this bucket claimed last, so their start time can be
-  // confirmed. Using the current time is safe for rate limits, because the real start was not later.
+  // The jobs of this bucket's previous claim have started by now, so confirm their start time for the rate limits. The
+  // current time is a safe value, because the real start cannot have been later.
   const last = bucket?.contender?.start;
   if (last && !last.isConfirmed)
     Object.assign(last, { atMs: Math.min(nowMs, last.atMs + UNCONFIRMED_MS), isConfirmed: true });
@@ -103,8 +105,8 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 
   const hasLeftPermits = search.leftPermits.size > 0;
   const missedOffer = nowMs - (own.offeredAtMs ?? nowMs) >= OFFER_MS;
-  // A bucket that claims jobs ahead into a buffer has fast handlers, and will soon have a free slot. So if the buffer
-  // is not full, count at least one slot as free.
+  // A bucket prefetches jobs into its buffer only if its handlers are fast, so it will soon have a free slot. If the
+  // buffer is not full, count at least one slot as free.
   const hasBufferCapacity = want + wantAhead > Math.max(want, claimed.length);
   own.slots = Math.max(want - claimed.filter(({ begun }) => begun).length, hasBufferCapacity ? 1 : 0);
   if (claimed.length > 0 || missedOffer || !(hadPermits || hasLeftPermits)) own.offeredAtMs = undefined;
@@ -119,9 +121,9 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 }
 
 /**
- * Returns the jobs that other buckets with a shared limit would claim now, and that this bucket cannot run. A node of
- * the test kit (registered without `graceMs`) does not poll, so it leaves no permits for other buckets, and none are
- * left for it.
+ * Returns the jobs that compete with this bucket's jobs for a limit: other buckets would claim them now, and this
+ * bucket cannot run them. Nodes of the test kit (registered without `graceMs`) do not poll, so they take no part in
+ * this competition.
  */
 function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[] {
   const { cluster } = data;
@@ -184,8 +186,8 @@ class CandidateSearch {
   }
 
   /**
-   * Returns the first jobs of the first few queues in `stream`, as one list for each queue. A queue that lacks a permit
-   * is left out, and is set aside (parked) until that permit is free.
+   * Returns the first jobs of the first few queues in `stream`, as one list for each queue. If a limit has no free
+   * permit for a queue, that queue is left out, and is set aside (parked) until a permit is free.
    */
   #search(stream: QueueStream): QueuedCandidate[][] {
     const nowMs = this.now.getTime();
@@ -204,7 +206,7 @@ class CandidateSearch {
         const jobs = lacking ? [] : this.#firstJobs(listed, permits, found.length + 1);
         if (jobs.length > 0) found.push(jobs);
         if (!lacking) this.nextMs = Math.min(this.nextMs, nowMs + POLL_MS);
-        // If all queues need the same permit, the capacity of that permit caps how many queues are worth reading.
+        // If all queues wait for the same limit and key, read no more queues than that limit has free permits.
         if (jobs.length > 0)
           maxQueues = Math.min(
             maxQueues,
@@ -212,8 +214,8 @@ class CandidateSearch {
           );
       }
       for (const [listed, permit] of toPark) stream.put(listed, permit);
-      // A queue that was just brought back may have been set aside again, because it lacks a different permit. Search
-      // again, so that the next waiting queue can use the free capacity.
+      // A queue that was woken because one limit has room may be blocked by another limit. Search again, so that the
+      // next waiting queue can use the first limit's free permit.
       if (hasUnparked && toPark.length > 0) continue;
       const timed = stream.gates.from(({ atMs }) => atMs > nowMs).next().value;
       this.nextMs = Math.min(
@@ -227,14 +229,14 @@ class CandidateSearch {
   }
 
   /**
-   * Moves queues that were set aside for lack of a permit back to the ready list, as many as each permit has capacity
-   * for. Returns `true` if any queue was moved.
+   * Moves queues that were blocked by a limit back to the list of ready queues, as far as the limit now has free
+   * permits. Returns `true` if any queue was moved.
    */
   #unpark(stream: QueueStream): boolean {
     const gates = [];
-    // Each gate holds the queues that wait for one permit, and the time at which that permit becomes free. Also check
-    // the first gate whose time is still in the future, because that time may come from a node that declares different
-    // limits.
+    // A gate groups the queues that wait for the same permit, and stores when that permit becomes free. Check all gates
+    // that are due, and one more. That gate's time may be wrong if it was computed by a node with different limit
+    // settings.
     for (const gate of stream.gates) if (gates.push(gate) && gate.atMs > this.now.getTime()) break;
     let hasUnparked = false;
     for (const gate of gates) {

@@ -25,13 +25,13 @@ export interface KeyQueue {
   /** The failed jobs that block this queue because of `onFailure: 'hold'`. */
   readonly failed: Set<MemoryJob>;
   /**
-   * When this queue last started a job. The time moves the queue behind the queues of other keys, and is only set if
-   * the jobs have a key.
+   * When this queue last started a job. Keys take turns, so this time moves the queue behind the queues of other keys.
+   * Only set if the jobs have a limit key.
    */
   served?: Position | undefined;
   /**
-   * The queue's entry in the `QueueStream` that claims search. A queue that is empty, or blocked by a failed or paused
-   * job, has no entry.
+   * The entry through which `admission.ts` finds this queue when it looks for jobs to claim. There is no entry while
+   * the queue is empty, or blocked by a failed or paused job.
    */
   listed?: ListedQueue | undefined;
 }
@@ -58,8 +58,8 @@ interface Gate {
 }
 
 /**
- * A group of key queues whose first jobs have the same name, version, lane and priority. Resumed jobs (see `isResumed`)
- * have separate streams.
+ * A group of job queues, in which the first job of every queue has the same name, version, lane and priority. Queues
+ * that start with a resumed job (see `isResumed`) are grouped separately.
  */
 export class QueueStream {
   readonly ready = new SortedList<ListedQueue>(compareListed);
@@ -142,8 +142,8 @@ export class KeyQueues {
   }
 
   /**
-   * Lists a queue again under the `QueueStream` and position of its current first job. If nothing has changed, a queue
-   * that was set aside for lack of a permit stays there, unless `always` is true.
+   * Moves a queue to the `QueueStream` and position that match its current first job. If neither has changed, a queue
+   * that is blocked by a limit stays blocked, unless `always` is true.
    */
   relist(queue: KeyQueue, always = false): void {
     const { listed: before, served } = queue;
@@ -220,13 +220,14 @@ export function limitKeyId(limit: string, key: string): string {
   return `${limit}\t${key}`;
 }
 
-/** Returns the failed or paused job that blocks a key queue, if there is one. */
+/** Returns the failed or paused job that keeps the other jobs of this queue from starting, if there is one. */
 export function blockerOf({ failed: [failed], jobs: { first } }: KeyQueue): MemoryJob | undefined {
   return failed ?? (first?.job.state.status === 'paused' ? first.job : undefined);
 }
 
 /**
- * True if the job's next execution continues earlier work, because the job has been at a wait or its undo has started.
+ * True if the job's next execution continues earlier work: the job was suspended (for example by a sleep), or has
+ * started to run its compensations.
  */
 export function isResumed({ steps, state }: MemoryJob): boolean {
   return !!steps?.hasWaited || state.undo === 'begun';

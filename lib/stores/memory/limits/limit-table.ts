@@ -1,7 +1,7 @@
 /**
- * Holds the state of each limit in one schema of the memory store: the concurrency and rate, the holds, the starts that
- * count against the rate, and the jobs that have permits. Admissions (claims of jobs with limits), `MemoryLimits` and
- * the statistics read this table.
+ * Holds the state of each limit in one schema of the memory store. That state is the limit's settings, its temporary
+ * pauses (holds), its recent job starts, and the jobs that have its permits. `admission.ts`, `MemoryLimits` and the
+ * statistics read this table.
  */
 import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
 import type { ClaimRef } from '../../../store/exchange.js';
@@ -44,10 +44,7 @@ export class LimitTable {
    */
   readonly holdsMs = new Map<string, number>();
   readonly starts = new Map<string, { readonly list: Start[]; readonly keepMs: number }>();
-  /**
-   * For each limit, the number of jobs in a row that have resumed after a wait, without a job from the backlog starting
-   * in between.
-   */
+  /** For each limit, how many suspended jobs in a row have resumed since a new job last started. */
   readonly wokenInARow = new Map<string, number>();
   kept: KeptPermits[] = [];
   readonly #holders = new Map<string, Set<string>>();
@@ -104,9 +101,9 @@ export class LimitTable {
   }
 
   /**
-   * Counts a job's start against the limit's rate, and returns `false` if the limit has no rate. While a run-time
-   * override is set, starts are also kept for the window of the rate that the code declares, because that rate applies
-   * again when the override is cleared.
+   * Counts a job's start against the limit's rate, and returns `false` if the limit has no rate. If the rate is
+   * overridden at run time, starts are still kept long enough for the rate in the code. That rate applies again when
+   * the override is cleared.
    */
   countStart({ limit, rateKey }: Turn, declared: DeclaredLimit | undefined, start: Start): boolean {
     const rate = declared && this.numbersOf(declared).rateLimit;
@@ -143,7 +140,10 @@ export class LimitTable {
     );
   }
 
-  /** Returns when the holds on a key end, and when the holds and the rate allow the key's next job to start. */
+  /**
+   * Returns two times for one key of a limit. `heldUntil` is when its temporary pause (hold) ends. `nextFreeAt` is when
+   * both the hold and the rate allow the next job to start.
+   */
   timesOf(turn: Turn, now: Date): Pick<LimitUse, 'heldUntil' | 'nextFreeAt'> {
     const permits = this.permits(turn, this.byName.get(turn.limit)?.declared, now);
     const latest = (subset: readonly Permit[]): Date | undefined => {

@@ -30,7 +30,7 @@ export interface MemorySchedule {
   lastAt: Date | undefined;
   paused: boolean;
   fault: string | undefined;
-  /** The number of missed occurrences that have not yet been reported to a job. */
+  /** The number of runs that the schedule has missed, and that no job has been told about yet in `ctx.missed`. */
   untold: number;
   /** The time at which a periodic cleanup first found that no node declares this schedule with a decorator any more. */
   orphanedAt: Date | undefined;
@@ -61,8 +61,8 @@ export class ScheduleTable {
   }
 
   /**
-   * Returns the state that decides whether the schedule's next occurrence becomes a job, waits or is skipped. `heldBy`
-   * is the id of the job that holds the schedule's business key, if that job does not belong to the schedule.
+   * Returns the state that decides whether the schedule's next run becomes a job, waits or is skipped. If a job from
+   * outside the schedule holds the schedule's business key, `heldBy` is that job's id.
    */
   stateOf(schedule: MemorySchedule): ScheduleState & { readonly heldBy: string | undefined } {
     const { spec, waiting } = schedule;

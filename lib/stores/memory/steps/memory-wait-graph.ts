@@ -39,8 +39,8 @@ export class MemoryWaitGraph implements WaitGraph {
   }
 
   /**
-   * Returns the link from a job to the first job of its ordered queue. The link is left out unless that first job waits
-   * only for its children, because any other first job will eventually end.
+   * Returns a link that says that the job waits for the first job of its ordered queue. Returns the link only if that
+   * first job waits for nothing but its children. Any other first job will eventually end, and cannot cause a deadlock.
    */
   #linkToHead(job: MemoryJob, now: Date): WaitLink[] {
     const { limits } = this.session.data;
@@ -63,8 +63,8 @@ export class MemoryWaitGraph implements WaitGraph {
   }
 
   /**
-   * Returns the links from a parent to the children that could be part of a deadlock. The children of a stopped batch
-   * are being canceled, so such a child counts only if it needs a permit to run an undo.
+   * Returns the links from a parent job to those children that could be part of a deadlock. The children of a stopped
+   * batch are being canceled. Such a child counts only if it must wait for a limit before it can run its compensations.
    */
   #linksToChildren(parent: MemoryJob, now: Date): WaitLink[] {
     const { batches } = this.session.data;

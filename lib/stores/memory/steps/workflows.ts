@@ -10,8 +10,9 @@ import type { MemoryJob } from '../memory-job.js';
 import type { MemoryData } from '../memory-session.js';
 
 /**
- * Sets `isSuperseded` on the batches that a redriven job will send again. The flag is stored on each batch, because the
- * job's next execution deletes the step records for the batches.
+ * When a redriven job starts over, it enqueues new batches of child jobs. This function marks the old batches with
+ * `isSuperseded`. The flag is stored on the batch itself, because the job's next execution deletes the step records
+ * that refer to the old batches.
  */
 export function markSupersededBatches({ batches }: MemoryData, job: MemoryJob): void {
   for (const batch of batchesToSendAgain(job).flatMap((id) => batches.byId.get(id) ?? []))
@@ -19,8 +20,9 @@ export function markSupersededBatches({ batches }: MemoryData, job: MemoryJob): 
 }
 
 /**
- * True if a bulk redrive must skip this failed job, because its parent or another ancestor was undone. A job whose own
- * undo is unfinished is never skipped.
+ * True if a bulk redrive must skip this failed child job, because the compensations of its parent (or of another
+ * ancestor) have reversed the work that it belongs to. A job that has unfinished compensations of its own is never
+ * skipped.
  */
 export function isLeftOut(data: MemoryData, job: MemoryJob): boolean {
   return !hasUnfinishedUndo(job) && isBelowSuperseded(data, job.id);
@@ -70,8 +72,8 @@ function batchesToSendAgain(job: MemoryJob): string[] {
 }
 
 /**
- * Returns the sequence number (`no`) of the earliest step that an undo compensates, or `Infinity` if there is no such
- * step.
+ * Returns the sequence number (`no`) of the job's earliest step that is reversed when its compensations run, or
+ * `Infinity` if there is no such step.
  */
 function firstCompensated({ steps }: MemoryJob): number {
   const records = steps?.records ?? [];

@@ -80,8 +80,8 @@ export class Rescue {
   }
 
   /**
-   * Rescues the buckets that earlier processes with this node's id left behind. Rejects with the first error, so that
-   * the caller can retry.
+   * Rescues the buckets that were left behind by earlier processes which had the same node id. Rejects with the first
+   * error, so that the caller can retry.
    */
   async own(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport> {
     const faults: { what: string; error: unknown }[] = [];
@@ -387,14 +387,13 @@ select id from gone`,
 });
 
 /**
- * Finds the ids of buckets that running jobs refer to, but that do not exist. One snapshot is enough to be sure,
- * because a claim share-locks its bucket's row, so a bucket is never deleted during a claim. The query skips from
- * bucket to bucket in the index of running jobs, so its cost depends on the number of buckets and not on the number of
- * jobs.
+ * Finds the ids of buckets that running jobs refer to, but that do not exist. The result cannot be a false alarm from a
+ * claim in progress, because a claim locks its bucket's row against deletion. The query skips from bucket to bucket in
+ * the index of running jobs, so its cost does not depend on the number of jobs.
  *
- * The statement also deletes the `start_mark` rows of deleted buckets, once no running job needs them. Nodes of older
- * releases record the start of buffered jobs in these rows, and can write one while the deletion of the bucket is
- * waiting for its lock.
+ * The statement also cleans up `start_mark`, the table in which nodes of older releases record that a prefetched job
+ * has started. Such a node can still write a row while its bucket is being deleted. The rows of a deleted bucket are
+ * removed once no running job needs them.
  */
 export const selectMissingBuckets: MakeStatement = (schema) => {
   const nextBucket = (after: string): string =>
@@ -426,15 +425,16 @@ select j.id::text as id from ${schema}.job j
 /**
  * Rescues the given jobs of a bucket. `rescueSkipping` skips locked rows, and `rescueWaiting` waits for them.
  *
- * - A job that was claimed ahead may or may not have started. It is released without counting a crash. Its execution
- *   count rises, so that it is never claimed ahead again and its next crash is counted.
+ * - A job that was prefetched into the node's buffer may or may not have started. It is released without counting a
+ *   crash. Its execution count rises, so that it is never prefetched again and its next crash is counted.
  * - A job that had started counts one crash. After its first crash, it runs again at once. After later crashes, it
- *   waits 1 s, doubling up to one minute. The start is known from `begun_at`, or from the start mark of an older node.
- * - A job that exceeds `maxCrashRedeliveries` moves to the dead letter. If it has steps to compensate, it runs its undo
+ *   waits 1 s, doubling up to one minute. The start is known from `begun_at`, or from the table `start_mark` that nodes
+ *   of older releases write.
+ * - A job that exceeds `maxCrashRedeliveries` moves to the dead letter. If its steps have compensations, those run
  *   first.
  *
- * Each job gets a row in `execution` for the lost claim, where the old node can still record a late outcome.
- * `claim_seq` rises, so all other writes of the old node are rejected.
+ * Each job gets a row in `execution`. If the dead node turns out to be alive, it can still record the handler's outcome
+ * in that row. All its other writes are rejected, because `claim_seq` rises.
  *
  * Parameters: `$1` clock offset, `$2` bucket id, `$3` `maxCrashRedeliveries`, `$4` id of the dead node (null if the
  * bucket no longer exists), `$5` job ids.

@@ -99,7 +99,8 @@ const openedMs = new WeakMap<object, number>();
 /**
  * Borrows a connected QueryRunner from the pool of a DataSource.
  *
- * @throws StoreError if no connection is available. The kind is never `unknown`, because no statement was sent.
+ * @throws StoreError if no connection is available. The error's `kind` is never `unknown` (may have been committed),
+ * because no statement was sent.
  */
 export async function borrowRunner(
   dataSource: DataSource,
@@ -169,15 +170,16 @@ function listenForConnectionErrors(dataSource: DataSource): void {
 /**
  * Creates a QueryRunner, and waits until the runner has a connection.
  *
- * @throws StoreError if no connection is available. The kind is never `unknown`, because no statement was sent.
+ * @throws StoreError if no connection is available. The error's `kind` is never `unknown` (may have been committed),
+ * because no statement was sent.
  */
 async function connectedRunner(dataSource: DataSource, timeoutMs: number): Promise<QueryRunner> {
   listenForConnectionErrors(dataSource);
   const runner = dataSource.createQueryRunner();
   const connecting = runner.connect();
   if (!(await within(realTime, timeoutMs, connecting))) {
-    // The release must wait for the connect. A runner that is released earlier never returns its connection to the
-    // pool.
+    // Release the runner only after `connect()` has finished. A runner that is released earlier never returns its
+    // connection to the pool.
     const release = (): Promise<void> => runner.release();
     void connecting.then(release, release);
     throw poolExhaustedError(`within ${String(timeoutMs)} ms`);

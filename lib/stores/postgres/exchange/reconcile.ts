@@ -14,9 +14,9 @@ import { claimedJob, claimedJobs, decodeClaimedJobs, largePayload } from './clai
 import { STATUS } from '../job-codes.js';
 
 /**
- * Returns the buckets that the node still owns, and locks their rows briefly. A claim whose reply was lost may still be
- * running on the server, and holds a lock on the bucket's row until the claim commits. This must be a separate
- * statement, so that the snapshot of the next statement includes that claim.
+ * Returns the buckets that the node still owns, and locks their rows briefly. The lock waits for any claim that is
+ * still running on the server although its reply was lost. This must be a separate statement, so that the next
+ * statement sees the jobs that such a claim took.
  */
 const awaitBuckets: MakeStatement = (schema) => ({
   text: `
@@ -38,12 +38,13 @@ select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()'
 });
 
 /**
- * Finds out which outcomes were committed although the reply was lost. `$1` is the clock offset, `$2` the job ids, and
- * `$3` their claim numbers.
+ * Finds out which job outcomes were committed although the database's reply was lost. `$1` is the clock offset, `$2`
+ * the job ids, and `$3` their claim numbers.
  *
- * `$4` marks the jobs with `history: 'drop'`, whose success leaves no row. Such a job counts as recorded if it is in no
- * table, provided that the node still owns its buckets. An execution without a start time was written by a rescue, and
- * does not count as the node's outcome.
+ * `$4` says which jobs have `history: 'drop'`, and so leave no row when they succeed. If such a job is in no table and
+ * the node still owns its buckets, the outcome counts as committed.
+ *
+ * An execution row without a start time was written when the job was rescued, so it is not the node's outcome.
  */
 const selectUnsettled: MakeStatement = (schema) => {
   const recent = `ended_at >= now() + $1::float8 * interval '1 millisecond' - interval '1 day'`;
@@ -105,11 +106,12 @@ export async function reconcile(
 }
 
 /**
- * Stores the late outcome of a handler on its already closed execution, at most once. If the job failed permanently by
- * timing out, the dead letter row represents that execution, and gets the late outcome instead.
+ * Stores the outcome of a handler that finished after its execution was closed, for example by a timeout. The outcome
+ * is written to the execution's row, at most once. If the timeout failed the job permanently, the outcome is written to
+ * the job's dead letter row instead.
  *
- * `$1` is the clock offset, `$2` the job id, `$3` the claim number, `$4` the outcome and `$5` the error. `$6` is the
- * earliest end time to search, which skips old partitions.
+ * `$1` is the clock offset, `$2` the job id, `$3` the claim number, `$4` the outcome and `$5` the error. Executions
+ * that ended before the time `$6` are not searched, which skips old partitions.
  */
 const updateLate: MakeStatement = (schema) => ({
   text: `

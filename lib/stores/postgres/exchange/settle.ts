@@ -2,13 +2,13 @@
  * Builds the CTEs that record the outcomes of executions. exchange.ts combines these CTEs into a single statement. The
  * rules must match store/rules/outcomes.ts.
  *
- * - Rows are locked with SKIP LOCKED, and the CTE `unrecorded` lists the jobs that were missed. If the claim of such a
- *   job is still held, another transaction had locked the row, and the worker sends the outcome again. Otherwise the
- *   claim is lost.
+ * - Job rows are locked with SKIP LOCKED, and the CTE `unrecorded` lists the jobs that were not updated. If the worker
+ *   still holds such a job's claim, the row was only locked, and the worker sends the outcome again.
  * - Rows are looked up with `id = any (array[…])` instead of `=`, which rules out a merge join. On a table that was
  *   analyzed while empty, the planner would choose that join and read the whole primary key with all its dead entries.
- * - A job that was claimed ahead (buffered) has no `begun_at`. Its outcome says in `ran_us` how long ago the handler
- *   started. A job that is released without `ran_us` never started, so no execution is counted or stored.
+ * - A job that was prefetched into a node's buffer has no start time (`begun_at`). Its outcome says in `ran_us` how
+ *   long ago the handler started. If such a job is released without `ran_us`, it never started, so no execution is
+ *   counted or stored.
  */
 
 import type { Settlement } from '../../../store/exchange.js';
@@ -32,18 +32,21 @@ export const KIND: Record<Settlement['outcome'], number> = {
 export const PROGRESS = 5;
 /** The value in `@kinds` for a job that is released in order to wait for its limits. */
 export const TO_WAIT = 6;
-/** The values in `@kinds` for outcomes that have the field `steps`. */
+/** The values in the parameter `@kinds` for the special outcomes of jobs with steps (`Settlement.steps`). */
 export const STEPS_KIND: Record<NonNullable<Settlement['steps']>, number> = {
   waits: 7,
   canceled: 8,
   final: 9,
 };
-/** The kind that the statement gives to a permanent failure if the job's steps must be undone first. */
+/**
+ * The outcome code for a job that failed permanently, but must still run the compensations of its steps. The SQL
+ * statement itself assigns this code.
+ */
 const TO_UNDO = 10;
 
 /**
- * The due time of a job that is at a wait without a timer. A JavaScript `Date` cannot represent `infinity`, so a far
- * date is used instead.
+ * The due time of a suspended job that waits without a timeout, for example for a signal. A JavaScript `Date` cannot
+ * represent `infinity`, so a date in the far future is used instead.
  */
 export const NEVER_DUE = `'9999-01-01Z'`;
 
@@ -59,10 +62,10 @@ const fence = (seq: string): string =>
 const STATE = 'j.scheduled_at, j.claim_seq, j.failures, j.crashes';
 
 /**
- * Returns the CTEs for the fast path, in which every outcome is a success. There is no join: one pass over the primary
- * key finds all rows. Each row then finds its own parameter values by its position in the sorted ids (`width_bucket` is
- * a binary search). A row that was changed after the statement's snapshot is not found by its ctid, and counts as
- * skipped.
+ * Returns the CTEs that record outcomes when all of them are successes (the fast path). One pass over the primary key
+ * finds all job rows, without a join. Each row then looks up its position in the sorted ids (`width_bucket` is a binary
+ * search), and reads the other array parameters at that position. A row that another transaction has changed since the
+ * statement began is skipped, because its ctid no longer matches.
  */
 export function succeedPart(schema: string, now: string): string {
   const position = 'width_bucket(j.id, @ids::uuid[])';
@@ -151,9 +154,9 @@ ${unrecorded(schema, 'locked')}`;
 }
 
 /**
- * Returns the CTE that releases jobs which were claimed without the permits of their limits. Each job gets its list of
- * required permits (`turns`), and gets the status `waiting`. The handler was never called, so the execution that the
- * claim counted is subtracted again.
+ * Returns the CTE for jobs that turned out to have limits only after they were claimed. Each job is released with the
+ * status `waiting` and the list of permits that it needs (`turns`). The handler was never called, so the job's
+ * execution count is lowered again.
  */
 function sentToWait(schema: string): string {
   return `sent_to_wait as (
@@ -168,8 +171,9 @@ function sentToWait(schema: string): string {
 }
 
 /**
- * Returns the CTE that keeps the limit permits of jobs whose handlers are still running. The permits move to
- * `kept_permit` in the same statement that ends the claim, so the permits never appear to be free in between.
+ * Returns the CTE for handlers that keep running after their claim ends, for example after a timeout. Such a handler
+ * must still count against its limits, so its permits move to the table `kept_permit`. The same statement ends the
+ * claim, so the permits never appear to be free in between.
  */
 function keepingPermits(schema: string, now: string): string {
   return `kept as (
@@ -183,8 +187,9 @@ function keepingPermits(schema: string, now: string): string {
 }
 
 /**
- * Returns the CTEs for jobs that stop at a wait, and for jobs that end as canceled after their undo. If the awaited
- * event arrived while the job was still running, the job has the flag `woken`, and becomes due again immediately.
+ * Returns the CTEs for two outcomes: a job suspends itself to wait (for example for a signal), or a canceled job has
+ * finished its compensations. If the awaited event arrived before the job suspended, the job has the flag `woken`, and
+ * becomes due again immediately.
  */
 function waitingAndUndoneJobs(schema: string, now: string): string {
   return `waiting as (
@@ -238,8 +243,8 @@ function unrecorded(schema: string, recorded: string): string {
 }
 
 /**
- * Returns the CTEs that move failed jobs to the dead letter, and enqueue the jobs of their failure handlers. A job
- * whose steps must be undone first stays live instead, so that its undo can run.
+ * Returns the CTEs that move failed jobs to the dead letter, and enqueue the jobs of their failure handlers. A failed
+ * job that still has compensations to run stays in the live table instead.
  */
 function deadLetteredJobs(schema: string, now: string): string {
   return `to_dead_letter as (

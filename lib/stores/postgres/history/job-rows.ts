@@ -19,8 +19,8 @@ export class JobRows {
   }
 
   /**
-   * Deletes one page of the rows of the jobs `$1`, in job id order. Jobs with an id below the returned `last` have no
-   * rows left.
+   * Deletes up to `MAX_DELETED_ROWS` rows that belong to the jobs `$1`, in job id order. Returns the last job id that
+   * it reached as `last`. Jobs with a lower id have no rows left.
    */
   readonly #deletePage: MakeStatement = (schema) => ({
     text: `
@@ -43,8 +43,8 @@ select count(*)::int as deleted, (select job_id from page order by job_id desc l
   }
 
   /**
-   * Returns an SQL column with the same name as the table. Its value is a JSON array of the ids in the CTE `jobs` that
-   * have rows in the table. If the table is empty, a single check replaces the lookup for each job.
+   * Returns an SQL column expression that lists, as a JSON array, which jobs of the CTE `jobs` have rows in this table.
+   * The column is named after the table. If the table is empty, the lookup for each job is skipped.
    */
   owners(schema: string, jobs: string): string {
     const table = `${schema}.${this.table}`;

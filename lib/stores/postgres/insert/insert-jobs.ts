@@ -24,8 +24,8 @@ export type InsertKind =
   /** Skips the jobs whose business key is held by a live job. */
   | 'keep'
   /**
-   * Cancels the job that holds the business key as superseded, unless that job is running, and inserts the new job. The
-   * insert joins the result of the delete, so the delete runs first.
+   * Cancels the job that holds the business key, unless that job is running, and inserts the new job. In the SQL, the
+   * insert reads the result of deleting the old job, which forces the delete to run first.
    */
   | 'replace';
 
@@ -50,8 +50,9 @@ export interface InsertVariant {
    */
   readonly guarded: boolean;
   /**
-   * Set if the jobs are backdated to their `enqueue` call, which takes two more parameters (see `callOrigin`). The
-   * value is `alone` if the statement is its own transaction, and `inside` if it is part of a longer transaction.
+   * Set if each job's creation time is the time of its `enqueue` call instead of the insert. This needs two more
+   * parameters (see `callOrigin`). The value is `alone` if the statement is its own transaction, and `inside` if it is
+   * part of a longer transaction.
    */
   readonly dated?: 'alone' | 'inside' | undefined;
   /**
@@ -67,8 +68,8 @@ export interface InsertVariant {
 }
 
 /**
- * For each kind of insert, the keys that can resolve a new job to an existing job. Such a duplicate adds nothing to the
- * queue, and is not rejected for a disabled priority.
+ * For each kind of insert, the keys by which a new job can turn out to be a duplicate of an existing job. A duplicate
+ * adds nothing to the queue, so it is not rejected even if its priority is disabled.
  */
 const DEDUPLICATING_KEYS: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
   plain: [],
@@ -161,13 +162,14 @@ select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replac
 }
 
 /**
- * Returns SQL for the store's time at the moment when `performance.now()` of this process was 0. This origin converts
- * the time of an `enqueue` call to the store's time, so the node's wall clock never matters. The estimate can only be
- * too late, by the time that the statement took to reach the server. So a job never receives a signal that was sent
- * before its `enqueue` call.
+ * Returns SQL for the database's time at the moment when `performance.now()` of this process was 0. Adding the
+ * `performance.now()` of an `enqueue` call gives the database's time of that call, without using the node's wall clock.
+ *
+ * The estimate is late by the time that the statement took to reach the server, and is never early. So a job never
+ * receives a signal that was sent before its `enqueue` call.
  *
  * @param sentAt - The placeholder for the value of `performance.now()` when the statement was sent.
- * @param measured - The placeholder for the more precise origin that `ClockOrigin` has measured. Its value may be null.
+ * @param measured - The placeholder for a more precise estimate that `ClockOrigin` has measured. Its value may be null.
  */
 function callOrigin(dated: 'alone' | 'inside', sentAt: string, measured: string): string {
   // Prefer `now()`, the start of the transaction, because that time is taken before any wait for a lock on the
@@ -198,12 +200,11 @@ export function isOrdered({ limits }: NewJob): boolean {
 
 /**
  * Returns the value of `performance.now()` to which a job's creation is backdated, or `undefined` to use the time of
- * the insert.
+ * the insert. Backdating lets a job receive signals that were sent between its `enqueue` call and the insert.
  *
- * Ordered jobs start in the order of their creation times. Separate statements backdate by slightly different amounts,
- * which could swap two jobs. So an ordered job is backdated only if it is buffered, because buffered jobs are saved one
- * group after another. Any other ordered job needs no backdating, because the job is created before its `enqueue` call
- * resolves.
+ * Ordered jobs start in the order of their creation times. Each insert statement backdates with a slightly different
+ * error, which could swap two jobs. So ordered jobs are backdated only with `durability: 'buffered'`, where inserts run
+ * one after another. Other ordered jobs need no backdating, because they exist before their `enqueue` call resolves.
  */
 export function signalsFromMs(job: NewJob): number | undefined {
   return isOrdered(job) && !job.isBuffered ? undefined : job.calledAtMs;
@@ -256,8 +257,9 @@ superseded as (
 }
 
 /**
- * Returns a CTE that records in `line_change` which key queues have received new jobs, so that the next claim of jobs
- * with limits checks those queues. `inserted` names a CTE with the columns `line` and `name`.
+ * Returns a CTE that records which per-key queues of limits have received new jobs. It writes to the table
+ * `line_change`, so that the next claim of jobs with limits checks those queues. `inserted` names a CTE with the
+ * columns `line` (the queue's id) and `name`.
  */
 export function notedLines(schema: string, inserted: string): string {
   return `noted_lines as (
@@ -363,8 +365,8 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${turnFields(job, job.limits)}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
-  // A job in a batch always gets a `parent_id`. That is how a node knows that the end of this job may also end a
-  // batch.
+  // A job in a batch always gets a `parent_id`: if it has no parent job, the batch's id is used. This tells the node to
+  // check whether the batch is finished when the job ends.
   const parent = job.parent ?? job.batch;
   if (parent) row += `,"parent_id":"${parent.id}"`;
   if (job.idempotencyKey) {

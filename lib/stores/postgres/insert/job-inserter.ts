@@ -50,9 +50,9 @@ const CHUNK_JOBS = 2_000;
 const CHUNK_BYTES = 8_000_000;
 
 /**
- * Inserts new jobs into the live table. Jobs without keys usually take one statement, and so does a single job with one
- * key. Several jobs with keys, or one job with both kinds of key, take a transaction. A rejection shows in the returned
- * rows and is never an SQL error, because an error would abort the caller's transaction.
+ * Inserts new jobs into the live table. Jobs without an idempotency key or business key usually need one statement, and
+ * so does a single job with one such key. Several jobs with keys, or one job with both keys, need a transaction. A
+ * rejected job is reported in the returned rows, because an SQL error would abort the caller's transaction.
  */
 export class JobInserter {
   readonly #origin: ClockOrigin;
@@ -111,8 +111,8 @@ export class JobInserter {
     const parameters: unknown[] = [this.session.offsetMs, runs ? insertRuns(jobs, traces) : insertRows(jobs)];
     if (fenced) parameters.push(...parentParameters(jobs));
     if (isDated) {
-      // A transaction already has its connection, so the statement is sent immediately. Also, `SENT_AT` only works with
-      // `pg`, and the transaction may use another client.
+      // Inside a transaction there is no wait for a connection, so the current time is the send time. `SENT_AT` could
+      // not be used anyway: it only works with `pg`, and the transaction may use another client.
       const sentAt = transaction ? performance.now() : SENT_AT;
       parameters.push(sentAt, jobs[0]?.isBuffered ? this.#origin.originFor(jobs) : null);
     }
@@ -199,8 +199,8 @@ export class JobInserter {
       const running = holder?.['running'] === 'true';
       const id = holder?.['id'] as string | undefined;
       if (id !== undefined && job.onConflict === 'return') return { outcome: 'existing', id };
-      // With `replace`, if the job that now holds the business key is not running, it was enqueued after this insert
-      // attempt. The next attempt replaces that job.
+      // With `onConflict: 'replace'`, the insert would have replaced a job that is not running. So if such a job has
+      // the business key now, it was enqueued after the insert. Try again to replace it.
       if (id !== undefined && (kind === 'keep' || running)) return { outcome: 'held', holder: id, running };
     }
     if (acceptsConflict(job)) throw contended('business', job.businessKey);
@@ -259,8 +259,8 @@ export class JobInserter {
 }
 
 /**
- * Returns true if the job is not rejected just because a live job holds its business key. With `replace`, the job is
- * still rejected if that holder is running.
+ * Returns true if the job's `onConflict` option allows a live job to have the same business key. With `replace`, the
+ * new job is still rejected if that live job is running.
  */
 function acceptsConflict({ onConflict }: NewJob): boolean {
   return onConflict === 'return' || onConflict === 'replace';
@@ -305,13 +305,12 @@ interface Holder {
 }
 
 /**
- * Inserts the jobs of one call that have keys, inside a transaction. Either all jobs are inserted or none.
+ * Inserts the jobs of one enqueue call when they have idempotency keys or business keys. It runs inside a transaction,
+ * and inserts either all jobs or none. Each instance is used for one call only.
  *
- * The order of the statements achieves that without a savepoint. Inserts that can be rejected come first, and are
- * deleted by id if any job is rejected. Replacing the holder of a business key cannot be undone. So the holders are
- * locked early, and are replaced only when no job can be rejected any more.
- *
- * Each instance is used for one call only.
+ * No savepoint is needed, because of the order of the statements. Inserts that can be rejected come first, and their
+ * rows are deleted again if any job is rejected. Replacing a live job (`onConflict: 'replace'`) cannot be reversed. So
+ * such jobs are locked early, and are replaced only when no new job can be rejected any more.
  */
 class KeyedGroup {
   readonly #results = new Map<string, Inserted>();
@@ -322,8 +321,8 @@ class KeyedGroup {
   readonly #repeats: (readonly [job: NewJob, first: NewJob])[] = [];
 
   /**
-   * Set if all attempts to insert a job with a contended key have failed. The whole call then fails with this error,
-   * regardless of the other jobs.
+   * Set if a job's key was taken at every insert attempt, but the job that had the key was never found. The whole
+   * enqueue call then fails with this error.
    */
   #contended: StoreError | undefined;
 
@@ -380,8 +379,8 @@ class KeyedGroup {
   }
 
   /**
-   * Tries to reserve the idempotency keys. Returns the jobs to try again, whose key was taken at the insert but gone at
-   * the lookup.
+   * Tries to reserve the idempotency keys, and returns the jobs that need another try. That happens if a key was taken,
+   * but had disappeared when its owner was looked up.
    */
   async #tryKeys(jobs: readonly NewJob[]): Promise<NewJob[]> {
     const rows = await this.session.write(
@@ -436,8 +435,9 @@ class KeyedGroup {
   }
 
   /**
-   * Locks the live jobs that will be replaced because they hold the same business keys, and keeps their replacements
-   * for later. Returns the jobs to insert now.
+   * For each new job with `onConflict: 'replace'`, locks the live job that has the same business key. The replacement
+   * happens later, in `#finish`, or is rejected if the live job is running. Returns the other jobs, which can be
+   * inserted now.
    */
   async #setReplaceableAside(jobs: readonly NewJob[]): Promise<NewJob[]> {
     const replacing = jobs.filter((job) => job.onConflict === 'replace');
@@ -517,8 +517,8 @@ class KeyedGroup {
   }
 
   /**
-   * Updates the idempotency keys of jobs that resolved to an existing job through their business key. A later enqueue
-   * with the same idempotency key must get the id of that existing job.
+   * If a job was not inserted because an existing job has its business key, links its idempotency key to that existing
+   * job. A later enqueue with the same idempotency key then gets the existing job's id.
    */
   async #pointKeys(): Promise<void> {
     const moved = this.#claimedKeys.flatMap((job) => {

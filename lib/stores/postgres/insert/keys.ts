@@ -41,8 +41,8 @@ export const selectKeyOwners: MakeStatement = (schema) => ({
 });
 
 /**
- * Points the idempotency keys `$1` to the jobs `$2`. This is needed when a new job resolves to an existing job through
- * its business key, because a repeated enqueue must find that existing job.
+ * Links the idempotency keys `$1` to the jobs `$2`. This is needed when an enqueue returned an existing job with the
+ * same business key. A repeated enqueue with the same idempotency key must return that job too.
  */
 export const pointKeys = markable('$3', pointKeysText);
 
@@ -52,8 +52,8 @@ function pointKeysText(schema: string, inside: string): string {
 }
 
 /**
- * Returns the live jobs that hold the business keys `$1`. A job that needs an undo is reported as running, because such
- * a job cannot be replaced either.
+ * Returns the live jobs that hold the business keys `$1`. A job that has compensations to run is reported as running,
+ * because, like a running job, it cannot be replaced.
  */
 export const selectHolders: MakeStatement = (schema) => ({
   text: `select business_key, id::text as id, (status = ${STATUS.running} or undo is not null)::text as running

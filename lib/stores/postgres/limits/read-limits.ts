@@ -22,19 +22,23 @@ import {
 } from './limit-facts.js';
 import { orderedLineOf } from './stored-turns.js';
 
-/** The maximum number of key queues that one count reads. */
+/** When the jobs that wait for limits are counted, at most this many of the limits' per-key queues are read. */
 const MAX_KEY_QUEUES = 12_000;
 /**
- * The approximate total number of jobs that one count reads from key queues. This budget is split evenly among the
- * limits, and then among the key queues of each limit. A queue belongs to the first limit of its jobs.
+ * When the jobs that wait for limits are counted, about this many jobs are read in total. The budget is split evenly
+ * among the limits, and then among each limit's per-key queues. A job with several limits is in a queue of its first
+ * limit.
  */
 const MAX_QUEUED_JOBS_READ = 20_000;
 /**
- * A count is extrapolated from the table sample only if the sample has at least this many matching jobs. With fewer,
- * the sample may have hit the only page that has such jobs.
+ * The number of waiting jobs in a large table is estimated from a random sample of its pages. The sample is scaled up
+ * only if it has at least this many matching jobs. With fewer, it may have hit the only page that has such jobs.
  */
 const MIN_SAMPLED_JOBS = 100;
-/** The maximum number of holds, and of failed jobs that block a key queue, that are read to list stopped keys. */
+/**
+ * The list of a limit's keys includes keys that are on hold, and keys that a failed job blocks. At most this many
+ * holds, and this many failed jobs, are read to find those keys.
+ */
 const MAX_STOPPED_KEYS = 1_000;
 
 const NOW = askedAt('$1');
@@ -48,15 +52,16 @@ export async function limitNames(session: PostgresSession): Promise<string[]> {
 }
 
 /**
- * Returns recursive CTEs that produce `counts (subject, running, waiting, approximate)`. A subject is a limit or a key.
- * The CTE `beyond` has a row if there were too many key queues to read them all.
+ * Returns recursive CTEs that count the running and waiting jobs of each subject (a limit, or one key of a limit). The
+ * result is `counts (subject, running, waiting, approximate)`.
  *
- * A small table is read completely. In a large table, the front of each key queue is read, so a short queue is counted
- * exactly even next to very long queues. The length of a longer queue is estimated from a sample of the table.
+ * A small job table is read completely. In a large table, only the first jobs of each per-key queue are read, so a
+ * short queue is still counted exactly. The length of a long queue is estimated from a sample of the table. The CTE
+ * `beyond` has a row if there were too many queues to read them all.
  *
  * @param subjects - A query for the subjects under which a job `j` is counted. The query can read `j.turns` and
  * `j.rate_turns`.
- * @param ownLine - SQL for the id of a key queue that is read further than the others.
+ * @param ownLine - SQL for the id of one queue from which more jobs are read than from the others.
  */
 function counting(schema: string, subjects: string, ownLine = 'null::uuid'): string {
   const nextLine = (after: string): string => `
@@ -108,8 +113,8 @@ const isKeyed = (part: keyof StoredDeclaration['keyed']): string =>
   `(r.declared #>> '{keyed,${part}}')::boolean`;
 
 /**
- * Lists the limit named `$2`, or all limits if `$2` is null. `$1` is the clock offset. A rate that applies per key is
- * ignored for `nextFreeAt`, because each key has its own next start.
+ * Lists the limit named `$2`, or all limits if `$2` is null. `$1` is the clock offset. `nextFreeAt` is the time when
+ * the limit lets the next job start. It ignores per-key rates, because that time then differs for each key.
  */
 const selectLimits: MakeStatement = (schema) => ({
   text: `

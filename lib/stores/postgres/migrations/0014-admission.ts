@@ -27,11 +27,14 @@ import {
 import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT } from './0014-rivals.js';
 
 /**
- * If a node never confirms that it called a handler, the job's start counts against the rate limit for this much longer
- * than the rate's window.
+ * A job counts against a rate limit from its claim, and the node later confirms when the handler really started.
+ * Without that confirmation, the job counts for the rate's window plus this time.
  */
 const UNCONFIRMED_START_TIME = `interval '5 seconds'`;
-/** The maximum number of rows of `line_change` that one call of `admit` processes. */
+/**
+ * The table `line_change` lists the queues of waiting jobs that have changed. One call of `admit` processes at most
+ * this many of its rows.
+ */
 const MAX_CHANGES = 50_000;
 /**
  * The maximum number of searches for jobs in one call of `admit`. After a search that claims nothing, the next search
@@ -39,8 +42,8 @@ const MAX_CHANGES = 50_000;
  */
 const MAX_ROUNDS = 5;
 /**
- * The number of queues of waiting jobs that `SPENT_RATES` checks for used-up rate limits, for each job name, lane and
- * priority.
+ * `SPENT_RATES` looks for used-up rate limits in a sample of the queues of waiting jobs. This is the number of queues
+ * in the sample, for each job name, lane and priority.
  */
 const SPENT_RATE_SAMPLE_SIZE = 2_000;
 /** How soon a bucket that has left a permit to another bucket checks whether the permit was taken. */

@@ -20,7 +20,10 @@ import {
   SHARED_VARIABLES,
 } from './0014-candidates.js';
 
-/** The maximum number of jobs that are ranked for each group of identical competing buckets. */
+/**
+ * When buckets compete for a limit, their next jobs are ranked to decide which bucket gets a permit. Buckets that can
+ * run the same jobs form a group, and at most this many jobs are ranked for each group.
+ */
 const MAX_RIVAL_JOBS = 1_000;
 /**
  * How long a permit is left to a competing bucket. A node polls once a second while its jobs wait for permits, so this
@@ -49,8 +52,8 @@ const rankedColumns = (c: string): string =>
   columnsOf(c, 'id, priority, scheduled_at, since, fair_at, fair_level, goes_first, turns, rate_turns');
 
 /**
- * CTEs that find the candidates (`outranked`) whose permits go to better-ranked jobs of other buckets. All buckets use
- * the same ranking, so two buckets never leave a permit to each other.
+ * CTEs that find the jobs (`outranked`) which this bucket must not claim, because another bucket has a more urgent or
+ * older job for the same permit. All buckets use the same ranking, so two buckets never leave a permit to each other.
  */
 export const RANK_AGAINST_RIVALS = `
     rivals as materialized (

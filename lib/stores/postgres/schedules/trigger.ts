@@ -21,18 +21,21 @@ import {
 } from './occurrence-jobs.js';
 
 /**
- * The number of consecutive milliseconds to try as the due time. Due times are unique within a schedule, so the current
- * millisecond may already be taken.
+ * A manually triggered run is due now, but two runs of a schedule cannot have the same due time. If the current
+ * millisecond is taken, the following ones are tried, up to this many in total.
  */
 const MAX_DUE_TIMES_TRIED = 1_000;
 
 /**
- * Creates an occurrence at the first free millisecond from now. Times that are a whole number of seconds away from the
- * schedule's next due time are avoided, because a regular firing would skip its occurrence if the time were taken.
+ * Creates a manually triggered run (an occurrence) of a schedule. Its due time is the first millisecond from now that
+ * no other run has. Times that a regular run could need are avoided too: those a whole number of seconds away from the
+ * schedule's next due time.
  *
- * If the schedule was fired or changed while the statement waited for the lock, only the row `seen` is returned. The
- * snapshot would not show the job from that change, so the caller must send the statement again. If the schedule's
- * priority is disabled in its lane, nothing is created and the row `off` is returned.
+ * In two cases nothing is created:
+ *
+ * - The schedule was fired or changed while the statement waited for its lock. Only the row `seen` is returned. The
+ *   caller must send the statement again, so that it sees the change.
+ * - The schedule's priority is disabled in its lane. The row `off` is returned.
  *
  * Parameters: `$1` clock offset, `$2` schedule id, `$3` job id, `$4` what to do if the schedule is busy (null uses its
  * `overlap`), `$5` payload or null.
@@ -116,7 +119,8 @@ function decodeTriggered(rows: readonly Row[]): OccurrenceOutcome | 'again' | un
 }
 
 /**
- * The maximum number of attempts. If every attempt collides with a firing or another trigger, something else is wrong.
+ * The maximum number of attempts to trigger a schedule. An attempt is repeated if the schedule was fired or changed at
+ * the same moment. If that happens this often, something else is wrong.
  */
 const MAX_ATTEMPTS = 10;
 

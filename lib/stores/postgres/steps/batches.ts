@@ -1,7 +1,7 @@
 /**
- * Opens, closes and checks batches for the PostgreSQL step store. The jobs of a batch have the ids that directly follow
- * the batch's id. No counter is updated when a job ends. Instead, a closed batch ends when its range of ids has no live
- * job left.
+ * Opens, closes and checks batches for the PostgreSQL step store. The jobs of a batch have consecutive ids, starting
+ * right after the batch's own id. No counter is updated when a job ends. Instead, a batch ends once all its jobs are
+ * enqueued (it is closed) and no live job is left in its range of ids.
  */
 import { isUuid } from '../../../support/input/values.js';
 import type { BatchProgress } from '../../../jobs/batches.js';
@@ -22,8 +22,8 @@ import { FIRST_ID, idsTagged, type MakeStatement, type Row, storeClock } from '.
 /** The number of open batches that one statement of the periodic sweep checks. */
 const SWEEP_PAGE = 500;
 /**
- * A batch is stopped as abandoned if it was never closed, has no live parent job, and has received no job for this
- * long.
+ * A batch is stopped as abandoned if its jobs were only partly enqueued, and no job was added for this long. This does
+ * not apply while the batch has a live parent job.
  */
 const ABANDONED_AFTER = `interval '1 hour'`;
 
@@ -86,7 +86,7 @@ select id from raised union all select null where not ${inside}`,
 
 /**
  * Reserves positions in a batch for these jobs. Call this in the transaction that inserts the jobs. Returns false if
- * another sender took the positions first, or the batch was stopped.
+ * another execution has already enqueued jobs at these positions, or if the batch was stopped.
  */
 export async function reserveBatchPositions(
   session: PostgresSession,

@@ -30,8 +30,9 @@ const IS_HELD = `j.id = any (array[g.id]) and j.claim_seq = g.seq and j.status i
 export const isHeld = (schema: string): string => `${IS_HELD} and ${requireGeneration(schema)}`;
 
 /**
- * Selects the claims that are missing from the CTE `held (id)`. Each is tagged `skipped` if the job was only locked, or
- * `lost` if the claim has ended. If no claim is missing, the query only costs one count.
+ * Selects the jobs that the statement could not lock, and that are therefore missing from the CTE `held (id)`. Each job
+ * is tagged `skipped` if another transaction had locked its row, or `lost` if its claim has ended. If no job is
+ * missing, the query only counts the rows of `held`.
  */
 export const unserved = (schema: string, ids: string, claims: string): string => `
 select g.id::text as id, case when (select true from ${schema}.job j where ${IS_HELD}) then 'skipped' else 'lost' end as tag
@@ -188,10 +189,10 @@ export async function writeRecords(session: PostgresSession, given: readonly Ste
 }
 
 /**
- * Writes records inside a transaction of the app. Returns false if the claim is lost.
+ * Writes step records inside a transaction of the app. Returns false if the job's claim is lost.
  *
- * The plain statement is used whenever possible, because it reads no records. Under SERIALIZABLE, such a read would
- * conflict with the inserts of other jobs.
+ * The simpler form of the statement (`plain`) is used whenever possible, because it reads no existing records. Under
+ * SERIALIZABLE, such a read would conflict with the inserts of other jobs.
  */
 export async function writeWithin(
   session: PostgresSession,
@@ -325,10 +326,10 @@ function rareParameters(
 }
 
 /**
- * Returns a CTE that writes the record which marks the start of an undo, for each job in `source`. `source` must have
- * the column `id`.
+ * Returns a CTE that writes an internal step record for each job in `source`. The record says that the job has started
+ * to run its compensations. `source` must have the column `id`.
  *
- * @param cause - A SQL expression of type `json` that says why the undo started.
+ * @param cause - A SQL expression of type `json` that says why the compensations are run.
  */
 export function notedUndo(schema: string, source: string, cause: string, now: string): string {
   return `noted_undo as (

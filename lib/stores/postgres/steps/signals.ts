@@ -1,6 +1,7 @@
 /**
- * Sends signals, and wakes the jobs that wait for them. The PostgreSQL step store calls this file. Sending and waking
- * must be separate statements, because waking must see every wait that was committed before the signal's commit.
+ * Sends signals, and wakes the jobs that wait for them. The PostgreSQL step store calls this file. Waking is a separate
+ * statement that runs after the signal has committed. Otherwise it could miss a job that started to wait in the
+ * meantime.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';

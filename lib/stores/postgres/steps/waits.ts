@@ -1,7 +1,8 @@
 /**
- * Reads the signals and timers that have arrived for the open waits of running jobs, and records how the waits ended.
- * The PostgreSQL step store calls this file. Between those two calls, the worker decides which signal ends which wait
- * (see worker/steps/match-waits.ts). Waking a job never ends a wait, but only makes the job due.
+ * Handles calls such as `ctx.waitForSignal` and `ctx.sleep` (waits) for the PostgreSQL step store. One statement reads
+ * the signals and timers that have arrived for running jobs. The worker then matches them to the jobs' waits (see
+ * worker/steps/match-waits.ts), and another statement records the results. Waking a job only makes it due, and records
+ * no result.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
 import {
@@ -26,12 +27,13 @@ const IS_SIGNAL = `w.signal <> '${BATCH_END}'`;
 const SOURCE = `w.signal || E'\\t' || w.key || E'\\t' || ${micros('w.since')}`;
 
 /**
- * Selects what each open wait is waiting for (its branches), and the signals that each job has not received yet.
- * Parameters: `$1` job ids, `$2` claim numbers, `$3` clock offset, `$4` the number of extra signals to read for each
- * job, or -1 to read no signals.
+ * Selects the signals and timers that the given jobs are waiting for, and the signals that each job has not received
+ * yet. Parameters: `$1` job ids, `$2` claim numbers, `$3` clock offset, `$4` the number of extra signals to read for
+ * each job, or -1 to read no signals.
  *
- * All received signals are remembered, not only the latest, because a long transaction can commit an older signal after
- * a newer one was received. With `not in`, the server hashes that set once for each job, and only if it finds a signal.
+ * A job remembers every signal that it has received. Remembering only the latest would not be enough, because a long
+ * transaction can commit an older signal after a newer one. With `not in`, the server hashes the received signals once
+ * for each job, and only if it finds a signal to check.
  */
 const selectWaits: MakeStatement = (schema) => ({
   name: 'ratchet-check-waits',
@@ -97,8 +99,8 @@ function stateOf({ branches, sources }: Row): OpenWaitsState {
 }
 
 /**
- * Ends waits and records their results. Parameters: `$1` job ids, `$2` claim numbers, `$3` clock offset, `$4` the
- * endings as JSON.
+ * Records the results of calls such as `ctx.waitForSignal` whose signal or timer has arrived. Parameters: `$1` job ids,
+ * `$2` claim numbers, `$3` clock offset, `$4` the results as JSON.
  */
 const updateWaits: MakeStatement = (schema) => ({
   name: 'ratchet-end-waits',

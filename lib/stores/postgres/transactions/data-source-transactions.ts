@@ -71,8 +71,9 @@ export class DataSourceTransactions implements TransactionSource {
       const query = (text: string, parameters: readonly unknown[]): Promise<Row[]> =>
         guard(run(runner, text, parameters));
       const isWanted = await wanted({ query });
-      // Reject a read-only server. It may be a former primary that lacks newer claims, so `isWanted` could be wrong. A
-      // pooler does not report that its server has changed, so behind a pooler this check needs a query.
+      // Reject a read-only server. After a failover, it may be the old primary, where `isWanted` would check the job's
+      // claim against outdated data. A connection pooler can switch servers unnoticed, so behind a pooler this check
+      // needs a query.
       const isReadOnly = session.pooled
         ? (await query(`select ${READ_ONLY_COLUMN}`, []))[0]?.['readonly'] === 'on'
         : session.isReadOnly;
@@ -93,8 +94,8 @@ export class DataSourceTransactions implements TransactionSource {
 type State = 'open' | 'closed' | 'settling' | 'refused' | 'sent' | 'committed' | 'over' | 'gone';
 
 /**
- * Holds the transaction that Ratchet is committing or rolling back. This separates Ratchet's own statements, and those of
- * the app's subscribers, from late statements of the handler.
+ * Holds the transaction that Ratchet is committing or rolling back. Statements sent in this async context come from
+ * Ratchet or from TypeORM entity subscribers. This distinguishes them from statements that the handler sends too late.
  */
 const ending = new AsyncLocalStorage<DataSourceTransaction>();
 
@@ -102,15 +103,15 @@ const ending = new AsyncLocalStorage<DataSourceTransaction>();
  * One transaction of a handler. This class wraps the methods of the QueryRunner. The handler may send any statement and
  * nest transactions, but cannot end this transaction, and cannot send anything after the handler has finished.
  *
- * Nothing may run between the statement that records the outcome and the COMMIT. So that statement is sent only when
- * TypeORM has notified its subscribers and is about to send the COMMIT. The states are:
+ * Nothing may run between the statement that records the job's outcome and the COMMIT. So that statement is sent only
+ * when TypeORM has notified its entity subscribers and is about to send the COMMIT. The states are:
  *
  * - `open`: The handler is running.
- * - `closed`: The handler can no longer send statements. Subscribers still can, before the commit.
+ * - `closed`: The handler can no longer send statements. TypeORM entity subscribers still can, before the commit.
  * - `settling`: Only Ratchet's last statement, which records the outcome, may be sent.
  * - `refused`: The last statement did not record the outcome, so there is no commit.
  * - `sent`: The COMMIT has been sent, and has no reply yet.
- * - `committed`, `over`: The transaction is ending, and subscribers are being notified.
+ * - `committed`, `over`: The transaction is ending, and the entity subscribers are being notified.
  * - `gone`: The connection has been released, and other code may be using it.
  */
 class DataSourceTransaction implements BegunTransaction {
@@ -205,7 +206,8 @@ class DataSourceTransaction implements BegunTransaction {
           `The cause: ${redactedMessage(error)}`,
       );
     }
-    // If a subscriber left a nested transaction open, TypeORM has committed only that nested transaction.
+    // If a TypeORM entity subscriber left a nested transaction open, TypeORM has committed only that nested
+    // transaction.
     if (!this.#is('committed')) throw new NestedTransactionOpenError(this.owner);
     return 'committed';
   }
@@ -244,8 +246,8 @@ class DataSourceTransaction implements BegunTransaction {
       await this.#discardConnection(error);
     } finally {
       this.#state = 'gone';
-      // With `isReleased` set, TypeORM would reject late statements with its own error. Ratchet's error explains the
-      // cause better.
+      // While `isReleased` is set, TypeORM rejects any further statement of the handler with its own error. Reset the
+      // flag, so that the handler gets Ratchet's error, which explains the cause better.
       runner.isReleased = false;
     }
   }

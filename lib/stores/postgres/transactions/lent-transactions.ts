@@ -32,8 +32,8 @@ import type { BegunTransaction, SourceRequest, TransactionSource } from './sql-a
 const CONNECT_MS = 10_000;
 const DISCARD_MS = 1_000;
 /**
- * Most clients hide the queue of their pool. A transaction that takes longer than this to begin is assumed to be
- * waiting for a connection.
+ * Most database clients do not report whether callers are waiting for their pool. A transaction that takes longer than
+ * this to begin is assumed to be waiting for a connection.
  */
 const QUEUED_AFTER_MS = 250;
 

@@ -17,7 +17,7 @@ async function claimJobWithCompensation(scene: Scene): Promise<ClaimedJob> {
   return job;
 }
 
-/** Fails a running job and completes its undo, so that the job ends in the dead letter. */
+/** Fails a running job and reports its compensations as finished, so that the job ends in the dead letter. */
 async function failAndUndo(scene: Scene, job: ClaimedJob): Promise<void> {
   await scene.node.settle(job, FAILED);
   const undoing = await scene.claimNext();
