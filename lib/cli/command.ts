@@ -13,7 +13,7 @@ export interface Command {
   readonly usages: readonly (readonly [words: string, meaning: string])[];
   /** The flags that the command accepts in addition to `COMMON_FLAGS`. */
   readonly flags?: readonly FlagName[];
-  /** Replaces the help of flags that have a special meaning in this command. These flags do not count as filters. */
+  /** The help texts of flags that have a special meaning in this command. These flags are not used to filter jobs. */
   readonly ownFlags?: Partial<Record<FlagName, Flag>>;
   /** The maximum number of positional arguments after the command's name. The default is 0. */
   readonly maxWords?: number;

@@ -89,8 +89,8 @@ export function handlesOf(
   for (const [index, job] of jobs.entries()) {
     const answer = inserted[index];
     if (answer?.outcome !== 'held') continue;
-    // The business key may be held by another job of this same call. That job was not saved either, so the error names
-    // the indexes of the two items instead of a job id.
+    // Two jobs of this same call may have the same business key. Neither was saved, so the error names their indexes in
+    // the list instead of a job id.
     const holderIndex = jobs.findIndex(({ id }) => id === answer.holder);
     if (holderIndex >= 0)
       throw new BusinessKeyHeldError(job.businessKey ?? '', undefined, false, [holderIndex, index]);

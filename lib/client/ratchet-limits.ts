@@ -32,8 +32,8 @@ import {
 export type LimitName = string | { readonly name: string };
 
 /**
- * Values for {@link RatchetLimits.set}, which override the values in your code. The keys and the ordering of a limit
- * cannot be overridden.
+ * Values for {@link RatchetLimits.set}, which override the values in your code. You cannot override how a limit derives
+ * its keys, or the order in which it runs jobs.
  */
 export interface LimitOverride {
   /** The maximum number of jobs that run at once in the cluster, per key if the limit has keys. */
@@ -47,7 +47,7 @@ export interface RatchetLimitsParts {
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events?: Pick<EngineEvents, 'emit'>;
   /**
-   * The handlers of this process. The limits of these handlers are usable before a worker has declared them in the
+   * The job handlers of this process. A limit that they use can be changed even before any worker has stored it in the
    * database.
    */
   readonly handlers?: Pick<HandlerRegistry, 'all'>;
@@ -114,7 +114,8 @@ export class RatchetLimits {
   }
 
   /**
-   * Ends the pause of a limit and all of its holds. Returns false if the limit was neither paused nor held.
+   * Lets the jobs of a limit start again after `pause` or `hold`. Returns false if the limit was neither paused nor
+   * held.
    *
    * @param options - `key`: ends only the hold of this key. A pause or a hold of the whole limit stays in effect.
    */
@@ -127,8 +128,8 @@ export class RatchetLimits {
    * Stops jobs with this limit from starting for the given duration. An existing hold that lasts longer is not
    * shortened.
    *
-   * @param options - `key`: holds only the jobs with this key. This is a key of the rate limit, or a key of the
-   * concurrency limit if the rate limit has no keys.
+   * @param options - `key`: stops only the jobs with this key. If the rate limit is counted per key, pass one of its
+   * keys. Otherwise, pass a key of the concurrency limit.
    */
   async hold(
     limit: LimitName,
@@ -172,10 +173,10 @@ export class RatchetLimits {
   }
 
   /**
-   * Unblocks a key queue that a failed job is blocking because of `onFailure: 'hold'`. The failed job stays in the dead
-   * letter. Returns false if no failed job was blocking the queue.
+   * With `onFailure: 'hold'`, a failed job blocks the later jobs that have the same key. This method lets those jobs
+   * run. The failed job stays in the dead letter. Returns false if no failed job was blocking them.
    *
-   * @param key - The key of the queue. Omit the key for a limit without keys.
+   * @param key - The key of the blocked jobs. Omit it for a limit without keys.
    */
   async unblock(limit: LimitName, key?: string | number): Promise<boolean> {
     const text = key === undefined ? '' : read('unblock', 'key', key, readLimitKey);
@@ -214,8 +215,8 @@ export class RatchetLimits {
 }
 
 /**
- * True if a single key of this limit can be held. A job's own limit always qualifies, because the enqueue option
- * `limitKey` can supply keys even without a key function.
+ * True if `hold` can be called for a single key of this limit. This is always true for a limit that is declared inside
+ * a job's definition, because the enqueue option `limitKey` can give such jobs a key.
  */
 function holdsByKey({ keyed, jobs, name }: LimitInfo): boolean {
   return keyed.rateLimit || keyed.concurrency || jobs.includes(name);

@@ -44,7 +44,8 @@ export const DENY_ALL_POLICY =
   "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /**
- * Headers that the app's middleware may set for the app's own routes. They are removed from the dashboard's replies.
+ * The response headers that are removed from the dashboard's replies. The app's middleware may set these headers, but
+ * they are meant for the app's own routes.
  */
 export const REMOVED_APP_HEADERS = [
   'access-control-allow-origin',
@@ -93,8 +94,8 @@ export function isExactSpelling(asked: string | undefined, route: string): boole
   if (asked.includes('//')) return false;
   const askedSegments = asked.split('/');
   for (const segment of route.split('/').slice(1).reverse()) {
-    // Segments are compared from the end. An optional part or a wildcard can match any number of segments, so the
-    // comparison has to stop there.
+    // The path is compared with the route from the last segment backwards. An optional part or a wildcard can match any
+    // number of segments, so the comparison has to stop there.
     if (/[{}*]/.test(segment)) return true;
     const given = askedSegments.pop();
     if (!segment.includes(':') && given !== segment && given !== encodeURI(segment)) return false;
@@ -115,8 +116,8 @@ export function send(response: ServerResponse, { status, headers, body }: Reply)
  * Rejects cross-site requests (CSRF). Browsers report a request's origin in `Sec-Fetch-Site` and `Origin`, which a web
  * page cannot set. Clients such as curl send neither header, and are accepted.
  *
- * A CORS preflight is not enough protection, because the app's CORS settings may allow the request. For the same reason
- * `X-Forwarded-Host` is ignored: another site could then set it.
+ * A CORS preflight is not enough protection, because the app's CORS settings may allow the request. Those settings may
+ * also allow another site to set `X-Forwarded-Host`, so that header is ignored.
  */
 export function refuseOtherOrigins({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): void {
   const isOwn =

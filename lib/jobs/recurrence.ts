@@ -13,8 +13,8 @@ export type Misfire =
   /** One run replaces all missed occurrences. `ctx.missed` is the number of other occurrences that were missed. */
   | 'once'
   /**
-   * The most recent `catchUp` missed occurrences run, oldest first. They run one at a time, unless `overlap` is
-   * `'allow'`.
+   * Runs up to `catchUp` missed occurrences. The most recent ones are chosen, and they run in their original order.
+   * They run one at a time, unless `overlap` is `'allow'`.
    */
   | { readonly catchUp: number };
 

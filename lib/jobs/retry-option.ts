@@ -48,8 +48,8 @@ const RETRY_RULES = {
 } satisfies RulesFor<RetryOptions>;
 
 /**
- * Converts `retry` to `maxRetries` and `backoff`. A setting that is also given directly is rejected, so callers can
- * safely spread the result over the other options.
+ * Converts `retry` to `maxRetries` and `backoff`. Setting the same thing twice, such as both `retry.attempts` and
+ * `maxRetries`, is rejected. So callers can safely spread the result over the other options.
  */
 export function readRetry(input: Input): Retries {
   const { attempts, backoff } = readAnyForm(input);

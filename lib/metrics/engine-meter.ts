@@ -165,8 +165,8 @@ export class EngineMeter implements JobMeter {
       const age = oldest.of(label, stream.priority);
       age.value = Math.max(age.value, seconds(stream.oldestDueMs) ?? 0);
     }
-    // The backlog does not list empty lanes. Create their series here, so that they show 0 even on a process that has
-    // just taken over the lease.
+    // The backlog statistics do not list empty lanes. Create their series here, so that they show 0 even if this
+    // process has only just started to report the backlog.
     for (const { label } of this.#lanes.values()) {
       for (const priority of JOB_PRIORITIES) {
         oldest.of(label, priority);
@@ -287,7 +287,10 @@ export class EngineMeter implements JobMeter {
     });
   }
 
-  /** True if a new label value may have its own series. Logs a warning the first time that the maximum is exceeded. */
+  /**
+   * True if this lane, job name or limit gets its own series, instead of sharing the label `_other`. Logs a warning the
+   * first time that `maxLanes` or `maxNames` is exceeded.
+   */
   #admits(kind: keyof typeof BOUND_BY, label: string): boolean {
     const option = BOUND_BY[kind];
     if (label === OTHER || this.#admitted[kind]++ < this.bounds[option]) return true;

@@ -25,9 +25,9 @@ export interface ProducedHistograms {
 }
 
 /**
- * Passes Ratchet's histograms to an OpenTelemetry `MetricReader` with their buckets already counted, so that the SDK is
- * not called for every job. Pass the same instance to the reader's `metricProducers` and to the option
- * `openTelemetry.producer`.
+ * Passes Ratchet's histograms to an OpenTelemetry `MetricReader`. Ratchet counts the measurements in each histogram
+ * bucket itself, so that the SDK is not called for every job. Pass the same instance to the reader's `metricProducers`
+ * and to the option `openTelemetry.producer`.
  *
  * The histograms are always cumulative, and the SDK's views do not apply to them.
  */

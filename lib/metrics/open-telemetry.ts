@@ -70,8 +70,8 @@ export function forward(meter: Meter, histogram: Histogram): void {
 }
 
 /**
- * Returns a function that reads the bucket counts of the histograms for a `RatchetMetricProducer`. Used instead of
- * `forward`.
+ * Returns a function with which a `RatchetMetricProducer` reads the bucket counts of the histograms. This is the
+ * alternative to `forward`, which passes each single measurement to the SDK.
  */
 export function bucketReader(
   scope: ProducedHistograms['scope'],

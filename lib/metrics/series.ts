@@ -91,8 +91,9 @@ export type Forward = (seconds: number, failed: boolean) => void;
 export class Histogram extends Family<Distribution> {
   readonly kind = 'histogram';
   /**
-   * Creates the callback that passes each measurement of a series to the exporter. Only needed if the exporter cannot
-   * take buckets that are already counted. Must be set before the first series is created.
+   * Creates the callback that passes each measurement of a series to the exporter. It is only needed if the exporter
+   * requires single measurements instead of a count for each histogram bucket. Must be set before the first series is
+   * created.
    */
   forward: ((labels: Labels) => Forward) | undefined;
 

@@ -109,9 +109,12 @@ export interface RatchetExtras extends RatchetPorts {
    * @defaultValue `true`
    */
   isGlobal?: boolean | undefined;
-  /** Modules that export the providers that your replacement parts, such as a custom `retryPolicy`, inject. */
+  /**
+   * Modules to import for your replacement parts. For example, a custom `retryPolicy` can inject the providers that
+   * these modules export.
+   */
   imports?: NonNullable<ModuleMetadata['imports']> | undefined;
-  /** Additional providers that your replacement parts, such as a custom `retryPolicy`, can inject. */
+  /** Additional providers for your replacement parts. For example, a custom `retryPolicy` can inject them. */
   extraProviders?: NonNullable<ModuleMetadata['providers']> | undefined;
 }
 
@@ -215,8 +218,8 @@ function isGiven(value: unknown): boolean {
 export const RATCHET_OPTIONS = Symbol('ratchet: options');
 
 /**
- * The token of the validated options, with their defaults. This token and the following ones are internal, because apps
- * inject classes.
+ * The injection token of the validated options, including their defaults. This token and the tokens below it are
+ * internal. Apps inject Ratchet's services by class instead.
  */
 export const RESOLVED_OPTIONS = Symbol('ratchet: resolved options');
 

@@ -95,8 +95,8 @@ export interface ScheduleOptions extends WithRetry {
    * Delays each job by a pseudo-random time of up to this duration, so that schedules with the same times do not all
    * start together. Every node computes the same delay for an occurrence.
    *
-   * The maximum is one day. For an `every` schedule, the jitter must also be shorter than the interval, because a
-   * delayed job already counts for `overlap`.
+   * The maximum is one day. For an `every` schedule, the jitter must also be shorter than the interval. Otherwise, a
+   * job that is still delayed would overlap with the next occurrence.
    *
    * @defaultValue `0`
    */
@@ -164,8 +164,8 @@ export function readScheduleId(input: Input): string {
 }
 
 /**
- * Validates and returns `owner` (`Class.method`) as the default id of a schedule. `path` is the option that would have
- * set the id, for error messages.
+ * Returns the default id of a schedule, which is `owner` (`Class.method`), after checking that it is a valid id. Error
+ * messages use `path` to name the option with which the user can set another id.
  */
 export function defaultScheduleId(owner: string, path: string, refusal: InputRefusal): string {
   if (!owner.startsWith('an anonymous class')) return readInput(owner, path, refusal, readScheduleId);
@@ -189,8 +189,9 @@ function readJitter(input: Input): number {
 }
 
 /**
- * Rejects a jitter that is as long as the interval, or longer. A job that is delayed by jitter is already live, so the
- * schedule would skip its own next occurrence. Cron expressions have no fixed interval, so they are not checked.
+ * Rejects a jitter that is as long as the interval, or longer. The delayed job could still be waiting when the next
+ * occurrence is due, and that occurrence would be skipped. Cron expressions have no fixed interval, so they are not
+ * checked.
  *
  * @param owner - The method or call to name in the error, such as `ReportJobs.daily` or `create("digest")`.
  * @throws InvalidRecurringOptionError

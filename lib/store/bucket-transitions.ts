@@ -21,9 +21,13 @@ export interface BucketTransition {
 }
 
 /**
- * Every allowed status change of a bucket. An `active` bucket claims jobs, and a `completing` bucket only finishes
- * them. In `ready_to_drain` nothing is running, `draining` releases the remaining jobs, and `ready_to_delete` is empty.
- * The bucket of a dead node is `lost` until a healthy node drains it.
+ * Every allowed status change of a bucket. The statuses mean:
+ * - `active`: the bucket claims jobs.
+ * - `completing`: the bucket finishes its running jobs, but claims no more.
+ * - `ready_to_drain`: no job is running.
+ * - `draining`: the remaining jobs are being released, so that other buckets can claim them.
+ * - `ready_to_delete`: the bucket is empty.
+ * - `lost`: the bucket's node is dead, and no healthy node has taken the bucket over yet.
  */
 export const BUCKET_TRANSITIONS: readonly BucketTransition[] = [
   { from: 'active', to: 'completing', by: 'owner' },
@@ -62,7 +66,7 @@ export function mayMove(from: BucketStatus, to: BucketStatus, by: BucketActor): 
   return BUCKET_TRANSITIONS.some((step) => step.from === from && step.to === to && step.by === by);
 }
 
-/** The statuses, in order, through which an owner moves an idle bucket to remove it. */
+/** To remove an idle bucket, the node that owns it moves it through these statuses in order. */
 export const OWNER_REMOVAL_STATUSES: readonly BucketStatus[] = [
   'active',
   'completing',

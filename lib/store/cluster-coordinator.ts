@@ -9,15 +9,15 @@ export interface WakeupHint {
   /** The number of milliseconds until the job is due. */
   readonly dueInMs?: number;
   /**
-   * True if the job sorts before jobs that nodes have already claimed, so nodes must scan the lane from an earlier
-   * position.
+   * True if the new job has an earlier position in the queue than jobs that are already claimed. Nodes must then search
+   * the lane again from an earlier position.
    */
   readonly behind?: boolean;
 }
 
 /**
- * Announces that a lane has work, or will have work soon. Several wakeups may be merged into one. The merged wakeup has
- * the highest priority and the earliest due time, and has `behind` if any of the original wakeups had it.
+ * Announces that a lane has work, or will have work soon. Several wakeups may be merged into one, which gets the
+ * highest priority and the earliest due time. Its `behind` flag is set if any of the original wakeups had that flag.
  */
 export interface Wakeup extends WakeupHint {
   readonly lane: string;
@@ -59,8 +59,8 @@ export type ClusterSignal = JobSignal | HungrySignal;
 /** The connection state of a coordinator. */
 export interface CoordinatorHealth {
   /**
-   * - `connected`: messages from other processes arrive. In a process that only enqueues, its own messages reach the
-   *   broker.
+   * - `connected`: messages from other processes arrive. For a process that only enqueues, it means that the process
+   *   can send messages to the broker.
    * - `connecting`: the first connection has not been established yet.
    * - `down`: the connection is lost, so nodes find new work by polling.
    * - `none`: the coordinator has no connection, or does not report its state.

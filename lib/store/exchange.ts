@@ -47,27 +47,27 @@ export interface Settlement {
    */
   readonly ranMs?: number;
   /**
-   * True if the handler's error reported that a service is down. While the job keeps ending this way, its later claims
-   * report in `outageMs` how long the outage has lasted. A `released` outcome does not reset that time.
+   * True if the handler's error reported that a service is down. If the job fails this way repeatedly, each later claim
+   * reports the total duration in `outageMs`. A `released` outcome does not reset that duration.
    */
   readonly outage?: boolean;
   /**
-   * Refines the outcome of a job with steps:
-   * - `waits`, with `snoozed`: the job sleeps until one of its waits may have ended.
-   * - `canceled`, with `failed`: the undo is complete, and the job ends as canceled.
-   * - `final`, with `failed`: the job fails without an undo.
+   * Adds detail to the outcome of a job with steps:
+   * - `waits` (outcome `snoozed`): the job is suspended until a signal, timer or batch that it waits for may be ready.
+   * - `canceled` (outcome `failed`): the job's compensations have all run, and the job ends as canceled.
+   * - `final` (outcome `failed`): the job fails, and no compensations run.
    *
-   * In every other case, a `failed` job that needs an undo stays live so that the undo can run.
+   * In every other case, a `failed` job that has compensations stays live so that they can run.
    */
   readonly steps?: 'waits' | 'canceled' | 'final';
   /**
-   * True if the execution recorded a step, which reset the job's counts of failures and crashes. Only events use this
-   * field, so a store ignores it.
+   * True if the execution saved a step, which reset the job's counts of failures and crashes. The worker only needs
+   * this field for the events that it emits, so a store ignores it.
    */
   readonly advanced?: true;
   /**
-   * Set if the handler is still running. The claim then keeps its limit permits until the node releases them, but at
-   * most this long.
+   * Set if the handler is still running after a timeout or cancel. The job then keeps counting against its limits until
+   * the node reports that the handler has ended, but at most this long.
    */
   readonly keepPermitsMs?: number;
   /**
@@ -100,14 +100,15 @@ export interface ExchangeRequest {
   /** The maximum number of jobs to claim for free slots. These jobs count as started as soon as they are claimed. */
   readonly want: number;
   /**
-   * The number of additional jobs to claim ahead for the node's buffer, in the same order. A job that has run before
-   * must not be claimed ahead: the claim stops before that job, and returns a `nextDueInMs` of 0. Only sent to stores
-   * with {@link JobStoreFeatures.claimAhead}.
+   * The number of additional jobs to claim for the node's buffer, where they wait for a free slot. A job that has run
+   * before must not be buffered. The claim stops when it reaches such a job, and returns a `nextDueInMs` of 0. Only
+   * sent to stores with {@link JobStoreFeatures.claimAhead}.
    */
   readonly wantAhead?: number;
   /**
-   * The claims of jobs in the node's buffer, which the store must verify without writing anything. In the reply, `gone`
-   * lists those jobs that must not start. Only sent to stores with {@link JobStoreFeatures.claimAhead}.
+   * The jobs that wait in the node's buffer. The store must check that each may still start, without writing anything.
+   * The reply lists the jobs that must not start in `gone`. Only sent to stores with
+   * {@link JobStoreFeatures.claimAhead}.
    */
   readonly check?: readonly ClaimRef[];
   /** The node's handlers. The store claims only jobs that one of these handlers can run. */
@@ -117,24 +118,24 @@ export interface ExchangeRequest {
   /** The scan cursor for each priority: the position at which the claim starts to search for pending jobs. */
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
   /**
-   * For each priority, a job id that refines the start position in `floors`. Among jobs that are due exactly at that
-   * position, the claim may skip those with smaller ids. A store may ignore this field.
+   * Many jobs can have the same due time as the cursor in `floors`. Among those, the claim may skip the jobs with an id
+   * smaller than the id given here for their priority. A store may ignore this field.
    */
   readonly floorIds?: Partial<Record<PriorityRank, string>>;
   /**
-   * True if the claim may include one job that was running in two or more crashes. A node runs at most one such job at
-   * a time.
+   * True if the node can take one job that was running during two or more node crashes. Such a job may have caused the
+   * crashes, so a node runs at most one at a time.
    */
   readonly suspect: boolean;
   /**
-   * The number of extra rows that the claim should read. At the position where the claim starts to search, this many
-   * jobs have no handler on this node, so the claim must read past them.
+   * The number of extra rows that the claim should read. This node has no handler for the first `readPast` pending
+   * jobs, so the claim must read past them.
    */
   readonly readPast?: number;
   /**
-   * True if the claim may keep reading until it has enough jobs. With a row limit, a claim might see only rows that
-   * other nodes are claiming, and mistake a busy lane for an empty one. The worker sets this when it had a handler for
-   * all jobs that it has seen recently.
+   * True if the claim may keep reading rows until it has enough jobs. With a row limit, a claim might see only rows
+   * that other nodes are claiming, and mistake a busy lane for an empty one. The worker sets this if it has not
+   * recently seen any job that it cannot run.
    */
   readonly readAll?: boolean;
   /**
@@ -150,19 +151,19 @@ export interface ExchangeRequest {
     /** Jobs that were claimed ahead earlier, and whose start this request records. */
     readonly begin: readonly { readonly id: string; readonly claimSeq: string }[];
     /**
-     * The number of the start mark, which is the record that lists the jobs in `begin`. A bucket uses each number only
+     * The store saves the list `begin` as one row, and this number identifies that row. A bucket uses each number only
      * once.
      */
     readonly mark: number;
     /**
-     * The numbers of earlier records of started jobs (see `mark`) to delete, because the outcomes of all their jobs
-     * have been recorded.
+     * The `mark` numbers of earlier requests. The store deletes the list of started jobs that it saved under each
+     * number, because all of those jobs have ended.
      */
     readonly forget: readonly number[];
   };
   /**
-   * True if the store must wait for locked rows instead of skipping them. The worker sets this after a job's outcome
-   * was skipped five times because of a lock, and for the last request of a drain.
+   * True if the store must wait for locked rows instead of skipping them. The worker sets this after a lock has kept a
+   * job's outcome from being recorded five times. It also sets this for the last request when it drains a bucket.
    */
   readonly wait: boolean;
   /** A due job rises by one priority level each time that it has waited this many milliseconds. 0 turns this off. */
@@ -190,16 +191,24 @@ export interface ExchangeAnswer {
   readonly skipped: readonly string[];
   /** The ids of the jobs whose outcome or progress report was discarded, because the claim is no longer held. */
   readonly lost: readonly string[];
-  /** The ids of the jobs that were recorded as `failed`, but are due again because their steps must be undone first. */
+  /**
+   * The ids of the jobs that were reported as `failed`, but are due again so that the compensations of their steps can
+   * run.
+   */
   readonly undoing?: readonly string[];
   /** The newly claimed jobs, in claim order. */
   readonly claimed: readonly ClaimedJob[];
-  /** The lanes and priorities in which this request inserted jobs for failure handlers. */
+  /**
+   * A failed job can have an `@OnJobFailure` handler, which runs as a new job. This lists the lanes and priorities of
+   * the new jobs that this request created.
+   */
   readonly spawned: readonly { readonly lane: string; readonly priority: PriorityRank }[];
   /**
-   * The milliseconds until the next pending job of the lane is due, or `undefined` if there is none. Retries recorded
-   * by this same request are not considered. 0 means that due jobs were left out, because the payloads were too large,
-   * or because the next job needs a free slot and may not wait in the node's buffer.
+   * The milliseconds until the next pending job of the lane is due, or `undefined` if there is none. Retries that this
+   * same request scheduled are not considered.
+   *
+   * 0 means that some due jobs were not claimed. Either their payloads were too large for this reply, or the next job
+   * needs a free slot and may not wait in the node's buffer.
    */
   readonly nextDueInMs: number | undefined;
 }
@@ -240,11 +249,11 @@ export interface ClaimedJob extends JobAttributes {
   readonly trace?: string | undefined;
   readonly lastError: string | undefined;
   /**
-   * How long the job's executions have kept reporting that a service is down (`outage`), counted from the first such
-   * outcome.
+   * If the job's latest executions all reported that a service is down, this is the time since the first of those
+   * reports.
    */
   readonly outageMs?: number | undefined;
-  /** The limit permits that the job holds for as long as this claim is held. */
+  /** The permits of concurrency and rate limits that the job was given. The job keeps them until this claim ends. */
   readonly turns?: readonly Turn[] | undefined;
   readonly limitKey?: string | undefined;
 }
@@ -267,8 +276,8 @@ export interface ProbeAnswer {
 }
 
 /**
- * Asks whether the front of a lane is filled with jobs that this node has no handler for. The worker asks this when a
- * claim returned fewer jobs than requested.
+ * Asks whether the oldest due jobs of a lane are all jobs that this node has no handler for. The worker asks this when
+ * a claim returned fewer jobs than requested.
  */
 export interface ForeignRequest {
   readonly lane: string;
@@ -281,7 +290,7 @@ export interface ForeignRequest {
   readonly floors: Partial<Record<PriorityRank, StreamPlace>>;
 }
 
-/** Describes the due jobs of one lane and priority, when this node has no handler for the jobs at the front. */
+/** Describes a lane and priority in which this node has no handler for the oldest due jobs. */
 export interface ForeignStream {
   readonly priority: PriorityRank;
   /** The number of jobs that the node cannot run, among the rows that one claim reads. */
@@ -290,7 +299,7 @@ export interface ForeignStream {
    * Some names of the jobs that the node cannot run. The sample includes both the oldest and the newest of these jobs.
    */
   readonly names: readonly string[];
-  /** True if a job that the node can run comes after the jobs that it cannot run. */
+  /** True if the search found a job that this node can run, behind the jobs that it has no handler for. */
   readonly own: boolean;
   /**
    * The position of the first job that the node can run, or of the last row read if there is no such job. For a while,
@@ -298,13 +307,16 @@ export interface ForeignStream {
    */
   readonly resumeAt: StreamPlace;
   /**
-   * The number of jobs with the same due time that a claim from `resumeAt` must skip before it reaches a job that the
-   * node can run.
+   * The number of jobs that are due exactly at `resumeAt`, but that the node cannot run. A claim that starts there must
+   * skip these jobs first.
    */
   readonly hidden: number;
 }
 
-/** Asks the store to compare a node's claims with its own records, after a reply was lost. */
+/**
+ * Asks the store to compare the jobs that a node believes it has claimed with the claims that are stored. The node asks
+ * this after a reply from the store was lost.
+ */
 export interface ReconcileRequest {
   readonly buckets: readonly BucketRef[];
   /**
@@ -317,15 +329,15 @@ export interface ReconcileRequest {
 
 export interface ReconcileAnswer {
   /**
-   * Orphaned claims, each with its bucket: jobs that are claimed for the node's buckets, but are not in `known`. The
-   * node takes them over.
+   * The jobs that the store has assigned to this node, but that are missing from the request's `known` list. Each comes
+   * with its bucket. The node takes these jobs over.
    */
   readonly strays: readonly { readonly bucketId: string; readonly job: ClaimedJob }[];
   /** The ids from `unsettled` whose outcome was committed. */
   readonly recorded: readonly string[];
-  /** The ids from `recorded` whose failure started an undo. Absent if there are none. */
+  /** The ids from `recorded` of jobs that failed and must now run their compensations. Absent if there are none. */
   readonly undoing?: readonly string[];
-  /** The ids of the jobs whose claim is no longer held, and whose outcome was not recorded under that claim. */
+  /** The ids of the jobs that this node lost before it could record their outcome. */
   readonly lost: readonly string[];
   /** The ids of the buckets that the node no longer owns. */
   readonly deposed: readonly string[];

@@ -28,8 +28,9 @@ import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
  */
 export interface JobRecords<Tx = unknown> {
   /**
-   * Says which optional filters of a `JobQuery` the store supports. `errorGroups` enables the filter of the same name,
-   * `limits` enables `limit`, and `steps` enables `batchId`. The engine rejects a query with an unsupported filter.
+   * Says which optional filters of a `JobQuery` the store supports. The flag `errorGroups` enables the filter
+   * `errorGroups`, `limits` enables the filter `limit`, and `steps` enables the filter `batchId`. The engine rejects a
+   * query with an unsupported filter.
    */
   readonly features?: { readonly errorGroups?: boolean; readonly limits?: boolean; readonly steps?: boolean };
 
@@ -56,8 +57,10 @@ export interface JobRecords<Tx = unknown> {
   count(query: JobQuery): Promise<number>;
   /**
    * Reports which of the jobs have ended or do not exist. The list can have a few thousand ids, and the call must be
-   * cheap while most of the jobs are live. Without `everywhere`, the store may search only near the timestamp in each
-   * id (a UUIDv7), so a job that is reported as `absent` may still exist.
+   * cheap while most of the jobs are live.
+   *
+   * Each id is a UUIDv7, which contains a timestamp. Unless `everywhere` is true, the store may search only the history
+   * near that time. A job that is reported as `absent` may then still exist.
    */
   ended(ids: readonly string[], everywhere?: boolean): Promise<EndedAnswer>;
   /**
@@ -71,8 +74,9 @@ export interface JobRecords<Tx = unknown> {
   /** Moves one failed job out of the dead letter, so that it runs again. */
   redrive(id: string): Promise<Redriven>;
   /**
-   * Applies an action to the next few hundred matching jobs. The engine calls this method again with the returned
-   * `next`, until `next` is `undefined`. The store must wait only briefly for a locked job.
+   * Applies an action, such as cancel, to the next few hundred matching jobs. The result has a cursor, `next`. The
+   * engine passes that cursor to the following call, until `next` is `undefined`. The store must wait only briefly for
+   * a locked job.
    */
   control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep>;
   /** Counts the jobs that {@link JobRecords.control} would change now. */
@@ -83,8 +87,9 @@ export interface JobRecords<Tx = unknown> {
   holderOf?(id: string): Promise<RowHolder | undefined>;
 
   /**
-   * Stores log lines for as long as their job exists, and skips lines that are already stored. If a job then exceeds
-   * `limits`, the store deletes the job's oldest lines, and adds their number to the `gap` of the next line.
+   * Stores log lines, and skips lines that are already stored. The lines are kept for as long as their job exists. If a
+   * job's log exceeds `limits`, the store deletes its oldest lines. The number of deleted lines is added to the `gap`
+   * field of the first remaining line.
    */
   appendLogs(lines: readonly StoredLogLine[], limits: LogLimits): Promise<void>;
   /** Lists the log lines of a job, oldest first. */

@@ -27,8 +27,8 @@ export interface DeclaredLimit extends LimitNumbers {
   /** Whether the concurrency and the rate are counted per key, using a key function. */
   readonly keyed: { readonly concurrency: boolean; readonly rateLimit: boolean };
   /**
-   * The jobs that use the limit. `shared.key` is true if the jobs of that name never have a concurrency key, and so all
-   * share one count. `shared.rateKey` says the same about the rate key.
+   * The jobs that use the limit, by name. `shared.key` is true if jobs with that name never have a concurrency key, so
+   * they are all counted together. `shared.rateKey` is true if they never have a key for the rate limit.
    */
   readonly jobs: readonly {
     readonly name: string;
@@ -36,12 +36,13 @@ export interface DeclaredLimit extends LimitNumbers {
   }[];
 }
 
-/** A request for an admission, which claims jobs that are waiting for the permits of their limits. */
+/** A request to claim jobs that are waiting for a concurrency or rate limit. */
 export interface AdmissionRequest {
   readonly bucket: BucketRef;
   /**
-   * `want` and `wantAhead` mean the same as in {@link ExchangeRequest}, and both may be 0. A job may be claimed for the
-   * node's buffer (`wantAhead`) only if all of its limits have keys and none is a rate limit.
+   * `want` and `wantAhead` mean the same as in {@link ExchangeRequest}, and both may be 0. `wantAhead` claims jobs for
+   * the node's buffer. A job may be buffered only if each of its limits is a per-key concurrency limit without a rate
+   * limit.
    */
   readonly want: number;
   readonly wantAhead: number;
@@ -72,9 +73,9 @@ export interface AdmissionAnswer {
    */
   readonly cutOff: boolean;
   /**
-   * True if this request counted job starts against a rate limit. The bucket's next `admit` call confirms that the
-   * handlers were called, and the starts count from that moment. Until that confirmation, the starts count for a few
-   * seconds longer than the rate's window.
+   * True if the claimed jobs were counted against a rate limit. Their handlers have not started yet, so the bucket's
+   * next `admit` call confirms the start. The rate window for these jobs begins at that call. Without a confirmation,
+   * the jobs count for a few seconds longer than the window.
    */
   readonly counted: boolean;
   /** True if this `admit` call did nothing, because it waited for another `admit` call that did not finish in time. */
@@ -145,12 +146,13 @@ export type LimitChange =
  */
 export abstract class LimitStore {
   /**
-   * Claims, for the bucket, jobs that can get a permit from every one of their limits. Must apply the whole request or
-   * nothing.
+   * Claims jobs for the requesting bucket. A job is claimed only if every one of its limits allows it to start. Must
+   * apply the whole request or nothing.
    */
   abstract admit(request: AdmissionRequest): Promise<AdmissionAnswer>;
   /**
-   * Frees the permits that these claims have kept after a timeout or cancel. Returns `true` if any permit was freed.
+   * A handler that runs on after a timeout or cancel keeps counting against its limits. This method frees the permits
+   * of such handlers. Returns `true` if any permit was freed.
    */
   abstract releasePermits(claims: readonly ClaimRef[]): Promise<boolean>;
   /**
@@ -161,8 +163,9 @@ export abstract class LimitStore {
   /** Returns the job names from `names` for which at least one job is waiting for a limit. */
   abstract waitingNames(names: readonly string[]): Promise<readonly string[]>;
   /**
-   * Keeps the jobs of a key from starting for `forMs`. A job's key is its rate key, or its concurrency key if the rate
-   * key is empty. An empty `key` holds all jobs of the limit. This method never shortens an existing hold.
+   * Stops the jobs with the given key from starting for `forMs`. `key` is compared with a job's rate limit key, or with
+   * its concurrency key if it has no rate limit key. An empty `key` stops all jobs of the limit. This method never
+   * shortens an existing hold.
    */
   abstract hold(name: string, key: string, forMs: number): Promise<void>;
 
@@ -179,8 +182,8 @@ export abstract class LimitStore {
     which: { readonly most: number; readonly key?: string },
   ): Promise<readonly LimitKeyInfo[]>;
   /**
-   * Returns the names of the jobs in a lane that their limits allow to start, and that only need a free slot. Must
-   * finish in bounded time, however many jobs are waiting.
+   * Returns the names of the jobs in a lane that are only waiting for a free slot, because their limits would let them
+   * start. Must finish in bounded time, however many jobs are waiting.
    */
   // eslint-disable-next-line @typescript-eslint/no-unused-vars -- named for those who override it
   startableNames(_lane: string): Promise<readonly string[]> {
@@ -191,8 +194,8 @@ export abstract class LimitStore {
 }
 
 /**
- * A pseudo lane for wakeups about limits, which never contains jobs. A wakeup for this lane means that a permit is
- * free. If the wakeup has the flag `behind`, it means that a limit was changed.
+ * The lane name that is used in wakeup messages about limits. No job is ever in this lane. Such a wakeup normally means
+ * that a limit has room for another job. With the flag `behind`, it means that a limit's settings were changed.
  */
 export const LIMITS_LANE = '#limits';
 

@@ -31,8 +31,8 @@ export interface NodeRegistry {
   /** Registers a node again after it was declared dead. Returns `undefined` if another process has taken its id. */
   returnNode(node: NodeRegistration): Promise<NodeRef | undefined>;
   /**
-   * Records a heartbeat, and returns the notices about the node's canceled jobs and the state of the cluster. Should
-   * take only one round trip.
+   * Records a heartbeat of a node. The reply says which of the node's jobs were canceled, and describes the state of
+   * the cluster. Should take only one round trip.
    */
   beat(request: BeatRequest): Promise<BeatAnswer>;
   /** Lists the registered nodes, oldest first. */
@@ -43,7 +43,10 @@ export interface NodeRegistry {
    * jobs.
    */
   removeNode(node: NodeRef): Promise<void>;
-  /** Deletes the failure handlers that no node has had for `ageMs`, and returns the names of their jobs. */
+  /**
+   * Deletes the registrations of `@OnJobFailure` handlers that no node has declared for `ageMs`. Returns the names of
+   * the jobs that these handlers belonged to.
+   */
   forgetFailureHandlers(ageMs: number): Promise<readonly string[]>;
 
   /**
@@ -67,10 +70,11 @@ export interface NodeRegistry {
    */
   unservedLanes(): Promise<readonly UnservedLane[]>;
   /**
-   * Lists the lanes and priorities that need a fallback bucket: their jobs have been due for longer than `afterMs`, and
-   * no active bucket of a live node serves them. Paused lanes are left out, and so are lanes that already have an
-   * active fallback bucket. The exception is a fallback bucket that the requesting node owns without knowing it,
-   * because its id is missing from `known`.
+   * Lists the lanes and priorities that need a fallback bucket, which runs jobs that no regular bucket picks up. One is
+   * needed if jobs have been due for longer than `afterMs`, and no active bucket of a live node serves them.
+   *
+   * Paused lanes are left out, and so are lanes that already have an active fallback bucket. However, a lane is still
+   * listed if the requesting node owns its fallback bucket but did not pass that bucket's id in `known`.
    */
   starving(request: StarvingRequest): Promise<StarvingAnswer>;
   /**
@@ -82,14 +86,15 @@ export interface NodeRegistry {
   fallbackNeeded(request: FallbackNeedRequest): Promise<FallbackNeed>;
 
   /**
-   * Rescues the jobs that were claimed under older epochs of `node.id`. One crash is counted for each started job. A
-   * job with more crashes than `maxCrashRedeliveries` moves to the dead letter.
+   * Rescues the jobs that an earlier registration of the same node id had claimed, for example before a restart. One
+   * crash is counted for each started job. A job with more crashes than `maxCrashRedeliveries` moves to the dead
+   * letter.
    */
   rescueOwn(node: NodeRef, maxCrashRedeliveries: number): Promise<RescueReport>;
   /**
-   * Rescues the jobs of nodes that are gone or have exceeded the grace period, by the rules of `rescueOwn`. Many nodes
-   * may call this method at the same time, but only one node drains each bucket. Failures are reported in the result,
-   * and the next call tries again.
+   * Rescues the jobs of nodes that have left, or that have sent no heartbeat within the grace period. Crashes are
+   * counted as in `rescueOwn`. Many nodes may call this method at the same time, but only one node drains each bucket.
+   * Failures are reported in the result, and the next call tries again.
    */
   rescueLost(request: RescueRequest, signal?: AbortSignal): Promise<LostReport>;
   /**

@@ -9,8 +9,8 @@
  */
 export interface StoreTransaction {
   /**
-   * A string that identifies one transaction or savepoint. It is set if the transaction can end without Ratchet's
-   * involvement. A write that is given this string must happen inside that transaction or not at all. See
+   * A unique string that identifies this transaction or savepoint. It is set if the app can end the transaction without
+   * Ratchet noticing. The store must then write only if the connection is still inside that same transaction. See
    * {@link JobStore.enlist}.
    */
   readonly mark?: string;
@@ -20,9 +20,9 @@ export interface StoreTransaction {
    */
   readonly isForHandler?: boolean;
   /**
-   * Set if the app's database client does not report savepoints, and its commit does not wait for Ratchet's writes.
-   * Each call to Ratchet then identifies the transaction with a new `mark` string. `spentMarks` is the range of strings
-   * that are no longer in use, and that the store may forget. The range includes `from` and excludes `before`.
+   * Set for database clients that do not tell Ratchet about savepoints, and that may commit before Ratchet has finished
+   * writing. With such a client, each call to Ratchet tags the transaction with a new `mark` string. `spentMarks` is
+   * the range of old tags that the store may forget. The range includes `from` and excludes `before`.
    */
   readonly unheard?: { readonly spentMarks: readonly [from: string, before: string] };
   /**

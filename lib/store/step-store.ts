@@ -1,21 +1,21 @@
 /**
- * Declares the optional part of a store for step records, waits, signals and batches. `worker/steps/` writes the
- * records and waits, and `client/` sends signals and batches. Every write of a worker counts only while the job's claim
- * is held.
+ * Declares the optional part of a store that saves step results, signals, batches of child jobs, and what each job is
+ * waiting for. The code in `worker/steps/` saves the steps, and `client/` sends signals and batches. A worker's write
+ * takes effect only while the worker still holds its claim on the job.
  */
 import type { BatchCounts, BatchProgress } from '../jobs/batches.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { StepInfo, StepKind, StepState } from '../jobs/steps.js';
 import type { ClaimRef } from './exchange.js';
 
-/** The names of Ratchet's internal records that a store itself writes or reads. */
+/** The names of internal entries that are saved among a job's steps. A store writes or reads these entries itself. */
 export const NOTES = {
   /**
-   * Records that the undo has started, with the value `{ canceled: true }` or `{ error }`. The write that starts the
-   * undo also stores this record.
+   * Notes that the job has started to run its compensations. The value gives the cause: `{ canceled: true }` or
+   * `{ error }`. The store saves this entry in the same write that starts the compensations.
    */
   undo: '@undo',
-  /** Records that the undo is complete. */
+  /** Notes that all compensations of the job have run. */
   undone: '@undone',
   /**
    * Records that the job was redriven from the dead letter. The redrive writes this record, and the next execution
@@ -27,7 +27,10 @@ export const NOTES = {
 /** Passing this step name to {@link StepStore.noteWithin} makes the commit of the app's transaction fail. */
 export const STOPPED = '@stopped';
 
-/** The name prefix of the internal waits in which a failed step waits for its next attempt. */
+/**
+ * When a failed step waits for its next attempt, that delay is stored as a wait. The name of such a wait starts with
+ * this prefix.
+ */
 export const RETRY_WAIT = '@retry ';
 
 /** The name of the internal signal for the end of a batch. The signal's key is the batch id. */
@@ -40,8 +43,8 @@ export const BATCH_END = '@batch';
 export interface StepRecord {
   readonly name: string;
   /**
-   * A sequence number that increases in the order in which records begin. A step gets a new number when it fails
-   * permanently. Records that the store itself writes have the number 0.
+   * A sequence number that gives the order in which the job's steps and waits began. A step gets a new number when it
+   * fails permanently. Internal entries that the store writes itself have the number 0.
    */
   readonly no: number;
   readonly kind: StepKind;
@@ -50,16 +53,16 @@ export interface StepRecord {
   readonly value?: string | undefined;
   readonly error?: string | undefined;
   /**
-   * The number of attempts that ended without a result. `failures` counts those attempts that were real failures, and
-   * not outages of a service.
+   * The number of attempts of this step that did not succeed. The field `failures` is the same count without the
+   * attempts that failed because a service was down.
    */
   readonly tries: number;
   readonly failures: number;
   /** True if the step has a compensation. */
   readonly compensates: boolean;
   /**
-   * The position of this result or failure in the order in which the handler received them. Records from older releases
-   * have no position.
+   * Numbers the results and errors of a job's steps, in the order in which the handler received them. Absent if an
+   * older release saved the step.
    */
   readonly answerNo?: number | undefined;
   /**
@@ -94,7 +97,10 @@ export interface RecordPage {
   readonly next: string | undefined;
 }
 
-/** One event that can end an open wait: a signal with a key, a time, or the end of a batch. */
+/**
+ * One event that a suspended job is waiting for: a signal with a key, a point in time, or the end of a batch of child
+ * jobs.
+ */
 export interface WaitBranch {
   readonly step: string;
   readonly branch: string;
@@ -108,8 +114,9 @@ export interface WaitBranch {
 }
 
 /**
- * One atomic write of a job's records and waits, which applies only while the claim is held. The write may be repeated.
- * It also adds `STEPS_MARK` to the job's stored version, so that nodes without support for steps do not claim the job.
+ * One atomic change to the saved steps and waits of a job. It applies only while the node still holds its claim, and is
+ * safe to repeat. It also adds `STEPS_MARK` to the job's stored version, so that nodes without support for steps do not
+ * claim the job.
  */
 export interface StepWrite extends ClaimRef {
   readonly records: readonly StepRecord[];
@@ -120,17 +127,18 @@ export interface StepWrite extends ClaimRef {
    */
   readonly forget?: readonly string[];
   /**
-   * The names of open waits that must stop waiting for their signals and timers. Their records are kept for display.
+   * The names of the waits whose signals and timers must no longer wake the job. The waits stay stored, so that they
+   * can still be displayed.
    */
   readonly unawait?: readonly string[];
   /**
-   * Sets whether a cancel or a permanent failure must be followed by an undo. If absent, the setting stays unchanged.
-   * This field never stops an undo that has already started.
+   * Sets whether the job must run its compensations if it is canceled or fails permanently. If absent, the setting
+   * stays unchanged. This field never stops compensations that have already started.
    */
   readonly undo?: 'owed' | 'none' | undefined;
   /** True if the job has made progress, so the store resets its counts of failures and crashes. */
   readonly advances?: boolean;
-  /** The names of recorded steps that have been given a compensation since they were recorded. */
+  /** The names of steps that were saved without a compensation, but for which the handler now provides one. */
   readonly compensable?: readonly string[];
   /**
    * If true, the store permanently marks the job's version with `HASHED_KEYS_MARK` instead of `STEPS_MARK`. Nodes
@@ -139,11 +147,11 @@ export interface StepWrite extends ClaimRef {
   readonly hashesKeys?: boolean;
 }
 
-/** A request to check the open waits of one job. */
+/** Asks whether any signal, timer or batch that one job is waiting for is ready. */
 export interface WaitCheck extends ClaimRef {
   /**
-   * The store reads one signal for each {@link WaitBranch} that waits for a signal, plus this many extra signals for
-   * each signal name and key. If `undefined`, no signals are read.
+   * The number of extra signals to read for each signal name and key. The store first reads one signal for each
+   * {@link WaitBranch} that needs one, and then this many more. If `undefined`, no signals are read at all.
    */
   readonly signalsAhead: number | undefined;
 }
@@ -192,7 +200,10 @@ export interface OpenWaitsState {
   readonly sources: ReadonlyMap<string, SourceSignals>;
 }
 
-/** Ends the open wait named `step`. `branch` names the signal, timer or batch that ends it. */
+/**
+ * Tells the store to mark the wait named `step` as finished. `branch` says what the job received: which signal, timer
+ * or batch.
+ */
 export interface WaitEnding {
   readonly step: string;
   readonly branch: string;
@@ -223,8 +234,8 @@ export interface NewSignal {
 /** The result of {@link StepStore.wake}. */
 export interface Woken {
   /**
-   * The lanes and priorities in which jobs became due. `behind` is true if the jobs sort before other jobs that were
-   * already due.
+   * The lanes and priorities in which jobs became due. `behind` is true if the woken jobs have an earlier position in
+   * the queue than jobs that were already due.
    */
   readonly streams: readonly {
     readonly lane: string;
@@ -256,7 +267,10 @@ export interface BatchState extends Omit<BatchProgress, keyof BatchCounts | 'liv
 }
 
 export interface CheckedBatches {
-  /** The ids of the batches that this check has ended. The jobs that wait for these batches must be woken. */
+  /**
+   * The ids of the batches that this `checkBatches` call marked as ended. The jobs that wait for these batches must be
+   * woken.
+   */
   readonly ended: readonly string[];
   /** The ids of the batches whose live jobs must be canceled. */
   readonly stopping: readonly string[];
@@ -265,27 +279,28 @@ export interface CheckedBatches {
 }
 
 /**
- * Stores step records, waits, signals and batches.
+ * Stores step results, signals, batches of child jobs, and what each job is waiting for.
  *
  * A job must never keep waiting for something that has already happened, so the order of calls matters. The worker
- * writes a wait, then checks it, and only then suspends the job. A sender commits a signal, and then calls `wake`. If
- * `wake` finds the job still running, it flags the job, and recording the outcome then makes the job due immediately.
+ * first saves what the job waits for, then checks whether that has happened, and only then suspends the job. The sender
+ * of a signal commits the signal, and then calls `wake`. If the job is still running at that moment, `wake` sets a flag
+ * on it. A job with that flag becomes due again as soon as it is suspended.
  */
 export abstract class StepStore<Tx = unknown> {
   /**
-   * Returns the records of the jobs whose claims are still held, keyed by job id. The read must be a separate statement
-   * that runs after the claim. For a job with many or large records, the store returns `'large'`, and the engine calls
-   * {@link StepStore.loadPage} instead.
+   * Returns the saved steps and waits of each job, keyed by job id. Jobs whose claim was lost are left out. The read
+   * must be a separate statement that runs after the claim. If a job has too much data, the store returns `'large'` for
+   * it, and the engine calls {@link StepStore.loadPage} instead.
    */
   abstract load(claims: readonly ClaimRef[]): Promise<ReadonlyMap<string, readonly StepRecord[] | 'large'>>;
   /**
-   * Returns one page of a job's records without large results, or `undefined` if the claim is lost. Must not delay the
-   * outcomes of other jobs.
+   * Returns one page of a job's saved steps and waits, and leaves out large results. Returns `undefined` if the claim
+   * is lost. This query must not delay recording the outcomes of other jobs.
    */
   abstract loadPage(claim: ClaimRef, after: string | undefined): Promise<RecordPage | undefined>;
   /**
-   * Returns the results of the named records that have succeeded, or `undefined` if the claim is lost. Must not delay
-   * the outcomes of other jobs.
+   * Returns the results of the named steps, if they have succeeded. Returns `undefined` if the claim is lost. This
+   * query must not delay recording the outcomes of other jobs.
    */
   abstract loadResults(
     claim: ClaimRef,
@@ -294,8 +309,8 @@ export abstract class StepStore<Tx = unknown> {
   /** Rejects if the store cannot store this step name. */
   abstract requireStorable(jobName: string, step: string): Promise<void>;
   /**
-   * Writes records and waits. Each job appears at most once in `writes`. The store must preserve the JSON values
-   * exactly.
+   * Saves the steps and waits of several jobs. Each job appears at most once in `writes`. The store must preserve the
+   * JSON values exactly.
    */
   abstract write(writes: readonly StepWrite[]): Promise<Unserved>;
   /**
@@ -312,27 +327,27 @@ export abstract class StepStore<Tx = unknown> {
    */
   abstract isWritable(transaction: Tx): Promise<boolean>;
   /**
-   * Records, inside the app's transaction, that the step runs in that transaction. The call may be repeated, and must
-   * not lock anything that other sessions need. Returns a counter of the transaction's writes, which this call itself
-   * raises by one, or `undefined` if the store cannot count writes.
+   * Notes that a step runs in the app's transaction, by writing inside that transaction. The call may be repeated, and
+   * must not lock anything that other sessions need. Returns a counter of the transaction's writes, including this
+   * write. Returns `undefined` if the store cannot count writes.
    */
   abstract noteWithin(transaction: Tx, claim: ClaimRef, step: string): Promise<number | undefined>;
   /**
-   * Returns the signals and timers that have arrived for the open waits, keyed by job id. Jobs whose claims are lost
-   * are left out. This method changes nothing.
+   * For each job, returns the awaited signals that have arrived and the timers that have expired, keyed by job id. Jobs
+   * whose claims are lost are left out. This method changes nothing.
    */
   abstract checkWaits(checks: readonly WaitCheck[]): Promise<ReadonlyMap<string, OpenWaitsState>>;
   /**
-   * Ends waits by recording `{ key, value }` for each, and returns the recorded values keyed by job id and wait name. A
-   * wait whose signal no longer exists stays open. Each job appears at most once in `jobs`, and the call may be
-   * repeated.
+   * Marks the given waits as finished, and saves `{ key, value }` as the result of each. Returns those results, keyed
+   * by job id and wait name. If a signal no longer exists, the job keeps waiting. Each job appears at most once in
+   * `jobs`, and the call may be repeated.
    */
   abstract endWaits(
     jobs: readonly WaitEndings[],
   ): Promise<Unserved & { readonly values: ReadonlyMap<string, ReadonlyMap<string, string>> }>;
   /**
-   * Lists the steps of a live or ended job for display, in the order in which they began. With `results`, only that
-   * many of the last steps need to include their result.
+   * Lists the steps of a live or ended job for display, in the order in which they began. If `results` is 10, for
+   * example, only the last 10 steps need to include their result.
    */
   abstract steps(jobId: string, results?: number): Promise<readonly StepInfo[]>;
 
@@ -342,13 +357,16 @@ export abstract class StepStore<Tx = unknown> {
    */
   abstract signal(signal: NewSignal, transaction?: Tx): Promise<void>;
   /**
-   * Wakes each waiting job whose signal has arrived or whose batch has ended, by making the job due. Only events that
-   * are committed and not yet processed count. Must not wait for locks.
+   * Wakes the waiting jobs whose signal has arrived or whose batch has ended, by making them due. This considers only
+   * committed signals and batches that no earlier call has handled. Must not wait for locks.
    */
   abstract wake(): Promise<Woken>;
   /** Returns `true` if a job is currently waiting for this signal. */
   abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;
-  /** Returns `true` if any job is at a wait, or any batch is open. */
+  /**
+   * Returns `true` if any job is suspended at a sleep or a wait for a signal, or if any batch of child jobs is
+   * unfinished.
+   */
   abstract isInUse(): Promise<boolean>;
 
   /**
@@ -362,8 +380,9 @@ export abstract class StepStore<Tx = unknown> {
    */
   abstract closeBatch(id: string, how: 'sent' | 'stopped', transaction?: Tx): Promise<void>;
   /**
-   * Ends the batches that are closed and have no live job, and stops the batches with too many failures. Checks either
-   * the batches in `ids`, or one page of all open batches.
+   * Checks batches of child jobs. A batch is marked as ended if it accepts no more jobs and all of its jobs have ended.
+   * A batch with too many failures is stopped. One call checks either the batches in `ids`, or one page of all
+   * unfinished batches.
    */
   abstract checkBatches(
     which: { readonly ids: readonly string[] } | { readonly after: string | undefined },

@@ -14,8 +14,8 @@ export type StoreFaultKind =
    */
   | 'rolled_back'
   /**
-   * The reply was lost, so the request may or may not have been committed. The worker calls `reconcile` before it
-   * continues.
+   * The reply was lost, so the request may or may not have been committed. Before it continues, the worker calls
+   * `reconcile` to find out which jobs it has claimed.
    */
   | 'unknown'
   /**
@@ -23,7 +23,10 @@ export type StoreFaultKind =
    * out of connections, or a lock timed out.
    */
   | 'unavailable'
-  /** The partition for the day does not exist. Ratchet creates it and sends the request again. */
+  /**
+   * A table that is partitioned by day has no partition for the required day. Ratchet creates the partition and sends
+   * the request again.
+   */
   | 'missing_partition'
   /** One row of the request is invalid. Ratchet splits the request to find that row. */
   | 'bad_row'
@@ -114,9 +117,9 @@ export function isReadOnlyFault(error: unknown): boolean {
 }
 
 /**
- * True if the server itself is the cause: it is unreachable or read-only, or lacks disk, memory or connections. No row
- * is to blame then, even if other rows succeed in the meantime. Locks and timeouts are excluded, because a single row
- * can cause them.
+ * True if the request failed because the server is unreachable or read-only, or lacks disk, memory or connections. Such
+ * a failure is never caused by the data in one row. Lock waits and timeouts do not count, because a single row can
+ * cause them.
  */
 export function isServerFault(error: unknown): boolean {
   const kind = faultKindOf(error);

@@ -1,7 +1,7 @@
 /**
- * Declares the maintenance work that only a specific store needs, such as creating partitions for the coming days.
- * `worker/maintenance/` runs the tasks without knowing what they do, and the worker runs a `Repair` after a failed
- * write.
+ * Declares the maintenance work that only a specific store needs, such as creating partitions for the coming days. The
+ * code in `worker/maintenance/` runs these tasks without knowing what they do. This file also declares `Repair`, which
+ * the worker runs to remove the cause of a failed write.
  */
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
 import type { RetentionRequest, RetentionResult } from './upkeep.js';
@@ -44,7 +44,8 @@ export interface Repair {
   /** The name that appears in the log if the repair fails. */
   readonly name: string;
   /**
-   * Runs the repair. With `minimal`, a handler is waiting, so the store should repair only what the failed write needs.
+   * Runs the repair. The worker passes `'minimal'` when a job's handler is waiting for the failed write. The store
+   * should then repair only what that write needs.
    */
   run(extent?: 'minimal'): Promise<unknown>;
 }

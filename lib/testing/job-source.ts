@@ -1,8 +1,9 @@
 /**
- * Claims and settles jobs for `RatchetTester`, one at a time, with the same store requests that a worker sends.
- * `exchange` settles and claims jobs, and `admit` claims jobs with limits. On its first claim, this class registers as
- * a node, and rescues the jobs that an earlier process with the same node id left running. It opens a bucket for each
- * lane that it searches.
+ * Claims jobs and records their outcomes for `RatchetTester`, one job at a time. It sends the same store requests as a
+ * worker: `exchange` in general, and `admit` to claim jobs with limits.
+ *
+ * On its first claim, this class registers as a node, and rescues the jobs that an earlier process with the same node
+ * id left running. It opens a bucket for each lane that it searches.
  */
 import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
@@ -43,7 +44,8 @@ const SILENT = { log: () => {}, warn: () => {}, error: () => {} };
 export interface JobSourceParts extends Services<['schedules', 'events', 'handlers', 'nodeId']> {
   readonly store: Pick<StoreConnection, 'jobs' | 'queue' | 'nodes' | 'limits' | 'testing'>;
   /**
-   * Undefined if the app has a private store. A private store uses the tester's clock, which does not move by itself.
+   * Set if other applications may use the same store. Undefined if the app has its own memory store, whose clock only
+   * moves when the test moves it.
    */
   readonly shared: SharedStore | undefined;
   readonly settings: WorkerSettings;
@@ -58,8 +60,8 @@ export interface ClaimAnswer {
 }
 
 /**
- * The result of settling a job. `undoing` means that the job failed, but stays live so that its undo can run. `lost`
- * means that the claim was no longer held, so the outcome was discarded.
+ * The result of recording a job's outcome. `undoing` means that the job failed, but stays live so that its
+ * compensations can run. `lost` means that the claim was no longer held, so the outcome was discarded.
  */
 export type Settled = 'recorded' | 'undoing' | 'lost';
 
@@ -83,8 +85,8 @@ export class JobSource {
   /** The lanes, in the order in which they are searched for a job. */
   get lanes(): string[] {
     const { handlers, settings } = this.parts;
-    // A real node runs schedules of scope `node` without a lane. The tester runs them as jobs, so it needs their lanes
-    // too.
+    // A real node runs schedules with `scope: 'node'` in memory, so they need no lane there. The tester runs them as
+    // stored jobs, so it must search their lanes too.
     const ofNode = handlers.schedules().map(({ spec }) => spec.template.lane);
     return lanesOfNode(settings, [...handlers.lanes(), ...ofNode]).map(({ lane }) => lane);
   }
@@ -101,7 +103,7 @@ export class JobSource {
   }
 
   /**
-   * Claims the next job. A job with limits comes with all of its permits, unless it was enqueued without its limits.
+   * Claims the next job. If the job was enqueued with limits, the claim also takes a permit from each of them.
    *
    * @param name - If set, only a job with this name is claimed.
    */
@@ -129,8 +131,9 @@ export class JobSource {
   }
 
   /**
-   * Keeps the permits of a job whose handler still runs. A real node does this in the request that ends the claim. The
-   * tester can use a separate request, because it claims nothing in between.
+   * Makes a job keep counting against its limits while its handler runs on after a timeout or cancel. A real node does
+   * this in the request that records the outcome. The tester can use a separate request, because it claims nothing in
+   * between.
    */
   async keepPermits(job: ClaimedJob, forMs: number): Promise<void> {
     const bucket = this.#claims.get(job.id);
@@ -159,7 +162,10 @@ export class JobSource {
     return ms < 0 ? ms : ms + this.#roundingMs;
   }
 
-  /** Cleans up a shared store. A private store is left unchanged, so that a test can still read it. */
+  /**
+   * Cleans up if other applications share the store. The app's own memory store is left unchanged, so that a test can
+   * still read it.
+   */
   async close(): Promise<void> {
     if (!this.shared) return;
     await this.shared.close();
@@ -192,28 +198,30 @@ export class JobSource {
 
   /**
    * Tries to claim a job with limits first, and then a job without limits, as a real node does. The first attempt
-   * claims nothing if a job without limits is next in line.
+   * claims nothing if a job without limits should run earlier.
    */
   async #claim(handlers: readonly HandlerFilter[]): Promise<ClaimAnswer> {
     let nextDueInMs: number | undefined;
     for (const lane of this.lanes) {
       const bucket = await this.#bucketOf(lane);
-      // Read `only` after opening the bucket. Opening the first bucket adds the jobs that an earlier process left
-      // running.
+      // `shared.only` lists the jobs that this application may claim. Read it after opening the bucket, because opening
+      // the first bucket adds the jobs that an earlier process left running.
       const asked = { want: 1, handlers, only: this.shared?.only };
       for (let alone = false; ; alone = true) {
         const admission = await this.#admit(this.#request(bucket, asked), alone);
         const answer = admission?.claimed.length ? admission : await this.#exchange(bucket, asked);
         const [job] = answer.claimed;
         if (job) {
-          // The store creates the jobs of failure handlers itself, so such a job was not recorded at enqueue.
+          // Remember that this job belongs to this application. That normally happens at enqueue, but the store creates
+          // the jobs of `@OnJobFailure` handlers itself.
           this.shared?.traces.noteJob(job.id);
           this.#claims.set(job.id, bucket);
           return { job, nextDueInMs: undefined };
         }
         nextDueInMs = Math.min(nextDueInMs ?? Infinity, answer.nextDueInMs ?? Infinity);
-        // A `nextDueInMs` of 0 from `admit` means "try again now". Either `admit` left the slot free for a job without
-        // limits, which was then not claimed, or it only checked limit keys that had no job to start.
+        // A `nextDueInMs` of 0 from `admit` means "try again now". This happens if `admit` kept the slot free for a job
+        // without limits, but no such job was claimed. It also happens if `admit` checked only some keys of a limit,
+        // and found no job to start.
         if (admission?.nextDueInMs !== 0) break;
       }
     }
@@ -257,8 +265,8 @@ export class JobSource {
   }
 
   /**
-   * Returns the time until a job with limits can start, and whether such a job can start now. The reply of `admit` does
-   * not have this information. It only says when to poll again, which is every second while any job waits.
+   * Returns the time until a job with limits can start, and whether such a job can start now. `LimitStore.admit` cannot
+   * tell this. Its reply only says when to poll again, which is every second while any job waits.
    */
   async #nextLimitedStart(
     handlers: readonly HandlerFilter[],

@@ -19,7 +19,8 @@ import { VirtualClock } from './virtual-clock.js';
 /**
  * Returns the providers that replace Ratchet's own in an application under test.
  *
- * @param baseMs - Returns the current time without the amount by which the tester has moved the clock.
+ * @param baseMs - Returns the base time of the test clock. When a test advances the clock, that amount is added to this
+ * time.
  */
 export function manualProviders(baseMs: () => number): FactoryProvider[] {
   return [

@@ -157,8 +157,8 @@ function resolveTestingOptions(options: TestingOptionsInput, clock: Clock): Reso
     if (!MODULE_ONLY_OPTIONS.includes(key)) settings[key] = value;
   }
   const resolved = resolveOptions({ ...settings, store: new MemoryStore(clock, { isRealTime: false }) });
-  // With `worker: false`, an app may boot with transactional handlers and no database. The tester throws only when such
-  // a handler is about to run.
+  // A worker refuses to boot if it has transactional handlers but no database. Setting `worker: false` avoids that
+  // check, so the test fails only when such a handler is about to run.
   return { ...resolved, handlerTransactions: undefined, engine: { ...resolved.engine, worker: false } };
 }
 
@@ -195,10 +195,11 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
       [...INTAKE_SERVICES, 'clock'],
       (given) => new ImmediateIntake({ ...intakeOptions(given), clock: given.clock }),
     ),
-    // This scheduler gets no access to transactions, so it ignores a transaction that is passed with a schedule change.
+    // In tests, `RecurringScheduler` has no access to transactions. It ignores a `transaction` that is passed to
+    // `create`, `update` and similar methods.
     providerWithServices(RecurringScheduler, RECURRING_SERVICES, recurringScheduler),
-    // This `RatchetLimits` emits no events, so a pause or hold in a test's setup does not appear in the events that the
-    // test asserts.
+    // In tests, `RatchetLimits` emits no events. Pausing a limit in a test's setup then adds nothing to the events that
+    // the test asserts.
     factoryProvider(
       RatchetLimits,
       [LimitStore, ClusterMessages],

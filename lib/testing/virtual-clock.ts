@@ -11,7 +11,10 @@ export class VirtualClock extends Clock {
   #movedMs = 0;
   readonly #timers = new Set<Timer>();
 
-  /** @param base - Returns the time without the tester's moves. This is either a fixed time or the real time. */
+  /**
+   * @param base - Returns the time to which the test's clock advances are added. This is either a fixed time or the
+   * real time.
+   */
   constructor(private readonly base: () => number) {
     super();
   }

@@ -31,9 +31,7 @@ export type JobActionKind = (typeof JOB_KINDS)[number];
 export interface BulkAction {
   readonly kind: JobActionKind;
   readonly filter: JobFilter;
-  /**
-   * The cutoff time of the filter. Jobs that were enqueued later (for a redrive: that failed later) are not affected.
-   */
+  /** The action skips jobs that were enqueued after this time. A redrive skips jobs that failed after this time. */
   readonly asOf?: Date;
 }
 

@@ -49,8 +49,8 @@ interface Wording {
   readonly past: string;
   readonly thing: string;
   /**
-   * A sentence about the consequences, if the verb does not make them clear. It is used for both the preview and the
-   * result.
+   * A sentence that explains the consequences of the action, if its verb (such as "pause") does not make them clear. It
+   * is shown in both the preview and the result.
    */
   readonly effect?: string;
 }
@@ -161,8 +161,8 @@ const NOW = { delay: 0 } as const;
 /** The maximum number of values that a sentence lists for one filter condition. */
 const MAX_LISTED_VALUES = 5;
 /**
- * The preview of a cancel or abandon counts the jobs exactly if the estimate is below this number. An estimate is based
- * on a sample and can miss this many jobs, and "about 0 jobs" would be misleading before an irreversible action.
+ * If a cancel or abandon is estimated to affect fewer jobs than this, its preview counts them exactly. An estimate is
+ * based on a sample and can miss this many jobs, and "about 0 jobs" would be misleading before an irreversible action.
  */
 const MIN_ESTIMATED_JOBS = 10_000;
 
@@ -232,8 +232,8 @@ export async function performAction(
       ...(leftOut > 0 && { leftOut }),
     };
   }
-  // Build the note about steps before performing the action. The note needs a query, and if that query failed
-  // afterwards, a completed action would be reported as failed.
+  // Query how the action affects jobs with steps before performing it. If this query ran afterwards and failed, a
+  // completed action would be reported as failed.
   const note = await stepsNote(services, action);
   const result = await actOnTarget(services, action);
   if (result === true) return { sentence: doneSentence(action) + note, changed: 1 };
@@ -255,8 +255,8 @@ export function interruptedSentence(action: Action, changed: number): string {
 }
 
 /**
- * Describes what a bulk redrive or cancel would do to jobs with steps. Each sentence starts with a space, and is
- * omitted if its count is 0.
+ * Describes what a bulk redrive or cancel would do to jobs with steps. There is one sentence for each count that is not
+ * 0, and each sentence starts with a space.
  */
 function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: WorkflowCounts): string {
   const note = (count: number | undefined, effect: string): string =>
@@ -282,7 +282,7 @@ function leftOutNote(verb: string, leftOut = 0): string {
 }
 
 /**
- * Returns extra sentences for cases in which steps or signals make an action behave differently than its verb suggests.
+ * Returns extra sentences for the operator if an action has an unexpected effect because of a job's steps or signals.
  */
 async function stepsNote(
   { scheduler, steps, store }: Services,

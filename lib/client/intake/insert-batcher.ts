@@ -37,8 +37,9 @@ export interface InsertBatcherSettings {
 }
 
 /**
- * Enqueue calls that may share an insert: either all calls without a parent job, or all calls from one execution of a
- * parent. Different parents are kept apart, because the whole insert is rejected if a parent has lost its claim.
+ * Enqueue calls that may be combined into one insert. Calls without a parent job share one queue, and each execution of
+ * a parent job has its own queue. The reason is that the whole insert is rejected if the node has lost its claim on a
+ * parent.
  */
 type Queue = WaitingCall[];
 
@@ -46,9 +47,9 @@ type Queue = WaitingCall[];
  * Saves jobs that are enqueued at the same moment with a single insert. There is no batching timer. The first insert is
  * sent at the end of the current event loop tick, and calls that arrive while inserts are running join the next insert.
  *
- * Use this class only for jobs without keys, outside transactions. A key that an open transaction has locked would
- * block all other jobs of the insert. If a single row makes an insert fail, the group is split until that row's call is
- * alone, so that the other calls still succeed.
+ * Use this class only outside transactions, and only for jobs without a business key or idempotency key. A key that an
+ * open transaction has locked would block all other jobs of the insert. If one invalid job makes an insert fail, the
+ * insert is retried in smaller parts, so that the other calls still succeed.
  */
 export class InsertBatcher {
   readonly #queues = new Map<string, Queue>();
@@ -117,8 +118,8 @@ export class InsertBatcher {
   }
 
   /**
-   * Takes the calls for the next insert from the first queue. If calls remain in that queue, the queue moves to the
-   * back, so that the other queues are not starved.
+   * Takes the enqueue calls for the next insert from the queue at the front of the list. If calls remain in that queue,
+   * it moves to the back of the list, so that the other queues get their turn.
    */
   #take(): WaitingCall[] {
     for (const [queueKey, queue] of this.#queues) {
@@ -142,8 +143,8 @@ export class InsertBatcher {
   }
 
   /**
-   * Inserts a group and resolves or rejects each call. Never rejects.
-   * Returns the insert error if the whole group was rejected with that error, and otherwise `undefined`.
+   * Inserts the jobs of several enqueue calls together, and resolves or rejects each call. This method itself never
+   * rejects. It returns the insert's error if that error made all of the calls fail, and otherwise `undefined`.
    */
   async #save(group: readonly WaitingCall[]): Promise<unknown> {
     if (group.length === 0) return undefined;
@@ -219,7 +220,7 @@ export class KeyedInsertQueue {
 
   /** Runs `work` once no earlier call in this process holds any of these keys. Rejects if `work` rejects. */
   async run<T>(keys: readonly string[], work: () => Promise<T>): Promise<T> {
-    // The call queues up for all of its keys in one synchronous step, so two calls can never deadlock.
+    // The call joins the queues of all of its keys in one synchronous step, so two calls can never deadlock.
     const before = keys.map((key) => this.#tails.get(key) ?? Promise.resolve());
     let done = (): void => undefined;
     const finished = new Promise<void>((resolve) => (done = resolve));

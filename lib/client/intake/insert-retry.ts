@@ -35,8 +35,8 @@ const DEADLINE_MS = 60_000;
 /** The number of job ids that are looked up in parallel after a lost reply. */
 const PARALLEL_LOOKUPS = 4;
 /**
- * After a lost reply, if more than this many jobs with idempotency keys may be unsaved, they are inserted again instead
- * of being looked up one by one.
+ * When the reply to an insert is lost, jobs with idempotency keys are normally looked up one by one. If there are more
+ * of them than this, they are simply inserted again.
  */
 const MAX_LOOKUPS = 100;
 
@@ -65,7 +65,8 @@ export class InsertRetry {
    * Inserts all of the jobs or none, like `JobStore.insert`. Rejects with the store's last error, or with an error of
    * kind `unknown` if an attempt may have committed.
    *
-   * @param lost - Holds the error of an earlier attempt that the caller made, and whose reply was lost.
+   * @param lost - Pass this if you have already tried to insert these jobs and got no reply. It holds the error of that
+   * attempt.
    */
   async insert(
     jobs: readonly NewJob[],
@@ -73,7 +74,10 @@ export class InsertRetry {
     lost?: { readonly error: unknown },
   ): Promise<readonly Inserted[]> {
     const startedAt = performance.now();
-    /** Holds the error of the first attempt that may have committed. Later failures do not remove that doubt. */
+    /**
+     * Holds the error of the first insert attempt that got no reply. That attempt may have saved the jobs, even if all
+     * later attempts fail.
+     */
     let doubt = lost;
     let clash = false;
     for (let attempt = 0; ; attempt += 1) {
@@ -83,9 +87,9 @@ export class InsertRetry {
       } catch (error) {
         const kind = faultKindOf(error);
         if (kind === 'unknown') doubt ??= { error };
-        // If the reply to an earlier attempt was lost, `bad_row` may only mean a duplicate id: that attempt committed
-        // just after we looked for its jobs. So look for the jobs again and retry. If `bad_row` persists, the row
-        // really is invalid.
+        // After a lost reply, a `bad_row` error may only mean a duplicate id. This happens if the earlier insert
+        // committed just after we looked for its jobs. So look for the jobs again and retry. If `bad_row` persists, the
+        // row really is invalid.
         const isTemporary =
           kind === 'rolled_back' ||
           kind === 'unavailable' ||
@@ -120,9 +124,9 @@ export class InsertRetry {
     //   run.
     const answers = await this.store.insert(missing);
     const inserted = new Map(missing.map(({ id }, index) => [id, recognizeOwnJob(id, answers[index])]));
-    // The store skips a job (`left_out`) when another job of the insert is rejected. If that other job only conflicted
-    // with its own row from the earlier attempt, then that attempt saved both jobs. So report `left_out` only if a job
-    // was really rejected.
+    // The store skips a job (`left_out`) when another job of the same insert is rejected. In a retry, the rejection may
+    // only mean that the first attempt did commit, and so saved both jobs. Report `left_out` only if a job was rejected
+    // for a real reason.
     const refused = [...inserted.values()].some(
       ({ outcome }) => outcome === 'held' || outcome === 'disabled',
     );
@@ -134,9 +138,9 @@ export class InsertRetry {
 
   /**
    * Returns the jobs that must be sent again after the reply to an insert was lost. An insert is atomic, so looking up
-   * one job shows whether the insert committed. The last job that a commit would certainly have created is used,
-   * because it is the least likely to have been deleted already. After a duplicate id error (`clash`), every job is
-   * looked up.
+   * one job shows whether the insert committed. That job must be one that cannot have been skipped as a duplicate. The
+   * last such job is chosen, because it is the least likely to have run and been deleted already. After a duplicate id
+   * error (`clash`), every job is looked up.
    */
   async #findMissing(jobs: readonly NewJob[], clash: boolean): Promise<readonly NewJob[]> {
     if (clash) return await this.#lookUpEach(jobs);
@@ -184,8 +188,8 @@ function hasIdempotencyKey({ idempotencyKey }: NewJob): boolean {
 }
 
 /**
- * Converts the result of a repeated insert to `created` if the job conflicts only with itself. In that case the earlier
- * attempt did commit, and only its reply was lost.
+ * Corrects the result of a retried insert. If the job conflicts only with its own row, the first attempt did commit and
+ * only its reply was lost. The result is then changed to `created`.
  */
 function recognizeOwnJob(id: string, answer: Inserted | undefined): Inserted {
   const isOwnJob =

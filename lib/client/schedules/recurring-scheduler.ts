@@ -142,7 +142,8 @@ export class RecurringScheduler {
   }
 
   /**
-   * Resumes a schedule that is paused or has a `fault`. The schedule continues with its next occurrence.
+   * Resumes a schedule that was paused, or that has stopped because of an error (see `fault`). The schedule continues
+   * with its next occurrence.
    *
    * @returns `false` if there was nothing to resume.
    * @throws RecurringScheduleNotFoundError

@@ -55,8 +55,8 @@ export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = Sch
   } & SchedulePayload<NoInfer<In>>;
 
 /**
- * The settings that `update` can change without naming the job. An omitted setting keeps its value, and `null` removes
- * a setting.
+ * The settings that you can pass to `RecurringScheduler.update` without also passing `job`. An omitted setting keeps
+ * its value, and `null` removes a setting.
  */
 export type ScheduleChanges = Omit<ScheduleOptions, 'backoff' | 'timeout'> & {
   expression?: RuleSource | undefined;
@@ -67,8 +67,9 @@ export type ScheduleChanges = Omit<ScheduleOptions, 'backoff' | 'timeout'> & {
 };
 
 /**
- * The changes that you pass to `RecurringScheduler.update`. If you pass `job`, the payload is typed by that definition.
- * A `job` with a different name also replaces the lane, priority and retry settings, unless the patch sets them too.
+ * The changes that you pass to `RecurringScheduler.update`. If you pass `job`, its definition determines the type of
+ * the payload. If you switch to a job with a different name, the schedule also takes over that job's lane, priority and
+ * retry settings. Values that you pass explicitly take precedence.
  */
 export type RecurringSchedulePatch<In = unknown, Out = In, Result = unknown> =
   | (ScheduleChanges & { job: JobDefinition<In, Out, Result> } & SchedulePayload<NoInfer<In>>)
@@ -106,8 +107,8 @@ export interface TriggerOptions {
 /** The result of `RecurringScheduler.trigger`. */
 export interface TriggeredOccurrence {
   /**
-   * `skipped` or `waiting` means that an earlier job of the schedule has not ended, or that another job holds the
-   * business key (see `heldBy`).
+   * Whether the run was enqueued. It is `skipped` or `waiting` if an earlier job of the schedule has not ended, or if
+   * another job holds the schedule's business key (see `heldBy`).
    */
   readonly outcome: 'enqueued' | 'skipped' | 'waiting';
   readonly scheduledFor: Date;

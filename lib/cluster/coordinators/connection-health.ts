@@ -30,8 +30,8 @@ export const LISTEN_TIMING: ListenTiming = {
 };
 
 /**
- * Returns a function that takes how long the lost connection lasted, and returns the delay before the next attempt to
- * connect.
+ * Returns a function that computes the delay before the next attempt to reconnect. Its argument is how long the lost
+ * connection had been open.
  */
 export function reconnectPace(timing: ListenTiming): (lastedMs: number) => number {
   const pace = { firstMs: timing.firstRetryMs, maxMs: timing.lastRetryMs, jitter: 0.5 };

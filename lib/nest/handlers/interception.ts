@@ -1,7 +1,7 @@
 /**
- * Subscribes to the Observable of a handler's interceptors. Nest would use `lastValueFrom`, which never unsubscribes,
- * so an interceptor's `finalize` would not run when the handler is suspended at a wait. `HandlerEnhancers` builds its
- * calls with the context creator from this file.
+ * Subscribes to the Observable that a handler's interceptors return. Nest would use `lastValueFrom`, which never
+ * unsubscribes. An interceptor's `finalize` would then not run when the handler is suspended, for example to wait for a
+ * signal. `HandlerEnhancers` uses this file to build its handler calls.
  */
 import { setImmediate } from 'node:timers';
 import type { ExternalContextCreator } from '@nestjs/core';
@@ -26,9 +26,9 @@ interface InterceptorsConsumer {
 }
 
 /**
- * Returns a copy of Nest's context creator in which Ratchet subscribes to the Observables. The app's own creator is not
- * changed. Wrapping the handler method instead would change what `context.getHandler()` returns in guards and
- * interceptors.
+ * Returns a copy of Nest's `ExternalContextCreator` that lets Ratchet subscribe to the interceptors' Observable itself.
+ * The original is not changed. Wrapping the handler method instead would change what `context.getHandler()` returns in
+ * guards and interceptors.
  */
 export function subscribingCreator(creator: ExternalContextCreator, owner: string): ExternalContextCreator {
   const { interceptorsConsumer: nest } = creator as unknown as { interceptorsConsumer: InterceptorsConsumer };

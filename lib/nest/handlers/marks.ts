@@ -12,9 +12,9 @@ import type { ReadScheduleOptions } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 
 /**
- * The metadata that `@Job` or `@OnJobFailure` stores. The mark is stored twice: on the function, and on the prototype
- * under the method name. If only the second copy exists, something has replaced the method, and discovery throws an
- * error.
+ * The metadata that `@Job` or `@OnJobFailure` stores for a method. It is stored twice: on the method's function, and on
+ * the class prototype under the method's name. If only the prototype has it, other code has replaced the method, and
+ * Ratchet throws an error at startup.
  */
 export interface JobMark {
   /** The definition of the jobs that the method runs. */
@@ -35,11 +35,15 @@ export function decoratorOf({ definition, failureOf }: Pick<JobMark, 'definition
   return failureOf ? `@OnJobFailure("${failureOf.name}")` : `@Job("${definition.name}")`;
 }
 
-/** The validated arguments of one `@Recurring`. Discovery later adds the defaults that depend on the module options. */
+/**
+ * The validated arguments of one `@Recurring` decorator. Defaults that depend on the module options are added later,
+ * when Ratchet scans the providers.
+ */
 export interface RecurringDeclaration {
   readonly source: RuleSource;
   /**
-   * The id of the schedule. If `undefined`, the id is `Class.method`, with the class of the provider instance.
+   * The id of the schedule. If `undefined`, the id is `Class.method`, where `Class` is the provider's own class, even
+   * if the method is inherited.
    */
   readonly id: string | undefined;
   readonly scope: RecurringScope;

@@ -60,7 +60,8 @@ const patterns = new Map<string, WallPattern>();
 export function wallPattern(text: string, hashSeed: string, owner: string): WallPattern {
   const fields = cronFields(text, owner);
   const written = fields.join(' ');
-  // The seed only matters if the expression contains the hash symbol H. The H in the name THU does not count.
+  // The seed is only part of the cache key if the expression uses `H`, whose value is derived from the seed. The H in
+  // THU (Thursday) does not count.
   const key = /(?<![A-Z])H/i.test(written) ? jsonText([written, hashSeed]) : written;
   const known = patterns.get(key);
   if (known) return known;
@@ -131,9 +132,10 @@ function cronFields(text: string, owner: string): string[] {
 }
 
 /**
- * Rewrites two mistakes that the `cron` package accepts but Ratchet rejects, so that an adopted `@Cron` method keeps
- * its times. A step that is larger than its field becomes the first value of the range. A month or weekday name in the
- * wrong field becomes its number. Any other expression is returned unchanged.
+ * Rewrites two mistakes that the `cron` package accepts but Ratchet rejects, so that a `@Cron` method keeps its times
+ * when Ratchet takes it over. A step that is too large, such as `/90` for minutes, is replaced by the first value of
+ * its range. A month or weekday name in the wrong field is replaced by its number. Any other expression is returned
+ * unchanged.
  */
 export function normalizeLenientCron(text: string): string {
   const fields = text.trim().split(/\s+/);

@@ -14,8 +14,8 @@ export interface KnownKeys {
 }
 
 /**
- * Returns the result for each job of one insert, as if the earlier jobs of the same call were already stored. If any
- * result is `held`, the store must insert none of the jobs.
+ * Returns the result for each job of one insert. Each job's keys are checked against the stored jobs, and against the
+ * jobs before it in the list. If any job's business key is taken (`held`), the store must insert none of the jobs.
  */
 export function checkKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
   const holders = new Map<string, string>();
@@ -35,7 +35,7 @@ function checkBusinessKey(job: NewJob, holders: Map<string, string>, known: Know
   if (businessKey === undefined) return { outcome: 'created', id };
   const stored = holders.has(businessKey) ? undefined : known.holderOf(businessKey);
   const holder = holders.get(businessKey) ?? stored?.id;
-  // A job that needs an undo cannot be replaced, just like a running job.
+  // Like a running job, a job whose completed steps have compensations cannot be replaced.
   const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
   if (holder === undefined || (stored && onConflict === 'replace' && !running)) {
     holders.set(businessKey, id);

@@ -77,8 +77,9 @@ export class PostgresBucketStore extends BucketStore {
   }
 
   /**
-   * Drains a node in two transactions. Otherwise, the node's row would stay locked while the drain waits for claims in
-   * progress, and that would block the node's heartbeats.
+   * Drains a node, so that it claims no more jobs. This takes two transactions, because the drain waits for claims in
+   * progress. A single transaction would keep the node's row locked during that wait, and so block the node's
+   * heartbeats.
    */
   override async drainNode(id: string): Promise<DrainedNode | undefined> {
     const node = await this.#node(cordonNode, [this.#session.offsetMs, id]);

@@ -8,8 +8,8 @@ import type { PostgresSession } from './session.js';
 import type { MakeStatement } from './sql.js';
 
 /**
- * Stores leases in the table `lease`, and uses the job store's service connection and clock. The job store opens and
- * closes that connection.
+ * Stores leases (locks that expire) in the table `lease`. This class uses the job store's clock, and its connection for
+ * background work. The job store opens and closes that connection.
  */
 export class PostgresLockStore extends LockStore {
   readonly #session: PostgresSession;

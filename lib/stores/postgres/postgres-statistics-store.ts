@@ -121,8 +121,8 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
   }
 
   /**
-   * Saves a sample of the backlog if this connection may write. No transaction is used, because a process that stalled
-   * before its commit would keep rows locked that every node writes.
+   * Saves the current size of the backlog for the backlog chart, if this connection may write. No transaction is used,
+   * because all nodes write the same rows. A process that stalled before its commit would keep those rows locked.
    */
   async #saveSampleIfAllowed(backlog: readonly BacklogView[]): Promise<void> {
     const allowed = await this.session.app(selectMayWrite);

@@ -73,8 +73,8 @@ export class PostgresSession {
   }
 
   /**
-   * The last generation of the database that this process has checked. A new generation starts after each failover or
-   * crash (see failover/generation.ts).
+   * The database's generation when this process last checked it. The generation is a value that changes after each
+   * failover or crash of the database (see failover/generation.ts).
    */
   get generation(): string {
     return this.#generation;
@@ -130,8 +130,9 @@ export class PostgresSession {
   }
 
   /**
-   * Sends a statement that must use index scans. In a worker, the dedicated connections already force such plans. Other
-   * processes must not open these connections, so they use a transaction with the same settings instead.
+   * Sends a statement that must use index scans. A worker sends it on one of its dedicated connections, which always
+   * force index scans. A process without a worker has no such connections, so it forces index scans inside a
+   * transaction instead.
    */
   async pinned(
     on: 'service' | 'record',
@@ -256,8 +257,8 @@ export function retryOnRollback<T>(work: () => Promise<T>): Promise<T> {
 
 /**
  * Sets `lock_timeout` to `$1`, and forces index scans for the current transaction. The app's connections do not force
- * index scans by default. Without that, a table with no statistics could be sorted completely for each chunk of rows
- * that is read.
+ * index scans by default. On a table without statistics, PostgreSQL might then sort all rows just to return the next
+ * few.
  */
 export const setForStep: MakeStatement = () => ({
   text: `select set_config('lock_timeout', $1::text, true), set_config('enable_seqscan', 'off', true),
@@ -291,8 +292,8 @@ export function ownTransaction<T>(
 export type RunQuery = (statement: Statement, parameters: readonly unknown[]) => Promise<Row[]>;
 
 /**
- * The strings from a handler that must be stored: its outcome, even if that arrives late, or its progress (`value`).
- * All fields except `error` contain JSON.
+ * The strings that a handler has produced and that must be stored: its result, its error or its progress (`value`).
+ * This includes an outcome that arrives late. All fields except `error` contain JSON.
  */
 interface HandlerOutput {
   readonly error?: string;
@@ -301,7 +302,7 @@ interface HandlerOutput {
   readonly value?: string;
 }
 
-/** The strings of one job or schedule, by the field names that an error message should show. */
+/** The strings of one job or schedule that are to be stored. Each key is the field name to show in an error message. */
 type Fields = Readonly<Record<string, string | undefined>>;
 
 const OUTPUT_FIELDS = ['error', 'result', 'progress', 'value'] as const;
@@ -309,8 +310,8 @@ const BEYOND_ASCII = /\P{ASCII}/gu;
 const UNTRANSLATABLE = '22P05';
 
 /**
- * For a batch with at least this many strings, it is cheaper to query the database's encoding once than to scan the
- * strings for non-ASCII characters.
+ * From this many strings on, querying the database's encoding once is cheaper than scanning all strings for non-ASCII
+ * characters.
  */
 const MANY_TEXTS = 2_000;
 

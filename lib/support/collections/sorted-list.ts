@@ -1,6 +1,6 @@
-/** A sorted set, which the memory store uses to keep its jobs and key queues in order. */
+/** A sorted set, which the memory store uses to keep its jobs and its per-key queues of jobs in order. */
 
-/** A chunk with more items is split in two. */
+/** The list stores its items in short arrays (chunks). A chunk that grows beyond this length is split in two. */
 const MAX_CHUNK_LENGTH = 512;
 
 /**

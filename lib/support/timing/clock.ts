@@ -116,8 +116,8 @@ export function within(clock: Clock, ms: number, work: Promise<unknown>): Promis
 }
 
 /**
- * Returns the result of `work`. Rejects with the error from `late` if `ms` passes or `signal` is aborted during the
- * wait. The work is not stopped then, and its later result or error is ignored.
+ * Waits for `work` and returns its result. If `ms` passes or `signal` is aborted first, this rejects with the error
+ * that `late()` creates. The work is not stopped, and its later result or error is ignored.
  */
 export function inTime<T>(
   clock: Clock,

@@ -17,8 +17,8 @@ export interface RetryPace {
 }
 
 /**
- * The backoff after database errors. Work must resume within five seconds after the database is back, so the maximum
- * delay leaves some of that time for connecting.
+ * The backoff after database errors. Work must resume within five seconds after the database is back. The maximum delay
+ * is shorter than that, to leave time for reconnecting.
  */
 const AFTER_FAULTS: RetryPace = { firstMs: 100, maxMs: 3_500, jitter: 0.5 };
 

@@ -32,12 +32,13 @@ import { TransactionTrouble } from './transaction-trouble.js';
  */
 const RESERVED_CONNECTIONS = 2;
 const MIN_POOL_SIZE = RESERVED_CONNECTIONS + 1;
-/**
- * While the pool has no writable connection, this is the minimum time between two searches of the whole pool for one.
- */
+/** The minimum time between two searches of the pool for a writable connection, while all connections are read-only. */
 const SEARCH_GAP_MS = 1_000;
 
-/** The methods that executions need. Without a database, the test kit provides only `begin`. */
+/**
+ * The methods of `HandlerTransactions` that a running job needs. Without a database, the test kit provides only
+ * `begin`.
+ */
 export type StepTransactionSource = Pick<HandlerTransactions, 'begin'> &
   Partial<Pick<HandlerTransactions, 'mayBeStrict'>>;
 
@@ -53,8 +54,8 @@ export interface HandlerTransactionsParts {
 }
 
 /**
- * Starts the transactions of transactional handlers, as many at a time as the app's pool allows. It also owns the
- * retries that find out what happened to a commit that got no reply.
+ * Starts the transactions of transactional handlers, as many at a time as the app's pool allows. If a commit gets no
+ * reply, this class also keeps asking the database whether that commit succeeded.
  */
 export class HandlerTransactions implements OnModuleInit {
   readonly #source: AppTransactions | undefined;
@@ -73,14 +74,14 @@ export class HandlerTransactions implements OnModuleInit {
     this.#trouble = new TransactionTrouble(clock, events);
   }
 
-  /** The error with which transactions currently fail, if the handlers are not the cause. */
+  /** The error message if transactions are currently failing for a reason outside the handlers' code. */
   get fault(): string | undefined {
     return this.#trouble.message;
   }
 
   /**
-   * The number of transactions that can run at a time, and the size of their pool. Undefined without transactional
-   * handlers.
+   * The number of handler transactions that can run at a time, and the size of the connection pool. Undefined if this
+   * process runs no transactional handlers.
    */
   get limit(): ({ readonly atOnce: number } & TransactionPool) | undefined {
     const { handlers, worker } = this.parts;
@@ -95,7 +96,10 @@ export class HandlerTransactions implements OnModuleInit {
     return pool?.waiting ? { size: pool.poolSize, waiting: pool.waiting } : undefined;
   }
 
-  /** Returns false only if a transaction with these settings is known not to read from a snapshot. */
+  /**
+   * True if a transaction with these settings may read from a fixed snapshot, as it does under REPEATABLE READ or
+   * SERIALIZABLE.
+   */
   mayBeStrict({ isolation }: TransactionSettings): boolean {
     return this.#source?.mayBeStrict(isolation) ?? false;
   }
@@ -112,8 +116,8 @@ export class HandlerTransactions implements OnModuleInit {
   }
 
   /**
-   * Waits for a free permit, and then starts a transaction. Returns undefined if the claim is no longer held, in which
-   * case the handler must not run.
+   * Starts a transaction for a job, after waiting if too many transactions are already open. Returns undefined if this
+   * node has lost its claim on the job. The handler must not run in that case.
    *
    * @throws StoreError if no connection is available, or the signal's reason if the signal is aborted first.
    */
@@ -191,9 +195,11 @@ export class HandlerTransactions implements OnModuleInit {
   }
 
   /**
-   * Abandons the transactions that are still open after the drain, so that they neither keep their locks nor keep the
-   * app's pool from closing. The result of a commit in flight stays unknown here. That is safe, because the next node
-   * that locks the job's row sees the true state.
+   * Abandons the transactions that are still open at the end of a shutdown. They would otherwise keep their locks, and
+   * stop the app's pool from closing.
+   *
+   * This node does not learn whether a commit in flight succeeded. That is safe, because the next node that locks the
+   * job's row sees the true state.
    */
   async close(): Promise<void> {
     this.#retries.stop();

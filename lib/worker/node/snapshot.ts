@@ -58,8 +58,8 @@ export function coordinatorHealth(coordinator: ClusterCoordinator): RatchetSnaps
 }
 
 /**
- * Returns the snapshot of one bucket. This can be a bucket that was taken from the node and still has running
- * executions.
+ * Returns the snapshot of one bucket. This also works for a bucket that the node no longer owns, but whose jobs are
+ * still running here.
  */
 export function bucketSnapshot({
   ref,

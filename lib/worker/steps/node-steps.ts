@@ -18,8 +18,8 @@ export interface NodeSteps {
   readonly surrounding: SurroundingTransactions;
   readonly largeReplays: LargeReplays;
   /**
-   * Called when a job starts to wait. The node must then check periodically for signals whose sender failed to wake the
-   * waiting jobs.
+   * Called when a handler begins a wait, such as a wait for a signal. The sender of a signal can fail to wake the
+   * waiting job, so the node must then check periodically for such signals.
    */
   readonly onWait: () => void;
   /** The executions that have work in progress (see `Replay.busy`). */
@@ -29,13 +29,13 @@ export interface NodeSteps {
    */
   readonly warnings: Set<string>;
   /**
-   * How long a replay waits for the handler to reach a recorded step. An undo also waits up to this long for steps that
-   * an earlier execution of the job is still running.
+   * When a handler is replayed, this is how long it may take to reach a step that an earlier execution has saved. It is
+   * also the longest time that compensations wait for steps that an earlier execution is still running.
    */
   readonly graceMs: number;
   /**
-   * If a step's retry is due within this time, the job waits in its slot. For a longer delay, the execution ends, and
-   * the job is replayed when the retry is due.
+   * If a failed step is to be retried within this time, the job keeps its slot while it waits. For a longer delay, the
+   * execution ends, and the handler is replayed when the retry is due.
    */
   readonly inPlaceMs: number;
 }

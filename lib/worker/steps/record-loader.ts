@@ -1,7 +1,7 @@
 /**
- * Loads the records of one job for a replay. `JobSteps` creates the loader. Large results are fetched in pieces,
- * shortly before the handler needs them, and are dropped once the handler has received them. So a job with large
- * records neither fills the heap nor delays the other jobs of its node.
+ * Loads the saved step results of one job, so that its handler can be replayed. `JobSteps` creates the loader. Large
+ * results are fetched in pieces, shortly before the handler needs them, and are dropped once the handler has received
+ * them. So a job with large results neither fills the heap nor delays the other jobs of its node.
  */
 import { getHeapStatistics } from 'node:v8';
 import type { ClaimedJob } from '../../store/exchange.js';
@@ -18,18 +18,18 @@ const PIECE_BYTES = 2_000_000;
 /** The part of the heap limit that V8 reserves for the young generation. Long-lived results cannot use this space. */
 const YOUNG_HEAP_BYTES = 64_000_000;
 /**
- * A replay fails if the heap is fuller than this fraction and the replay itself has fetched at least a tenth of the
- * heap's size.
+ * A job fails while loading its saved step results if the heap is fuller than this fraction. This applies only once the
+ * job has loaded at least a tenth of the heap's size.
  */
 const MAX_HEAP_USE = 0.8;
-/** How often a replay that waits for its share of memory checks whether it was aborted. */
+/** While a job waits for enough memory to load its step results, it checks at this interval whether it was aborted. */
 const CHECK_ABORT_MS = 250;
 
 export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} MB`;
 
 /**
- * Limits the memory that large replays use on one node at the same time. Each replay counts with the total size of its
- * large results, because the handler may keep every result in memory.
+ * Limits the memory that one node uses for replaying jobs with large step results. Each job counts with the total size
+ * of its large results, because its handler may keep all of them in memory.
  */
 export class LargeReplays {
   readonly #maxBytes = getHeapStatistics().heap_size_limit / 8;
@@ -38,8 +38,8 @@ export class LargeReplays {
   #usedBytes = 0;
 
   /**
-   * Waits until `bytes` fit into the memory budget, reserves them, and returns a function that releases them. One
-   * replay reserves at most half of the budget, so that it does not block all other replays.
+   * Waits until `bytes` fit into the node's memory budget for step results, and reserves them. Returns a function that
+   * releases them. One job reserves at most half of the budget, so that it does not block all other jobs.
    */
   async takeShare(bytes: number, isOver: () => boolean): Promise<() => void> {
     const share = Math.min(bytes, Math.floor(this.#maxBytes / 2));
@@ -55,8 +55,8 @@ export class LargeReplays {
   }
 
   /**
-   * Runs the reads of large replays one at a time, because they use the same connection as rescues and must not delay
-   * those.
+   * Runs the queries for large step results one at a time. The same connection also rescues the jobs of dead nodes, and
+   * that work must not be delayed.
    */
   runExclusive<T>(read: () => Promise<T>): Promise<T> {
     return this.#reads.run(this, () => inOwnContext(read));
@@ -88,14 +88,15 @@ export class RecordLoader {
   ) {}
 
   /**
-   * True if the results are too large to load at once, so that `load` has returned some records without their results.
+   * True if the job's step results are too large to load at once. `load` has then left out some results, which are
+   * fetched later.
    */
   get isPiecewise(): boolean {
     return this.#totalBytes > PIECE_BYTES;
   }
 
   /**
-   * Loads all records of the job.
+   * Loads the saved state of all steps and waits of the job.
    *
    * @throws Halt if the claim is lost or the execution has ended.
    */

@@ -13,8 +13,8 @@ import type { MemoryJob } from '../memory-job.js';
 import { JobSteps } from './job-steps.js';
 
 /**
- * Returns the id of a topic that a job can wait for. A topic is either the signals with one name and key, or the end of
- * one batch.
+ * Returns the map key for something that a job can wait for (a topic). A topic is either a signal name with its key, or
+ * the end of a batch of child jobs.
  */
 export const topicOf = (name: string, key = ''): string => JSON.stringify([name, key]);
 
@@ -32,8 +32,8 @@ export class StepTable {
    */
   readonly waiting = new Map<string, Map<MemoryJob, number>>();
   /**
-   * The signals that were just sent and the batches that just ended (see `topicOf`), if the jobs that wait for them
-   * have not been woken yet.
+   * The signals that were just sent, and the batches of child jobs that just ended. An entry stays here until the jobs
+   * that wait for it have been woken. `topicOf` builds the entries.
    */
   readonly topicsToWake = new Set<string>();
   readonly #originals = new Map<string, StoredSignal['first']>();
@@ -85,8 +85,8 @@ export class StepTable {
   }
 
   /**
-   * Makes a job wait for the given events (`branches`), and adds the job to the `waiting` index. Branches that are
-   * already open stay unchanged.
+   * Makes a job wait for the given signals, timers or batches (`branches`), and adds the job to the `waiting` index. If
+   * the job already waits for one of them, that entry stays unchanged.
    */
   await(job: MemoryJob, steps: JobSteps, branches: readonly WaitBranch[], now: Date): void {
     const names = new Set(branches.map(({ step }) => step));
@@ -101,9 +101,9 @@ export class StepTable {
   }
 
   /**
-   * Updates a job's steps after an action has changed the job. After a reschedule, the timers of step retries move to
-   * the new time. After a redrive, this method records the redrive, and works out again whether the job has steps to
-   * undo.
+   * Updates a job's steps after the job was rescheduled or redriven. A reschedule moves the pending retries of steps to
+   * the new time. A redrive is noted among the job's step records, and the method then checks again whether any step
+   * has a compensation to run.
    */
   updateAfterAction(job: MemoryJob, action: ControlAction['kind'], now: Date): void {
     const { steps, scheduledAt: until } = job;

@@ -1,7 +1,9 @@
 /**
- * Finds the database client (Prisma, Drizzle, pg…) that a handle from the app belongs to. The code in `transactions/`
- * and the check of the module options call this. TypeORM is not in the list. TypeORM reports the start and end of every
- * transaction and savepoint, so `transactions/joined-transactions.ts` handles it separately.
+ * Finds out which database client (Prisma, Drizzle, pg…) created a transaction object that the app has passed in. The
+ * code in `transactions/` and the validation of the module options call this.
+ *
+ * TypeORM is handled separately, in `transactions/joined-transactions.ts`, because it reports the start and end of
+ * every transaction and savepoint.
  */
 import type { Client } from './client.js';
 import { drizzle } from './drizzle.js';
@@ -15,10 +17,16 @@ import { postgresJs } from './postgres-js.js';
 import { prisma } from './prisma.js';
 import { isEntityManager, isQueryRunner } from './typeorm.js';
 
-/** The first match wins, so the clients with the least specific shape come last. */
+/**
+ * Each adapter recognizes its database client by the properties of an object. The first match wins, so the adapters
+ * with the loosest checks come last.
+ */
 const CLIENTS = [prisma, drizzle, kysely, knex, mikroOrm, postgresJs, pgPromise, pg, executor];
 
-/** Returns the adapter for a handle, or `undefined` for a handle of TypeORM or of an unknown client. */
+/**
+ * Returns the adapter for the database client that created `handle`, such as a Prisma transaction. Returns `undefined`
+ * for TypeORM and for unknown clients.
+ */
 export function clientOf(handle: unknown): Client | undefined {
   if (isQueryRunner(handle) || isEntityManager(handle)) return undefined;
   return CLIENTS.find((client) => client.owns(handle));

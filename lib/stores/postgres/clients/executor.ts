@@ -14,7 +14,8 @@ export const executor: Client = {
   open(handle: QueryHandle) {
     if (hasMethods(handle, 'wrapTransaction')) return undefined;
     return {
-      // Every call gets a new key, because the same object may use a different transaction for each caller.
+      // `key` identifies the transaction. It is new for every call, because the same executor object may use a
+      // different transaction for each caller.
       key: Symbol(),
       database: handle,
       async query(text, parameters) {

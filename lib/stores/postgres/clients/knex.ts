@@ -44,7 +44,7 @@ export const knex: Client = {
       },
       onEnd: (listener) => whenIdle(connection, listener),
       discardOnRelease() {
-        // Knex sets this same property when a connection fails, and its pool then replaces the connection.
+        // Mark the connection as broken in the same way as Knex does, so that Knex's pool replaces it.
         if (connection) Object.assign(connection, { __knex__disposed: 'the server is read-only' });
         return connection !== undefined;
       },

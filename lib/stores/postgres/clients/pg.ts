@@ -22,8 +22,8 @@ export interface PgClient extends EventEmitter {
   readonly connection?: EventEmitter;
   readonly readyForQuery?: boolean;
   /**
-   * Older versions of pg lack this method. With those, a missing transaction is only noticed by the database, which
-   * then writes nothing.
+   * Older versions of pg lack this method. Ratchet then cannot tell here whether a transaction is open, but the
+   * database checks that too and writes nothing if none is.
    */
   getTransactionStatus?(): string | null;
   query(...given: unknown[]): Promise<{ rows: ClientRows }>;
@@ -61,8 +61,8 @@ export function pgTransaction(client: PgClient): ClientTransaction {
 /**
  * Makes pg's pool close a client when the client is released. Returns `false` if the client does not belong to a pool.
  *
- * Passing an error to `release()` would do this, but only the app calls `release()`. The pool also closes a client
- * whose use count has reached `maxUses`, which is Infinity by default.
+ * The usual way is to pass an error to `release()`, but only the app calls `release()`. So this function uses the fact
+ * that the pool also closes a client whose use count has reached `maxUses` (Infinity by default).
  */
 export function discardOnRelease(client: object): boolean {
   Object.assign(client, { _poolUseCount: Infinity });
@@ -71,8 +71,8 @@ export function discardOnRelease(client: object): boolean {
 
 /**
  * Calls `onIdle` when the client's current transaction ends, and returns a function that stops listening. `onIdle` is
- * called only once, because a busy connection can end many more transactions while Ratchet is still querying the result
- * of the first.
+ * called only once. On a busy connection, many later transactions can end while Ratchet is still finding out whether
+ * this one committed.
  */
 export function whenIdle(client: PgClient | undefined, onIdle: () => void): () => void {
   const connection = client?.connection;

@@ -19,9 +19,9 @@ const RUNNING = 1;
 const LAG = 2;
 const INTERVAL = 3;
 /**
- * This cell describes the last acknowledged heartbeat. The lower bits hold the time at which it was sent. The upper
- * bits hold `naming`, which counts how often the node's id or epoch has changed. Sharing a cell makes the write of both
- * values atomic.
+ * The index of the shared memory cell that describes the last acknowledged heartbeat. The lower bits hold the time at
+ * which that heartbeat was sent. The upper bits count how often the node's id or epoch has changed (`naming`). Both
+ * values are in one cell so that they are written atomically.
  */
 const ACKNOWLEDGED = 4;
 const STARTED = 5;
@@ -55,8 +55,8 @@ let again = false;
 let stopped = false;
 let silent = false;
 /**
- * True while the main thread successfully resends the heartbeats that fail in this thread. Fast retries are then
- * unnecessary.
+ * When a heartbeat fails in this thread, the main thread sends it again. This flag is true while that works, because
+ * this thread then does not need to retry quickly.
  */
 let covered = false;
 let withOptions = true;

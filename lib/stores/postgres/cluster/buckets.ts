@@ -20,14 +20,14 @@ import { STATUS } from '../job-codes.js';
  * Opens a bucket. Parameters: `$1` clock offset, `$2` bucket id, `$3` node id, `$4` node epoch, `$5` lane, `$6`
  * priority (null for all priorities).
  *
- * - If this node has already opened a bucket with this id, the earlier reply was lost. That bucket is returned, unless
- *   it is `lost`.
+ * - If this node has already opened a bucket with this id, the call is a retry after a lost reply. That bucket is
+ *   returned, unless its status is `lost`.
  * - If an operator has drained the node, no new bucket is opened, and `cordoned` is true.
- * - Otherwise, a row without an epoch means that another process has taken the node id. The row names that process.
- * - No row means that the node is no longer registered: the other process has left too, or the node's row was deleted.
+ * - If another process has taken the node id, the result names that process and has no epoch.
+ * - If the node id is no longer registered at all, the result has no row.
  *
- * The share lock on the node's row makes a new registration, the rescue that follows it, and an operator's drain wait
- * until the bucket exists.
+ * The statement takes a share lock on the node's row. Registering the node id again, rescuing its jobs or draining the
+ * node must therefore wait until the bucket exists.
  */
 const insertBucket: MakeStatement = (schema) => ({
   text: `
@@ -199,11 +199,11 @@ export class BucketMoves {
 const DRAINABLE = statusListBefore('completing', 'operator');
 
 /**
- * Returns the CTEs that drain all buckets matching `condition`, in which `b` is the bucket.
+ * Returns the CTEs that drain all buckets matching `condition`, a SQL condition on the alias `b`.
  *
  * Rows are locked in id order, so that two such statements cannot deadlock. The update waits for any claim in progress.
- * Epochs do not change, so the owner can finish its running jobs. Permits that handlers in these buckets have kept
- * after a timeout or cancel are released.
+ * Epochs do not change, so the owner can finish its running jobs. Handlers that are still running after a timeout or
+ * cancel stop counting against their limits.
  */
 const drainCtes = (schema: string, condition: string): string => `
 found as materialized (

@@ -13,8 +13,8 @@ import { STATUS } from '../job-codes.js';
 const MAX_LANES = 10_000;
 
 /**
- * This condition on the job `j` and the next three each match one partial index of jobs that are not running. All four
- * indexes start with the lane. `SUSPECT` matches jobs that have crashed repeatedly.
+ * A SQL condition for pending jobs, on the alias `j`. This condition and the three below it each match one partial
+ * index, whose first column is the lane. Pending jobs that have crashed repeatedly are matched by `SUSPECT` instead.
  */
 export const PENDING = `j.status = ${STATUS.pending} and j.crashes < 2`;
 export const SUSPECT = `j.status = ${STATUS.pending} and j.crashes >= 2`;
@@ -61,9 +61,9 @@ export const selectNodesThatDisable: MakeStatement = (schema) => ({
 });
 
 /**
- * Returns the recursive CTE `lanes (lane)`, which lists the lanes that have jobs of the given kinds, followed by a
- * null. By default, all jobs that are not running count. The query skips from lane to lane in the indexes, so its cost
- * depends on the number of lanes and not on the number of jobs.
+ * Returns the recursive CTE `lanes (lane)`. It lists the lanes that have a job matching one of the SQL conditions in
+ * `kinds`, and its last row is null. By default, it looks at all jobs that are not running. The query skips from lane
+ * to lane in the indexes, so its cost depends on the number of lanes and not on the number of jobs.
  */
 export function lanesWithJobs(schema: string, kinds: readonly string[] = NOT_RUNNING): string {
   // Avoid min(lane), because on a table without statistics PostgreSQL 15 would scan the whole index for it.
@@ -119,9 +119,9 @@ export const MOVE_CHUNK = 1_000;
 /**
  * Moves a chunk of jobs to another lane. Parameters: `$1` source lane, `$2` target lane, `$3` priorities.
  *
- * Locked jobs are skipped, because they are being claimed or changed. Only the lane changes, and the moved jobs have no
- * claim, so no fence is needed. For jobs with limits, a trigger records the move, so that the next claim of such jobs
- * sees it.
+ * Locked jobs are skipped, because they are being claimed or changed. The moved jobs are not claimed by any node, so
+ * changing their lane is safe. If a job waits for a limit, a trigger records the move, so that the next claim finds the
+ * job in its new lane.
  */
 export const moveLane: MakeStatement = (schema) => {
   const left = (...parts: string[]): string =>
@@ -157,8 +157,9 @@ select count(*)::text as moved from moved`,
 };
 
 /**
- * Finds the disabled priorities of the target lane that prevent a move. If a priority is given, only that priority is
- * checked. Otherwise, every priority that has jobs in the source lane is checked.
+ * Finds the priorities that prevent moving jobs to another lane, because they are disabled in the target lane. If a
+ * priority is given, only that priority is checked. Otherwise, every priority that has jobs in the source lane is
+ * checked.
  *
  * Parameters: `$1` source lane, `$2` target lane, `$3` priority or null.
  */
@@ -176,11 +177,14 @@ select json_build_object('priority', p, 'nodes', ${nodesThatDisable(schema, '$2:
   };
 };
 
-/** Returns the CTE `lanes` for the lanes whose jobs need a bucket, now or later. Paused jobs do not count. */
+/** Returns the CTE `lanes`, which lists the lanes that have jobs to run, now or later. Paused jobs do not count. */
 export const pendingLanes = (schema: string): string => lanesWithJobs(schema, [PENDING, SUSPECT, WAITING]);
 
 const MAX_UNSERVED = 20;
-/** The maximum number of due jobs that are counted for each lane and priority in each index. */
+/**
+ * `unservedLanes` stops counting the due jobs of a lane at this number. The maximum applies separately to each priority
+ * and each index that it reads.
+ */
 const MAX_COUNTED = 1_000;
 const MAX_NAMES = 10;
 

@@ -58,8 +58,8 @@ const POOLER_MESSAGES: readonly (readonly [RegExp, string])[] = [
   [/server login has been failing|cannot connect to server|client_login_timeout/i, '57P03'],
 ];
 /**
- * The advice that is added to the error message for a SQLSTATE. No advice may contain the word "options", because
- * `refusesOptions` searches the finished message for that word.
+ * Maps SQLSTATEs to advice that is appended to the error message. The advice must not contain the word "options",
+ * because `refusesOptions` would mistake the error for a rejection of the connection's startup options.
  */
 const FIXES: readonly (readonly [RegExp, string])[] = [
   [/^28...$/, 'Check the user name and password of the database role.'],
@@ -116,10 +116,10 @@ const BY_CLASS: Readonly<Record<string, StoreFaultKind>> = {
  */
 const LACK_OF_RESOURCES = /^(53[0-3]00|580[03]0)$/;
 /**
- * The SQLSTATEs that can hide a lack of resources. PostgreSQL reports an exceeded disk quota as an internal error, a
- * read-only file system as a missing privilege, and exhausted transaction ids as a program limit. A missing file may be
- * a data file of the server, or a file that a handler has named. Only the `routine` of such an error shows whether the
- * server or a single row is the cause.
+ * The SQLSTATEs that sometimes mean that the server lacks resources. PostgreSQL reports an exceeded disk quota as an
+ * internal error, a read-only file system as a missing privilege, and exhausted transaction ids as a program limit. A
+ * "file not found" error can concern the server's own data files, or a file that a handler's SQL names. For these
+ * codes, only the error's `routine` field shows whether the server or a single row is the cause.
  */
 const MISLEADING_STATES = new Set(['XX000', '42501', '54000', '58P01', '58P02']);
 const STORAGE_ROUTINES =
@@ -134,8 +134,8 @@ export function lacksResources(error: unknown): boolean {
 /**
  * Returns the fault kind for the error of a statement. If nothing was sent yet, use {@link toConnectError} instead.
  *
- * An error that ends the session is `unknown` regardless of its code, unless the code means a rejected connection. Such
- * an error says why the session ended, but not whether the last statement was committed.
+ * An error that ends the session gets the kind `unknown`, because it does not say whether the last statement was
+ * committed. The exception is an error with which the server rejects a new connection.
  */
 export function classifyFault(error: unknown): StoreFaultKind {
   const fault = readDriverError(error);
@@ -151,7 +151,8 @@ export function isRefusal(error: unknown): boolean {
   const fault = readDriverError(error);
   const { severity, code = '' } = fault;
   if (severity === undefined || endsSession(fault)) return false;
-  // A server in another language translates the severity, so the code must decide in that case.
+  // A server that is not set to English translates the severity "ERROR". In that case, only the SQLSTATE shows whether
+  // the session has ended.
   return severity === 'ERROR' || !SESSION_END_STATES.test(code);
 }
 

@@ -23,8 +23,8 @@ export interface ConnectionSettings {
 }
 
 /**
- * The settings in `extra` or the URL that only apply to the app's connections: pool settings, statement timeouts, type
- * parsers and the application name.
+ * The settings that Ratchet does not copy from the app's `extra` option or URL to its own connections: pool settings,
+ * statement timeouts, type parsers and the application name.
  */
 const APP_ONLY_SETTINGS = new Set([
   'max',
@@ -62,8 +62,8 @@ export function connectionConfigOf(dataSource: DataSource): () => Promise<Client
   if (options.type !== 'postgres') throw new DataSourceUnsupportedError(options.type);
   const common = options as ConnectionSettings;
   const endpoint = options.replication?.master ?? common;
-  // The TLS settings are not merged here. The DataSource is already connected, so the way `pg` reads its URL and `ssl`
-  // is known to work, and merged settings might not.
+  // Pass the DataSource's URL and `ssl` option to `pg` without merging their TLS settings. The DataSource has already
+  // connected with exactly these values, and merged values might not work.
   return configOf({
     ...endpoint,
     ...(common.connectTimeoutMS === undefined ? {} : { connectTimeoutMS: common.connectTimeoutMS }),

@@ -45,7 +45,7 @@ export class EngineConnections {
   readonly applicationName: string;
   /** True once any of the connections has detected a pooler. */
   pooled = false;
-  /** Called for each request when the request is made, to collect metrics. Must not throw. */
+  /** Called at the start of each database request, to collect metrics. Must not throw. */
   watcher: ((use: RequestUse, reply: Promise<unknown>) => void) | undefined;
   /** Called with the error of each failed statement and of each lost connection. Must not throw. */
   onFault: ((fault: StoreError) => void) | undefined;
@@ -88,8 +88,8 @@ export class EngineConnections {
   }
 
   /**
-   * The {@link ServerSession.server} id of the server that the newest connection writes to, or `undefined` if that is
-   * not known.
+   * Identifies the database server that the most recently opened connection writes to (see
+   * {@link ServerSession.server}). It is `undefined` if the server is not known.
    */
   get primary(): string | undefined {
     return this.#newest?.connection.primary;
@@ -145,9 +145,9 @@ export interface Call {
 }
 
 /**
- * Returns the statements of one request. Several statements run as one transaction, and are only allowed if they can be
- * sent in one socket write (`pipelined`). If they were sent one by one, a process that freezes in between would leave
- * the transaction open and keep its locks.
+ * Returns the statements of one request. It may return more than one only if `pipelined` is true, because they then run
+ * as one transaction in a single socket write. If they were sent one by one, a process that freezes in between would
+ * leave the transaction open and keep its locks.
  */
 type Calls = (pipelined: boolean) => readonly Call[];
 
@@ -414,29 +414,32 @@ async function run(
 
 /** The load on the connections is measured in windows of this length. */
 const LOAD_WINDOW_MS = 2_000;
-/** Another connection is opened when this many requests in one load window find their connection busy. */
+/** An extra connection is opened when this many requests within `LOAD_WINDOW_MS` find their connection busy. */
 const BUSY_REQUESTS_TO_OPEN = 10;
 /**
- * The extra connections for recording outcomes are closed if fewer batches of outcomes than this were sent within
+ * The extra connections that record job outcomes are closed if they get fewer requests than this within
  * `LOAD_WINDOW_MS`.
  */
 const BATCHES_TO_KEEP = 10;
 /**
- * Another connection is opened when a claim has waited this long for outcomes to be recorded on the shared connection,
- * or the other way round.
+ * Claiming jobs and recording their outcomes share one connection at first. If one has to wait this long for the other,
+ * an extra connection is opened.
  */
 const LONG_WAIT_MS = 100;
 /** After an extra connection has failed to open, the next attempt waits this long. */
 const OPEN_AGAIN_MS = 30_000;
-/** How long an enqueue that also claims its job waits until the connection for claims is free. */
+/**
+ * An enqueue can insert and claim its job in one statement, on the connection that the worker uses for claims. This is
+ * the longest time that it waits for that connection to become free.
+ */
 const ENQUEUE_WAIT_MS = 10;
 /** How long an enqueue that uses the connection for claims waits for its reply. This is just above `lock_timeout`. */
 const ENQUEUE_GUARD_MS = 6_000;
 
 /**
- * The connections of the loop that claims jobs (the claimer) and the loop that records outcomes (the recorder). The
- * claimer has exactly one connection, and no other connection takes share locks on bucket rows. Several share locks on
- * one row would create multixacts in PostgreSQL.
+ * Manages the connections of two loops: the claimer, which claims jobs, and the recorder, which records their outcomes.
+ * The claimer has exactly one connection, and only that connection takes share locks on bucket rows. Several share
+ * locks on one row would force PostgreSQL to create costly multixacts.
  *
  * A quiet node also records its outcomes on the claimer's connection. Under load, the recorder gets its own
  * connections, which are opened in the background and closed when the load drops. Everything must also work without
@@ -541,8 +544,8 @@ class LoopConnections {
   }
 
   /**
-   * Tries to free the connection for claims, and returns `false` if outcomes are still being recorded on it. If one of
-   * the connections for outcomes is idle, the two connections swap roles.
+   * Tries to get a free connection for claiming jobs. If the usual connection is busy recording outcomes, it swaps
+   * roles with an idle extra connection. Returns `false` if no connection is free.
    */
   #freeClaimer(): boolean {
     if (this.#claims > 0 || this.#claimer.load === 0) return true;
@@ -570,8 +573,8 @@ class LoopConnections {
     this.#busyRequests = 0;
     this.#batches = 0;
     this.#loadWindow.set(LOAD_WINDOW_MS, () => {
-      // Behind a pooler, an extra connection is closed every `LOAD_WINDOW_MS` even under load, because another client
-      // that has no connection at all may be waiting.
+      // Behind a pooler, extra connections are closed every `LOAD_WINDOW_MS`, even under load. Another client of the
+      // pooler may be waiting for its first connection.
       this.#keep(
         (candidate) => !candidate.isPooled && (candidate.load > 0 || this.#batches >= BATCHES_TO_KEEP),
       );

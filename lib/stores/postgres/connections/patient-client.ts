@@ -10,8 +10,8 @@ import { cancelStatement, destroySocket, guarded, plainTypes } from './driver.js
 import { meetSession, type ServerSession } from './server-session.js';
 
 /**
- * The maximum time for one statement. If removing a partition waits longer for a reader, the next hourly run of
- * retention finishes the removal.
+ * The maximum time for one statement. Removing a partition can take longer if another query is still reading it. The
+ * next hourly cleanup of old history then finishes the removal.
  */
 const STATEMENT_TIMEOUT_MS = 5 * 60_000;
 const SETTINGS = { lock_timeout: '0', statement_timeout: String(STATEMENT_TIMEOUT_MS) };

@@ -162,10 +162,9 @@ type BorrowedClient = Borrowed & { readonly client: pg.PoolClient };
 const WRITES = /\b(insert|update|delete)\b/i;
 
 /**
- * Runs `work` on a pooled connection, and avoids connections to an old primary. After a failover, a pool may still have
- * connections to the old primary, which rejects writes and returns outdated rows. Such a connection is closed, and
- * `work` is tried on the next connection. The search stops at a newly opened connection, so reading from a standby on
- * purpose still works.
+ * Runs `work` on a pooled connection. After a failover, a pool may still have connections to the old primary, which
+ * rejects writes and returns outdated rows. Such a connection is closed, and `work` is tried on the next connection. A
+ * newly opened connection is always accepted, so an app can still read from a standby on purpose.
  *
  * @param statement - The statement that `work` sends, if `work` sends only one.
  */

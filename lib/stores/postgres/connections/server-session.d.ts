@@ -10,21 +10,21 @@ export interface ServerSession {
   /** Identifies the running server by its start time, so the value changes after a restart. */
   readonly server: string;
   /**
-   * True if, at the last reply, the server was a standby or was set to read-only. A pooler may hide a change of this
-   * state.
+   * True if the server was a standby or was set to read-only when it last replied. Behind a pooler, this value may be
+   * outdated.
    */
   readonly isReadOnly: boolean;
   /**
-   * Sends a statement with the settings that were given to `meetSession`. If there are any settings, do not call this
-   * inside a transaction, because behind a pooler the statement needs a transaction of its own.
+   * Sends a statement with the PostgreSQL settings that were given to `meetSession`. Behind a pooler, this method opens
+   * its own transaction to apply those settings. So do not call it inside a transaction, unless there are no settings.
    */
   query(query: QueryConfig<unknown[]>): Promise<QueryResult<Record<string, unknown>>>;
 }
 
 /**
  * Inspects a client that has just connected, and detects whether the connection goes through a pooler. The returned
- * session applies `settings` to its statements, even if the startup options were not sent or were dropped. This
- * function has no time limit, so the caller must add one.
+ * session applies `settings` to each statement if they could not be set when connecting, for example because a pooler
+ * dropped them. This function has no time limit, so the caller must add one.
  */
 export function meetSession(
   client: ClientBase,

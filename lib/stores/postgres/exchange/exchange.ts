@@ -1,8 +1,10 @@
 /**
- * Builds and sends the statement of an exchange, which is one request that records outcomes, claims jobs, or both.
- * `PostgresJobStore` calls this for the worker. Each of the worker's requests is either a claim (claim.ts), a check of
- * its buffered jobs (claim.ts), or a batch of outcomes (settle.ts). Other callers may combine these parts, and the
- * request is still one statement. docs/architecture.md lists the rules that the SQL must keep.
+ * Builds and sends the SQL for an exchange: one request that records the outcomes of jobs, claims new jobs, or does
+ * both. `PostgresJobStore` calls this for the worker.
+ *
+ * The worker does one thing in each request. It claims jobs (claim.ts), checks that its buffered jobs may still start
+ * (claim.ts), or records outcomes (settle.ts). Other callers may combine these parts in one statement.
+ * docs/architecture.md lists the rules that the SQL must keep.
  */
 import { performance } from 'node:perf_hooks';
 import type { BucketRef } from '../../../store/membership.js';
@@ -28,8 +30,8 @@ import { KIND, PROGRESS, settlePart, STEPS_KIND, succeedPart, TO_WAIT } from './
 /** Sends the requests that claim jobs and record outcomes. Claims and outcomes use separate connections. */
 export class HotPath {
   /**
-   * Caches a statement builder for each combination of parts (`ExchangeShape`), so that each statement is built only
-   * once.
+   * Caches a builder for each variant (`ExchangeShape`) of the SQL that claims jobs and records outcomes, so that each
+   * variant is built only once.
    */
   readonly #statements = new Map<string, MakeStatement>();
 
@@ -45,7 +47,9 @@ export class HotPath {
     return answer;
   }
 
-  /** Inserts new jobs as already claimed by the bucket. Returns an empty list if nothing was inserted. */
+  /**
+   * Inserts new jobs and claims them for `bucket` in the same statement. Returns an empty list if nothing was inserted.
+   */
   async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {
     const { session } = this;
     // Do not send large payloads on the connection for claims, where the transfer would delay other claims.
@@ -113,13 +117,23 @@ export interface ExchangeShape {
   readonly settle: boolean;
   /** True if at least one outcome is a permanent failure. */
   readonly failing: boolean;
-  /** True if at least one job is released in order to wait for its limits. */
+  /**
+   * True if at least one job is handed back without running, because it must first wait for a concurrency or rate
+   * limit.
+   */
   readonly limits?: boolean;
-  /** True if at least one job has stopped at a wait in its handler, or has finished its undo. */
+  /**
+   * True if at least one job is suspended at a sleep or a wait for a signal, or has finished running its compensations.
+   */
   readonly steps?: boolean;
-  /** True if at least one job keeps its limit permits, because its handler is still running. */
+  /**
+   * True if at least one job must keep counting against its limits, because its handler is still running after a
+   * timeout or cancel.
+   */
   readonly keeping?: boolean;
-  /** True if the statement waits for the locked rows of finished jobs instead of skipping them. */
+  /**
+   * True if the statement waits when another session has locked the row of a finished job. Otherwise it skips that job.
+   */
   readonly wait: boolean;
   /** True if the statement verifies that buffered jobs may still start. */
   readonly check: boolean;
@@ -131,7 +145,7 @@ export interface ExchangeShape {
   readonly claim: boolean;
   /** True if the claim reads only a limited number of rows. */
   readonly bounded: boolean;
-  /** True if the claim is restricted to given jobs and their children. */
+  /** True if the statement may claim only the jobs in the request's `only` list, and their children. */
   readonly only: boolean;
   /** True if the statement locks the bucket's row itself, instead of relying on an earlier `lockBucket`. */
   readonly lock: boolean;
@@ -155,7 +169,8 @@ export function shapeOf({
     progress.length === 0 &&
     settle.length > 0 &&
     settle.every(({ outcome }) => outcome === 'succeeded');
-  // An empty request tests whether outcomes could be recorded, so it also uses the statement that records outcomes.
+  // The worker sends an empty request to test whether the database can record outcomes. So an empty request also needs
+  // the SQL that records them.
   const records = settle.length + progress.length > 0 || !(claim || check);
   return {
     succeed,
@@ -188,8 +203,8 @@ export interface ExchangeStatement extends Statement {
 const NOW = `(now() + @offset::bigint * interval '1 millisecond')`;
 
 /**
- * The lock on the bucket's row makes a takeover of the bucket wait until the claim has committed. Otherwise the
- * takeover would miss the newly claimed jobs, and no node would own them.
+ * A claim locks its bucket's row, so a node that takes over the bucket must wait until the claim has committed.
+ * Otherwise that node would miss the newly claimed jobs, and no node would own them.
  */
 const BUCKET_LOCK = 'for share of b';
 
@@ -301,9 +316,9 @@ export function exchangeParameters(
 }
 
 /**
- * Returns the outcomes and progress reports to send, as one list. A list of only outcomes is sorted by id, because
- * `succeedPart` does a binary search in the ids. A progress report is dropped if the request also has the job's
- * outcome, because one statement can change a row only once.
+ * Combines the outcomes and progress reports of a request into one list. If there are only outcomes, the list is sorted
+ * by id, because `succeedPart` does a binary search in the ids. If a job has both an outcome and a progress report, the
+ * report is dropped, because one statement can change a row only once.
  */
 function rowsOf({ settle, progress }: ExchangeRequest): readonly (ClaimRef & Partial<Settlement>)[] {
   if (progress.length === 0) return settle.toSorted((a, b) => (a.id < b.id ? -1 : 1));
@@ -328,8 +343,8 @@ function plainArray<T>(rows: readonly T[], valueOf: (row: T) => string | number)
 
 /**
  * Combines the JSON values of the rows into one JSON array, or returns null if no row has a value. Each value is
- * wrapped in its own array, at the row's position counted from 1. A `text[]` would be slower, because PostgreSQL would
- * scan that array from the start for each lookup.
+ * wrapped in an array of its own, and the first row has index 1. A `text[]` would be slower, because PostgreSQL would
+ * scan it from the start for each lookup.
  */
 function jsonByPosition<T>(rows: readonly T[], textOf: (row: T) => string | undefined): string | null {
   return rows.some(textOf) ? `[[],[${rows.map(textOf).join('],[')}]]` : null;

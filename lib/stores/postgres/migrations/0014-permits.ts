@@ -1,7 +1,9 @@
 /**
- * Migration 14 lets priority and age decide between buckets that share a limit, and lets a handler keep its permits
- * after a timeout or cancel. The migration adds two tables, replaces functions, and rewrites no rows. Its SQL must not
- * change once it is released.
+ * Migration 14 makes two changes to limits. When several buckets compete for one limit, the priority and age of their
+ * jobs decide which job starts first. And a handler that keeps running after a timeout or cancel can still count
+ * against its limits.
+ *
+ * The migration adds two tables, replaces functions, and rewrites no rows. Its SQL must not change once it is released.
  */
 import { ADMISSION } from './0014-admission.js';
 import { carryGrants, type Migration } from './migration.js';

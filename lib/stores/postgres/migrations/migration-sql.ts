@@ -1,7 +1,9 @@
 /**
- * Builds the SQL text of migrations, for `Migrator` and for the public function `migrationSql`. It also recognizes a
- * schema that a test helper has cleaned. Such helpers empty every table including `migration`, or drop the tables and
- * leave the sequences and functions. The app may share the schema, so this file must never drop a table.
+ * Builds the SQL text of migrations, for `Migrator` and for the public function `migrationSql`.
+ *
+ * This file also recognizes a schema that the app's tests have wiped. Test cleanup tools often empty every table
+ * including `migration`, or drop the tables but leave the sequences and functions. The app may share the schema, so
+ * this file must never drop a table.
  */
 import { quoteLiteral, quoteSchema } from '../sql.js';
 import { MIGRATIONS } from './index.js';
@@ -101,7 +103,8 @@ const FUNCTIONS = [
 ];
 
 /**
- * Returns the highest migration number up to which all `LANDMARKS` appear in `columns`, or 0 if the first landmark is
+ * Works out a schema's version from its `columns`. Returns the highest migration number for which the columns in
+ * `LANDMARKS` exist, including those of all earlier migrations. Returns 0 if even the first of these columns is
  * missing.
  */
 export function versionShownBy(columns: readonly string[]): number {

@@ -36,16 +36,21 @@ export type MigrationMode = 'auto' | 'check' | 'off';
 const MIN_SERVER_VERSION = 150_000;
 
 /**
- * While a migration waits for a table lock, the queries of running nodes queue up behind it, including their
- * heartbeats. So the migration waits only briefly, and then pauses `PAUSE_FACTOR` times as long before it tries again.
- * The first wait is shorter than the server's `deadlock_timeout`.
+ * How long a migration waits for a table lock on its first attempt. This is shorter than the server's
+ * `deadlock_timeout`.
+ *
+ * The wait must be brief, because the queries and heartbeats of running nodes queue up behind the migration. If the
+ * lock is not granted, the migration pauses for `PAUSE_FACTOR` times the length of the wait, and then tries again.
  */
 const FIRST_LOCK_WAIT_MS = 200;
 const MAX_LOCK_WAIT_MS = 2_000;
 const PAUSE_FACTOR = 3;
 const TRIES_BEFORE_WARNING = 3;
 
-/** The version of a schema, or 0 if it has no migrations. The two numbers differ if tables were emptied or dropped. */
+/**
+ * The version of a schema, determined in two ways. The two numbers differ if tables were emptied or dropped. 0 means
+ * that no migration was applied.
+ */
 interface Versions {
   /** The last migration whose changes are really present in the schema. */
   readonly found: number;

@@ -26,9 +26,9 @@ const DAY_MS = 86_400_000;
 const EVER = '-infinity';
 
 /**
- * Looks up a job, at first only in the history partitions from one day before its creation onwards, because a job
- * cannot end before it was created. The creation time is read from the job's UUIDv7, so it depends on the clock of the
- * enqueuing node, which may be wrong. If the first lookup finds nothing, all partitions are searched.
+ * Looks up a job by id. A job cannot end before it was created, so the first lookup skips history partitions that are
+ * more than a day older than the job. The creation time comes from the job's UUIDv7, and is wrong if the enqueuing node
+ * had a wrong clock. So if the first lookup finds nothing, all partitions are searched.
  */
 export async function findById<T>(
   id: string,
@@ -109,7 +109,7 @@ export async function executionsOf(
     id,
     session.offsetMs,
     async (bound) => (await session.read(selectExecutions, [id, bound, last ?? null])).map(decodeExecution),
-    // The time bound can only hide the oldest executions. So the result is complete if the list starts with
+    // Skipping old history partitions can only hide the oldest executions. So the list is complete if it starts with
     // execution 1, or has as many executions as were requested.
     (found) => found[0]?.number === 1 || found.length >= (last ?? Infinity),
   );
@@ -188,8 +188,8 @@ function decodeExecution(row: Row): ExecutionView {
 }
 
 /**
- * The approximate maximum size of the results and errors in one reply, by their stored size. The first job is always
- * included, regardless of its size.
+ * The approximate maximum size of the job results and errors that one query returns, measured as they are stored. At
+ * least one job is always returned, regardless of its size.
  */
 const MAX_REPLY_BYTES = 2_000_000;
 
@@ -235,9 +235,9 @@ export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema,
  * Reports the ended jobs like `selectEnded`, and also the live jobs in `$4` that have changed. An unchanged job returns
  * no row. `$6` is the clock offset.
  *
- * `$5` has a change marker (`mark`) for each job, as the caller last saw it. The marker is the id of the transaction
- * that wrote the row, plus the job's status, because the status can also change just because time passes. `offset 0`
- * makes the planner look up one id at a time.
+ * `$5` has the change marker (`mark`) that the caller last saw for each job. A marker consists of the job's status and
+ * the id of the transaction that wrote its row. The status is included because it can change without a write, as time
+ * passes. `offset 0` makes the planner look up one id at a time.
  */
 const selectWatched: MakeStatement = (schema) => ({
   text: `${endedText(schema, 'progress')}
@@ -254,8 +254,8 @@ select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) 
 const NEVER = 'infinity';
 
 /**
- * Returns how the given jobs ended, in one statement. Unless `everywhere` is true, only the partitions from a day
- * before the oldest id until tomorrow are searched. So old history and future partitions cost nothing.
+ * Returns how the given jobs ended, in one statement. By default, the search covers only the history partitions from a
+ * day before the oldest job was created until tomorrow. With `everywhere`, it covers all partitions.
  */
 export async function endedJobs(
   session: PostgresSession,

@@ -79,7 +79,10 @@ interface StoredFacts extends Omit<WaitingFacts, 'turns' | 'order'> {
   readonly line_order: number;
   readonly turns: readonly string[];
   readonly rate_turns?: readonly string[];
-  /** For each permit that the job needs (`turns`), the state of its limit, or null if that limit was never declared. */
+  /**
+   * The state of each limit that the job must pass, in the same order as `turns`. An entry is null if no node has
+   * declared that limit.
+   */
   readonly limits: readonly (Partial<TurnFacts> | null)[];
 }
 

@@ -48,13 +48,18 @@ import {
 const NO_CLUSTER: ClusterFacts = { nodes: [], pausedLanes: [], lastHandlers: [] };
 /** The maximum number of job names for which `diagnose` looks up the last node that had a handler. */
 const MAX_NAMES = 200;
-/** `diagnose` groups the jobs with limits, and looks up the reason for waiting for at most this many groups. */
+/**
+ * `diagnose` sorts the jobs that wait for limits into groups. It looks up why they wait for at most this many groups.
+ */
 const MAX_GROUPS = 200;
 
 export class PostgresReasonStore extends ReasonStore implements Examination {
   override readonly examination: Examination = this;
 
-  /** @param graceMs - The grace period for nodes that have not stored their own. */
+  /**
+   * @param graceMs - How long a node may miss heartbeats before it counts as dead. Used for nodes that have not stored
+   * their own value.
+   */
   constructor(
     private readonly session: PostgresSession,
     private readonly clock: Pick<Clock, 'now'>,
@@ -200,9 +205,9 @@ function revive(key: string, value: unknown): unknown {
 }
 
 /**
- * Adds entries for jobs with limits that only need a free slot. `diagnose` judges each group of waiting jobs by its
- * oldest job. If a limit blocks that job, then without the extra entry nobody would notice that other jobs of the group
- * lack slots.
+ * Adds entries for jobs that their limits would allow to start, but that have no free slot. `diagnose` looks only at
+ * the oldest job in each group of waiting jobs. If a limit blocks that job, `diagnose` would otherwise not notice that
+ * other jobs of the group lack a slot.
  */
 function withStartable(
   groups: readonly WaitingJobs[],
@@ -215,7 +220,7 @@ function withStartable(
   const hidden = groups.flatMap((group): WaitingJobs[] => {
     const jobs = group.limited && group.cause !== 'claim' ? oldest.get(kindOf(group)) : undefined;
     if (!jobs) return [];
-    // The count is 0, because the original group already includes these jobs.
+    // The extra entry has a count of 0, because its jobs are already counted in the group that it was derived from.
     return [
       {
         ...group,

@@ -17,15 +17,15 @@ import { nextDueInMs, promotableSchedules } from './next-due.js';
 import { epochMs, readSchedule, SCHEDULE_COLUMNS } from './read.js';
 
 /**
- * Limits the total size of the payloads in one reply. The schedule that exceeds this size is the last one in the reply.
- * Payloads count by their stored size, which is multiplied by `COMPRESSION_FACTOR` if they are compressed.
+ * One query for due schedules stops adding schedules once their payloads together exceed this size. A payload counts
+ * with its stored size, multiplied by `COMPRESSION_FACTOR` if it is compressed.
  */
 const MAX_PAYLOAD_BYTES = 8_000_000;
 const COMPRESSION_FACTOR = 20;
 
 /**
- * Builds the statement that takes the lease and selects the due schedules. If nothing is due, the statement reads only
- * the start of the index and does not touch the lease.
+ * Builds the statement that selects the due schedules, and takes the lease that lets this node fire them. If nothing is
+ * due, the statement reads only the start of an index and does not touch the lease.
  *
  * Parameters: `$1` clock offset, `$2` node id, `$3` node epoch, `$4` lease duration in ms, `$5` maximum number of
  * schedules.
@@ -118,7 +118,10 @@ export function decodeDue(rows: readonly Row[]): DueAnswer {
   };
 }
 
-/** Returns an unreadable schedule as broken instead of throwing, so that the other schedules still fire. */
+/**
+ * Decodes the row of a due schedule. For an unreadable row, this returns a `BrokenSchedule` instead of throwing, so
+ * that the other schedules still fire.
+ */
 function decodeDueSchedule(row: Row): DueSchedule | BrokenSchedule {
   const id = row['id'] as string;
   const revision = row['revision'] as string;

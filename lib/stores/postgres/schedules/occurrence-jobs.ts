@@ -58,8 +58,8 @@ select 'job' as tag, j.id::text as id, j.metadata::text as occurrence, j.lane, j
   from jobs j cross join clock c`;
 
 /**
- * Builds a row with the same columns as `SELECT_JOBS`, for a result that is not a job. The row has a tag, the schedule
- * id, a time, and the id of the job that holds the schedule's business key.
+ * Builds a result row that does not describe a job, but has the same columns as `SELECT_JOBS`. The row has a `tag` that
+ * says what it reports, the schedule id and a time. It can also name the job that holds the schedule's business key.
  */
 export const selectOther = (tag: string, id: string, at = 'null::timestamptz', heldBy = 'null'): string =>
   `select ${tag}, ${id}, (extract(epoch from ${at}) * 1000)::bigint::text, null, null, null, null, ${heldBy}::text`;
@@ -116,9 +116,9 @@ export const keyHeldBy = (schema: string): string =>
   holder(schema, `j.metadata ->> '${RECURRENCE_KEYS.schedule}' is distinct from s.id`);
 
 /**
- * A SQL condition that is always true, but sets `lock_timeout` to 10 ms if `key` is not null. An app transaction that
- * has taken the key may stay open for minutes. Waiting for that transaction would block all schedules, because they are
- * fired on one connection.
+ * A SQL condition that is always true. As a side effect, it sets `lock_timeout` to 10 ms if the business key `key` is
+ * not null. A transaction of the app may have locked that key, and may stay open for minutes. Waiting for it would
+ * block all schedules, because they are fired on one connection.
  */
 const shortLockTimeoutFor = (key: string): string =>
   `case when ${key} is null then true else set_config('lock_timeout', '10ms', true) is not null end`;
@@ -130,8 +130,8 @@ interface ConstraintError {
 }
 
 /**
- * True if a statement failed because another job took the business key after the statement's snapshot, or in a
- * transaction that is still open. The statement changed nothing, and the schedule is not broken.
+ * True if a statement failed because another transaction took the schedule's business key at the same time, or has not
+ * committed yet. The statement changed nothing, and nothing is wrong with the schedule.
  */
 export function isKeyRace(error: unknown): boolean {
   const cause = (error as Partial<StoreError> | undefined)?.cause as ConstraintError | undefined;

@@ -18,7 +18,7 @@ const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|sta
 
 /**
  * Keeps each enqueue inside the transaction that it was made in. Enqueues on one connection wait for each other,
- * because a connection runs one statement at a time, and keys must be taken in call order.
+ * because a connection runs one statement at a time, and business and idempotency keys must be taken in call order.
  *
  * The app may end the transaction while enqueues are still waiting. For example, one enqueue in a `Promise.all`
  * rejects, and TypeORM sends ROLLBACK. The next insert would then run after the ROLLBACK and commit on its own. Three
@@ -26,8 +26,8 @@ const BOUNDARY = /\b(?:savepoint|rollback|abort|commit)\b|(?:^|;)\s*(?:begin|sta
  *
  * - A commit or a new savepoint waits for the earlier enqueues.
  * - Nothing more is sent once a rollback has been requested.
- * - The store rejects a write whose mark is gone. This covers a ROLLBACK that is sent as raw SQL, and a DataSource
- *   whose events Ratchet does not receive.
+ * - Ratchet tags the transaction with a unique value (a mark), and the store rejects a write if that mark is gone. This
+ *   covers a ROLLBACK that is sent as raw SQL, and a DataSource whose events Ratchet does not receive.
  *
  * A rollback to a savepoint also removes the marks that were set after that savepoint. So an enqueue gets a new mark if
  * raw SQL may have begun or ended a savepoint since the last mark. Earlier enqueues keep their old mark.
@@ -71,8 +71,8 @@ export class JoinedTransactions implements TransactionBoundaries {
   }
 
   /**
-   * Called after a write has failed, perhaps because a rollback removed the value that identifies the transaction (its
-   * mark). Later enqueues then set a new mark.
+   * Called after a write has failed. A rollback may have removed the unique value (`mark`) with which Ratchet tagged
+   * the transaction, so the next enqueue tags it again.
    */
   doubt(joined: JoinedTransaction): void {
     if (this.#current.get(joined.runner) === joined) this.#current.delete(joined.runner);
@@ -178,12 +178,13 @@ export class JoinedTransaction implements StoreTransaction {
 
   /**
    * Tags the transaction in the database with the unique value `mark`. The statement is sent immediately, without
-   * waiting for earlier enqueues. Only a statement that is sent during the app's call is certain to reach the
-   * transaction that the app means.
+   * waiting for earlier enqueues. If it were sent later, the app might already have ended this transaction and begun
+   * another.
    */
   enlist(send: (transaction: StoreTransaction) => Promise<unknown>): void {
     this.#marked = send(this);
-    // `requireOpen` reports a failure to each writer. There may be no writer, so this prevents an unhandled rejection.
+    // If tagging the transaction fails, `requireOpen` throws the error before each write. There may be no write at all,
+    // so this prevents an unhandled rejection.
     this.#marked.catch(() => undefined);
   }
 
@@ -204,8 +205,8 @@ export class JoinedTransaction implements StoreTransaction {
 }
 
 /**
- * One nesting level of a transaction, as known from TypeORM's events. A write is undone if its own level or any outer
- * level is rolled back. This also holds after a savepoint has been released.
+ * A transaction or one of its nested savepoints, as known from TypeORM's events. A write is lost if its own savepoint
+ * or any enclosing level is rolled back, even if its own savepoint was already released.
  */
 class TransactionLevel {
   #rolledBack = false;

@@ -209,8 +209,8 @@ export function describeRescue(bench: ContractBench): void {
         bench.expect(job).toMatchObject({ status: 'failed', ...counts });
         bench.expect(job?.error?.includes('the budget is 0 redeliveries')).toBe(true);
       }
-      // The failure handler's job goes to the handler's lane, even if the rescuing node does not serve that lane. The
-      // job `other` has no failure handler, so it gets no such job.
+      // A job's failure handler runs as a new job in the handler's own lane, even if the rescuing node does not serve
+      // that lane. No new job is created for `other`, which has no failure handler.
       const found = await bench.store.find({ parentId: doomed.id }, { limit: 10 });
       bench
         .expect(found.jobs)
