@@ -77,8 +77,8 @@ export function readActionFilter(call: string, action: JobAction, filter: unknow
 }
 
 /**
- * Returns the query if the store supports every condition. A store that ignored a condition would act on more
- * jobs than the caller meant.
+ * Checks that the store supports every condition of the query, and returns the query. A store that ignored a condition
+ * would act on more jobs than the caller meant.
  *
  * @throws InvalidJobFilterError
  */
@@ -167,7 +167,8 @@ function readName(input: Input): string {
 }
 
 function readTimeRange(input: Input, forAction: boolean): TimeRange | undefined {
-  // A Date is an object without keys, and would otherwise be accepted as a range that matches every time.
+  // Reject a Date explicitly. It is an object without keys, so it would otherwise pass as a time range with neither
+  // `from` nor `until`, and match every job.
   if (isDate(input.value)) input.refuse('a time range { from, until }. Pass the Date as from or as until.');
   const range = input.fields({ from: accept.date, until: accept.date }, forAction ? ALL_SET : {});
   const { from, until } = range;

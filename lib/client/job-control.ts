@@ -170,10 +170,9 @@ export class JobControl {
   /**
    * Applies an action to one job, and retries while the job's row is locked.
    *
-   * @param shouldRetry - Returns true if an unchanged job should have been changed. That happens when the job's row was
-   * locked, or when the status changed in the meantime.
-   * @returns `'changed'`, the unchanged job if the action does not apply, or `undefined` if the job does not
-   * exist.
+   * @param shouldRetry - Called with the job if the action did not change it. Returns true if the action should have
+   * applied, which means that the row was locked or the status changed in the meantime.
+   * @returns `'changed'`, the unchanged job if the action does not apply, or `undefined` if the job does not exist.
    */
   async #changeOne(
     action: ControlAction,
@@ -214,8 +213,8 @@ export class JobControl {
         for (const job of changed) this.#notifyCanceled(job);
         return;
       case 'pause':
-        // A claimed job may not have started yet, and only sit in a node's buffer. This wakeup makes the node compare
-        // its buffer with the database and notice the pause.
+        // A node may have claimed a job in advance without starting it yet. This wakeup makes the node check such jobs
+        // against the database, so that it notices the pause.
         this.#wake(changed.filter(isClaimed), { behind: true });
         return;
       case 'resume':
@@ -241,10 +240,10 @@ export class JobControl {
 
   #notifyCanceled({ id: jobId, name, lane, claimSeq, undoing }: CanceledJob): void {
     const { messages, events } = this;
-    // A handler in this process is aborted immediately. Other nodes learn of the cancel through the coordinator, or
-    // from a notice that the store has saved.
+    // If the job's handler runs in this process, it is aborted immediately. Another node learns of the cancel from a
+    // coordinator message, or from a notice that it reads from the database.
     if (claimSeq !== undefined) messages.signal({ kind: 'cancel', jobId, claimSeq });
-    // The job stays live until its undo has finished. The node that finishes the undo reports the job's end.
+    // The canceled job stays live until its compensations have run. The node that finishes them reports the job's end.
     if (undoing) {
       events.emit('undoing', { jobId, name, lane, cause: 'canceled' });
       return messages.newWork(lane, rankOf('normal'), { behind: true });

@@ -1,6 +1,6 @@
 /**
- * Notifies other processes when a job whose result they await ends on this node. `WorkerNode` starts and stops it.
- * These signals only save time: a waiting process also polls the database, so a lost signal is harmless.
+ * When a job ends on this node, notifies the other processes that are waiting for the job's result. `WorkerNode` starts
+ * and stops this service. A waiting process also polls the database, so a lost notification only causes a delay.
  */
 import type { EngineEvents } from '../events/engine-events.js';
 import { Alarm, type Clock } from '../support/timing/clock.js';
@@ -13,10 +13,14 @@ export interface AwaitedEndsParts {
 }
 
 /**
- * The maximum number of jobs to remember. The oldest job is dropped first, and its caller gets the result by polling.
+ * The node remembers which jobs other processes are waiting for, up to this number. Beyond that, the oldest job is
+ * forgotten, and the process that waits for it gets the result by polling.
  */
 const MAX_JOBS = 1_000;
-/** How long a job is remembered. A caller that waits longer gets the result by polling. */
+/**
+ * How long the node remembers that another process is waiting for a job. After that, the waiting process gets the
+ * result by polling.
+ */
 const KEPT_MS = 600_000;
 
 /**

@@ -70,9 +70,9 @@ const PREFIX = 'startup:';
 const EPOCHS = 2 ** 47;
 
 /**
- * Returns a lease owner that identifies this process instead of the node. A node has no epoch yet at startup, and never
- * gets one with `worker: false`. Real epochs are positive, so a random negative epoch matches no node, and differs for
- * each process.
+ * Returns the identity under which this process holds leases. A lease owner is normally a node id plus an epoch, which
+ * the node gets when it registers. At startup, or with `worker: false`, there is no epoch, so a random negative number
+ * is used. Real epochs are positive, so this number never matches a real node.
  */
 export function processRef(nodeId: string): NodeRef {
   return { id: nodeId, epoch: String(-randomInt(1, EPOCHS)) };

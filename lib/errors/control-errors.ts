@@ -171,8 +171,8 @@ export class NodeCordonedError extends RatchetError {
 }
 
 /**
- * Every live node that serves the lane has turned this priority off, so no node would run the job. If you passed a
- * transaction, you can still use it.
+ * The call was rejected because every live node that serves the lane has turned this priority off, so no node would run
+ * the job. If you passed a transaction to the call, that transaction is still usable.
  */
 export class PriorityDisabledError extends RatchetError {
   override readonly code = 'PRIORITY_DISABLED';

@@ -25,8 +25,9 @@ import type {
 export interface SettledExecution extends ExecutionEvent {
   readonly bucket: string;
   /**
-   * The recorded outcome, such as `succeeded` or `retried`. A job with steps can also have `waited`, `undoing` (a
-   * failure that starts an undo) and `undone`.
+   * The recorded outcome, such as `succeeded` or `retried`. A job with steps has three more outcomes: `waited` (the
+   * handler is suspended), `undoing` (the job failed, and its compensations will run) and `undone` (the compensations
+   * have finished).
    */
   readonly outcome: string;
   /** The stored error text of the job. */
@@ -46,7 +47,10 @@ export interface SettledExecution extends ExecutionEvent {
  * folder does not depend on the folders that emit the events.
  */
 export interface EngineEventMap {
-  /** The node has registered itself in the database and received an epoch. */
+  /**
+   * The node has registered itself in the database. It has received a new epoch, which is the number that identifies
+   * this registration.
+   */
   registered: { readonly node: string; readonly epoch: string };
   /** This node rescued jobs that a dead process had left behind, or whose bucket does not exist. */
   rescued: {
@@ -54,7 +58,7 @@ export interface EngineEventMap {
     readonly recovered: number;
     readonly failed: number;
     /**
-     * The number of rescued jobs that had been claimed before a slot was free, and may never have started. Absent if
+     * How many of the rescued jobs may never have started, because their node had claimed them in advance. Absent if
      * there are none.
      */
     readonly unbegun?: number;
@@ -83,13 +87,18 @@ export interface EngineEventMap {
   lease: { readonly node: string; readonly held: boolean };
   /** The event loop was blocked for `lagMs` milliseconds. */
   loop_lag: { readonly node: string; readonly lagMs: number; readonly handlers: readonly string[] };
-  /** Another node declared this node dead. This node continues under a new epoch. */
+  /**
+   * Another node declared this node dead. This node has registered again, and `epoch` identifies the new registration.
+   */
   declared_dead: { readonly node: string; readonly epoch: string };
   /** The database has crashed or failed over, and this node has checked which of its writes survived. */
   failover: { readonly wentBackInTime: boolean; readonly released: number };
   /** This node declared another node dead. */
   node_dead: { readonly node: string; readonly epoch: string; readonly heartbeatAgeMs: number };
-  /** This node opened or retired a fallback bucket, which runs the due jobs of a lane that no node serves. */
+  /**
+   * This node opened or retired a fallback bucket. A node opens such a bucket to run the due jobs of a lane that no
+   * node serves.
+   */
   fallback: { readonly bucket: string; readonly lane: string; readonly change: 'opened' | 'retired' };
   /**
    * This node checked whether any lane needs a fallback bucket. `starving` lists the lanes with due jobs that no node
@@ -131,7 +140,10 @@ export interface EngineEventMap {
   job_canceled: EngineEventMap['withdrawn'];
   /** @deprecated Use `job_canceled`. */
   withdrawn: JobCanceledEvent;
-  /** A cancel, a failure or a rescue in this process has started the undo of a job. */
+  /**
+   * This process has begun to undo the steps of a job, because the job was canceled, failed, or was rescued after a
+   * crash.
+   */
   undoing: JobUndoingEvent;
   /** The handler of a job has started. */
   job_started: EngineEventMap['claimed'];
@@ -139,7 +151,9 @@ export interface EngineEventMap {
   claimed: ExecutionEvent & { readonly bucket: string; readonly waitedMs: number };
   /** The outcome of an execution has been committed. */
   settled: SettledExecution;
-  /** The end of a step, a compensation (`@undo <step>`) or a batch has been recorded. */
+  /**
+   * A job has recorded the end of a step, of a step's compensation (named `@undo <step>`), or of a batch of child jobs.
+   */
   step: {
     readonly jobId: string;
     readonly name: string;
@@ -178,9 +192,9 @@ export interface EngineEventMap {
   /** An operation succeeded again after one or more database errors. */
   recovered: { readonly where: string; readonly failures: number };
   /**
-   * The node compared its claims with the database, either after a lost reply (`unknown_commit`) or as a periodic check
-   * (`interval`). `strays` is the number of orphaned claims: jobs that were assigned to this node without its
-   * knowledge.
+   * The node compared the jobs that it is running with the jobs that the database has assigned to it. This happens
+   * after a lost reply (`unknown_commit`) and periodically (`interval`). `strays` counts the assigned jobs that the
+   * node did not know about.
    */
   reconciled: {
     readonly cause: 'unknown_commit' | 'interval';
@@ -194,8 +208,8 @@ export interface EngineEventMap {
   /** @deprecated Use `bucket_superseded`. */
   deposed: { readonly bucket: string; readonly lane: string };
   /**
-   * A bucket checked for pending jobs that its claims would miss, because those jobs lie before the position at which
-   * the claims start to scan.
+   * To save work, a claim starts its scan of the pending jobs at a remembered position. This event says that a bucket
+   * has checked for jobs before that position, which its claims would miss.
    */
   probe: {
     readonly bucket: string;
@@ -204,8 +218,8 @@ export interface EngineEventMap {
     readonly tookMs: number;
   };
   /**
-   * The position (`place`) at which claims start to scan the pending jobs of one lane and priority was moved or
-   * dropped.
+   * A claim starts its scan of the pending jobs at a remembered position (`place`). That position was moved or dropped
+   * for one lane and priority.
    */
   cursor_moved: EngineEventMap['floor'];
   /** @deprecated Use `cursor_moved`. */
@@ -223,11 +237,13 @@ export interface EngineEventMap {
   operator_acted: OperatorActedEvent;
   /** Claims are skipping due jobs because this node has no handler for them. */
   passed_over: { readonly lane: string; readonly names: readonly string[]; readonly jobs: number };
-  /** This node checked for due schedules. `held` is true if another node holds the lease and fires them. */
+  /**
+   * This node checked for due schedules. `held` is true if another node is currently responsible for firing schedules.
+   */
   schedules_looked: { readonly due: number; readonly held: boolean; readonly nextInMs: number | undefined };
   /** A job was created for an occurrence, or a schedule with scope `node` started a run. */
   schedule_fired: ScheduleFiredEvent;
-  /** Occurrences were not fired in time, and the misfire policy dropped them. */
+  /** A schedule missed some due times, and its `misfire` option says not to run them late. */
   schedule_missed: ScheduleMissedEvent;
   /** An occurrence was due but does not run, for example because of the `overlap` option. */
   schedule_skipped: ScheduleSkippedEvent;
@@ -237,7 +253,10 @@ export interface EngineEventMap {
   schedule_job_ended: { readonly scheduleId: string; readonly jobId: string };
   /** This process is about to create, change or trigger a schedule. The call may turn out to change nothing. */
   schedule_used: { readonly scheduleId: string };
-  /** This node checked for queued occurrences whose previous job has ended, and created `jobs` jobs for them. */
+  /**
+   * This node checked for schedule runs that were queued behind an earlier job (`overlap: 'queue'`). `jobs` is the
+   * number of those runs that have now become jobs.
+   */
   schedules_promoted: { readonly jobs: number };
   /** The schedules that this process declares with decorators have been written to the database. */
   schedules_registered: {
@@ -346,8 +365,8 @@ export class EngineEvents {
   }
 
   /**
-   * Returns true if the event has a listener. Callers check this so that they do not build an unused event for each
-   * job.
+   * Returns true if the event has a listener. Callers check this first, to avoid building event objects that nobody
+   * receives.
    */
   heard(event: EngineEvent): boolean {
     const listeners = this.#listeners.get(event);

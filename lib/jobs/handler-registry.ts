@@ -36,8 +36,8 @@ export interface RegisteredHandler {
 /** An internal method of the job context, for the code that calls a handler through Nest's interceptors. */
 export interface StepsAwareContext {
   /**
-   * If the handler has used steps, ends the execution with this error and returns true. Such a handler cannot be called
-   * twice in one execution, and can only run again when the job is replayed.
+   * Called when an interceptor tries to call the handler a second time. A handler that has used steps cannot be called
+   * twice in one execution. For such a handler, this method ends the execution with `error` and returns true.
    */
   failIfItHasSteps(error: unknown): boolean;
 }
@@ -99,9 +99,9 @@ export type BatchParent = ParentClaim & { readonly turns?: readonly Turn[] | und
 /** Creates and tracks the batches of `ctx.all`. */
 export interface ChildBatches {
   /**
-   * Validates the arguments, and returns a function that enqueues the jobs that are still missing from the batch `id`.
-   * That function resolves to false if it stopped early, because the parent job lost its claim or `isOver` returned
-   * true.
+   * Validates the arguments of `ctx.all`, and returns a function that enqueues the child jobs. That function skips the
+   * jobs that the batch `id` already has. It resolves to false if it stopped early, because the parent job lost its
+   * claim or `isOver` returned true.
    */
   prepare(
     call: string,

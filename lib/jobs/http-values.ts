@@ -41,7 +41,7 @@ function isAxiosResponse(value: object): boolean {
 
 function isRequest(value: object): boolean {
   const isAxiosConfig = 'transformRequest' in value && 'headers' in value;
-  // An HTTP agent counts as a request, because its options hold the client's TLS key.
+  // Leave out an HTTP agent in the same way as a request, because its options hold the client's TLS key.
   const isAgent = 'freeSockets' in value && 'addRequest' in value;
   if (isAxiosConfig || isAgent) return true;
   if (!hasMethod(value, 'pipe')) return false;

@@ -28,8 +28,8 @@ export interface TimeWindow {
 export interface JobFilter {
   readonly id?: OneOrMore<string> | undefined;
   /**
-   * Matches jobs in any of these statuses: `pending`, `waiting` (for a limit or at a wait), `running`, `paused`,
-   * `succeeded`, `failed` (in the dead letter) or `canceled`.
+   * Matches jobs in any of these statuses: `pending`, `waiting` (for example for a limit or a signal), `running`,
+   * `paused`, `succeeded`, `failed` (in the dead letter) or `canceled`.
    */
   readonly status?: OneOrMore<JobStatus> | undefined;
   /** Matches jobs by their definition or its name. The jobs of failure handlers are named `<name>#failed`. */
@@ -92,17 +92,20 @@ export interface MaybePreviewOptions {
 
 /** The effects that a `redrive` or `cancel` would have on jobs with steps. A field is absent if its count is 0. */
 export interface WorkflowCounts {
-  /** For `redrive`: the number of jobs that were undone, and would run again from their first undone step. */
+  /**
+   * For `redrive`: the number of jobs whose steps were undone by their compensations. These jobs would run again from
+   * the first undone step.
+   */
   readonly startOver?: number;
   /**
-   * For `cancel`: the number of jobs that would be undone, including the running jobs of their batches. For `redrive`:
-   * the number of jobs that would continue a failed undo.
+   * The number of jobs whose compensations would run. For `cancel`, this includes running child jobs in the batches of
+   * the canceled jobs. For `redrive`, it counts the jobs whose compensations failed and would be continued.
    */
   readonly toUndo?: number;
   /**
-   * For `redrive`: the number of matching jobs that would stay in the dead letter. These jobs belong to a batch whose
-   * parent job, or an ancestor of it, was undone. A redrive of that parent enqueues a new batch. Use `redrive(id)` to
-   * run such a job anyway.
+   * For `redrive`: the number of matching child jobs that would stay in the dead letter. They are left out because
+   * their parent job, or a higher ancestor, has run its compensations. Redriving that job enqueues a new batch of
+   * children. To run such a child anyway, use `redrive(id)`.
    */
   readonly leftOut?: number;
 }
@@ -118,9 +121,11 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
   /** The number of jobs that match the filter and have a status that the action applies to. */
   readonly matched: number;
   /**
-   * The number of jobs that the action changed. This can be less than `matched` if jobs changed their status in the
-   * meantime. Also, `cancel` skips jobs that are being undone, and `redrive` skips jobs that are counted in `leftOut`
-   * or whose business key a live job holds.
+   * The number of jobs that the action changed. This can be less than `matched`, because an action skips some jobs:
+   *
+   * - Every action skips jobs that changed their status in the meantime.
+   * - `cancel` skips jobs whose steps are being undone.
+   * - `redrive` skips the jobs counted in `leftOut`, and jobs whose business key is in use by a live job.
    */
   readonly changed: number;
   /** True if `signal` stopped the action before it had processed all jobs. */

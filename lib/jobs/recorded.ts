@@ -82,14 +82,14 @@ type StoredObject<T> =
 type IsError<T> = T extends Error ? (keyof Error extends keyof T ? true : false) : false;
 
 /**
- * The stored form of a type with `toJSON`. If `toJSON` is declared to return its own class, the fields are used, to
- * avoid endless recursion.
+ * The stored form of a type with `toJSON`. If `toJSON` is declared to return the same class, the type uses the fields
+ * of that class instead, to avoid endless recursion.
  */
 type OwnForm<T, Json> = unknown extends Json ? Json : [Json, T] extends [T, Json] ? Fields<T> : Item<Json>;
 
 /**
- * The stored form of an array. Only tuples use a mapped type, because the compiler resolves a mapped array eagerly,
- * which never ends for a recursive type such as `JsonValue`.
+ * The stored form of an array. A mapped type is used for tuples only. For other arrays, the compiler would expand a
+ * mapped type eagerly, and would never finish with a recursive type such as `JsonValue`.
  */
 type Items<T extends readonly unknown[]> = T[number][] extends T
   ? T extends unknown[]

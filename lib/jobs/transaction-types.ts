@@ -35,14 +35,15 @@ export interface TransactionHandles {
 }
 
 /**
- * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, pg, pg-promise or postgres.js. Most of these
- * clients use the same type outside a transaction. Such an object compiles, but the call rejects it at run time.
+ * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, pg, pg-promise or postgres.js. In most of these
+ * libraries, a plain client has the same type as a transaction. Passing a plain client therefore compiles, but is
+ * rejected at run time.
  */
 export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
 
 /**
- * The type of `transaction` in an options type without a type argument. The methods themselves accept
- * {@link AnyTransaction}.
+ * The default type of the option `transaction`, used when you name an options type without a type argument. Methods
+ * such as `enqueue` accept the wider {@link AnyTransaction}.
  */
 export type DefaultTransaction = IfTypeOrm<EntityManager | QueryRunner, AnyTransaction>;
 

@@ -42,9 +42,10 @@ const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
 };
 
 /**
- * Builds a global module that wraps the non-global core module. Nest shuts global modules down last, possibly after
- * `TypeOrmModule` has closed the database. The core module shuts down according to its position in the graph, so the
- * database stays open during the drain, whichever module is imported first.
+ * Builds a global module that wraps the non-global `RatchetCoreModule`. The providers cannot be in the global module,
+ * because Nest shuts global modules down last, possibly after `TypeOrmModule` has closed the database. A non-global
+ * module shuts down according to its position in the module graph. So the database stays open while jobs finish,
+ * regardless of the import order.
  */
 function shellOverCore(definition: DynamicModule, given: RatchetExtrasInput): DynamicModule {
   refuseSecondCopy();

@@ -1,6 +1,6 @@
 /**
- * Counts the due occurrences of schedules for `DueRound`, and moves slow counts to the background. A count is slow if,
- * for example, a schedule is due every second and has not fired for years. A slow count must never delay the firing of
+ * Counts how many runs of each schedule are due, for `DueRound`. Counting can be slow, for example if a schedule is due
+ * every second and has not fired for years. Slow counting continues in the background, because it must never delay
  * other schedules.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -28,10 +28,11 @@ export interface LongCountsParts {
   readonly clock: Clock;
   readonly logger: Pick<LineLogger, 'warn'>;
   readonly planner: Pick<FiringPlanner, 'count'>;
-  /** Aborts all counts. */
+  /** Stops counting the due runs of all schedules. */
   readonly signal: AbortSignal;
   /**
-   * Requests another check for due schedules, because a background count has ended, or a waiting count can now start.
+   * Asks the node to check for due schedules again. It is called when the due runs of a schedule have been counted in
+   * the background, or when counting can start for a schedule that had to wait.
    */
   readonly onEnded: () => void;
 }
@@ -40,9 +41,15 @@ export interface LongCountsParts {
 interface LongCount {
   readonly key: string;
   readonly nextAt: Date;
-  /** The running count. Undefined if the count is waiting for a free background slot, or has ended. */
+  /**
+   * The task that is counting the schedule's due runs. Undefined if the task has ended, or is still waiting for other
+   * schedules to be counted.
+   */
   run?: Run | undefined;
-  /** The result of the count. It is kept until the schedule has fired, because the firing may fail and be repeated. */
+  /**
+   * The due times that were found. They are kept until the schedule has fired, because the firing may fail and be
+   * repeated.
+   */
   counted?: DueTimes | undefined;
   failure?: { readonly error: unknown } | undefined;
 }
@@ -65,7 +72,9 @@ interface Run {
 export class LongCounts {
   readonly #parts: LongCountsParts;
   readonly #long = new Map<string, LongCount>();
-  /** All running counts, including those that were aborted but have not ended yet. */
+  /**
+   * All running tasks that count the due runs of a schedule, including tasks that were aborted but have not ended yet.
+   */
   readonly #runs = new Set<Run>();
   readonly #inBackground = new Set<Run>();
   #waitMs = 0;
@@ -85,8 +94,8 @@ export class LongCounts {
   begin({ due, more }: Pick<DueAnswer, 'due' | 'more'>): void {
     this.#waitMs = TOTAL_WAIT_MS;
     const keys = new Map(due.map((schedule) => [schedule.id, keyOf(schedule)]));
-    // If `more` is true, the reply holds only the oldest due schedules. A schedule with a later due time may be missing
-    // from the reply and still be due, so keep its count.
+    // If `more` is true, the store returned only the oldest due schedules. A schedule with a later due time may be
+    // missing from that list and still be due, so keep counting its runs.
     const completeUntil = more ? Math.max(...due.map(({ nextAt }) => nextAt.getTime())) : Infinity;
     for (const [id, long] of this.#long) {
       const key = keys.get(id);
@@ -113,7 +122,8 @@ export class LongCounts {
     const waits = known !== undefined && known.counted === undefined;
     if (waits && this.#isFull) return undefined;
     const run = this.#start(schedule, now, known?.counted);
-    // Do not wait for a count that is already known to be slow, because an earlier call has waited for it.
+    // If an earlier call has already waited for this schedule's runs to be counted, the counting is known to be slow.
+    // Do not wait for it again.
     await this.#wait(run.ended, waits ? 0 : WAIT_MS);
     if (run.outcome) {
       if ('error' in run.outcome) throw run.outcome.error;
@@ -127,7 +137,7 @@ export class LongCounts {
     return undefined;
   }
 
-  /** Resolves when no count is running. Call this after aborting `signal`. */
+  /** Resolves when the counting of due runs has stopped for all schedules. Call this after aborting `signal`. */
   async whenIdle(): Promise<void> {
     await Promise.all([...this.#runs].map(({ ended }) => ended));
   }
@@ -156,8 +166,8 @@ export class LongCounts {
   }
 
   /**
-   * Waits for a count to end, for at most the time that is left of `TOTAL_WAIT_MS`. If no time is left, this still
-   * waits for one tick of the event loop, because most counts end within that tick.
+   * Waits until a schedule's due runs are counted, but no longer than what is left of `TOTAL_WAIT_MS`. If no time is
+   * left, this still waits for one tick of the event loop, which is enough for most schedules.
    */
   async #wait(ended: Promise<void>, maxMs: number): Promise<void> {
     const { clock } = this.#parts;
@@ -171,7 +181,10 @@ export class LongCounts {
     this.#waitMs -= clock.monotonicMs() - sinceMs;
   }
 
-  /** Lets a slow count continue in the background, and stores its result for a later call of `times`. Never rejects. */
+  /**
+   * Continues counting a schedule's due runs in the background, and stores the result for a later call of `times`.
+   * Never rejects.
+   */
   async #continueInBackground(id: string, long: LongCount, run: Run): Promise<void> {
     const { clock, onEnded } = this.#parts;
     long.run = run;

@@ -111,8 +111,8 @@ export class NodeSchedule {
   #report(at: Date, outcome: string, error: string | undefined): void {
     const { events, logger } = this.parts;
     const { id, owner = id } = this.annotated.spec;
-    // Any error counts as a failure, whatever the outcome says. The app's retry policy may have asked for a retry, but
-    // these runs are never retried.
+    // Any error counts as a failure, even if the app's retry policy asked for a retry. Runs of a schedule with the
+    // scope `node` are never retried.
     const isFailure = error !== undefined;
     events.emit('node_run', {
       scheduleId: id,

@@ -11,18 +11,22 @@ import { occurrencesUntil } from './time/occurrences.js';
 import type { RuleCache } from './time/recurrence-rule.js';
 
 /**
- * An occurrence that is fired more than this long after its due time is missed. Within this time, the newest due
- * occurrence is always on time. An older occurrence is on time only if this node was already running when it became
- * due. The node was then only delayed, for example by a slow database or by a dead node's lease.
+ * A run of a schedule counts as missed if it is fired more than this long after its due time.
+ *
+ * If several runs are due within this window, the newest always counts as on time. An older one counts as on time only
+ * if this node was already running when it became due. In that case the node was merely delayed, for example by a slow
+ * database.
  */
 export const MISFIRE_AFTER_MS = 10_000;
 /**
- * The maximum number of occurrences that can be on time together, given that a schedule is due at most once per second.
+ * The maximum number of runs of one schedule that fit into `MISFIRE_AFTER_MS`, given that a schedule is due at most
+ * once per second.
  */
 const MAX_ON_TIME = MISFIRE_AFTER_MS / 1_000 + 1;
 
 /**
- * This many of the newest missed occurrences are recorded individually. All older ones are recorded as a single range.
+ * When a schedule has missed many due times, this many of the newest are stored individually. All older ones are stored
+ * as a single range.
  */
 const MISSED_ONE_BY_ONE = 50;
 
@@ -38,9 +42,9 @@ export interface DueTimes {
 }
 
 /**
- * Returns how many of the newest due occurrences `planFiring` needs. It needs those that run, and the missed ones that
- * are recorded individually. Older missed occurrences are recorded as one range, so it needs one more as the end of
- * that range.
+ * Returns how many of a schedule's newest due times must be kept in memory for `planFiring`. The number covers the due
+ * times that will run, and the missed ones that are stored individually. One more is needed as the end of the range
+ * that stands for all older missed times.
  */
 export function occurrencesToKeep(misfire: Misfire): number {
   return maxLateRuns(misfire) + MAX_ON_TIME + MISSED_ONE_BY_ONE + 1;
@@ -112,8 +116,9 @@ function maxLateRuns(misfire: Misfire): number {
 }
 
 /**
- * Builds the records for `count` missed occurrences, of which `dropped` holds the newest. The newest occurrences get
- * one record each, and all older ones share a range.
+ * Builds the history entries for the due times that a schedule has missed. `count` is their total number, and `dropped`
+ * lists the newest of them. The newest times get one entry each, and all older ones share a single entry for their
+ * range.
  */
 function missedRanges(
   oldest: Date | undefined,

@@ -1,6 +1,7 @@
 /**
- * Declares the optional part of a store that keeps recurring schedules. `schedules/` uses it to fire due schedules, and
- * `client/schedules/` to change them. The store alone guarantees that no occurrence becomes two jobs.
+ * Declares the optional part of a store that keeps recurring schedules. `schedules/` uses it to create the jobs of due
+ * schedules, and `client/schedules/` to change schedules. The store must guarantee that one due time of a schedule
+ * never creates two jobs.
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { PriorityRank } from '../jobs/priority.js';
@@ -14,8 +15,8 @@ export type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
 export const RECURRING_LEASE = 'ratchet:recurring';
 
 /**
- * The maximum number of occurrences of one schedule that can wait under `overlap: 'queue'`. Further occurrences are
- * skipped.
+ * With `overlap: 'queue'`, an occurrence (one due time of a schedule) waits until the schedule's previous job has
+ * ended. At most this many occurrences can wait for each schedule. Further occurrences are skipped.
  */
 export const MOST_WAITING = 1_000;
 
@@ -40,8 +41,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract now(): Promise<Date>;
 
   /**
-   * Returns the schedules with these ids in any order, including schedules that are marked as removed. If part of a
-   * schedule cannot be read, its `fault` says so.
+   * Returns the schedules with these ids in any order, including schedules that are marked as removed. If a stored
+   * schedule is partly unreadable, its field `fault` describes the problem.
    */
   abstract byIds(
     ids: readonly string[],
@@ -50,9 +51,11 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   abstract list(request: ListSchedules): Promise<readonly ScheduleRow[]>;
 
   /**
-   * Writes schedules, each with its own compare-and-set, and returns one outcome for each. Without a `revision`, the
-   * schedule is inserted, and an existing id is a `conflict`. With a `revision`, only that revision is overwritten.
-   * `heldBy` names another schedule that has the same business key. A rejected write does not prevent the other writes.
+   * Inserts or updates schedules, and returns one outcome for each write. A rejected write does not prevent the others.
+   *
+   * - A write without a `revision` inserts the schedule. If the id already exists, the outcome is `conflict`.
+   * - A write with a `revision` succeeds only if the stored schedule still has that revision.
+   * - If another schedule has the same business key, the outcome names that schedule in `heldBy`.
    */
   abstract write(writes: readonly ScheduleWrite[]): Promise<readonly WriteOutcome[]>;
   /**
@@ -78,13 +81,15 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   }
 
   /**
-   * Returns up to `limit` due schedules, oldest first, but only to the node that holds the lease. The same statement
-   * takes or extends the lease, and does so only if a schedule is due.
+   * Returns up to `limit` due schedules, oldest first. Only one node at a time gets due schedules: the holder of
+   * `RECURRING_LEASE`. If any schedule is due, this call also tries to take or extend that lease, in the same
+   * statement.
    */
   abstract due(request: DueRequest): Promise<DueAnswer>;
   /**
-   * Writes the occurrences, the jobs and the next due time of each firing, as described at {@link ScheduleStore}. All
-   * firings share one statement. A firing that fails is reported as `failed`, and must not hold up the others.
+   * Fires several due schedules in one statement. For each schedule, writes its occurrences, their jobs and its next
+   * due time, as described at {@link ScheduleStore}. A schedule that cannot be fired is reported as `failed`, and must
+   * not hold up the others.
    */
   abstract fire(firings: readonly Firing[]): Promise<readonly FiringOutcome[]>;
   /** For each schedule that has no live job, turns the oldest waiting occurrence (`overlap: 'queue'`) into a job. */
@@ -122,9 +127,11 @@ export interface ScheduleWrite {
   /** The time from which the intervals of the schedule are counted. */
   readonly anchor: Date;
   /**
-   * The next due time. `undefined` means never, because the schedule is disabled, is paused, has the scope `node` or
-   * has no more due times. `keep` leaves the stored value unchanged. Use `keep` instead of writing back a value that
-   * was read earlier, because firing changes the due time without changing the revision.
+   * The next due time of the schedule.
+   *
+   * - `undefined`: the schedule is never due. It is disabled, is paused, has the scope `node` or has no more due times.
+   * - `keep`: the stored time stays unchanged. Use this instead of writing back a time that you read earlier. The
+   *   schedule may have fired since then, and firing changes the due time but not the revision.
    */
   readonly nextAt: Date | undefined | 'keep';
 }
@@ -157,7 +164,10 @@ export interface ScheduleRow extends ScheduleSpec {
   readonly waiting: number;
   /** True if a live node has a handler for the schedule's jobs. */
   readonly served: boolean;
-  /** True if all nodes of the schedule's lane have disabled its priority, so no occurrence becomes a job. */
+  /**
+   * True if every node that serves the schedule's lane has disabled the schedule's priority. The schedule then creates
+   * no jobs.
+   */
   readonly switchedOff?: boolean;
 }
 
@@ -208,8 +218,8 @@ export interface DueRequest {
 export interface DueAnswer {
   readonly now: Date;
   /**
-   * Set if another node holds the lease and fires the schedules. The value is the time until that lease expires, and
-   * `due` is then empty.
+   * Set if another node holds the lease for firing schedules. The value is the number of milliseconds until that lease
+   * expires. `due` is empty in this case.
    */
   readonly heldForMs: number | undefined;
   readonly due: readonly DueSchedule[];
@@ -233,9 +243,11 @@ export type DueSchedule = ScheduleSpec & {
   readonly nextAt: Date;
   readonly lastAt: Date | undefined;
   /**
-   * The number of missed occurrences that no job of the schedule has been told about yet. The engine adds this number
-   * to `missed` of the next run. When the schedule fires, the store resets the number to 0 if a run becomes a job or
-   * waits. Otherwise the store adds the counts in {@link Firing.missed}.
+   * The number of missed occurrences that have not yet been reported to a handler. The engine reports them by adding
+   * this number to the field `missed` of the schedule's next run.
+   *
+   * When the schedule fires, the store resets this number to 0 if any run becomes a job or is queued. Otherwise the
+   * store increases the number by the counts in {@link Firing.missed}.
    */
   readonly untold: number;
 };
@@ -263,9 +275,11 @@ export interface PlannedRun {
   /** The number of missed occurrences to report to the job's handler. */
   readonly missed: number;
   /**
-   * Decides what happens to this run if the schedule is busy. A schedule is busy if it has a live job or a waiting
-   * occurrence. It is also busy for every run after the first in {@link Firing.runs}. With `follow`, the run waits for
-   * the earlier runs in that list, but is skipped if the schedule was already busy before them.
+   * Decides what happens to this run if the schedule is busy, which means that it has a live job or a waiting
+   * occurrence. If {@link Firing.runs} lists several runs, the first run makes the schedule busy for the others.
+   *
+   * With `follow`, this run waits for the earlier runs in `Firing.runs`. But if the schedule was already busy before
+   * those runs, this run is skipped.
    */
   readonly ifBusy: 'run' | 'skip' | 'wait' | 'follow';
 }
@@ -299,8 +313,8 @@ export interface HeldOccurrence {
 }
 
 /**
- * A callback for each occurrence that was skipped because of its business key. The store calls it after the commit. It
- * does not throw.
+ * A callback for each occurrence that was skipped because another job held the schedule's business key. The store calls
+ * it after the commit. The callback must not throw.
  */
 export type OnHeld = (occurrence: HeldOccurrence) => void;
 
@@ -312,8 +326,8 @@ export type FiringOutcome =
       readonly skipped: readonly Date[];
       readonly waiting: readonly Date[];
       /**
-       * The occurrences that were skipped because the priority is disabled in the lane. See
-       * {@link ScheduleRow.switchedOff}.
+       * The occurrences that were skipped because every node that serves the schedule's lane has disabled the
+       * schedule's priority. See {@link ScheduleRow.switchedOff}.
        */
       readonly refused?: readonly Date[];
       /**
@@ -334,7 +348,10 @@ export type FiringOutcome =
 export interface TriggerRequest {
   readonly id: string;
   readonly jobId: string;
-  /** Decides what happens if the schedule has a live job. If `undefined`, the schedule's `overlap` setting decides. */
+  /**
+   * Decides what happens to the manually triggered run if the schedule already has a live job. If `undefined`, the
+   * schedule's `overlap` setting decides.
+   */
   readonly ifBusy: 'run' | 'skip' | 'wait' | undefined;
   /** A payload as JSON text, which replaces the schedule's own payload for this occurrence. */
   readonly payload?: string | undefined;
@@ -343,7 +360,10 @@ export interface TriggerRequest {
 export type OccurrenceOutcome =
   | { readonly outcome: 'enqueued'; readonly job: FiredJob }
   | { readonly outcome: 'skipped' | 'waiting'; readonly at: Date; readonly heldBy?: string }
-  /** Nothing was written, because all nodes of the lane have disabled the priority. `nodes` lists their ids. */
+  /**
+   * Nothing was written, because every node that serves the schedule's lane has disabled the schedule's priority.
+   * `nodes` lists the ids of those nodes.
+   */
   | {
       readonly outcome: 'disabled';
       readonly lane: string;
@@ -378,7 +398,7 @@ export interface OccurrenceRow {
   readonly heldBy?: string;
   /** True if the occurrence was created by `trigger`, and not by the schedule's due times. */
   readonly triggered: boolean;
-  /** When the outcome was decided. */
+  /** When it was decided whether this occurrence is enqueued, waits, is skipped or was missed. */
   readonly decidedAt: Date;
   readonly jobId: string | undefined;
   /**

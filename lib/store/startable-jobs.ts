@@ -6,8 +6,8 @@
 import type { PriorityRank } from '../jobs/priority.js';
 
 /**
- * A group of due jobs that all need the same permits. The jobs do not wait for an earlier job of their key, and none of
- * their limits is paused or on hold.
+ * A group of due jobs that all need the same permits, and that nothing else holds back. None of their limits is paused
+ * or on hold, and they are not queued behind an earlier job with the same limit key.
  */
 export interface ReadyJobs {
   readonly count: number;
@@ -20,8 +20,9 @@ export interface ReadyJobs {
 }
 
 /**
- * Hands out the free permits by priority and age. As in a real claim, a job gets all of its permits or none. Paused
- * lanes come last, because their jobs cannot take a permit away from another job.
+ * Simulates handing out the free permits to groups of due jobs, by priority and age. As in a real claim, a job gets all
+ * of its permits or none. Jobs in paused lanes come last, because they cannot really take a permit away from another
+ * job.
  *
  * @param free - The number of free permits for each id. A permit that is not listed is unlimited.
  * @returns The groups in which at least one job could start, in start order. `count` is the number of jobs that could

@@ -26,16 +26,17 @@ export interface Transactions<Tx = unknown> {
    */
   join(handle: unknown): JoinedCall<Tx>;
   /**
-   * Returns a transaction handle that stays tied to the current transaction of `handle`. Implement this method if the
-   * driver reuses one handle when it retries a transaction. A batch calls `join` many times, so without this method,
-   * the rest of the batch would be written into the retried transaction.
+   * Returns a handle that always refers to the transaction that `handle` is in right now. Implement this method if the
+   * driver reuses the same handle when it retries a transaction. Enqueueing a batch of jobs takes several writes.
+   * Without this method, the later writes could end up in the retry instead of the original transaction.
    */
   pin?(handle: unknown): unknown;
   /** Begins the transactions of transactional handlers and steps. */
   readonly forHandlers?: AppTransactions<Tx> | undefined;
   /**
-   * Creates the error to throw if `forHandlers` is missing only because the app has left out an option. `owners` names
-   * the handlers that need a transaction.
+   * Creates the error that tells the user which option to set. It is thrown if the store could begin transactions for
+   * handlers (`forHandlers`), but the app has left out an option that this needs. `owners` names the transactional
+   * handlers.
    */
   setUpError?(owners: readonly string[]): Error;
   /**
@@ -75,8 +76,9 @@ export interface JoinedCall<Tx = unknown> {
    */
   afterCommit(listener: () => void): void;
   /**
-   * Makes sure that no commit listener is called if a rollback to a savepoint removes this new job. Only database
-   * clients that do not report savepoints need this method, which costs one database request.
+   * Tracks a job that was just inserted. If a rollback to a savepoint removes the job, the `afterCommit` listeners must
+   * not be called. This method costs one database request, and is only needed for database clients that do not report
+   * savepoints.
    */
   follow?(jobId: string): Promise<void>;
   /** Called after a write has failed. Later calls must not rely on what the store has cached about this transaction. */
@@ -104,8 +106,8 @@ export type SettlementWithin = Settlement & { readonly outcome: 'succeeded' | 's
 export interface AppTransactions<Tx = unknown> {
   readonly pool: TransactionPool;
   /**
-   * Returns `false` only if a transaction with this isolation level is known not to work on a single snapshot. See
-   * {@link AppTransaction.isStrict}.
+   * Returns `true` if a transaction with this isolation level might keep one snapshot throughout, as REPEATABLE READ
+   * does. Returns `false` only if it certainly does not. See {@link AppTransaction.isStrict}.
    */
   mayBeStrict(isolation: TransactionIsolation | undefined): boolean;
   /**
@@ -121,18 +123,19 @@ export interface AppTransactions<Tx = unknown> {
    */
   settle(transaction: Tx, settlement: SettlementWithin): Promise<boolean>;
   /**
-   * Called after the transaction with this outcome has committed, so that the store can check after a failover that the
-   * outcome still exists.
+   * Called after a handler's transaction has committed the job's outcome. The store can remember the outcome, and check
+   * after a failover that it was not lost.
    */
   noteCommitted?(settlement: Settlement): void;
   /**
-   * Waits until a transaction with an unknown commit result has ended, and reports whether its outcome was recorded.
-   * `standing` means that the transaction was rolled back and the claim is still held.
+   * Finds out whether a job's outcome was recorded, when it is unknown whether the handler's transaction committed.
+   * Waits for that transaction to end first. `standing` means that the transaction was rolled back and the claim is
+   * still held.
    */
   fateOf(claim: ClaimRef & { readonly drop?: boolean }): Promise<'standing' | 'recorded' | 'lost'>;
   /**
-   * Checks whether the server is currently unreachable, read-only or replaced. If so, a transaction that has just
-   * failed does not count as an attempt. Never rejects.
+   * Checks whether the database server is unreachable, is read-only or has been replaced. If so, a job whose
+   * transaction has just failed does not use up an attempt. Never rejects.
    */
   hasLostServer?(): Promise<boolean>;
 }
@@ -143,8 +146,8 @@ export interface TransactionPool {
   /** The maximum number of connections in the app's pool. */
   readonly poolSize: number;
   /**
-   * The number of callers that are waiting for a connection of the app's pool. Leave this out if the store also uses
-   * that pool for its own queries, and so already reports the number in `load`.
+   * The number of callers that are waiting for a connection of the app's pool. Leave this out if the store runs its own
+   * queries on the same pool, because the store then already reports this number in `load`.
    */
   readonly waiting?: number | undefined;
 }
@@ -156,24 +159,26 @@ export interface AppTransaction {
   /** The object that the handler receives as `ctx.manager`. Only set if the handle is a TypeORM `EntityManager`. */
   readonly manager?: EntityManager;
   /**
-   * True if the transaction works on a snapshot, so any other write to the job would make recording the outcome fail.
-   * The engine then holds back progress reports.
+   * True if the transaction keeps one snapshot throughout, as REPEATABLE READ does. Such a transaction cannot record
+   * the job's outcome if another connection has updated the job. So the engine does not write progress reports while
+   * the transaction is open.
    */
   readonly isStrict: boolean;
   /**
-   * Stops the handler from sending more statements, and resolves when all statements already sent have been answered.
-   * The app's subscribers may still send statements while they are being notified of the commit or rollback.
+   * Stops the handler from sending more statements, and resolves when all statements already sent have finished.
+   * TypeORM entity subscribers may still send statements from their commit and rollback hooks.
    *
    * @throws TransactionEndedByHandlerError, NestedTransactionOpenError or TransactionCutOffError if the transaction
    * cannot be committed. If `end` was called in the meantime, the method throws the `reason` passed to `end`.
    */
   close(): Promise<void>;
   /**
-   * Commits the transaction. `last` is called directly before the commit, when no other statement can be sent any more.
-   * The method rejects if the transaction was certainly rolled back, and passes on a rejection of `last`.
+   * Commits the transaction. The callback `last` makes the final write, directly before the commit, when no other code
+   * can send statements any more. The method rejects if `last` rejects, or if the transaction was certainly rolled
+   * back.
    *
-   * @param isThere - Checks after the commit that the write of `last` exists. It is needed for clients that report a
-   * rollback as a success. By default, the store checks that the claim has ended.
+   * @param isThere - Checks after the commit that the final write really exists, because some database clients report a
+   * rollback as a success. By default, the store checks that the job's claim has ended.
    */
   commit(last: () => Promise<boolean>, isThere?: () => Promise<boolean>): Promise<CommitEnd>;
   /**
@@ -190,7 +195,7 @@ export interface AppTransaction {
 }
 
 /**
- * The result of a commit. `refused` means that `last` returned `false`, so nothing was committed. `inDoubt` holds the
- * error if it is unknown whether the commit succeeded.
+ * The result of a commit. `refused` means that the callback for the final write (`last`) returned `false`, so nothing
+ * was committed. If it is unknown whether the commit succeeded, `inDoubt` holds the error.
  */
 export type CommitEnd = 'committed' | 'refused' | { readonly inDoubt: unknown };

@@ -71,7 +71,9 @@ export interface RanJob<Payload = unknown, Result = unknown> {
 /** A job that is waiting to run, with a typed payload. */
 export type EnqueuedJob<Payload = unknown> = Omit<JobInfo, 'payload'> & { readonly payload: Payload };
 
-/** A running execution. `cut` makes the tester stop waiting for it, and sets the outcome to report. */
+/**
+ * A running execution. Calling `cut(outcome)` makes the tester stop waiting for the handler and report that outcome.
+ */
 interface ActiveExecution {
   readonly execution: RunningExecution;
   readonly cut: (kind: 'canceled' | 'released') => void;
@@ -97,7 +99,7 @@ export class TestExecutions {
   readonly #running = new Map<string, ActiveExecution>();
   /** The jobs whose handlers still run after a timeout or cancel, and therefore keep their permits. */
   readonly #keeping = new Set<ClaimedJob>();
-  /** The error that caused each ongoing undo, by job id. */
+  /** For each job whose steps are being undone, the error that made the job fail. The key is the job id. */
   readonly #undoCauses = new Map<string, unknown>();
 
   /** @param runExclusive - Runs `work` under the tester's mutex, after all earlier operations have finished. */
@@ -124,11 +126,12 @@ export class TestExecutions {
   }
 
   /**
-   * Sends a claimed job back to wait for its permits if it has none. This happens to jobs that a schedule created, or
-   * that were enqueued by name only. As on a real node, this does not count as an attempt.
+   * Checks that a claimed job has the permits of its handler's limits. If not, the job is sent back to the queue to
+   * wait for them, which does not count as an attempt. Permits can be missing if a schedule created the job, or if it
+   * was enqueued by name only.
    *
    * @returns `'run'` if the job has all of its permits, or `'waits'` if it was sent back. If a limit key cannot be
-   * computed, the job fails, and that execution is returned.
+   * computed, the job fails, and the failed execution is returned.
    */
   async sendToWait(job: ClaimedJob): Promise<'run' | 'waits' | RanJob> {
     const { handlers, source, settings } = this.parts;
@@ -164,7 +167,8 @@ export class TestExecutions {
       this.parts;
     const thrown = new ThrownErrors(retryPolicy, handlers, settings.limits.errorBytes);
     let refusal: TestingNeedsDatabaseError | undefined;
-    // A step that gets no transaction assumes that its claim is lost, so the step records nothing.
+    // Without a database, `begin` returns no transaction. A transactional step takes that to mean that the job's claim
+    // is lost, and records nothing.
     const noTransactions: Pick<HandlerTransactions, 'begin'> = {
       begin: (_, { owner }) => {
         refusal ??= new TestingNeedsDatabaseError(`${owner} is transactional`);

@@ -1,6 +1,6 @@
 /**
- * Supports steps for `RatchetTester`. It sets step timings that suit a clock that does not move by itself, and wakes
- * waiting jobs, which a real node does in the background.
+ * Lets `RatchetTester` run jobs with steps. This file adapts the timing of steps to the tester's clock, which does not
+ * move by itself. It also wakes suspended jobs, which a real node does in the background.
  */
 
 import type { StepParts } from '../client/step-parts.js';
@@ -19,7 +19,10 @@ const PACE = { inPlaceMs: -1, graceMs: 1_000 };
 export class TestSteps {
   readonly node: NodeSteps;
 
-  /** @param batches - Returns the ids of batches that may have been closed unnoticed, so that `sweep` checks them. */
+  /**
+   * @param batches - Returns the ids of the job batches that `sweep` should check, because they may have been closed
+   * without a notification.
+   */
   constructor(
     private readonly parts: StepParts,
     private readonly batches: () => Iterable<string>,
@@ -27,7 +30,10 @@ export class TestSteps {
     this.node = nodeSteps(parts, PACE);
   }
 
-  /** Resolves when all known signals and batches have been processed, and the jobs that waited for them are woken. */
+  /**
+   * Resolves when all sent signals and finished job batches have been processed, and the jobs that waited for them have
+   * been woken.
+   */
   whenIdle(): Promise<void> {
     return this.parts.waker.whenIdle();
   }

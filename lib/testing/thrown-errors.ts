@@ -13,8 +13,8 @@ export class ThrownErrors {
   /** The app's retry policy, wrapped to capture the error that is passed to it. */
   readonly retryPolicy: RetryPolicy;
   /**
-   * The app's handlers, wrapped to capture the error that they throw. This is needed because the retry policy is not
-   * called when a handler throws the failure of a step or a batch.
+   * The app's handlers, wrapped to capture the error that they throw. Wrapping the retry policy is not enough, because
+   * the policy is not called when a handler rethrows the error of a failed step or of failed child jobs.
    */
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   #passedToPolicy: unknown;
@@ -40,10 +40,11 @@ export class ThrownErrors {
   }
 
   /**
-   * Returns the original error whose text is in the settlement. If Ratchet itself failed the job, returns a new `Error`
-   * with that text.
+   * Returns the error object that the handler threw. The recorded outcome has only its text. If Ratchet itself failed
+   * the job, returns a new `Error` with that text.
    *
-   * @param undoCause - The error from an earlier execution, if this execution ran the undo for that error.
+   * @param undoCause - If this execution ran the job's compensations, the error that made the job fail in an earlier
+   * execution.
    */
   originalErrorOf({ error: text, steps }: Settlement, undoCause: unknown): unknown {
     const isRecorded = (error: unknown): boolean =>

@@ -14,8 +14,8 @@ import type { Settlement } from '../store/exchange.js';
 import { faultKindOf } from '../store/store-fault.js';
 
 /**
- * Why an outcome is late: the job was canceled, or its claim was lost. A late outcome without a cause belongs to a job
- * that timed out or was released.
+ * Why a handler's result came too late to be recorded: the job was canceled, or its claim was lost. No cause is given
+ * if the job timed out or was released.
  */
 export type LateCause = 'canceled' | 'lost';
 
@@ -24,8 +24,9 @@ export function toLateOutcome({ id, claimSeq, outcome, error }: Settlement): Lat
 }
 
 /**
- * Writes late outcomes on a best-effort basis, because the state of the job is already recorded. The writes run in
- * sequence, so that hundreds of late outcomes cannot block the connection for other work.
+ * Saves the results of handlers that ended too late, for example after a timeout. These writes are best effort, because
+ * the job's state is already recorded. They run one at a time, so that hundreds of them cannot block the connection for
+ * other work.
  */
 export class LateOutcomes {
   readonly #logger = loggerOf('RatchetExecutor');

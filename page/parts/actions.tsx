@@ -24,7 +24,8 @@ type ActionRequest =
 interface Question {
   readonly action: ActionRequest;
   /**
-   * Text to quote in the dialog when the action has only an id for its target, such as the message of an error group.
+   * Text that the dialog quotes to show what the action applies to, because an id alone means little to the user. An
+   * example is the message of an error group.
    */
   readonly about?: string;
   /** Input fields to show in the dialog. The user must fill in at least one field, unless all fields are optional. */
@@ -79,7 +80,8 @@ export function kindsFor(
       ({ status, pauseRequested, undoing, waitingFor }) =>
         statuses.includes(status) &&
         !(kind === 'cancel' && undoing) &&
-        // "Run now" does not help a job that waits at a step, because the job would only reach the same wait again.
+        // "Run now" does not help a job that is suspended, for example until a signal arrives. The job would run and be
+        // suspended again at the same point.
         !(
           kind === 'run_now' &&
           waitingFor?.reason === 'step' &&

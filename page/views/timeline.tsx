@@ -1,6 +1,6 @@
 /**
- * The timeline in the job view: the job's steps in order, with the result or the wait of each step, and the progress of
- * an undo.
+ * The timeline in the job view. It lists the job's steps in order, and shows what each step returned or is waiting for.
+ * If the steps are being undone, it also shows that progress.
  */
 import { countsText, remarkOn, shownState } from '../../lib/admin/operator/step-words.js';
 import { type Answer } from '../api.js';

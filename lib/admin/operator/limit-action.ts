@@ -1,6 +1,6 @@
 /**
- * The types of an operator's actions on limits, and the parsing of typed numbers, rates and durations. Called by
- * `readAction`.
+ * The types of an operator's actions on limits, and the parsing of the numbers, rates and durations that the operator
+ * enters. Called by `readAction`.
  */
 import type { Input } from '../../support/input/reader.js';
 import { durationMs } from '../../support/input/values.js';

@@ -4,12 +4,17 @@
  */
 import type { BatchCounts } from '../../jobs/batches.js';
 
-/** Returns the name of the step that a record belongs to. For a compensation, that is the step that it undoes. */
+/**
+ * Returns the step name for an entry of a job's timeline. If the entry is a compensation, returns the name of the step
+ * that it undoes.
+ */
 export function stepOf(name: string): string {
   return name.replace(/^@undo /, '');
 }
 
-/** The maximum number of waits that a list shows for one job. */
+/**
+ * A job can wait for several signals and timers at once. A list of jobs shows at most this many of them for each job.
+ */
 export const MAX_LISTED_WAITS = 3;
 
 /**

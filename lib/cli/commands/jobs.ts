@@ -19,7 +19,7 @@ import { FILTER_FLAGS } from '../flags.js';
 import { timelineLines, waitsText } from '../step-text.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
-/** The time after which `jobs` stops searching for more matching jobs. */
+/** The command `jobs` stops searching for more matching jobs after this time. */
 const MAX_SEARCH_MS = 10_000;
 /** The number of most recent steps that `explain` shows. */
 const EXPLAINED_STEPS = 20;

@@ -37,8 +37,8 @@ export async function explain(store: ReasonStore, id: string): Promise<Explanati
 }
 
 /**
- * Runs all checks, and never rejects. The checks run one at a time, because the problem may be an exhausted connection
- * pool.
+ * Runs all diagnostic checks, and never rejects. The checks run one at a time, because the app's connection pool may
+ * already be exhausted.
  */
 export async function diagnose({ examination }: ReasonStore): Promise<readonly Finding[]> {
   if (!examination) return [withMend(NOT_EXAMINABLE)];

@@ -1,7 +1,6 @@
 /**
- * Explains the state of a job with steps: the wait at which its handler stopped, or the undo in progress. Called by
- * reasons.ts.
- * A wait is normal however long it lasts, so this file produces no findings.
+ * Explains the state of a job with steps: what its handler is waiting for, or how far its compensations have got.
+ * Called by reasons.ts. A job may wait for any length of time, so this file reports no problems to `diagnose`.
  */
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
@@ -16,8 +15,8 @@ import { errorSuffix, msBetween, quoted, roundedDuration } from '../../store/fin
 type Held = Because<'signal' | 'sleeping' | 'step_retry' | 'batch'>;
 
 /**
- * Explains the wait that most likely needs attention. The order of preference is a failing step, a batch, a signal, and
- * then the earliest timer.
+ * Explains what a suspended job is waiting for. If it waits for several things, the one most likely to need attention
+ * is chosen: first the retry of a failing step, then child jobs, then a signal, then the earliest timer.
  */
 export function heldAtStep(facts: JobFacts): Held | undefined {
   const { waitingFor } = facts.job;
@@ -39,7 +38,7 @@ type Timer = StepWait & { readonly until: Date };
 
 const isTimer = (wait: StepWait): wait is Timer => wait.until !== undefined;
 
-/** The prefix of the record name of a compensation. */
+/** The result of a step's compensation is stored under the step's name with this prefix. */
 const COMPENSATION_PREFIX = `${NOTES.undo} `;
 
 const recordOf = ({ steps }: JobFacts, { step }: StepWait) =>

@@ -99,7 +99,10 @@ export class Watcher implements Awaiter {
     else this.fail(new JobNotFoundError(id));
   }
 
-  /** Completes the stream without an error, so that a browser reconnects to a process that is still running. */
+  /**
+   * Ends the subscription without an error, because this process is shutting down. A browser that receives the updates
+   * as server-sent events then reconnects to another process.
+   */
   abandon(): void {
     this.observer.complete();
   }

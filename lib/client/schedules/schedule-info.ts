@@ -68,8 +68,8 @@ export interface RecurringScheduleInfo {
     readonly priority: JobPriority;
     readonly payload: unknown;
     /**
-     * The retry limit of the schedule's jobs. If this value, `backoff` or `timeoutMs` is `undefined`, the setting comes
-     * from the job's definition on the node that runs the job.
+     * The maximum number of retries for the schedule's jobs. If `undefined`, the node that runs a job takes the value
+     * from the job's definition. The same applies to `backoff` and `timeoutMs`.
      */
     readonly maxRetries: number | undefined;
     readonly backoff: ResolvedBackoff | undefined;
@@ -137,8 +137,8 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache): RecurringSched
 }
 
 /**
- * Falls back to the stored time if the expression cannot be parsed. The node that fires the schedule reports that
- * error.
+ * Returns the schedule's next due time. If the schedule's expression cannot be parsed, returns the stored due time
+ * instead. The parse error is reported by the node that fires the schedule.
  */
 function nextOf(row: ScheduleRow, rules: RuleCache): Date | undefined {
   try {

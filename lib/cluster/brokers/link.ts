@@ -63,7 +63,10 @@ export class Link {
     else if (!text.startsWith(PING) && !this.#lost.signal.aborted) this.#onText?.(text);
   };
 
-  /** Marks the link as lost, which ends all pending waits. Only the reason from the first call is kept. */
+  /**
+   * Marks the connection as lost, which makes all pending operations on it reject. Only the reason from the first call
+   * is kept.
+   */
   readonly lose = (reason?: unknown): void => {
     this.#lost.abort(reason ?? new Error('the connection ended'));
   };
@@ -79,8 +82,8 @@ export class Link {
   }
 
   /**
-   * Returns an abort signal for the `signal` option of a socket. Resources are closed in reverse order, so the signal
-   * is aborted only after everything that was registered after this call has been closed.
+   * Returns an abort signal for the `signal` option of a socket. The signal is aborted when the link closes. Resources
+   * close in reverse order, so anything that is registered after this call closes before the abort.
    */
   closeSignal(): AbortSignal {
     const closed = new AbortController();
@@ -122,8 +125,8 @@ export class Link {
   }
 
   /**
-   * Runs `work` with a timeout, and marks the link as lost on any failure. Throws the first reason for the loss,
-   * because a client's error event usually has more detail than the rejection that follows.
+   * Runs `work` with a timeout, and marks the link as lost on any failure. If several errors occur, the first one is
+   * thrown, because a client's error event usually has more detail than the rejection that follows.
    */
   async #withTimeout<T>(timeoutMessage: string, work: () => Promise<T>): Promise<T> {
     const { signal } = this.#lost;

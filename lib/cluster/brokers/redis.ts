@@ -109,14 +109,15 @@ function fromIoRedis(template: IoRedis.Redis): Broker {
       lazyConnect: true,
       retryStrategy: () => null,
       sentinelRetryStrategy: () => null,
-      // The ready check is not needed. Pub/Sub works while Redis is loading its data, and the user may lack the
-      // permission for INFO, which the check runs.
+      // Skip the ready check of ioredis. Pub/Sub already works while Redis is loading its data. The check also runs
+      // INFO, which the Redis user may not be allowed to run.
       enableReadyCheck: false,
       connectTimeout: link.replyMs,
       disconnectTimeout: 0,
       // Publish on the master, because a message published on a replica does not reach other servers.
       role: 'master',
-      // Channels do not belong to a database. Database 0 needs no SELECT, whose failure ioredis would leave unhandled.
+      // Pub/Sub channels are shared by all Redis databases, so use database 0. Any other database would need a SELECT
+      // command, and ioredis leaves a failed SELECT unhandled.
       db: 0,
     });
     client.on('error', link.lose).on('end', link.lose);
@@ -156,7 +157,7 @@ function fromNodeRedis(template: NodeRedis): Broker {
       // The client has already parsed the URL into its other options. Passing the URL again would select its database.
       url: undefined,
       database: undefined,
-      // Do not share the cache of the app's client, because every new link would clear that cache.
+      // Do not share the cache of the app's client, because each new connection of Ratchet would clear that cache.
       clientSideCache: undefined,
       // In the legacy mode of version 4, commands take callbacks and `subscribe` does not accept a listener.
       legacyMode: false,

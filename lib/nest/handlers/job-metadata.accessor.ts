@@ -78,8 +78,9 @@ function jobMark(location: MethodLocation): JobMark | undefined {
 }
 
 /**
- * Returns the metadata of all `@Recurring` decorators on a method. If another decorator between them replaces the
- * method, only the `@Recurring` decorators below it are lost. So each declaration is checked separately.
+ * Returns the metadata of all `@Recurring` decorators on a method. An unrelated decorator between two of them may
+ * replace the method, which loses the metadata of the lower `@Recurring` only. So each `@Recurring` is checked
+ * separately.
  */
 function recurringMark(location: MethodLocation): RecurringMark | undefined {
   const onFunction = markOnFunction<RecurringMark>(RECURRING_MARK, location);

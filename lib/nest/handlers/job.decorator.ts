@@ -84,8 +84,8 @@ function defineInline(name: string, given: unknown): Pick<JobMark, 'definition' 
 }
 
 /**
- * Validates the options of `@Job(definition, options)`. An invalid definition is tolerated here. `markMethod` rejects
- * it later, when the error can name the method.
+ * Validates the options of `@Job(definition, options)`. The argument `definition` is not validated here. `markMethod`
+ * does that later, when the error can name the decorated method.
  */
 function readJobOptions(
   definition: Partial<JobDefinition> | undefined,

@@ -58,12 +58,12 @@ export interface RecurringPayloadOptions<P> extends RecurringOptions {
   payload: P;
 }
 
-/** A method that a schedule without a payload can call. The method may omit the `context` parameter. */
+/** The type of a `@Recurring` method whose schedule has no payload. The method may omit the `context` parameter. */
 export type RecurringHandler = (context: RecurringContext<undefined>) => unknown;
 
 /**
- * A method that a schedule with a payload can call. The method may omit parameters. The context has a transaction only
- * if the method also has `@Job` with the option `transactional`.
+ * The type of a `@Recurring` method whose schedule has a payload. The method may omit parameters. The context has a
+ * transaction only if the method also has `@Job` with the option `transactional`.
  */
 export type RecurringPayloadHandler<P> = (
   payload: P,
@@ -205,8 +205,9 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
 }
 
 /**
- * Appends `@Recurring` declarations to the metadata of either the method's function or its prototype. The metadata is
- * stored in both places, so that discovery can compare them and notice if another decorator replaced the method.
+ * Appends `@Recurring` declarations to the metadata of `holder`, which is either the method or its class's prototype.
+ * The metadata is stored on both, so that Ratchet can compare them at boot and notice if another decorator replaced the
+ * method.
  */
 function appendMark(mark: RecurringMark, holder: object, key?: string | symbol): void {
   const earlier = (

@@ -4,8 +4,8 @@
  */
 
 /*
- * These functions avoid `Date`, because a search through the months calls them thousands of times, and `Date` would
- * allocate an object for each call. `Date` also treats the years 0 to 99 as 1900 to 1999.
+ * These functions avoid `Date`, because finding the next match of a cron expression can call them thousands of times,
+ * and `Date` would allocate an object for each call. `Date` also treats the years 0 to 99 as 1900 to 1999.
  */
 
 export interface CalendarDay {
@@ -62,8 +62,8 @@ export function monthLength(year: number, month: number): number {
 }
 
 /**
- * The latest possible occurrence, 9999-12-31T23:59:59Z, in Unix seconds. Programs disagree on how to format later
- * years.
+ * The latest time at which a schedule can be due: 9999-12-31T23:59:59Z, in Unix seconds. Programs disagree on how to
+ * format later years.
  */
 export const LAST_SECOND = 253_402_300_799;
 

@@ -147,8 +147,8 @@ class CronRule implements RecurrenceRule {
   }
 
   /**
-   * True if the rule needs an extra run at the start of this period, right after the clocks were put forward. The extra
-   * run replaces a matching local time that the clocks skipped, and that would otherwise never run.
+   * True if the rule needs an extra run right after the clocks were put forward. For example, if the clocks jump from
+   * 02:00 to 03:00, an extra run at 03:00 can make up for a skipped run at 02:30.
    */
   private needsExtraRun({ start, offset, before }: ZoneSpan): boolean {
     const gap = offset - before;
@@ -189,8 +189,8 @@ class IntervalRule implements RecurrenceRule {
 }
 
 /**
- * The shortest interval. Each occurrence is a stored job, so more frequent work is better done by a loop in the
- * handler.
+ * The shortest interval of a schedule. Each run is stored as a job, so more frequent work is better done by a loop in
+ * the handler.
  */
 const MIN_EVERY_MS = 1_000;
 /** The longest interval: ten years of 365 days. */
@@ -265,8 +265,8 @@ export class RuleCache {
    * longer valid.
    */
   of({ id, expression, timeZone }: Pick<ScheduleSpec, 'id' | 'expression' | 'timeZone'>): RecurrenceRule {
-    // The value of `H` in a cron expression depends on the schedule's id, so the id must be part of the cache key. This
-    // test also matches the name THU, which only costs an extra cache entry.
+    // The value of `H` in a cron expression depends on the schedule's id, so the id must be part of the cache key. The
+    // regular expression also matches the H in the weekday THU, which only costs an extra cache entry.
     const usesHash = !expression.startsWith('@') && /h/i.test(expression);
     const key = jsonText([expression, timeZone, ...(usesHash ? [id] : [])]);
     const rule = this.#rules.get(key) ?? parseRule(expression, timeZone, { hashSeed: id });

@@ -1,6 +1,6 @@
 /**
  * Declares the findings that `diagnose` returns. `client/reasons/` checks nodes and jobs, and each store checks its own
- * schema and server. The check for clock skew is here because both use it.
+ * schema and server. The check for clock skew is in this file, because both `client/reasons/` and the stores use it.
  */
 import { roundedDuration } from './words.js';
 
@@ -63,8 +63,8 @@ export interface Finding {
   /** A human-readable description of what was found. */
   readonly sentence: string;
   /**
-   * Human-readable advice on how to fix the problem. `diagnose` always sets this field. It is optional only so that
-   * findings which your own code builds, such as in a mock, need not have it.
+   * Human-readable advice on how to fix the problem. `diagnose` always sets this field. It is optional only so that you
+   * can omit it when you build a finding yourself, for example in a mock.
    */
   readonly fix?: string;
   /** @deprecated Use `fix`, which has the same value. */

@@ -14,8 +14,8 @@ export function afterCrash(job: JobState, maxCrashRedeliveries: number, now: Dat
   const stopped = `${job.node === undefined ? 'its bucket was deleted' : `node ${job.node} stopped`}; outcome unknown`;
   const fenced = { ...job, claimSeq: job.claimSeq + 1 };
   if (!job.begunAt) {
-    // The job was claimed for the node's buffer and may not have started, so no crash is counted. An execution is
-    // counted, because that keeps the job from being buffered again.
+    // The node had claimed the job in advance and may not have started it, so no crash is counted. `executions` is
+    // still increased, because a job that has run before is never claimed in advance again.
     const executions = job.executions + 1;
     const error = `${stopped}; it was claimed ahead and may have begun`;
     const execution = executionOf({ ...job, executions }, 'released', now, error);

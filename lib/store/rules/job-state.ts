@@ -13,15 +13,18 @@ export interface JobState {
   readonly status: Exclude<JobStatus, 'waiting'>;
   readonly lane: string;
   readonly scheduledAt: Date;
-  /** The fence for a worker's writes. It increases with each claim, and whenever a claim is taken from its worker. */
+  /**
+   * The claim number. A worker's write is accepted only if it carries the current number. The number increases with
+   * each claim, and whenever the job is taken away from its worker.
+   */
   readonly claimSeq: number;
   /** The bucket of a running job. */
   readonly bucketId?: string | undefined;
   /** The node that is running the job, or on which the job ended. */
   readonly node?: string | undefined;
   /**
-   * When the current execution started. A job that was claimed for a node's buffer is `running` without this time,
-   * until its outcome reports the start.
+   * When the current execution started. If a node claimed the job in advance, the job is `running` but this time is not
+   * set. The node then reports the start time together with the outcome.
    */
   readonly begunAt?: Date | undefined;
   readonly endedAt?: Date | undefined;
@@ -33,15 +36,18 @@ export interface JobState {
   readonly result?: string | undefined;
   readonly progress?: string | undefined;
   readonly error?: string | undefined;
-  /** When an outcome first reported the current outage of a service. */
+  /** When the job first reported that a service it needs is unavailable. The time refers to the current outage. */
   readonly outageSince?: Date | undefined;
   readonly limits?: JobTurns | undefined;
   /**
-   * The offset that is added to the version in a claim, so that older nodes skip the job. It is 0 until the job records
-   * a step, and then `STEPS_MARK` or `HASHED_KEYS_MARK`.
+   * A large number that is added to the job's version, so that nodes with an older Ratchet release do not claim a job
+   * with steps. It is 0 until the job records a step, and then `STEPS_MARK` or `HASHED_KEYS_MARK`.
    */
   readonly versionMark: number;
-  /** True if the job's handler is suspended at a wait. `scheduledAt` is then the job's earliest timer. */
+  /**
+   * True if the job's handler is suspended, for example in a sleep or until a signal arrives. `scheduledAt` is then the
+   * time at which the job's earliest timer fires.
+   */
   readonly waits: boolean;
   /** True if a signal or another event that the job waits for arrived while the job was still running. */
   readonly woken: boolean;
@@ -61,7 +67,10 @@ export interface JobChange {
   readonly state: JobState;
   /** The execution that this change ends. */
   readonly execution?: Execution | undefined;
-  /** Set if this change starts an undo. The store saves this JSON text as the value of the record `NOTES.undo`. */
+  /**
+   * Set if this change starts undoing the job's steps. The value is the reason, as JSON text. The store saves it in the
+   * step record named `NOTES.undo`.
+   */
   readonly undoCause?: string;
 }
 
@@ -93,14 +102,14 @@ export function isHeld(job: JobState, claimSeq: string): boolean {
   return job.status === 'running' && String(job.claimSeq) === claimSeq;
 }
 
-/** True if the job's handler is suspended at a wait that has not ended yet. */
+/** True if the job's handler is still suspended, for example in a sleep or until a signal arrives. */
 export function isAtWait(job: JobState, now: Date): boolean {
   return job.waits && job.status !== 'running' && job.scheduledAt > now;
 }
 
 /**
- * Returns the status that users see. A pending job is shown as `waiting` while it is at a wait, or if it is due and has
- * limits.
+ * Returns the status that users see. A pending job is shown as `waiting` in two cases: its handler is suspended (for
+ * example until a signal arrives), or the job is due but needs a permit from a limit.
  */
 export function statusAt(job: JobState, now: Date): JobStatus {
   if (job.status !== 'pending') return job.status;
@@ -155,8 +164,8 @@ export function executionOf(
 }
 
 /**
- * Records the start time and counts the execution. Does nothing if the job has already started, or if the start time is
- * unknown because the job was claimed for a node's buffer.
+ * Records the start time and counts the execution. Does nothing if the job has already started. Also does nothing if
+ * `begunAt` is undefined, which happens when a node claims the job in advance.
  */
 export function started(job: JobState, begunAt: Date | undefined): JobState {
   return job.begunAt || !begunAt ? job : { ...job, begunAt, executions: job.executions + 1 };

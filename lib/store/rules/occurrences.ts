@@ -17,8 +17,8 @@ export interface ScheduleState {
 }
 
 /**
- * The decision for one occurrence. `held` means that the business key is taken, and `refused` means that the priority
- * is disabled. Both are stored as `skipped`.
+ * What happens to one due time of a schedule. `held` means that another job holds the schedule's business key.
+ * `refused` means that the nodes have disabled the schedule's priority. Both are stored as `skipped`.
  */
 export type OccurrenceDecision = 'enqueued' | 'waiting' | 'skipped' | 'held' | 'refused';
 
@@ -26,8 +26,8 @@ export type OccurrenceDecision = 'enqueued' | 'waiting' | 'skipped' | 'held' | '
 export const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
 
 /**
- * Decides for each run of one firing whether it becomes a job, waits or is skipped. A manual trigger is a firing with
- * one run. All runs after the first treat the schedule as busy.
+ * Decides for each due run of a schedule whether it becomes a job, waits or is skipped. If several runs are due
+ * together, the first one makes the schedule busy for the others. A manual trigger passes a single run.
  */
 export function decideOccurrences<Run extends Pick<PlannedRun, 'ifBusy'>>(
   runs: readonly Run[],
@@ -47,8 +47,11 @@ export function decideOccurrences<Run extends Pick<PlannedRun, 'ifBusy'>>(
 }
 
 /**
- * Decides what happens to a schedule's waiting occurrences. With `enqueued`, the oldest one becomes a job. With `held`,
- * all are skipped because the business key is taken. With `undefined`, they keep waiting.
+ * Decides what happens to the runs that a schedule has queued behind an earlier job.
+ *
+ * - `enqueued`: the oldest run becomes a job.
+ * - `held`: all runs are skipped, because another job holds the schedule's business key.
+ * - `undefined`: the runs keep waiting.
  */
 export function decidePromotion(state: ScheduleState): 'enqueued' | 'held' | undefined {
   if (state.waiting === 0 || state.hasLiveJob) return undefined;
@@ -64,8 +67,9 @@ export function jobKeyOf({ overlap, businessKey }: ScheduleSpec): string | undef
 }
 
 /**
- * Returns the time for a manually triggered occurrence. Occurrences are unique by time, so this is the first
- * millisecond from now that no existing occurrence has, and that no planned occurrence can have.
+ * Returns the timestamp for a manually triggered run of a schedule. No two runs of a schedule may have the same
+ * timestamp. So this is the first millisecond from now that no stored run has, and on which no regular due time can
+ * fall.
  */
 export function triggerTimeMs(
   nowMs: number,

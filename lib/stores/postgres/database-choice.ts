@@ -123,8 +123,8 @@ function hintForUrl(url: string): string {
 }
 
 /**
- * Returns true if the key `url` is present, but no other option or environment variable says where the database is.
- * Without a URL, `pg` would then silently connect to localhost.
+ * Returns true if the options have the key `url`, and no other option or environment variable says where the database
+ * is. If the URL turns out to be `undefined`, `pg` would then silently connect to localhost.
  */
 function lacksUrl(given: OptionSection, parts: object): boolean {
   const inEnvironment = ['PGHOST', 'PGPORT', 'PGDATABASE', 'PGUSER'].some((name) => process.env[name]);
@@ -161,8 +161,8 @@ function readExtra(input: Input): Record<string, unknown> {
 }
 
 /**
- * Reads the option `ssl`, and converts strings and numbers, which must not reach `pg`. For example, `pg` would treat
- * the string `'false'` as a request for TLS, and then throw inside a socket listener.
+ * Reads the option `ssl`. A string or number is converted first, because `pg` mishandles such values. For example, `pg`
+ * would treat the string `'false'` as a request for TLS, and then throw inside a socket listener.
  */
 function readSsl(input: Input): ConnectionSettings['ssl'] {
   const ssl = input.value;

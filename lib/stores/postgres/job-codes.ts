@@ -12,8 +12,8 @@ export const STATUS = { pending: 0, running: 1, paused: 2, waiting: 3 } satisfie
 >;
 
 /**
- * The values of the column `undo`: the job has steps to compensate if it fails or is canceled (`owed`), or its undo has
- * started (`begun`). The column is null if there is nothing to undo.
+ * The values of the column `undo`. `owed` means that the job has steps to compensate if it fails or is canceled.
+ * `begun` means that the compensations have started. The column is null if there is nothing to compensate.
  */
 export const UNDO = { owed: 1, begun: 2 };
 

@@ -1,6 +1,7 @@
 /**
  * Implements `TestSupport` for PostgreSQL, which cleans up after a test. postgres-store.ts calls this file. The cleanup
- * compares timestamps with the database's real clock: a row that was created in the future must come from time travel.
+ * compares timestamps with the database's real clock. A row with a creation time in the future must come from a test
+ * that moved the clock forward.
  */
 import { jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
@@ -120,8 +121,8 @@ const liveNodes = (schema: string): string => `
    where heartbeat_at > now() - greatest(grace_ms, $1::float8) * interval '1 millisecond'`;
 
 /**
- * Records which schedules a tester's node uses, and returns another live node that has one of these schedules.
- * Parameters: `$1` grace period in ms, `$2` node id, `$3` schedule ids.
+ * Records which schedules the node of a `RatchetTester` uses. If another live node also has one of these schedules,
+ * returns that node. Parameters: `$1` grace period in ms, `$2` node id, `$3` schedule ids.
  */
 const holdSchedules: MakeStatement = (schema) => ({
   text: `
@@ -131,11 +132,11 @@ select n.id as node, s.id as schedule from (${liveNodes(schema)}) n join unnest(
 });
 
 /**
- * Reverts the effects of time travel on the given schedules, except for schedules that a live tester uses. Occurrences
- * in the real past are kept.
+ * Resets the given schedules after a test has moved the clock forward. Runs that lie in the real past are kept.
+ * Schedules that another running tester uses are left unchanged.
  *
- * Returns the live jobs of these schedules that should be deleted: the caller's own jobs, and jobs that were created by
- * time travel. A job that a live node is running is never returned.
+ * Returns the live jobs of these schedules that should be deleted: the caller's own jobs, and jobs that were created
+ * while the clock was ahead. A job that a live node is running is never returned.
  *
  * Parameters: `$1` grace period in ms, `$2` the schedules and their next due times as JSON, `$3` the ids of the
  * caller's jobs.

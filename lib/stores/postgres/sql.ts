@@ -21,8 +21,9 @@ export interface Statement {
 export type MakeStatement = (schema: string) => Statement;
 
 /**
- * The two forms of a write that can run in a caller's transaction. The form `marked` has an extra parameter, a unique
- * value that identifies the transaction. It writes nothing if that transaction has ended (see callers-transaction.ts).
+ * Two forms of one SQL write that can run in a caller's transaction. The form `marked` takes an extra parameter: a
+ * unique value that identifies the transaction. If that transaction has already ended, the `marked` form writes nothing
+ * (see callers-transaction.ts).
  */
 export interface MarkableStatement {
   readonly plain: MakeStatement;

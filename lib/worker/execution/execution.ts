@@ -61,8 +61,8 @@ export interface ExecutorParts {
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
   /**
-   * True if the store tracks how long a job's outage has lasted. Only then may an error with `retryAfter` snooze the
-   * job.
+   * True if the store can track how long a job has been waiting for an unavailable service. Only then may an error with
+   * `retryAfter` snooze the job.
    */
   readonly outages?: boolean;
   /** Undefined if the store does not support steps. */
@@ -74,12 +74,13 @@ export interface ExecutorParts {
 
 /** The callbacks through which an execution reports to the code that started it. They must not throw. */
 export interface ExecutionListener {
-  /** Reports progress, at most once a second. The settlement also carries the last value. */
+  /** Reports the job's progress, at most once a second. The last value is also stored with the job's outcome. */
   progressed(report: ProgressReport): void;
   /** Called when a transactional handler has received its transaction and has been invoked. */
   began?(execution: Execution): void;
   /**
-   * Delivers the settlement as soon as the handler ends or times out. Never called if the execution was aborted first.
+   * Delivers the outcome to record (the settlement) as soon as the handler ends or times out. Never called if the
+   * execution was aborted first.
    */
   decided(execution: Execution, settlement: Settlement): void;
   /**
@@ -113,7 +114,10 @@ export class Executor {
     };
   }
 
-  /** Sets the deadline of the node's drain. Jobs start no new step in the second half of the drain. */
+  /**
+   * Sets the deadline by which running jobs must finish during a shutdown. Once half of the time has passed, jobs start
+   * no new steps.
+   */
   drainsUntil(deadline: { readonly isHalfOver: boolean }): void {
     this.#drain = deadline;
   }
@@ -213,7 +217,10 @@ export class Execution {
   #steps: JobSteps | undefined;
   /** Cancels the timeout or, after an abort, the check for a hung handler. */
   #unwatch: (() => void) | undefined;
-  /** Fires when `permitGrace` is over, which is how long a handler keeps its permits after a timeout or cancel. */
+  /**
+   * After a timeout or cancel, a handler that still runs keeps its limit permits for the time `permitGrace`. This alarm
+   * fires when that time is over.
+   */
   #permitAlarm: Alarm | undefined;
 
   constructor(
@@ -344,8 +351,8 @@ export class Execution {
   }
 
   /**
-   * True if the job has step records. Writing the first record adds a very large number to the job's version. Nothing
-   * else can make the version of a claimed job higher than the version of its handler.
+   * True if the job has recorded any steps. This can be read from the job's version, because recording the first step
+   * adds a very large number to that version. No other claimed job can have a higher version than its handler.
    */
   #hasRecords(): boolean {
     return this.job.version > this.handler.definition.version && this.job.version > HASHED_KEYS_MARK;
@@ -366,7 +373,8 @@ export class Execution {
     if (this.#handlerState === 'ended') return;
     this.#markHandlerEnded();
     this.#steps?.close();
-    // Run the cleanups before the settlement, so that the job's next execution does not find a lock that is still held.
+    // Run the cleanups before the outcome is recorded. Otherwise the job's next execution could find that this
+    // execution still holds a lock.
     const cleaning = this.#context.cleanUp();
     if (cleaning) void cleaning.then(() => this.#report(how));
     else this.#report(how);
@@ -580,7 +588,10 @@ export class Execution {
     this.#progress.stop();
   }
 
-  /** Passes the settlement to the listener immediately. If the handler ends after this, its outcome is late. */
+  /**
+   * Passes the job's outcome to the listener immediately. If the handler returns or throws after this, that no longer
+   * changes the job.
+   */
   #record(settlement: Settlement): void {
     this.#state = 'settled';
     this.#progress.stop();
@@ -638,7 +649,8 @@ export class Execution {
 
   #timedOut(timeoutMs: number): void {
     if (this.#state !== 'open') return;
-    // Record the settlement before aborting, because listeners on the signal run synchronously inside abort().
+    // Record the timeout as the job's outcome before aborting the signal, because the signal's listeners run
+    // synchronously inside abort().
     const timeout = new JobTimeoutError(this.job.name, timeoutMs);
     const excuse = this.#steps?.awaitsTransactionOnly
       ? "a step's transaction could not be started before the timeout"

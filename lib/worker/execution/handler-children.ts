@@ -1,7 +1,7 @@
 /**
  * Tracks the child jobs that a transactional handler or step enqueues. The children are committed together with the
- * handler's writes, so a rejected enqueue must not go unnoticed. Unless the handler awaits or catches the rejection,
- * the execution or step fails. `TransactionalExecutionContext` and `StepTransactions` use this class.
+ * handler's writes, so a failed enqueue must not go unnoticed. If an enqueue rejects and the handler neither awaited
+ * nor caught it, the execution or step fails. `TransactionalExecutionContext` and `StepTransactions` use this class.
  */
 export class HandlerChildren {
   readonly #pending = new Set<Promise<unknown>>();

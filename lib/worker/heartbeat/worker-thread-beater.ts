@@ -31,7 +31,7 @@ export interface WorkerThreadBeaterOptions {
   readonly settings?: object;
   /** The time for which the worker thread keeps sending heartbeats while the main thread is blocked. */
   readonly stallMs: number;
-  /** The beater that takes over if no worker thread can be started. */
+  /** Sends the heartbeats from the main thread if no worker thread can be started. */
   readonly fallback: Beater;
 }
 
@@ -45,8 +45,8 @@ const LAG = 2;
 const INTERVAL = 3;
 /**
  * This cell of the shared memory describes the last acknowledged heartbeat. The lower bits hold the time at which it
- * was sent. The upper bits hold how often the node's epoch had changed by then (`naming`). Using one cell lets the
- * thread write both values atomically.
+ * was sent. The upper bits hold a counter (`naming`) that increases each time the node registers again. Using one cell
+ * lets the thread write both values atomically.
  */
 const ACKNOWLEDGED = 4;
 /** Thread starts are numbered. This cell of the shared memory holds the number of the last thread that began to run. */
@@ -66,8 +66,9 @@ const MAX_FAILED_STARTS = 3;
  */
 const PERMANENT_START_ERRORS = /MODULE_NOT_FOUND|ERR_ACCESS_DENIED/;
 /**
- * A warning is logged after the main thread has successfully resent this many heartbeats in a row that failed in the
- * worker thread. One such case does not prove that the worker thread is broken, because an outage may just have ended.
+ * When a heartbeat fails in the worker thread, the main thread resends it. A warning is logged after this many
+ * successful resends in a row. A single one does not prove that the worker thread is broken, because a database outage
+ * may just have ended.
  */
 const WARN_AFTER_COVERED = 3;
 /**
@@ -85,8 +86,8 @@ interface FromWorker {
 }
 
 /**
- * Creates the beater for a store. It uses a worker thread if the store supplies a script, and otherwise the main
- * thread.
+ * Creates the object that sends the node's heartbeats. It uses a worker thread if the store supplies a script for one,
+ * and otherwise the main thread.
  */
 export async function createBeater(store: StoreConnection, clock: Clock, stallMs: number): Promise<Beater> {
   const program = await store.heartbeatThread?.();
@@ -116,19 +117,22 @@ export class WorkerThreadBeater implements Beater {
   #listener: BeatListener | undefined;
   #state: BeatState | undefined;
   #worker: Worker | undefined;
-  /** Times either the check that a new thread has started running, or the restart of a thread that has ended. */
+  /** A timer with two uses: it checks that a new thread has started running, or it restarts a thread that has ended. */
   readonly #alarm: Alarm;
   #starts = 0;
   #failedStarts = 0;
   /**
-   * The number of times that the node's epoch has changed. The thread stores this number with each acknowledged
-   * heartbeat.
+   * Counts how often the node has registered again with a new epoch. The worker thread stores this number with each
+   * acknowledged heartbeat, which shows which registration the heartbeat belongs to.
    */
   #naming = 0;
   #standingIn = false;
-  /** The number of heartbeats in a row that the main thread has sent successfully in place of the worker thread. */
+  /**
+   * The number of heartbeats in a row that failed in the worker thread, and that the main thread then sent
+   * successfully.
+   */
   #covered = 0;
-  /** The time at which the main thread sent its last acknowledged heartbeat in place of the worker thread. */
+  /** When the main thread last succeeded in resending a heartbeat that had failed in the worker thread. */
   #coveredAtMs: number | undefined;
   #fallenBack = false;
   #isFetchingSettings = false;
@@ -285,14 +289,16 @@ export class WorkerThreadBeater implements Beater {
       void this.#standIn(message.error.message);
     }
     if (message.type === 'answered') this.#setCovered(0);
-    // Ignore the reply if the node has registered again since the heartbeat was sent. The reply is about the old epoch.
+    // Ignore the reply if the node has registered again since the heartbeat was sent, because the reply describes the
+    // old registration.
     if (message.type === 'answered' && message.node?.epoch === this.#state?.node.epoch) {
       this.#listener?.answered(this.options.program.decode(message.reply));
     }
   }
 
   /**
-   * Reports a failure of the worker thread, unless the main thread is successfully sending the heartbeats in its place.
+   * Reports a failure of the worker thread. Nothing is reported as long as the main thread manages to send the
+   * heartbeats instead.
    */
   #failed(error: unknown): void {
     if (!this.#stopped && this.#covered === 0) this.#listener?.failed(error);

@@ -11,7 +11,10 @@ import type { OpenWaits } from './open-waits.js';
 import { endOf } from './records.js';
 import { Halt, type Replay, type WorkKind } from './replay.js';
 
-/** The value of a batch's record. The counts are added when the batch has ended. */
+/**
+ * The value that is stored in the step record of a `ctx.all` call. The counts of child jobs are added when the batch
+ * has ended.
+ */
 type BatchNote = { readonly batchId: string } & Partial<BatchCounts>;
 
 export class BatchSteps {
@@ -22,8 +25,8 @@ export class BatchSteps {
   ) {}
 
   /**
-   * Enqueues the child jobs, waits for the batch to end, and returns its final record. The caller must pass the
-   * record's `answerNo` to `Answers.give` or `Answers.drop`.
+   * Enqueues the child jobs of a batch, waits until they have ended, and returns the final step record of the batch.
+   * The caller must pass the record's `answerNo` to `Answers.give` or `Answers.drop`.
    *
    * @throws Halt if the execution ends first.
    */
@@ -63,8 +66,8 @@ export class BatchSteps {
     };
     if (!known) await replay.write({ records: [open], undo: 'owed' });
     if (replay.records.get(endOf(name))) return open;
-    // Read the payloads inside a step scope, so that the iterable cannot call `ctx.step`. Later replays do not read the
-    // iterable again, so they would never reach such a step.
+    // Treat the code that yields the children's payloads as part of a step, so that it cannot call `ctx.step`. That
+    // code does not run again when the job is replayed, so a replay would never reach a step inside it.
     const sending = () => send(this.#idOf(name), job, () => replay.isEnding);
     if (await context.runInStep({ name, isOver: false }, sending)) return open;
     if (replay.isEnding) throw new Halt();

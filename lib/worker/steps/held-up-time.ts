@@ -16,7 +16,10 @@ export class HeldUpTime {
     }
   }
 
-  /** Returns the delay in whole milliseconds since the previous call, and resets the total. */
+  /**
+   * Returns how many whole milliseconds Ratchet has delayed the execution since the previous call, and resets that
+   * total.
+   */
   take(): number {
     const isHeldUp = this.#sinceMs !== undefined;
     this.set(false);

@@ -1,8 +1,9 @@
 /**
- * The journal is the loop that sends a node's step requests to the store. It loads and writes records, and checks and
- * ends waits. `Replay`, `RecordLoader` and `OpenWaits` call it. Requests of many jobs share one round trip, and each
- * job's requests of one kind stay in order. The journal runs separately from the recorder, which is the loop that
- * records the outcomes of jobs.
+ * The journal is the loop that sends all of a node's requests about steps to the store. It loads and saves step
+ * results, and checks and ends waits for signals and timers. `Replay`, `RecordLoader` and `OpenWaits` call it.
+ *
+ * Requests of many jobs share one database round trip. A job's requests of the same kind, such as its writes, stay in
+ * order. The final outcomes of jobs are written by a different loop, the recorder.
  */
 import { setImmediate } from 'node:timers';
 import { RatchetError } from '../../errors/ratchet-error.js';
@@ -27,8 +28,8 @@ import { faultDelayMs } from '../../support/timing/retry.js';
 /** No more requests are added to a round trip once it has reached this size. */
 const MAX_ROUND_TRIP_BYTES = 1_000_000;
 /**
- * The estimated size of a record, for `MAX_ROUND_TRIP_BYTES`. The next two constants are the estimates for a wait and a
- * load.
+ * The estimated size of one step record, which counts towards `MAX_ROUND_TRIP_BYTES`. The next two constants estimate a
+ * request about a wait, and a request that loads step records.
  */
 const RECORD_BYTES = 200;
 const WAIT_BYTES = 2_000;
@@ -39,14 +40,15 @@ const LOAD_BYTES = 5_000;
  */
 const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 20, 100];
 /**
- * After this many tries, a request that the server keeps rejecting is sent alone. The server may lack resources only
- * for a large request in the same round trip.
+ * Requests of many jobs normally share one round trip. A request that the server has rejected this many times is sent
+ * alone, because a larger request in the same round trip may be what exhausts the server's resources.
  */
 const MAX_SHARED_TRIES = 4;
 const WARN_EVERY_MS = 10_000;
 
 /**
- * The reply that means that the claim is lost, or that the node cannot know what was written. The execution must stop.
+ * A reply that tells the execution to stop. Either the node has lost its claim on the job, or the node cannot know what
+ * was written.
  */
 export const LOST = Symbol('lost');
 
@@ -63,7 +65,8 @@ interface Request<Input extends ClaimRef, Answer> {
   tries: number;
   notBeforeMs: number;
   /**
-   * True if the request must be sent alone. Its shared round trip was rejected, possibly because of another request.
+   * True if the request must be sent alone. The server rejected it together with other requests, and one of the others
+   * may have been the cause.
    */
   goesAlone: boolean;
   /** True if the last try failed because the server was unreachable, read-only or out of resources. */
@@ -78,8 +81,9 @@ interface SharedStatement<Input> {
 interface QueueOptions<Input> {
   readonly bytesOf: (asked: Input) => number;
   /**
-   * Returns the names of the records that a request touches. Requests of one job share a round trip only if they touch
-   * different records. Without this function, a round trip has at most one request for each job.
+   * Returns the names of the step records that a request touches. Two requests of one job are sent together only if
+   * they touch different step records. If this function is omitted, each round trip carries at most one request per
+   * job.
    */
   readonly namesOf?: (asked: Input) => readonly string[];
 }
@@ -120,8 +124,8 @@ class Queue<Input extends ClaimRef, Answer> {
     const taken: Request<Input, Answer>[] = [];
     const left: Request<Input, Answer>[] = [];
     /**
-     * For each job, the requests that are in this round trip. Null means that one of the job's requests must wait, so
-     * its later requests must wait too.
+     * Maps each job id to the job's requests in this round trip. The value is null if a request of the job was held
+     * back. The job's later requests must then be held back too, to keep their order.
      */
     const jobs = new Map<string, SharedStatement<Input> | null>();
     let bytes = 0;
@@ -198,9 +202,9 @@ class Queue<Input extends ClaimRef, Answer> {
     }
     this.#sent = [];
     this.#waiting.unshift(...again);
-    // Call `setImmediate` now, before the jobs that got a reply can end and queue their outcomes. The next step
-    // records, which running jobs are waiting for, are then sent before those outcomes. The database writes the
-    // outcomes while the node processes the next replies.
+    // Call `setImmediate` now, before any job can finish and queue its outcome. The next step writes are then sent
+    // ahead of those outcomes. This is faster, because running jobs are waiting for the step writes, and the database
+    // can write the outcomes while the node handles the replies.
     await new Promise(setImmediate);
   }
 }
@@ -254,7 +258,10 @@ export class Journal extends Loop {
     return this.#checks.add(check, isOver);
   }
 
-  /** Ends the given waits, and returns their recorded values by wait name. */
+  /**
+   * Ends waits of a job, such as a wait for a signal that has now arrived. Returns the stored result of each wait, by
+   * the name of the wait.
+   */
   endWaits(endings: WaitEndings, isOver: () => boolean): Promise<ReadonlyMap<string, string> | typeof LOST> {
     this.poke();
     return this.#endings.add(endings, isOver);

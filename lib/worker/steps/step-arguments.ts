@@ -1,6 +1,7 @@
 /**
- * Validates the arguments of `ctx.step`, `ctx.defer`, `ctx.timer` and the waits. `JobSteps` and the job context call
- * these functions, which throw `InvalidStepError` for an invalid argument.
+ * Validates the arguments of `ctx.step`, `ctx.defer`, `ctx.timer` and the methods that wait, such as
+ * `ctx.waitForSignal`. `JobSteps` and the job context call these functions, which throw `InvalidStepError` for an
+ * invalid argument.
  */
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
@@ -83,7 +84,10 @@ export function readBranches(call: string, waits: unknown): Branch[] {
   });
 }
 
-/** Returns the branches for `ctx.waitForSignal`: one named `signal`, and one named `timeout` if that option is set. */
+/**
+ * Returns the events (branches) that can end a `ctx.waitForSignal` call. There is one named `signal`, and one named
+ * `timeout` if that option is set.
+ */
 export function readSignalBranches(call: string, signal: unknown, options: unknown): Branch[] {
   const rules = { ...SIGNAL_RULES, timeout: accept.duration } satisfies RulesFor<WaitForSignalOptions>;
   const { key, since, timeout } = readStepInput(call, 'options', options, (input) => {

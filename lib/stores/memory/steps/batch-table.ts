@@ -45,8 +45,8 @@ export class BatchTable {
   }
 
   /**
-   * True if the jobs belong to no batch, or if the batch is not closed and the first job has the next index in the
-   * batch.
+   * True if these jobs may be inserted. Jobs that belong to no batch always may. Jobs of a batch may only if the batch
+   * is not closed, and their indexes continue where the batch left off.
    */
   accepts([first]: readonly NewJob[]): boolean {
     if (!first?.batch) return true;
@@ -76,8 +76,8 @@ export class BatchTable {
   }
 
   /**
-   * Deletes the batches that ended more than `historyMs` ago and have no jobs left. A batch with a live or failed
-   * parent is kept, because a failed parent can be redriven, and the replay then reads the batch.
+   * Deletes the job batches that ended more than `historyMs` ago and have no jobs left. A batch is kept while its
+   * parent job is live or failed. A failed parent can be redriven, and then reads the batch's result again.
    */
   retain(historyMs: number, now: Date): void {
     for (const [id, { state }] of this.byId) {

@@ -66,8 +66,9 @@ export class PostgresFencedLeases implements FencedLeases {
 
   async acquire(key: string, owner: string, ttlMs: number): Promise<number | undefined> {
     if (this.#sweeps.allows()) await this.#query(sweep);
-    // A random number takes the place of the node epoch. If a reply is lost, the retry recognizes its own lease by this
-    // number. A different call by the same owner does not get the lease.
+    // A lease normally stores its owner's node epoch. Here, that column gets a random number that identifies this call.
+    // If the reply is lost, the retry recognizes the lease by that number. Any other call is refused, even from the
+    // same owner.
     const call = String(randomBytes(8).readBigInt64BE());
     const [row] = await this.#query(take, PREFIX + toStoredName(key), ttlMs, toStoredName(owner), call);
     return row && Number(row['token']);

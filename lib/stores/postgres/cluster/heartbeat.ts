@@ -18,20 +18,22 @@ import { type MakeStatement, type Row, storeClock } from '../sql.js';
 const RESCUE_RETRY_PAUSE = "interval '5 seconds'";
 
 /**
- * Returns a SQL condition that is true if the rescue of the lost bucket `b` failed a moment ago, and should not be
- * retried yet. Such a bucket still has the rescuing node in `drainer_id`. A `status_at` in the future means that the
- * clock was set back, and causes no pause.
+ * Returns a SQL condition that is true if the rescue of the bucket `b` failed a moment ago, and should not be retried
+ * yet. After a failed rescue, the bucket is `lost` and `drainer_id` still names the rescuing node. If `status_at` lies
+ * in the future, the clock was set back, and the condition is false.
  */
 export const isRescuePaused = (now: string): string =>
   `(b.drainer_id is not null and b.status_at <= ${now} and b.status_at > ${now} - ${RESCUE_RETRY_PAUSE})`;
 
 /**
- * Returns a SQL condition that is true if the bucket `b` needs a rescue: it is `lost`, or its owner or rescuing node is
- * no longer registered. Opening a bucket locks the owner's row, so a newly opened bucket never appears to have no
- * owner.
+ * Returns a SQL condition that is true if the bucket `b` needs a rescue. That is the case if:
  *
- * `id` and `epoch` identify the calling node. A bucket that still names this node as its rescuer counts too. The node's
- * last rescue has already ended, so an error must have left that bucket behind.
+ * - the bucket's status is `lost`,
+ * - the node that owns or is rescuing the bucket is no longer registered, or
+ * - the bucket names the calling node (`id`, `epoch`) as its rescuer. The caller's last rescue has already ended, so an
+ *   error must have interrupted it.
+ *
+ * Opening a bucket locks the owner's row, so a newly opened bucket never appears to have no owner.
  */
 export const bucketIsUnowned = (schema: string, id: string, epoch: string, now: string): string => `
   case when b.status = 'lost' then not ${isRescuePaused(now)}

@@ -41,8 +41,8 @@ import { STATUS, UNDO } from '../job-codes.js';
  */
 export function canceling(schema: string, { abandon = false } = {}): string {
   const owes = abandon ? 'null::smallint' : 'g.undo';
-  // A job that was claimed ahead (buffered on its node) has no stored start time. Only its recorded steps show that
-  // it has started.
+  // If a node claimed the job in advance, the job has no stored start time. Only its recorded steps show that it has
+  // started.
   const firstStep = `case when g.version > ${HASHED_KEYS_MARK} then (select min(s.began_at) from ${schema}.step s where s.job_id = g.id) end`;
   return `
 gone as (delete from ${schema}.job j using taken g where j.id = any (array[g.id]) and ${owes} is null),
@@ -177,8 +177,8 @@ select a.pid::text as pid, coalesce(a.application_name, '') as application, a.st
 });
 
 /**
- * Cancels a job. If the job's outcome is being recorded at the same moment, the cancel waits for that statement. So
- * exactly one of the two ends the job.
+ * Cancels a job. If a worker is recording the job's outcome at the same moment, the cancel waits for that write. So the
+ * job ends exactly once, either with its outcome or as canceled.
  */
 export async function cancel(session: PostgresSession, id: string): Promise<Canceled> {
   if (!isUuid(id)) return { outcome: 'not_found' };

@@ -172,8 +172,8 @@ export function freePort(): Promise<number> {
 
 const REFRESH_MS = 1_000;
 /**
- * A lock file of this age is abandoned, because the holder of a lock refreshes the file every second. Process ids are
- * not used for this, because containers reuse them.
+ * A lock file that has not been updated for this long counts as abandoned, because its holder updates it every second.
+ * Checking the holder's process id would not work, because containers reuse process ids.
  */
 const STALE_MS = 10_000;
 const POLL_EVERY_MS = 50;

@@ -1,7 +1,7 @@
 /**
- * Builds the SQL that claims jobs. Some jobs are claimed ahead, which means that they wait in the node's buffer for a
- * free slot, so this file also builds the SQL that checks whether those jobs may still start. exchange.ts combines
- * these parts into one statement. The rules must match store/rules/claims.ts.
+ * Builds the SQL that claims jobs. A node may claim jobs in advance and keep them in a buffer until it has a free slot.
+ * So this file also builds the SQL that checks whether buffered jobs may still start. exchange.ts combines these parts
+ * into one statement. The rules must match store/rules/claims.ts.
  */
 import { MAX_BOOSTS } from '../../../jobs/priority.js';
 import { CHECKED_GENERATION, nextClaimSeq } from '../failover/generation.js';
@@ -112,10 +112,12 @@ answer as materialized (select count(*) as claimed, ${claimedJobs('job', now)} a
 }
 
 /**
- * Returns a query that locks the jobs that this node can run in one index range (the row `o` of `slices`). With
- * `bounded`, the query first reads at most `want + readPast` index entries without a lock, and then locks the rows by
- * ctid. The conditions are repeated on `j`, so that PostgreSQL checks them again if another transaction has updated the
- * row meanwhile.
+ * Returns a query that locks the due jobs that this node has handlers for. The query reads one range of the index,
+ * which the outer row `o` describes.
+ *
+ * With `bounded`, the query first reads at most `want + readPast` index entries without a lock, and then locks the rows
+ * by ctid. The locking part repeats the conditions, so that PostgreSQL checks them again if another transaction has
+ * updated a row meanwhile.
  */
 function lockedSlice(schema: string, bounded: boolean, only: boolean): string {
   const due = `j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = @lane::text and j.priority = o.p and j.scheduled_at <= o.until`;

@@ -9,8 +9,9 @@ import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js'
 import { withoutMark } from '../version-marks.js';
 
 /**
- * SQL for the metadata of the failed job, without the keys that mark an occurrence of a schedule. The failure handler's
- * job is not an occurrence, and must not keep the schedule's next occurrence from running.
+ * SQL for the metadata that a failure handler's job inherits from the failed job. The keys that link a job to a
+ * recurring schedule are removed. Otherwise the new job would count as a run of that schedule, and could block the
+ * schedule's next run.
  */
 const METADATA = `case when d.metadata ->> '${RECURRENCE_KEYS.schedule}' is null then d.metadata
               else nullif(d.metadata - array[${Object.values(RECURRENCE_KEYS)
@@ -54,9 +55,10 @@ failure_payloads as (
 }
 
 /**
- * Refreshes `seen_at` for the failure handlers that some node has, and deletes the handlers that no node has had for
- * `$2` milliseconds. `$1` is the clock offset. A node that registers at the same moment updates the handler's row, so
- * the delete skips that row.
+ * Cleans up the registrations of `@OnJobFailure` handlers. If any node still has the handler, its `seen_at` is
+ * refreshed. A handler that has not been seen for `$2` milliseconds is deleted. `$1` is the clock offset.
+ *
+ * If a node registers the handler at the same moment, it updates the row, and the delete skips that row.
  */
 const deleteUnseenHandlers: MakeStatement = (schema) => ({
   text: `

@@ -93,9 +93,9 @@ select j.id::text as id from ${schema}.job j where j.id = $1::uuid and j.claim_s
 });
 
 /**
- * Checks whether `recordWithin` committed a success or a snooze for the job `$2` and the claim `$3`. A release, cancel
- * or retry under the same claim does not count, because `recordWithin` never writes those outcomes. `$1` is the clock
- * offset. `$4` is true if the job has `history: 'drop'`, so that a success leaves no row.
+ * Checks whether the handler's transaction committed a success or a snooze for the job `$2` and the claim `$3`. Other
+ * outcomes (release, cancel, retry) are ignored, because that transaction never writes them. `$1` is the clock offset.
+ * `$4` is true if the job has `history: 'drop'`, in which case a success leaves no row.
  */
 const selectFate: MakeStatement = (schema) => {
   const recent = `ended_at >= now() + $1::float8 * interval '1 millisecond' - interval '1 day'`;
@@ -151,9 +151,9 @@ export async function settleWithin(
 }
 
 /**
- * Finds out whether an outcome was recorded, after the reply to its COMMIT was lost. The transaction locked the job's
- * row before the COMMIT was sent, so the first statement waits until that transaction has ended. The second statement
- * takes a new snapshot, and therefore sees the result.
+ * Finds out whether a handler's transaction recorded the job's outcome, after the reply to the COMMIT was lost. This
+ * takes two statements. The first locks the job's row, and so waits until the handler's transaction has ended. The
+ * second gets a new snapshot, and can therefore see whether the outcome exists.
  */
 export async function fateOf(
   session: PostgresSession,

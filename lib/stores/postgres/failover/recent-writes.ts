@@ -11,13 +11,14 @@ import type { StepRecord, StepWrite } from '../../../store/step-store.js';
 import { realTime } from '../../../support/timing/clock.js';
 
 /**
- * The number of writes that are remembered for each kind of write. One would not be enough, because replies on
- * different connections can arrive in a different order than the commits.
+ * The number of recent writes that are remembered for each kind, such as claims or outcomes. Remembering only the last
+ * write would not be enough, because replies on different connections can arrive in a different order than the commits.
  */
 const KEPT_PER_KIND = 16;
 /**
- * Enqueues are remembered separately for each time slice of this length. Otherwise, enqueues that reach the new primary
- * before the failover check would push out the last enqueues on the old primary.
+ * The latest enqueues are remembered separately for each period of this length. After a failover, new enqueues can
+ * reach the new primary before Ratchet has checked for lost writes. With a single list, they would push out the last
+ * enqueues on the old primary, which are the ones to check.
  */
 const SLICE_MS = 500;
 /**
@@ -26,8 +27,8 @@ const SLICE_MS = 500;
  */
 const MAX_AGE_MS = 60_000;
 /**
- * The maximum length of each list. A process that only enqueues sends no heartbeats, so nothing else would shorten its
- * lists.
+ * The maximum length of each list of remembered writes. Old entries are normally dropped at each heartbeat, but a
+ * process that only enqueues sends no heartbeats.
  */
 const MAX_ENTRIES = (MAX_AGE_MS / SLICE_MS) * KEPT_PER_KIND;
 
@@ -45,8 +46,8 @@ export type RecordVersion = Pick<StepRecord, 'name' | 'state' | 'tries'>;
 export interface ExecutionWrites extends ClaimRef {
   readonly records: Map<string, RecordVersion>;
   /**
-   * The ids of child jobs that may be missing even if no commit was lost: their transaction may have been rolled back,
-   * or they keep no history.
+   * The ids of child jobs whose absence after a failover does not prove a lost commit. Their transaction may have been
+   * rolled back, or they may have finished without keeping a history.
    */
   readonly uncertainChildren: string[];
   owesUndo: boolean;
@@ -69,8 +70,8 @@ export class RecentWrites {
   }
 
   /**
-   * Forgets the claims whose outcomes will leave no row to check. Call this before sending the outcomes, because they
-   * may be committed even if the reply is lost.
+   * Forgets the claims of jobs whose outcome will leave no row in the database, because such claims cannot be checked
+   * after a failover. Call this before sending the outcomes, because they may be committed even if the reply is lost.
    */
   settling(settlements: readonly Settlement[]): void {
     if (settlements.every(leavesRow)) return;
@@ -142,8 +143,8 @@ export class RecentWrites {
   }
 
   /**
-   * Returns the entry for a claim, and creates it if necessary. Returns `undefined` for a late reply, if the job
-   * already has an entry for a newer claim.
+   * Returns the remembered writes of a claim, and creates an empty entry if there is none. Returns `undefined` if the
+   * job has been claimed again since, which can happen when a reply arrives late.
    */
   #executionFor({ id, claimSeq }: ClaimRef): ExecutionWrites | undefined {
     let execution = this.executions.get(id);

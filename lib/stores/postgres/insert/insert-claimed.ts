@@ -12,9 +12,9 @@ import { STATUS } from '../job-codes.js';
 const NOW = `(now() + $1::float8 * interval '1 millisecond')`;
 
 /**
- * Inserts jobs in the state in which a claim would leave them, under the same lock on the bucket's row that a claim
- * takes. An `enqueue` call is waiting for this statement, so the statement never waits for that lock. Nothing is
- * inserted if the bucket's row is locked, the bucket is not active, or the lane is paused.
+ * Inserts jobs that are already claimed by this node. Like an ordinary claim, the statement locks the bucket's row. It
+ * never waits for that lock, because that would delay the caller of `enqueue`. Nothing is inserted if the bucket's row
+ * is locked, the bucket is not active, or the lane is paused.
  *
  * `$1` is the clock offset, `$3` the bucket id, and `$4` the bucket's epoch. `$2` is the jobs from `insertRows`, with
  * the times of their `enqueue` calls relative to now.

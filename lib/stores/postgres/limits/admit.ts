@@ -1,5 +1,5 @@
 /**
- * Sends an admission, which is a claim among the jobs that wait for limits. The limit store (postgres-limit-store.ts)
+ * Claims jobs that are waiting for a limit and can now get their permits. The limit store (postgres-limit-store.ts)
  * calls this. The logic is in the SQL function `admit`, in migrations/0014-admission.ts.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
@@ -74,7 +74,10 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
   };
 }
 
-/** Caches the JSON for each list of limits, because a node sends the same list with every claim of jobs with limits. */
+/**
+ * Caches the JSON for each list of declared limits. A node sends the same list each time it claims jobs that have
+ * limits.
+ */
 const texts = new WeakMap<readonly DeclaredLimit[], string>();
 
 function limitsText(limits: readonly DeclaredLimit[]): string {

@@ -7,8 +7,8 @@ import { GENERATION_GAP, UNCHECKED_GENERATION } from '../failover/generation.js'
 import { carryGrants, type Migration } from './migration.js';
 
 /**
- * Raises a clear error on a standby. A standby cannot read unlogged tables, and its own error for that has a misleading
- * SQLSTATE.
+ * Raises a clear error if the server is a standby. A standby cannot read unlogged tables, and PostgreSQL's own error
+ * for that has a misleading SQLSTATE.
  */
 const REJECT_STANDBY = `if pg_is_in_recovery() then
     raise exception 'this server is a standby' using errcode = 'read_only_sql_transaction';

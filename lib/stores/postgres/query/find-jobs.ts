@@ -39,8 +39,8 @@ export const tableOf = (schema: string, place: JobPlace): string =>
 const IN_HISTORY = ['succeeded', 'canceled'] as const;
 
 /**
- * A job cannot end before it was created, so a filter on the creation time also bounds the end time. This margin allows
- * for a clock that was set back.
+ * A job cannot end before it was created, so a filter on the earliest creation time also gives the earliest end time.
+ * This margin is subtracted from that time, in case the database's clock was set back.
  */
 const MARGIN = `interval '1 day'`;
 
@@ -50,8 +50,8 @@ export class Parameters {
   readonly #known = new Map<unknown, string>();
 
   /**
-   * @param offsetMs - The offset of the store's clock. The time decides whether a job with limits or waits counts as
-   * pending or waiting.
+   * @param offsetMs - How far a test has moved the store's clock from the database's clock. Queries need the current
+   * time to decide whether a job is shown as `pending` or `waiting`.
    */
   constructor(private readonly offsetMs = 0) {}
 
@@ -170,8 +170,8 @@ function statusCondition(
   if (!isPending && live.includes('waiting')) {
     const now = parameters.now();
     const others = live.filter((status) => status !== 'waiting');
-    // Each alternative of the OR matches one partial index, so PostgreSQL does not have to read a backlog of due
-    // jobs.
+    // Each alternative of the OR below matches one partial index. PostgreSQL can then find the matching jobs without
+    // scanning all due jobs.
     const arms = [
       `${WAITING} and (${isWaiting('j', now)} or j.waits is true)`,
       ...[PENDING, SUSPECT].map((jobs) => `${jobs} and j.scheduled_at > ${now} and j.waits is true`),
@@ -218,8 +218,8 @@ const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> 
 };
 
 /**
- * The approximate maximum size of the large values in one page, by their stored size. The first job is always included,
- * regardless of its size.
+ * The approximate maximum number of bytes that payloads, results and other large values may add to one page of jobs.
+ * The first job of a page is always included, regardless of its size.
  */
 const MAX_PAGE_BYTES = 8_000_000;
 const LARGE = ['payload', 'result', 'error', 'progress', 'metadata', 'tags'];

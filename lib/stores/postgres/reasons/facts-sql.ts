@@ -71,8 +71,9 @@ select ${NOW} as now,
 });
 
 /**
- * Selects what `explain` needs to know about a job's open waits, its undo and its batch. `$2` is the job id, `$3` lists
- * the names of step records, and `$4` is a batch id or null.
+ * Selects what `explain` needs to know about a job with steps: what the job is waiting for, how far its compensations
+ * have got, and the state of its batch. `$2` is the job id, `$3` lists the names of step records, and `$4` is a batch
+ * id or null.
  */
 export const selectStepFacts: MakeStatement = (schema) => {
   const inBatch = (table: string, id: string): string =>
@@ -214,8 +215,10 @@ select ${NOW} as now, $2::text as schema,
  * Selects the server's connection counts, old transactions and vacuum statistics. `$2` is the quoted name of the
  * schema, which does not have to exist.
  *
- * For a session of another role, the server shows little more than the pid and the age in transactions. Every new
- * snapshot is as old as the oldest open write transaction, so only the age beyond that is blamed on such a session.
+ * For a session of another database role, PostgreSQL shows little more than the pid and the age of its snapshot,
+ * counted in transactions. Even a new snapshot appears as old as the oldest open write transaction. So only the age
+ * beyond that is attributed to the session.
+ *
  * Running vacuums are left out, because their snapshots do not keep dead rows alive.
  */
 export const selectServerFacts: MakeStatement = () => ({

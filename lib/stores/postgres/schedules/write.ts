@@ -136,8 +136,8 @@ function decodeWritten(writes: readonly ScheduleWrite[], rows: readonly Row[]): 
 }
 
 /**
- * The maximum number of attempts if another schedule takes the business key during a write. The next attempt then sees
- * which schedule has the key.
+ * A write of a schedule fails if another schedule takes the same business key at that moment. The write is then
+ * retried, so that it can report which schedule has the key. This is the maximum number of attempts.
  */
 const MAX_KEY_ATTEMPTS = 3;
 const UNIQUE_VIOLATION = '23505';

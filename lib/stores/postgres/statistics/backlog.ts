@@ -13,8 +13,9 @@ import { sampledRows, strideOf } from './sample.js';
 import { STATUS } from '../job-codes.js';
 
 /**
- * The number of jobs to count exactly, divided among all lanes and priorities that have jobs. Each of them gets at
- * least `SMALL_LANE_JOBS`, as long as the total stays within `MAX_COUNTED_JOBS`.
+ * Jobs are counted exactly up to about this total, and estimated beyond it. The total is divided among all pairs of
+ * lane and priority that have jobs. Each pair gets at least `SMALL_LANE_JOBS`, unless the sum would then exceed
+ * `MAX_COUNTED_JOBS`.
  */
 const COUNTED_JOBS = 20_000;
 const SMALL_LANE_JOBS = 500;
@@ -25,9 +26,9 @@ const NOW = '(select now from clock)';
 const MAX_JOBS_PER_RANGE = '(select jobs from most)';
 const RANKS = `unnest('{${ALL_RANKS.join(',')}}'::smallint[]) as p (priority)`;
 /**
- * Maps each field of a result row to the kind of job that the field counts. Jobs that wait for a signal, a batch or a
- * timer (`atWait`) are stored like delayed jobs. So if the count of delayed jobs is an estimate, their count is an
- * estimate too.
+ * Maps each field of a result row to the kind of job that the field counts. `atWait` counts the jobs that wait for a
+ * signal, for child jobs or for a timer. These are stored like delayed jobs, so `atWait` is an estimate whenever
+ * `delayed` is.
  */
 const KINDS = {
   due: 'due',
@@ -37,13 +38,16 @@ const KINDS = {
   running: 'running',
   paused: 'paused',
 };
-/** Maps the name of each CTE that lists lanes and priorities to the condition of the index that the CTE reads. */
+/**
+ * Two CTEs list the lanes and priorities that have jobs, each by reading one partial index. This maps the name of each
+ * CTE to the WHERE condition of its index.
+ */
 const STREAMS = { pending: PENDING, waiting: WAITING };
 const DUE = `j.scheduled_at <= ${NOW}`;
 const DELAYED = `j.scheduled_at > ${NOW}`;
 /**
- * Reads the column `waits` only for delayed jobs, because no other job can be suspended at a wait in its handler. The
- * column is not in the indexes, so reading it is expensive.
+ * The column `waits` says that a job's handler is suspended, for example until a signal arrives. Only delayed jobs can
+ * be in that state. The column is expensive to read, because it is not in the indexes, so it is skipped for other jobs.
  */
 const atWait = (kind: string): string => `${kind === 'delayed' ? 'j.waits' : 'false'} as waits`;
 const COUNTS = 'count(*) as jobs, count(*) filter (where r.waits) as at_wait';
@@ -54,7 +58,10 @@ type CountedStream = Omit<BacklogView, 'waiting' | 'heldByLimit'> &
 
 export interface Backlog {
   readonly streams: readonly BacklogView[];
-  /** The jobs with limits that count as due, because they only need a free slot. */
+  /**
+   * The jobs with limits that could get their permits now, and only lack a free slot on a node. They are counted as
+   * due.
+   */
   readonly startable: readonly StartableJobs[];
 }
 
@@ -89,7 +96,8 @@ export async function readBacklog(
 }
 
 /**
- * Counts the live jobs, and returns one `CountedStream` as JSON for each lane and priority. `$1` is the clock offset.
+ * Counts the live jobs, and returns one JSON object with the counts for each lane and priority. `$1` is the clock
+ * offset.
  */
 const countStreams: MakeStatement = (schema) => {
   const stream = (jobs: string, lane: string, priority: string, when = 'true'): string =>
@@ -102,8 +110,8 @@ const countStreams: MakeStatement = (schema) => {
   select s.lane, s.priority, '${kind}', c.jobs, c.at_wait, c.jobs = ${MAX_JOBS_PER_RANGE}, s.oldest
     from ${streams} s,
          lateral (select ${COUNTS} from (select ${atWait(kind)} ${stream(STREAMS[streams], 's.lane', 's.priority', when)} limit ${MAX_JOBS_PER_RANGE}) r) c`;
-  // These indexes do not include the priority. So if the count of a lane reaches the maximum, any priority of that lane
-  // may have more jobs.
+  // The indexes that these counts read do not include the priority, so counting stops at a maximum for the whole lane.
+  // If a lane reaches that maximum, the count of any of its priorities may be too low.
   const countByLane = (kind: string, jobs: string, order: string): string => `
   select w.lane, c.* from lanes w, lateral (
     select priority, '${kind}', coalesce(g.jobs, 0), coalesce(g.at_wait, 0), sum(g.jobs) over () = ${MAX_JOBS_PER_RANGE}, g.oldest

@@ -1,15 +1,18 @@
 /**
  * SQL that samples a table of any size at a fixed cost, for statistics and for the list of limits. It reads every n-th
- * page, so each sampled row represents n rows. Jobs arrive in bursts that fill consecutive pages, and even steps
- * measure such a burst more exactly than the random pages of TABLESAMPLE. The planner's statistics are not used,
- * because they are out of date when a queue grows quickly.
+ * page, so each sampled row represents n rows.
+ *
+ * Jobs arrive in bursts that fill consecutive pages. Evenly spaced pages measure such a burst more exactly than the
+ * random pages of TABLESAMPLE. The planner's statistics are not used, because they are out of date when a queue grows
+ * quickly.
  */
 import { ALIASES, type JobPlace, tableOf, TABLES } from '../query/find-jobs.js';
 import { quoteLiteral } from '../sql.js';
 
 /**
- * Selects one row that describes how to sample a table. Reading every `stride`-th page reads about as many pages as the
- * parameter `pages` says. The column `pages` is the number of pages in the largest partition.
+ * Selects one row that describes how to sample a table. The sample reads every n-th page, and the column `stride` is
+ * that n. It is chosen so that the sample has about `pages` pages. The row also has the page count of the largest
+ * partition, in its own column `pages`.
  */
 export function strideOf(schema: string, place: JobPlace, pages: number): string {
   const table = `${quoteLiteral(`${schema}.${TABLES[place]}`)}::regclass`;
@@ -42,8 +45,8 @@ export const DEFAULT_READ_BUDGET: ReadBudget = { rows: 10_000, pages: 1_000 };
 export const ERROR_READ_BUDGET: ReadBudget = { rows: 2_000, pages: 150 };
 
 /**
- * Returns two CTEs. `surveyed (id, …columns, weight)` holds the newest rows and a sample of the older rows. `rest` has
- * one row with the `stride` if older rows exist, and is empty otherwise.
+ * Returns two CTEs. `surveyed (id, …columns, weight)` holds the newest rows of a table and a sample of its older rows.
+ * `rest` has one row with the distance between sampled pages (`stride`), or no row if the table has no older rows.
  */
 export function survey(
   schema: string,
@@ -64,5 +67,8 @@ surveyed as (
 )`;
 }
 
-/** SQL condition for a statement that uses `survey`: pages were skipped, so the result is an estimate. */
+/**
+ * An SQL condition for a statement that uses `survey`. It is true if the sample skipped any pages, which makes the
+ * result an estimate.
+ */
 export const IS_ESTIMATED = 'exists (select from rest where stride > 1)';

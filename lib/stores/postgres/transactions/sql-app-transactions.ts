@@ -1,7 +1,7 @@
 /**
- * Implements `AppTransactions`, the transactions of transactional handlers and steps, for `callers-transactions.ts`. A
- * `TransactionSource` begins each transaction on the app's database client. The methods of `JobStore` then check the
- * claim and record the outcome.
+ * Manages the transactions in which transactional handlers and steps run. `callers-transactions.ts` calls this file. A
+ * `TransactionSource` begins each transaction on the app's database client. `JobStore` checks that the node still holds
+ * the job's claim, and records the job's outcome.
  */
 import type {
   AppTransaction,
@@ -25,8 +25,8 @@ export interface SourceRequest extends AppTransactionRequest {
 }
 
 /**
- * A transaction that a `TransactionSource` has begun. The handler can end the transaction by accident. The store
- * detects that, because the unique value that it set in the transaction (`mark`) is then gone.
+ * A transaction that a `TransactionSource` has begun for a handler. The store sets a unique value (`mark`) inside the
+ * transaction. If that value is gone later, the store knows that the handler has ended the transaction by accident.
  */
 export type BegunTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict'>;
 

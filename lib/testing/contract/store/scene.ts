@@ -29,7 +29,7 @@ const MARGIN_MS = 30_000;
 
 export interface Cases {
   readonly it: (title: string, body: (scene: Scene) => Promise<void>) => void;
-  /** Returns an `it` for cases that need capabilities in addition to those that their group needs. */
+  /** Returns an `it` for tests that need more store capabilities than the rest of their `describe` block. */
   readonly itWith: (...needs: StoreCapability[]) => Cases['it'];
   /** Returns an `it` for cases that apply only to a store that lacks the given capability. */
   readonly itWithout: (lacked: StoreCapability) => Cases['it'];
@@ -65,7 +65,10 @@ interface Cluster {
   offsetMs: number;
 }
 
-/** One connection and one node of a case. The helpers are arrow functions, so that a case can destructure them. */
+/**
+ * The fixture of one test case: a connection to the store, and one simulated node. The helpers are arrow functions, so
+ * that a test can destructure them.
+ */
 export class Scene {
   private constructor(
     private readonly cluster: Cluster,

@@ -26,7 +26,7 @@ export interface StoreSubject {
   readonly handlerTransactions?: unknown;
   /**
    * Deletes a bucket directly in the database, and leaves its jobs `running`. The suite needs this method because no
-   * store method can cause that state.
+   * store method can leave running jobs without a bucket.
    */
   deleteBucket?(id: string): Promise<void>;
   /** Cleans up after the case. The suite calls this method after it has closed all of its connections. */

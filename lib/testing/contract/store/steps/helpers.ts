@@ -1,4 +1,7 @@
-/** Helpers for the contract cases about steps. They write records, waits, signals and batches as a worker would. */
+/**
+ * Helpers for the contract tests about steps. They write step results, waits, signals and batches to the store, as a
+ * worker would.
+ */
 import { uuidv7 } from 'uuidv7';
 import { childId, newBatchId } from '../../../../jobs/batches.js';
 import type { ClaimedJob, ClaimRef } from '../../../../store/exchange.js';
@@ -38,7 +41,7 @@ export function write({ steps }: Scene, job: ClaimRef, parts: Partial<StepWrite>
   return steps.write([{ ...keyOf(job), records: [], ...parts }]);
 }
 
-/** Loads the records of a job as a worker does, sorted by name. */
+/** Loads a job's step records as a worker does, and sorts them by name. */
 export async function recordsOf({ steps }: Scene, job: ClaimRef): Promise<readonly StepRecord[]> {
   const loaded = required((await steps.load([keyOf(job)])).get(job.id), 'a claim that is held');
   const records = loaded === 'large' ? await pagesOf({ steps }, job) : loaded;
@@ -66,7 +69,7 @@ type Branch = Omit<WaitBranch, 'step'>;
 
 export const PAID: Branch = { branch: 'paid', signal: 'paid', key: 'order-1', sinceMs: 0 };
 
-/** Builds a signal that matches the wait branch `PAID`. */
+/** Builds the signal that a job receives when it waits for `PAID`. */
 export function paid(overrides: Partial<NewSignal> = {}): NewSignal {
   return { name: 'paid', key: 'order-1', id: uuidv7(), payload: '{"cents":5}', ...overrides };
 }
@@ -84,12 +87,15 @@ export function openWait(
   });
 }
 
-/** Settles the job as a worker does when the handler is suspended at a wait. */
+/** Tells the store that the job's handler is suspended until a signal or timer wakes it, as a worker would. */
 export async function suspendAtWait({ node }: Scene, job: ClaimRef): Promise<void> {
   await node.settle(job, { outcome: 'snoozed', steps: 'waits' });
 }
 
-/** Inserts a job, claims it and suspends it at a wait. Call this only while no other job is due. */
+/**
+ * Inserts a job, claims it, and suspends it until one of `branches` (signals or timers) occurs. Call this only while no
+ * other job is due.
+ */
 export async function jobAtWait(scene: Scene, ...branches: Branch[]): Promise<ClaimedJob> {
   const job = await scene.node.claimOne();
   await openWait(scene, job, branches);
@@ -104,14 +110,20 @@ export async function waitsOf({ steps }: Scene, job: ClaimRef, signalsAhead = 10
   );
 }
 
-/** Returns the signals that have arrived for a job. The job must have exactly one open wait. */
+/**
+ * Returns the signals that have arrived for a job. The job must be suspended in exactly one call that waits for
+ * signals.
+ */
 export async function signalsOf(scene: Scene, job: ClaimRef): Promise<readonly SentSignal[]> {
   const { branches, sources } = await waitsOf(scene, job);
   const source = branches.find((branch) => branch.source !== undefined)?.source;
   return sources.get(required(source, 'a branch with a source'))?.signals ?? [];
 }
 
-/** Ends a wait with a signal, and returns the parsed value that was recorded for the wait. */
+/**
+ * Delivers `signal` to a job that is waiting for it. Returns the parsed value that the store recorded as the result of
+ * the wait.
+ */
 export async function take(
   { steps }: Scene,
   job: ClaimRef,
