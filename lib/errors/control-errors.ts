@@ -228,7 +228,7 @@ export class InvalidListenerError extends RatchetError {
   ) {
     super(
       `INVALID_LISTENER: RatchetEvents.on('${event}'): The listener ` +
-        `${wrongValue(listener, 'a function that takes the event')}`,
+        wrongValue(listener, 'a function that takes the event'),
     );
   }
 }

@@ -51,7 +51,7 @@ export class StepFailedError extends RatchetError {
   ) {
     super(
       `STEP_FAILED: step ${showValue(step)} failed after ${counted(attempts, 'attempt')}: ${failure.name}: ` +
-        `${failure.message}`,
+        failure.message,
     );
   }
 }
