@@ -88,7 +88,8 @@ export interface EngineEventMap {
   /** The event loop was blocked for `lagMs` milliseconds. */
   loop_lag: { readonly node: string; readonly lagMs: number; readonly handlers: readonly string[] };
   /**
-   * Another node declared this node dead. This node has registered again, and `epoch` identifies the new registration.
+   * Another node declared this node dead. `epoch` identifies the registration that has ended. This node will now
+   * register again, and get a new epoch.
    */
   declared_dead: { readonly node: string; readonly epoch: string };
   /** The database has crashed or failed over, and this node has checked which of its writes survived. */
@@ -141,8 +142,8 @@ export interface EngineEventMap {
   /** @deprecated Use `job_canceled`. */
   withdrawn: JobCanceledEvent;
   /**
-   * This process has begun to undo the steps of a job, because the job was canceled, failed, or was rescued after a
-   * crash.
+   * The steps of a job must now be undone, because this process canceled the job, recorded its permanent failure, or
+   * rescued it after too many crashes. Any node may run the compensations.
    */
   undoing: JobUndoingEvent;
   /** The handler of a job has started. */

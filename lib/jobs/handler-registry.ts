@@ -36,8 +36,9 @@ export interface RegisteredHandler {
 /** An internal method of the job context, for the code that calls a handler through Nest's interceptors. */
 export interface StepsAwareContext {
   /**
-   * Called when an interceptor tries to call the handler a second time. A handler that has used steps cannot be called
-   * twice in one execution. For such a handler, this method ends the execution with `error` and returns true.
+   * Called when an interceptor tries to call the handler again after the handler has thrown `error`. A handler that has
+   * used steps cannot be called twice in one execution. For such a handler, this method ends the execution with `error`
+   * and returns true.
    */
   failIfItHasSteps(error: unknown): boolean;
 }

@@ -98,8 +98,8 @@ export interface WorkflowCounts {
    */
   readonly startOver?: number;
   /**
-   * The number of jobs whose compensations would run. For `cancel`, this includes running child jobs in the batches of
-   * the canceled jobs. For `redrive`, it counts the jobs whose compensations failed and would be continued.
+   * The number of jobs whose compensations would run. For `cancel`, this includes unfinished child jobs in the batches
+   * of the canceled jobs. For `redrive`, it counts the jobs whose compensations failed and would be continued.
    */
   readonly toUndo?: number;
   /**

@@ -128,8 +128,8 @@ export interface ExchangeRequest {
    */
   readonly suspect: boolean;
   /**
-   * The number of extra rows that the claim should read. This node has no handler for the first `readPast` pending
-   * jobs, so the claim must read past them.
+   * The number of extra rows that the claim should read. Where the claim starts to search (`floors`), this many jobs
+   * have no handler on this node, so the claim must read past them.
    */
   readonly readPast?: number;
   /**
@@ -307,8 +307,8 @@ export interface ForeignStream {
    */
   readonly resumeAt: StreamPlace;
   /**
-   * The number of jobs that are due exactly at `resumeAt`, but that the node cannot run. A claim that starts there must
-   * skip these jobs first.
+   * The number of jobs that are due exactly at `resumeAt`, and that come before the first job that the node can run. A
+   * claim that starts at `resumeAt` must skip these jobs first.
    */
   readonly hidden: number;
 }

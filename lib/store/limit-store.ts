@@ -195,7 +195,8 @@ export abstract class LimitStore {
 
 /**
  * The lane name that is used in wakeup messages about limits. No job is ever in this lane. Such a wakeup normally means
- * that a limit has room for another job. With the flag `behind`, it means that a limit's settings were changed.
+ * that a limit has room for another job. With the flag `behind`, it means that a limit was changed, for example by an
+ * override, a pause or a hold.
  */
 export const LIMITS_LANE = '#limits';
 

@@ -364,8 +364,8 @@ export abstract class StepStore<Tx = unknown> {
   /** Returns `true` if a job is currently waiting for this signal. */
   abstract isAwaited(signal: Pick<NewSignal, 'name' | 'key'>): Promise<boolean>;
   /**
-   * Returns `true` if any job is suspended at a sleep or a wait for a signal, or if any batch of child jobs is
-   * unfinished.
+   * Returns `true` if any job is waiting for a signal or has yet to be woken, or if any batch of child jobs is
+   * unfinished. A job that only waits for a timer does not count.
    */
   abstract isInUse(): Promise<boolean>;
 

@@ -44,8 +44,8 @@ export interface Repair {
   /** The name that appears in the log if the repair fails. */
   readonly name: string;
   /**
-   * Runs the repair. The worker passes `'minimal'` when a job's handler is waiting for the failed write. The store
-   * should then repair only what that write needs.
+   * Runs the repair. The worker passes `'minimal'` when a running job has to wait for the repair. The store should then
+   * repair only what the failed write needs.
    */
   run(extent?: 'minimal'): Promise<unknown>;
 }

@@ -115,8 +115,8 @@ export class Executor {
   }
 
   /**
-   * Sets the deadline by which running jobs must finish during a shutdown. Once half of the time has passed, jobs start
-   * no new steps.
+   * Sets the deadline by which running jobs must finish when the node drains, for example at shutdown. Once half of the
+   * time has passed, jobs start no new steps.
    */
   drainsUntil(deadline: { readonly isHalfOver: boolean }): void {
     this.#drain = deadline;

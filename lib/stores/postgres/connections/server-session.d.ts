@@ -23,8 +23,8 @@ export interface ServerSession {
 
 /**
  * Inspects a client that has just connected, and detects whether the connection goes through a pooler. The returned
- * session applies `settings` to each statement if they could not be set when connecting, for example because a pooler
- * dropped them. This function has no time limit, so the caller must add one.
+ * session's statements run with `settings`, even if the startup options were not sent or a pooler dropped them. This
+ * function has no time limit, so the caller must add one.
  */
 export function meetSession(
   client: ClientBase,

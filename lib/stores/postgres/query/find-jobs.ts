@@ -218,8 +218,8 @@ const OTHERS_OF: Readonly<Record<JobPlace, (parameters: Parameters) => string>> 
 };
 
 /**
- * The approximate maximum number of bytes that payloads, results and other large values may add to one page of jobs.
- * The first job of a page is always included, regardless of its size.
+ * The approximate maximum number of bytes that payloads, results and other large values may add to one page of jobs,
+ * measured as they are stored. The first job of a page is always included, regardless of its size.
  */
 const MAX_PAGE_BYTES = 8_000_000;
 const LARGE = ['payload', 'result', 'error', 'progress', 'metadata', 'tags'];

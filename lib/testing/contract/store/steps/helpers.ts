@@ -111,8 +111,8 @@ export async function waitsOf({ steps }: Scene, job: ClaimRef, signalsAhead = 10
 }
 
 /**
- * Returns the signals that have arrived for a job. The job must be suspended in exactly one call that waits for
- * signals.
+ * Returns the signals that have arrived for a job. The job must still be claimed, and must have exactly one unfinished
+ * wait for a signal.
  */
 export async function signalsOf(scene: Scene, job: ClaimRef): Promise<readonly SentSignal[]> {
   const { branches, sources } = await waitsOf(scene, job);
