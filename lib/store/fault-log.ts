@@ -158,8 +158,9 @@ function adviceFor(error: unknown): string {
 const MAX_IMMEDIATE_RETRIES = 10;
 
 /**
- * Counts the consecutive failed requests of one worker loop, which claims jobs or records outcomes, and computes when
- * the loop may retry. The node's health check shows these failures until a request succeeds.
+ * Counts the consecutive failed requests of one bucket, and computes when the bucket may retry. Each bucket has one
+ * instance for claiming jobs and one for recording outcomes. The node's health check shows these failures until a
+ * request succeeds.
  */
 export class FailureStreak {
   #count = 0;
@@ -197,7 +198,7 @@ export class FailureStreak {
   }
 
   /**
-   * Removes the counted failures from the node's health check. Called when the loop that sent the requests has stopped.
+   * Removes the counted failures from the node's health check. Called when the bucket sends no more such requests.
    */
   forget(): void {
     this.faults.forget(this.owner);

@@ -196,8 +196,8 @@ export interface JobsFacts {
     readonly failedAt: Date;
   })[];
   /**
-   * The groups of jobs that are deadlocked. An ordered limit runs the jobs of one key in sequence, and with several
-   * such limits, jobs can wait for each other in a cycle.
+   * The groups of jobs that are deadlocked. An ordered limit runs the jobs of one key in sequence, and a parent job
+   * keeps its place in that sequence while it waits for its children. So jobs can wait for each other in a cycle.
    */
   readonly cycles?: readonly WaitCycle[];
   /** Set if the result is incomplete. Lanes whose names sort after this lane were left out. */

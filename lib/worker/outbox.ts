@@ -117,8 +117,9 @@ interface Refusals {
 
 export interface Batch {
   /**
-   * A `split` batch is one half of a batch of outcomes that the database has rejected. A `locked` batch holds outcomes
-   * that were repeatedly skipped because their job rows were locked, so its request waits for the locks.
+   * A `split` batch is one half of a batch of outcomes whose write failed, or a single outcome that is retried on its
+   * own. A `locked` batch holds outcomes that were repeatedly skipped because their job rows were locked, so its
+   * request waits for the locks.
    */
   readonly kind: 'usual' | 'split' | 'locked';
   /** A batch has at most one outcome for each job, because the reply identifies outcomes by job id. */

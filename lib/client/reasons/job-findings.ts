@@ -77,8 +77,8 @@ function noNode({ waiting, now }: JobsFacts): FindingDraft {
 
 /**
  * Yields one finding for each obstacle that keeps jobs from starting, such as a missing handler. Also yields one for
- * each lane that has no obstacle but a long backlog. `waiting` is sorted by due time, so a lane's first entry has its
- * oldest job.
+ * each lane that has no obstacle, but whose oldest job has been due for a long time. `waiting` is sorted by due time,
+ * so a lane's first entry has its oldest job.
  */
 function* waitingFindings({ waiting, backlog, cluster, now }: JobsFacts): Iterable<FindingDraft> {
   const held = new Map<string, { obstacle: Obstacle; first: WaitingJobs; count: number }>();

@@ -16,8 +16,8 @@ import {
 } from './job-state.js';
 
 /**
- * True if the action applies to the job. A running job can be paused only once, and can be resumed only after a pause
- * was requested.
+ * True if the action applies to the job. A running job can be paused only while it has no pause request, and can be
+ * resumed only while it has a pause request.
  */
 export function isControllable(job: JobState, action: ControlAction['kind']): boolean {
   if (!ACTS_ON[action].includes(job.status)) return false;

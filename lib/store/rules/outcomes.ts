@@ -69,8 +69,8 @@ function afterFailure(job: JobState, { steps, error: given = '' }: Settlement, n
 
 /** Handles a retry, a snooze and a release, after which the job runs again. */
 function afterRequeue(job: JobState, { outcome, error, delayMs, outage }: Settlement, now: Date): JobChange {
-  // `outageSince` is when a service that the job calls went down. Releasing the job does not show that the service is
-  // back, so keep that time.
+  // `outageSince` is when the job first found that a service is down. Releasing the job does not show that the service
+  // is back, so keep that time.
   const outageSoFar = outage || outcome === 'released' ? job.outageSince : undefined;
   const state = {
     ...released(job),

@@ -1,6 +1,6 @@
 /**
  * The contract suite for a `ClusterCoordinator`. Authors of custom coordinators call it, and `describeStoreContract`
- * reuses its tests. Published coordinators depend on this suite, so its tests must not become stricter.
+ * reuses its tests. The suite is part of the public API, so its tests must not become stricter.
  */
 
 import type { ClusterCoordinator, ClusterSignal, WakeupHint } from '../../store/cluster-coordinator.js';

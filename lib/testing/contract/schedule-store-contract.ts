@@ -1,6 +1,6 @@
 /**
  * The contract suite for a `ScheduleStore`. Authors of custom stores call it, and `describeStoreContract` reuses its
- * tests, which are in schedule-store/. Published stores depend on this suite, so its tests must not become stricter.
+ * tests, which are in schedule-store/. The suite is part of the public API, so its tests must not become stricter.
  */
 import { contractRunner, type ContractRunner } from './contract-runner.js';
 import { describeFiring } from './schedule-store/firing.js';

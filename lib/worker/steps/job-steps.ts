@@ -409,8 +409,8 @@ export class JobSteps {
   /**
    * Decides and records the result of `ctx.changed`. The result is false if an older version of the handler has already
    * run past this line. That is the case if recorded steps remain that the handler cannot reach until this call
-   * returns. A parallel branch may just be slow to reach its steps, so the first `ctx.changed` waits up to `graceMs`
-   * before it returns false.
+   * returns. A parallel branch may just be slow to reach its steps, so the call waits up to `graceMs` before it returns
+   * false. Once one call of this execution has decided on false, later calls skip that wait.
    */
   async #recordChange(name: string): Promise<StepRecord> {
     const replay = this.#replay;

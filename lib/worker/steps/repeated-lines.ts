@@ -28,8 +28,8 @@ export class RepeatedLines {
   }
 
   /**
-   * Discards the log lines that were held back. Called when the handler reaches a recorded step, which proves that an
-   * earlier execution has logged them.
+   * Discards the log lines that were held back. Called when it is clear that an earlier execution has logged them, for
+   * example because the handler has reached a recorded step.
    */
   forget(): void {
     this.#held.length = 0;

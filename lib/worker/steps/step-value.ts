@@ -10,8 +10,8 @@ import { type JsonChange, JsonFault, JsonTooLarge, JsonWriter, pathText } from '
 import { hasMethod, isObservable } from '../../jobs/lazy-values.js';
 
 /**
- * The maximum number of warnings that a step's result lost data in JSON. Each step name gets its own warning, so names
- * that contain random ids could otherwise fill the log and the memory.
+ * For each job name, the maximum number of warnings that a step's result lost data in JSON. Step names that contain ids
+ * without digits each get their own warning, and could otherwise fill the log and the memory.
  */
 const MAX_WARNINGS_PER_JOB_NAME = 50;
 

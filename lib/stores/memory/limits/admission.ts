@@ -45,8 +45,8 @@ const RECHECK_MS = 100;
  */
 const RESERVE_MS = 1_000;
 /**
- * One claim searches for jobs with limits at most this many times. A search is repeated if other buckets have priority
- * for all the permits that it needs. The repeat skips the queues that need those permits.
+ * One claim searches for jobs with limits at most this many times. A search is repeated if it chose no job and left
+ * permits to other buckets. The repeat skips the queues that need those permits.
  */
 const MAX_ROUNDS = 5;
 
@@ -206,7 +206,7 @@ class CandidateSearch {
         const jobs = lacking ? [] : this.#firstJobs(listed, permits, found.length + 1);
         if (jobs.length > 0) found.push(jobs);
         if (!lacking) this.nextMs = Math.min(this.nextMs, nowMs + POLL_MS);
-        // If all queues wait for the same limit and key, read no more queues than that limit has free permits.
+        // A limit without a key is shared by all its queues, so read no more queues than that limit has free permits.
         if (jobs.length > 0)
           maxQueues = Math.min(
             maxQueues,

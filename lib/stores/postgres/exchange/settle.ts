@@ -4,6 +4,7 @@
  *
  * - Job rows are locked with SKIP LOCKED, and the CTE `unrecorded` lists the jobs that were not updated. If the worker
  *   still holds such a job's claim, the row was only locked, and the worker sends the outcome again.
+ *   Otherwise the claim is lost.
  * - Rows are looked up with `id = any (array[…])` instead of `=`, which rules out a merge join. On a table that was
  *   analyzed while empty, the planner would choose that join and read the whole primary key with all its dead entries.
  * - A job that was prefetched into a node's buffer has no start time (`begun_at`). Its outcome says in `ran_us` how

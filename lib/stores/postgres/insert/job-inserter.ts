@@ -259,8 +259,8 @@ export class JobInserter {
 }
 
 /**
- * Returns true if the job's `onConflict` option allows a live job to have the same business key. With `replace`, the
- * new job is still rejected if that live job is running.
+ * Returns true if the job's `onConflict` option resolves a conflict over its business key, by returning or replacing
+ * the live job that has the key. With `replace`, the new job is still rejected if that live job is running.
  */
 function acceptsConflict({ onConflict }: NewJob): boolean {
   return onConflict === 'return' || onConflict === 'replace';

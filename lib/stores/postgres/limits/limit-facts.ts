@@ -1,7 +1,7 @@
 /**
  * SQL fragments that read the state of limits, for listings, statistics and explanations. No fragment writes anything.
- * In the SQL, a `line` is the queue of jobs that wait for one key of a limit. A `turn` names a permit: the limit's
- * name, a tab, and a key.
+ * In the SQL, a `line` is the queue of jobs that wait for the same permits. A `turn` names a permit: the limit's name,
+ * a tab, and a key.
  */
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { keptPermits } from '../migrations/0014-candidates.js';
@@ -58,8 +58,8 @@ export function freeTimes(
 }
 
 /**
- * Returns a query for the first jobs that are waiting for one key of a limit. It reads up to `most` jobs from the
- * index. `where` can refer to a job as `q`.
+ * Returns a query for the first jobs in one queue (`line`) of jobs that wait for the same permits. It reads up to
+ * `most` jobs from the index. `where` can refer to a job as `q`.
  */
 export const frontOf = (schema: string, line: string, most: string | number, where = 'true'): string => `
   select q.id, q.status, q.line, q.scheduled_at, q.turns, q.rate_turns, ${placeOf('q')} as place from ${schema}.job q

@@ -52,8 +52,8 @@ const rankedColumns = (c: string): string =>
   columnsOf(c, 'id, priority, scheduled_at, since, fair_at, fair_level, goes_first, turns, rate_turns');
 
 /**
- * CTEs that find the jobs (`outranked`) which this bucket must not claim, because another bucket has a more urgent or
- * older job for the same permit. All buckets use the same ranking, so two buckets never leave a permit to each other.
+ * CTEs that find the jobs (`outranked`) which this bucket must not claim, because better-ranked jobs of other buckets
+ * get the permits that they need. All buckets use the same ranking, so two buckets never leave a permit to each other.
  */
 export const RANK_AGAINST_RIVALS = `
     rivals as materialized (
