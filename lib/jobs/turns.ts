@@ -38,14 +38,14 @@ export const LOOP_EXECUTIONS = 10;
 
 /**
  * Under a limit, jobs that resume after a sleep or a signal normally start before the other queued jobs. That could
- * starve the other jobs. So every fourth claim ignores this advantage for the jobs that could cause starvation. The SQL
- * of migration 14 contains this number.
+ * starve the other jobs. So about one claim in four ignores this advantage for the jobs that could cause starvation.
+ * The SQL of migration 14 contains this number.
  */
 export const FAIR_ROUND_EVERY = 4;
 
 /**
- * A hold pauses one key of a limit. Returns the key that must be on hold for this job to be paused. This is the job's
- * `rateLimit` key, or its `concurrency` key if all jobs share the rate.
+ * A hold on one key of a limit keeps the jobs with that key from starting. Returns the key whose hold applies to this
+ * job. This is the job's `rateLimit` key, or its `concurrency` key if all jobs share the rate.
  */
 export function holdKeyOf({ key, rateKey }: Pick<Turn, 'key' | 'rateKey'>): string {
   return rateKey || key;

@@ -121,7 +121,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   lanes?: Record<string, LaneOptions> | undefined;
   /**
    * Restricts this node to the listed lanes, even if its handlers or the option `lanes` name others. To serve the
-   * default lane, include `'default'`. The node does not run jobs of other lanes, even if no other node serves them.
+   * default lane, include `'default'`. The node does not claim jobs of other lanes, even if no other node serves them.
    *
    * @defaultValue the default lane, the lanes in `lanes`, and the lanes of this node's handlers
    */

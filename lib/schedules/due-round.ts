@@ -41,7 +41,7 @@ const STAND_BY_MS = 50;
 const MAX_SCHEDULES = 250;
 /**
  * The maximum number of schedule runs to create in one request to the store. After an outage, a single schedule may
- * have 1,000 missed runs.
+ * have 1,000 runs to catch up on.
  */
 const MAX_RUNS = 1_000;
 /**
@@ -62,7 +62,7 @@ const SLICE_MS = 2;
 const COUNTING_CHECK_MS = 2_000;
 /**
  * If another process has locked or changed a schedule, that schedule is skipped so that other due schedules can fire.
- * It is tried again after this many checks in a row have found no new conflict.
+ * It is tried again once no more schedules are due, or after this many checks in a row have found no new conflict.
  */
 const SKIP_ROUNDS = 10;
 

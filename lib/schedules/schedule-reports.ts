@@ -40,7 +40,8 @@ export class OccurrenceReport {
   }
 
   /**
-   * Reports what happened to the due runs of schedules: which became jobs, which were missed, and which were skipped.
+   * Reports what happened to the due runs of one schedule: which became jobs, which were missed, and which were
+   * skipped.
    */
   decided(
     firing: Firing,

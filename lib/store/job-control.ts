@@ -267,7 +267,7 @@ export interface ControlledJob {
   readonly lane: string;
   readonly priority: PriorityRank;
   /**
-   * Set if the job was running. It identifies the job's current claim, so that the action affects only that execution.
+   * Set if the job was running. It identifies the claim that was canceled, or whose pause request was set or withdrawn.
    */
   readonly claimSeq?: string;
   /** Set if the job has limits, so the change may affect when other jobs can start. */

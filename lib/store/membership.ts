@@ -194,7 +194,10 @@ export interface DeadNode extends NodeRef {
   readonly heartbeatAgeMs: number;
 }
 
-/** A job that was moved to the dead letter because its node crashed more often than `maxCrashRedeliveries` allows. */
+/**
+ * A job that was moved to the dead letter because it was running in more node crashes than `maxCrashRedeliveries`
+ * allows.
+ */
 export interface BuriedJob {
   readonly id: string;
   readonly name: string;

@@ -367,7 +367,7 @@ export class WorkerBucket {
     this.dueAgain(undefined);
   }
 
-  /** Suspends or resumes the bucket. In the state `held`, the bucket neither claims nor starts jobs. */
+  /** Suspends or resumes the bucket. In the state `held`, the bucket claims no jobs and starts no buffered jobs. */
   hold(held: boolean): void {
     if (this.hasEnded) return;
     this.#state = held ? 'held' : 'serving';

@@ -96,8 +96,8 @@ export class Claimer extends Loop {
   wake(hint: WakeupHint = {}, lane?: string): void {
     for (const bucket of this.buckets) {
       if (lane !== undefined && bucket.ref.lane !== lane) continue;
-      // Pausing or draining a bucket sends a wakeup with the `behind` flag. Prefetched jobs may then no longer be
-      // allowed to start, so they must be checked again.
+      // A pause or a drain sends a wakeup with the `behind` flag. Prefetched jobs may then no longer be allowed to
+      // start, so they must be checked again.
       if (hint.behind) bucket.buffer.doubt();
       bucket.wake(hint);
     }
@@ -177,7 +177,7 @@ export class Claimer extends Loop {
       const want = Math.min(bucket.freeSlots, MAX_JOBS_PER_CLAIM);
       const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MAX_JOBS_PER_CLAIM - want);
       // The outbox holds the job outcomes that are not saved yet, and no job starts while it is full. So do not claim
-      // more jobs than the outbox can hold.
+      // more jobs than the outbox has free space for.
       const fits = buffer.size + want + wantAhead <= outbox.capacity;
       if (fits && want + wantAhead > 0) return this.#claim(bucket, want, wantAhead);
     }

@@ -31,8 +31,8 @@ import type { NodeBasics } from './node-basics.js';
  */
 const OFFER_AFTER_MS = 3;
 /**
- * The interval of two periodic tasks. The node declares its limits to the store. It also checks for jobs that were
- * enqueued with limits, although their handler on this node has none.
+ * At this interval, the node declares its limits to the store. It also checks for jobs that were enqueued with limits,
+ * although their handler on this node has none.
  */
 const CHECK_INTERVAL_MS = 30_000;
 /**

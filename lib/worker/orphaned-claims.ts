@@ -37,7 +37,8 @@ export class OrphanedClaims {
 
   /**
    * Finds the jobs that the database has assigned to the bucket without the node knowing, and adds them to the bucket.
-   * A bucket sends only one request at a time, so it claims no new jobs during this search. Never rejects.
+   * The search takes the place of the bucket's claim request, so the bucket claims no new jobs meanwhile. Never
+   * rejects.
    */
   async adopt(bucket: WorkerBucket): Promise<void> {
     const { clock, events, logger } = this.parts;

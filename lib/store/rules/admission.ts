@@ -125,8 +125,9 @@ export interface Candidate extends DueJob {
 
 /**
  * Decides whether a job that resumes after a sleep or a wait starts before the other due jobs of its priority. Usually
- * it does. But the other jobs could starve if a job sleeps in a loop, or if one limit key has more resuming jobs than a
- * claim can take. In these two cases, resuming jobs lose their head start in one of every `FAIR_ROUND_EVERY` claims.
+ * it does. But the other jobs could starve if a job sleeps in a loop, or if one limit key has more resuming jobs than
+ * the last claim took. In these two cases, resuming jobs lose their head start in one of every `FAIR_ROUND_EVERY`
+ * claims.
  */
 export function goesFirst(
   job: { executions: number; isOrdered: boolean; wasQueueServed: boolean },

@@ -56,8 +56,9 @@ export function inClaimOrder<Job extends QueuedJob & { readonly state: JobState 
 }
 
 /**
- * Returns the first jobs of the list, up to a job that has run before and cannot get a free slot now. Such a job must
- * not be prefetched into the node's buffer. If it then crashed the node, the crash would not be counted against it.
+ * Returns the start of the list, and stops before the first job that has already run and cannot get a free slot now.
+ * Such a job must not be prefetched into the node's buffer. If it then crashed the node, the crash would not be counted
+ * against it.
  */
 export function claimable<Job extends { readonly state: JobState }>(
   inOrder: readonly Job[],
@@ -124,10 +125,7 @@ export function plainAttributesOf(job: PlainAttributes): PlainAttributes {
   ) as PlainAttributes;
 }
 
-/**
- * Returns the id of the job's parent. For a job in a batch that was enqueued outside any handler, this is the id of the
- * batch.
- */
+/** Returns the id of the job's parent. For a job in a batch that has no parent job, this is the id of the batch. */
 export function parentIdOf({ parent, batch }: EnqueuedJob): string | undefined {
   return (parent ?? batch)?.id;
 }

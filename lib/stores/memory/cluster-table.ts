@@ -104,8 +104,8 @@ export class ClusterTable {
   }
 
   /**
-   * Returns the bucket's status for the reply to a claim: whether the node still owns it, whether it is completing or
-   * paused, and whether it may claim jobs now.
+   * Returns the bucket's status for the reply to a claim: whether the node still owns it, whether it is completing,
+   * whether its lane is paused, and whether it may claim jobs now.
    */
   ownershipOf(ref: BucketRef): { owned: boolean; completing: boolean; paused: boolean; mayClaim: boolean } {
     const status = this.bucket(ref)?.status;

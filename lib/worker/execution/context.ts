@@ -381,7 +381,7 @@ export class ExecutionContext
   }
 
   /**
-   * Once the execution has ended, calls such as `ctx.step` reject. This method returns the error that they rejected
+   * Once the execution has ended, calls such as `ctx.step` may reject. This method returns the error that they rejected
    * with, if any, so that `ctx.progress` and `ctx.enqueue` can be blocked too. Inside a step that is still running, it
    * returns undefined, because that step may still use both methods.
    */

@@ -24,8 +24,8 @@ import type { StoreRetries } from '../store-retries.js';
 import type { TransactionTrouble } from './transaction-trouble.js';
 
 /**
- * If the last write of a handler's transaction fails in one of these ways, the handler is not to blame, and no retry is
- * used. Examples are a write conflict and a lock that another session holds.
+ * If the last write of a handler's transaction fails in one of these ways, such as a write conflict or a lock that
+ * another session holds, the handler is not to blame. No retry is used, up to `MAX_EXCUSED_TRIES` times in a row.
  */
 const EXCUSED: readonly StoreFaultKind[] = ['rolled_back', 'unavailable'];
 

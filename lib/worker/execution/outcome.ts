@@ -126,9 +126,9 @@ export class SettlementMaker {
   }
 
   /**
-   * Returns how long to pause a limit if the handler passed an unreadable `Retry-After` value to `hold`. The value is
-   * also remembered. If the handler then throws an error with the same `retryAfter`, the job is snoozed without using a
-   * retry, because the service clearly needs a pause.
+   * Returns how long to put a limit on hold if the handler passed an unreadable `Retry-After` value to `hold`. The
+   * value is also remembered. If the handler then throws an error with the same `retryAfter`, the job is snoozed
+   * without using a retry, because the service clearly needs a pause.
    */
   backoffInsteadOf(retryAfter: unknown): number {
     this.#unreadable = { retryAfter };

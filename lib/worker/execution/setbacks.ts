@@ -16,7 +16,8 @@ const MIN_PAUSE_MS = 5_000;
 export const MAX_PAUSE_MS = 60_000;
 const AFTER_LOST_CLAIMS = { firstMs: 500, maxMs: MAX_PAUSE_MS, jitter: 0 };
 /**
- * If a job loses its claim twice within this time, the two losses count as consecutive, and its next run is delayed.
+ * If a job loses its claim twice within this time, the two losses count as consecutive, and its next run is delayed. An
+ * execution that has saved a step starts the count again.
  */
 const SERIES_GAP_MS = 10 * MAX_PAUSE_MS;
 const MAX_REMEMBERED_JOBS = 10_000;

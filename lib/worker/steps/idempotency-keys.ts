@@ -40,8 +40,9 @@ export class IdempotencyKeys {
   }
 
   /**
-   * Records that the job's idempotency keys contain a hash of the step name. Older releases do not know that format, so
-   * their nodes then no longer claim the job. Steps that an older release has already started keep their unhashed keys.
+   * Records that the job uses idempotency keys that contain a hash of the step name. Older releases do not know that
+   * format, so their nodes then no longer claim the job. Steps that an older release has already started keep their
+   * unhashed keys.
    */
   #mark(): Promise<void> {
     const { records } = this.replay;

@@ -37,8 +37,8 @@ export class Undo {
   /** The names of the steps that must be undone, but that the replay has not reached yet. */
   readonly #missing: Set<string>;
   /**
-   * True if a node has crashed while running this job. The handler's own code may be the cause, so the replay stops at
-   * the last step that must be undone.
+   * True if crashes caused this undo, or if the job was running in two or more crashes. The handler's own code may be
+   * the cause, so the replay stops at the last step that must be undone.
    */
   readonly #stopsReplayEarly: boolean;
   #handlerEnd: HandlerEnd | undefined;

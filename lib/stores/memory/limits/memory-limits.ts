@@ -80,8 +80,8 @@ export class MemoryLimits extends LimitStore {
     return this.session.run(() => {
       const streams = [...this.#table.queues.streams.values()];
       const waiting = names.filter((name) => streams.some(({ work: of }) => of.name === name));
-      // These jobs may be in queues that are blocked by a limit that no longer exists. Unblock all queues, so that they
-      // are checked again.
+      // These jobs may be in queues that are blocked by a limit that no longer exists. Make all queues ready, so that
+      // the next claim checks them again.
       if (waiting.length > 0) this.#table.queues.relistAll();
       return waiting;
     });

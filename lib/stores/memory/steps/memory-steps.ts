@@ -150,8 +150,8 @@ export class MemorySteps extends StepStore {
       ])) {
         if (job.state.status === 'running') jobs.update(job, { woken: true });
         if (!isAtWait(job.state, now)) continue;
-        // A job that resumes after a sleep or a signal has already waited in the queue once. So it goes ahead of the
-        // other jobs of the same lane and priority.
+        // A job that is woken by a signal or by the end of a batch has already waited in the queue once. So it goes
+        // ahead of the other jobs of the same lane and priority.
         const { lane } = job.state;
         const { priority } = job;
         const firstJobs = jobs

@@ -177,8 +177,8 @@ export async function openFallback(
  * Checks whether a lane still needs its fallback bucket, because it has jobs that no regular bucket serves. Parameters:
  * `$1` lane, `$2` handler names, `$3` handler versions.
  *
- * Jobs that are not due yet count too, because they would need the bucket later. The bucket is also kept if a priority
- * has too many jobs to read, because the unread rows may contain a job for this node.
+ * Jobs that are not due yet count too, because they would need the bucket later. A priority with too many jobs to read
+ * also counts as having jobs, because the unread rows may contain a job for this node.
  */
 export const selectNeed: MakeStatement = (schema) => ({
   text: `

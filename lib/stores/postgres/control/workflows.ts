@@ -56,7 +56,7 @@ const hasWorkToUndo = (schema: string, jobId: string): string =>
  * Returns an SQL condition that is true if the parent job will replace the batch `b` with a new batch. This happens in
  * two cases:
  *
- * - The parent's compensations have reversed the step that sent the batch.
+ * - The parent's undo has gone back to a point before the batch was sent.
  * - The parent has started over, and no longer has a step record for the batch.
  */
 const isSuperseded = (schema: string): string => `(b.parent_id is not null and (b.redrives < 0 or coalesce(

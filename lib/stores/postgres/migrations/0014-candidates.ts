@@ -82,8 +82,9 @@ const CANDIDATE = `j.ctid as place, j.id, j.priority, j.scheduled_at, j.executio
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, ${isResumed('j')} as is_resumed`;
 
 /**
- * Jobs that wait for a limit are kept in one queue per key. For each of the node's handlers, this selects the earliest
- * time at which one of its queues must be checked. Only queues that match the SQL condition `when` count.
+ * Jobs that wait for a limit are kept in queues, whose jobs all need the same permits. For each of the node's handlers,
+ * this selects the earliest time at which one of its queues must be checked. Only queues that match the SQL condition
+ * `when` count.
  */
 export const firstKeyQueues = (when: string): string => `
     select h.name, h.version, min(l.due_at) as due_at
@@ -96,8 +97,8 @@ export const firstKeyQueues = (when: string): string => `
      group by h.name, h.version`;
 
 /**
- * The part of the SQL function `admit` that computes, for each job name, how many jobs may start. It considers only
- * limits that are shared by all jobs of that name, not limits per key.
+ * The part of the SQL function `admit` that computes, for each job name, how many jobs may start. It counts only the
+ * permits that all jobs of that name share, not the permits of single keys.
  */
 export const OPEN_NAMES = `
     with due as materialized (${firstKeyQueues('l.due_at <= clock')}
@@ -155,7 +156,7 @@ const CLAIM_ORDER = 'c.level desc, c.scheduled_at, c.id';
  * sleep or a signal.
  *
  * This advantage could starve other jobs in two cases: a job sleeps or waits in a loop, or a key has more resuming jobs
- * than one claim takes. In both cases, the queue loses its advantage whenever `is_fair_round` is true.
+ * than its last claim took. In both cases, the queue loses its advantage whenever `is_fair_round` is true.
  */
 const GOES_FIRST = `l.resumed_after is not null
                   and not (is_fair_round and (l.resumed_after >= ${LOOP_EXECUTIONS} or (not l.ordered and l.since = l.served_at)))`;

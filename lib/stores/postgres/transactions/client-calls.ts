@@ -26,7 +26,7 @@ interface Marked {
   readonly opened: ClientTransaction;
   /** The database id of the whole transaction, or `undefined` if the store does not report an id. */
   readonly id: Promise<string | undefined>;
-  /** The number of Ratchet calls, such as `enqueue`, that are currently writing inside this transaction. */
+  /** The number of Ratchet calls, such as `enqueue`, that are still running and share this mark of the transaction. */
   calls: number;
 }
 
