@@ -36,7 +36,7 @@ const DEADLINE_MS = 60_000;
 const PARALLEL_LOOKUPS = 4;
 /**
  * When the reply to an insert is lost, jobs with idempotency keys are normally looked up one by one. If there are more
- * of them than this, they are simply inserted again.
+ * of them than this, and every unconfirmed job has such a key, the jobs are simply inserted again.
  */
 const MAX_LOOKUPS = 100;
 

@@ -39,7 +39,7 @@ export interface MemoryBucket {
  */
 export interface Contender {
   readonly request: AdmissionRequest;
-  /** Two buckets have the same `kind` if they can claim exactly the same jobs. */
+  /** Equal for two buckets that have the same lane, priority, handlers, limits and priority boost. */
   readonly kind: string;
   /** The number of slots that were still free after the bucket last claimed jobs with limits. */
   slots: number;

@@ -204,10 +204,7 @@ export class Execution {
   readonly #keptLog: KeptLog | undefined;
   readonly #timeoutMs: number | undefined;
   #state: 'open' | 'settled' | 'cut' = 'open';
-  /**
-   * The state of the handler. `waiting` means that the handler has not been called, because its transaction has not
-   * started.
-   */
+  /** The state of the handler. `waiting` means that the handler still waits for its transaction to start. */
   #handlerState: 'waiting' | 'running' | 'ended' = 'waiting';
   #commit: Execution['commit'];
   #abortReason: Error | undefined;
@@ -291,8 +288,8 @@ export class Execution {
   }
 
   /**
-   * Returns the job's steps, for a call such as `ctx.step`. @throws StepsUnsupportedError if this job cannot have
-   * steps.
+   * Returns the job's steps, for a call such as `ctx.step`.
+   * @throws StepsUnsupportedError if this job cannot have steps.
    */
   stepsFor(method: string): JobSteps {
     if (this.#steps) return this.#steps;
@@ -420,10 +417,7 @@ export class Execution {
     return decodePayload(definition, payload, version).then((decoded) => this.#call(decoded));
   }
 
-  /**
-   * Calls the handler. This method is not `async`, because each extra promise runs the async context hooks for every
-   * job.
-   */
+  /** Calls the handler. Not `async`, because each extra promise would run the async context hooks for every job. */
   #call(payload: unknown): Promise<unknown> {
     const context = this.#context;
     try {
@@ -462,10 +456,7 @@ export class Execution {
     return this.#rollBackAndSettle(end, transaction);
   }
 
-  /**
-   * Starts the handler's transaction. Returns undefined if the handler must not run, for example because the claim is
-   * lost.
-   */
+  /** Starts the handler's transaction. Returns undefined if the handler must not run, as after a lost claim. */
   async #beginTransaction(): Promise<HandlerTransaction | undefined> {
     const { transactions } = this.parts;
     try {

@@ -287,8 +287,8 @@ export class Records {
         ({ state, no, name }) =>
           state === 'failed' && no < undoneFrom && (no > lastGood || escaped.includes(name)),
       );
-      // A failed batch is reopened and keeps its child jobs, which the user redrives separately. A batch that was
-      // stopped for the parent's compensations is enqueued again from scratch.
+      // A failed batch is reopened and keeps its child jobs, which the user redrives separately. If the batch was
+      // stopped because this job began to undo its steps, the batch is enqueued again from scratch.
       const reopenedBatches = failed.filter(({ kind }) => kind === 'batch');
       const stopped = this.#all.has(NOTES.undone) ? this.openBatches() : [];
       const toRunAgain = [
@@ -381,7 +381,10 @@ function isOfOlderRelease(record: StepRecord): boolean {
   );
 }
 
-/** The data in a record's `value` while the step is open. A failed step stores `earlier` next to its error details. */
+/**
+ * The data that a step record holds in `value` while the step has not ended. If the step fails, the field `earlier` of
+ * this type is kept, next to the error details.
+ */
 export interface AttemptNote {
   /** How long the service that the step calls has been down, measured as the sum of the retry delays so far. */
   readonly outageMs?: number | undefined;

@@ -82,9 +82,8 @@ const CANDIDATE = `j.ctid as place, j.id, j.priority, j.scheduled_at, j.executio
                 j.payload is null as is_large, j.name, j.version, j.turns, j.rate_turns, ${isResumed('j')} as is_resumed`;
 
 /**
- * Jobs that wait for a limit are kept in queues, whose jobs all need the same permits. For each of the node's handlers,
- * this selects the earliest time at which one of its queues must be checked. Only queues that match the SQL condition
- * `when` count.
+ * Selects, for each of the node's handlers, the earliest time at which the jobs that wait for a limit must be checked
+ * again. Those jobs are kept in queues, and only queues that match the SQL condition `when` count.
  */
 export const firstKeyQueues = (when: string): string => `
     select h.name, h.version, min(l.due_at) as due_at
