@@ -28,7 +28,7 @@ const browser = await launchChromium().catch((error) => {
   throw error;
 });
 try {
-  const page = await browser.newPage({ viewport: { width: 1200, height: 800 } });
+  const page = await browser.newPage({ viewport: { width: 1400, height: 830 } });
   await page.goto(await address());
   console.log(`Waiting five and a half minutes for the charts at ${page.url()} to fill.`);
   await sleep(330_000);
