@@ -5,9 +5,12 @@ import { type Migration } from '../../lib/stores/postgres/migrations/migration.j
 import { deferred, type TestHandlers } from '../support/engine-node.js';
 import { pollEvery } from '../support/poll.js';
 import { createStore, newJob, registerTestNode, turn } from '../support/store.js';
+import { until } from '../support/until.js';
 import { engineFixture, type Node } from './engine-fixture.js';
 
-/** What a later version may do to a schema that nodes of this one work with: add. */
+const LOCK_TIMEOUT = '55P03';
+
+/** A migration of a later version. It only adds to the schema, so nodes of this version can keep working. */
 const next: Migration = {
   version: SCHEMA_VERSION + 1,
   name: 'synthetic',
@@ -61,7 +64,16 @@ describe('a rolling deploy', () => {
     await dead.insert([orphan]);
     expect((await dead.exchange(turn(bucket))).claimed).toHaveLength(1);
 
-    await database.query(stepSql('ratchet', next));
+    // The nodes keep polling, and lock the same tables in another order. So give up early and retry, as the migrator does.
+    await until(() =>
+      database.query(`set local lock_timeout = 200;\n${stepSql('ratchet', next)}`).then(
+        () => true,
+        (error: unknown) => {
+          if ((error as { code?: string }).code !== LOCK_TIMEOUT) throw error;
+          return false;
+        },
+      ),
+    );
 
     // Begun before, ended after; begun and ended after, with every outcome; canceled after.
     const settled = one.count('settled', 1, ({ jobId }) => jobId === holding[0]);
