@@ -27,7 +27,7 @@ import { jobTable, laneHints } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
 
 type Target = 'lane' | 'node' | 'bucket' | 'schedule';
-/** What a command can act on besides jobs, such as a lane. Each target has an action and a help text. */
+/** The targets of a command other than jobs, such as a lane. Each target has an action and a help text. */
 type Targets = Partial<Record<Target, readonly [kind: Action['kind'], meaning: string]>>;
 
 /** The number of jobs that a preview lists. */
