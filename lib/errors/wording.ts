@@ -126,13 +126,17 @@ export function describeValue(value: unknown): string {
 
 /** Matches the value of a property such as `password` in the output of `inspect`, even if the output was cut off. */
 const PASSWORD_PROPERTY = /(password'?: )(?:(['"`])(?:\\.|(?!\2).)*\2?|\d+)/gi;
+/** Matches the password in a connection string of the form `host=db password=secret`. */
+const PASSWORD_KEYWORD = /((?<![?&])password=)(?:'[^']*'?|[^\s"]+)/gi;
 
 /**
  * Formats a rejected value. Connection settings are easily passed to the wrong option, so passwords are hidden. They are
  * hidden before the text is shortened, because a URL that is cut off before its `@` cannot be recognized.
  */
 function showWithoutPasswords(value: unknown): string {
-  const text = withoutUrlCredentials(showValue(value, 2_000)).replace(PASSWORD_PROPERTY, `$1${REDACTED}`);
+  const text = withoutUrlCredentials(showValue(value, 2_000))
+    .replace(PASSWORD_PROPERTY, `$1${REDACTED}`)
+    .replace(PASSWORD_KEYWORD, `$1${REDACTED}`);
   const shown = escapeControls(text);
   return shown.length > MAX_SHOWN_LENGTH ? `${shown.slice(0, MAX_SHOWN_LENGTH)}…` : shown;
 }

@@ -19,6 +19,8 @@ describe('the message for a rejected value', () => {
     [['postgres://ann:hunter2@host/shop']],
     [{ type: 'postgres', password: 'hunter2' }],
     [{ password: "it's hunter2" }],
+    ['host=db password=hunter2 dbname=shop'],
+    ["host=db password='my hunter2' dbname=shop"],
   ])('hides the password in %j', (value) => {
     for (const allowed of ['a number', 'cannot be combined with store'])
       expect(wrongValue(value, allowed)).not.toContain('hunter2');
