@@ -17,6 +17,7 @@ import { replay } from './0012-replay.js';
 import { wokenJobs } from './0013-woken-jobs.js';
 import { permits } from './0014-permits.js';
 import { generations } from './0015-generations.js';
+import { insertJob } from './0016-insert-job.js';
 import type { Migration } from './migration.js';
 
 /** All migrations, in order. A new migration also needs an entry in `LANDMARKS` in migration-sql.ts. */
@@ -36,6 +37,7 @@ export const MIGRATIONS: readonly Migration[] = [
   wokenJobs,
   permits,
   generations,
+  insertJob,
 ];
 
 /** The schema version that this release needs, which is the number of its last migration. */

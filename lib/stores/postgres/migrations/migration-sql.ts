@@ -60,9 +60,9 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
 }
 
 /**
- * Maps a column of a table or index to the migration that created the column. These columns reveal the schema's version
- * even if the table `migration` was emptied. A migration that creates no column is not listed, and must be safe to run
- * twice.
+ * Maps one thing that each migration creates to the number of that migration. These landmarks reveal the schema's
+ * version even if the table `migration` was emptied. A landmark is a column of a table or index, or a function if the
+ * migration creates no column. Such a migration must be safe to run twice, because dropping the tables leaves functions.
  */
 export const LANDMARKS: Readonly<Record<string, number>> = {
   'job.claim_seq': 1,
@@ -80,6 +80,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'line.resumed_after': 13,
   'kept_permit.until': 14,
   'generation.lost_commits_at': 15,
+  'insert_job()': 16,
 };
 
 /** The sequences and functions that the migrations create, and that remain when the tables are dropped. */
@@ -103,14 +104,13 @@ const FUNCTIONS = [
 ];
 
 /**
- * Works out a schema's version from its `columns`. Returns the highest migration number for which the columns in
- * `LANDMARKS` exist, including those of all earlier migrations. Returns 0 if even the first of these columns is
- * missing.
+ * Works out a schema's version from the `LANDMARKS` that were `found` in it. Returns the highest migration number whose
+ * landmark exists, along with those of all earlier migrations. Returns 0 if even the first landmark is missing.
  */
-export function versionShownBy(columns: readonly string[]): number {
+export function versionShownBy(found: readonly string[]): number {
   let shown = 0;
-  for (const [column, version] of Object.entries(LANDMARKS)) {
-    if (!columns.includes(column)) break;
+  for (const [landmark, version] of Object.entries(LANDMARKS)) {
+    if (!found.includes(landmark)) break;
     shown = version;
   }
   return shown;

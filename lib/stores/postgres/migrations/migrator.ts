@@ -195,9 +195,12 @@ export class Migrator {
               exists (select from pg_class c join pg_namespace n on n.oid = c.relnamespace
                        where n.nspname = $1 and c.relname = 'migration')::text as present,
               (select string_agg(l.name, ' ') from unnest($2::text[]) as l (name)
-                 join pg_class c on c.relname = split_part(l.name, '.', 1)::name
-                 join pg_namespace n on n.oid = c.relnamespace and n.nspname = $1
-                 join pg_attribute a on a.attrelid = c.oid and a.attname = split_part(l.name, '.', 2)::name) as landmarks`,
+                 join pg_namespace n on n.nspname = $1
+                where exists (select from pg_class c join pg_attribute a on a.attrelid = c.oid
+                               where c.relnamespace = n.oid and c.relname = split_part(l.name, '.', 1)::name
+                                 and a.attname = split_part(l.name, '.', 2)::name)
+                   or exists (select from pg_proc p
+                               where p.pronamespace = n.oid and p.proname = split_part(l.name, '()', 1)::name)) as landmarks`,
       [this.schema, Object.keys(LANDMARKS)],
     );
     if (Number(server?.['number']) < MIN_SERVER_VERSION)
@@ -214,7 +217,8 @@ export class Migrator {
     if (version > SCHEMA_VERSION && Number(row?.['oldest_node']) > SCHEMA_VERSION) {
       throw new SchemaNewerError(this.schema, version, SCHEMA_VERSION);
     }
-    return { found: landmarks.length === 0 ? 0 : Math.max(version, shown), recorded: version };
+    const hasTables = landmarks.some((landmark) => !landmark.endsWith('()'));
+    return { found: hasTables ? Math.max(version, shown) : 0, recorded: version };
   }
 
   /** Runs `work`, and converts a database error into a `SchemaPrivilegeError` or a `StoreError`. */
