@@ -269,6 +269,8 @@ export class WorkerBucket {
    */
   applyReply(request: ExchangeRequest, answer: ExchangeAnswer, tookMs: number): void {
     this.paused = answer.paused;
+    const last = answer.claimed.at(-1);
+    if (last) this.buffer.measure(tookMs, last);
     if (!answer.owned) this.lose();
     else if (answer.completing && !this.hasEnded) {
       this.finish();

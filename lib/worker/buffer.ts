@@ -11,6 +11,16 @@ import { Alarm, type Clock } from '../support/timing/clock.js';
 const WINDOW_MS = 50;
 /** While every claim gets all the jobs that it asks for, the buffer's target size is multiplied by this factor. */
 const FULL_CLAIM_FACTOR = 5;
+/** With slower handlers, the buffer aims to hold the jobs that start during this many round trips of a claim. */
+const ROUND_TRIPS_AHEAD = 4;
+/** With slower handlers, the buffer holds no more jobs than start within this time, so other jobs are barely delayed. */
+const MAX_AHEAD_MS = 100;
+/** Jobs that take this long on average are not claimed ahead. */
+const SLOW_JOB_MS = 1_000;
+/** Jobs are not claimed ahead either if waiting for a claim leaves a slot empty for less than this share of the time. */
+const MIN_IDLE_SHARE = 0.005;
+/** A job that was due for this long before its claim shows a backlog, because a node with a free slot is quicker. */
+const BACKLOG_AFTER_MS = 100;
 /** To measure the recent throughput, finished executions are counted in intervals of this length. */
 const CELL_MS = 10;
 /**
@@ -43,22 +53,36 @@ export interface BufferListener {
   readonly onDoubt: () => void;
 }
 
+/** The executions that ended in one interval. `fast` counts those that took at most `WINDOW_MS`. */
+interface Cell {
+  readonly fromMs: number;
+  fast: number;
+  all: number;
+  tookMs: number;
+}
+
 /**
- * The buffer follows three rules:
+ * The buffer follows four rules:
  *
  * - Its target size is the number of jobs that the bucket started and finished in the last 50 ms. That is zero with
  *   slow handlers, and hundreds with fast ones. The target is five times larger while claims come back full, because
  *   then there are enough jobs for every node, and larger claims cost less.
+ * - With handlers of up to a second, the target is just large enough to fill the slots while the next claim is in
+ *   flight. This applies only during a backlog, when no other node has a free slot for these jobs.
  * - If a job has waited for half a second, the handlers have become slow. Jobs above the target size are released.
  * - After the process was frozen, or after a message that something may be paused, the buffer is *in doubt*. No
  *   buffered job starts until the claimer has checked the jobs against the database.
  */
 export class JobBuffer {
   readonly #alarm: Alarm;
-  /** The counts of fast executions, grouped by the time at which they ended, oldest first. */
-  readonly #cells: { readonly fromMs: number; count: number }[] = [];
+  /** The recent executions, grouped by the time at which they ended, oldest first. */
+  readonly #cells: Cell[] = [];
   #waiting: BufferedJob[] = [];
   #lastClaim: 'short' | 'full' | 'cut_off' = 'short';
+  /** True from the claim of a job that had to wait for a slot, until a claim finds fewer jobs than it asks for. */
+  #hasBacklog = false;
+  /** A moving average of the time that a claim takes. */
+  #roundTripMs = 0;
   /**
    * The maximum number of jobs to claim in advance. A claim can return fewer jobs than it has locked, for example if
    * the payloads are large. To avoid such wasted locks, the next claim asks for only about twice as many jobs as were
@@ -114,13 +138,16 @@ export class JobBuffer {
     return taken;
   }
 
-  /** Counts an execution that has ended. Only fast executions raise the buffer's target size. */
+  /** Counts an execution that has ended. */
   count(tookMs: number, nowMs: number): void {
-    if (tookMs > WINDOW_MS) return;
-    const last = this.#cells.at(-1);
-    if (last && nowMs - last.fromMs < CELL_MS) last.count += 1;
-    else if (this.#cells.push({ fromMs: nowMs, count: 1 }) > (FULL_CLAIM_FACTOR * WINDOW_MS) / CELL_MS)
-      this.#cells.shift();
+    let cell = this.#cells.at(-1);
+    if (!cell || nowMs - cell.fromMs >= CELL_MS) {
+      cell = { fromMs: nowMs, fast: 0, all: 0, tookMs: 0 };
+      if (this.#cells.push(cell) > MAX_WAIT_MS / CELL_MS) this.#cells.shift();
+    }
+    if (tookMs <= WINDOW_MS) cell.fast += 1;
+    cell.all += 1;
+    cell.tookMs += tookMs;
   }
 
   /**
@@ -156,6 +183,15 @@ export class JobBuffer {
   claimed(how: 'short' | 'full' | 'cut_off', count: number): void {
     this.#lastClaim = how;
     this.#maxClaimAhead = 2 * (how === 'cut_off' ? count + 1 : this.#maxClaimAhead);
+    if (how === 'short') this.#hasBacklog = false;
+  }
+
+  /** Notes how long a claim took, and the last job that the claim returned. Call this after `claimed`. */
+  measure(tookMs: number, last: ClaimedJob): void {
+    this.#roundTripMs += (tookMs - this.#roundTripMs) / 4;
+    // A job with limits may have waited for a permit while other nodes had free slots, so it shows no backlog.
+    if (this.#lastClaim !== 'short' && !last.turns && last.waitedMs >= BACKLOG_AFTER_MS)
+      this.#hasBacklog = true;
   }
 
   /** Requests a check against the database, because a message says that buffered jobs may have been paused. */
@@ -194,18 +230,38 @@ export class JobBuffer {
   }
 
   #targetSize(nowMs: number): number {
-    const recent = this.#endedSince(nowMs - WINDOW_MS);
-    if (this.#lastClaim !== 'full') return Math.min(this.maxSize, recent);
+    return Math.min(this.maxSize, Math.max(this.#sizeForFastJobs(nowMs), this.#sizeForSlowerJobs(nowMs)));
+  }
+
+  #sizeForFastJobs(nowMs: number): number {
+    const recent = this.#sumSince(nowMs - WINDOW_MS, 'fast');
+    if (this.#lastClaim !== 'full') return recent;
     // Few jobs end while the bucket waits for a large claim. Also count the jobs over a longer period, so that the
     // buffer's target size does not drop during that wait.
-    return Math.min(
-      this.maxSize,
-      Math.max(FULL_CLAIM_FACTOR * recent, this.#endedSince(nowMs - FULL_CLAIM_FACTOR * WINDOW_MS)),
+    return Math.max(
+      FULL_CLAIM_FACTOR * recent,
+      this.#sumSince(nowMs - FULL_CLAIM_FACTOR * WINDOW_MS, 'fast'),
     );
   }
 
-  #endedSince(ms: number): number {
-    return this.#cells.reduce((sum, { fromMs, count }) => (fromMs >= ms ? sum + count : sum), 0);
+  /**
+   * Jobs of equal length may all end at once, and the buffer is too small for that. But the jobs that follow then start
+   * at different times, so their ends spread out.
+   */
+  #sizeForSlowerJobs(nowMs: number): number {
+    const ended = this.#hasBacklog ? this.#sumSince(nowMs - MAX_WAIT_MS, 'all') : 0;
+    if (ended === 0) return 0;
+    const meanMs = this.#sumSince(nowMs - MAX_WAIT_MS, 'tookMs') / ended;
+    if (meanMs >= SLOW_JOB_MS || this.#roundTripMs < MIN_IDLE_SHARE * meanMs) return 0;
+    const endingIn = (ms: number): number => (ended * ms) / MAX_WAIT_MS;
+    return Math.min(
+      Math.ceil(endingIn(ROUND_TRIPS_AHEAD * this.#roundTripMs)),
+      Math.floor(endingIn(MAX_AHEAD_MS)),
+    );
+  }
+
+  #sumSince(ms: number, field: 'fast' | 'all' | 'tookMs'): number {
+    return this.#cells.reduce((sum, cell) => (cell.fromMs >= ms ? sum + cell[field] : sum), 0);
   }
 
   #watch(nowMs: number): void {

@@ -54,10 +54,22 @@ async function workOff(node: PacedNode, count: number): Promise<number> {
 }
 
 describe('the number of jobs that a bucket claims ahead', () => {
-  it('is zero with slow handlers', async () => {
-    const node: PacedNode = await pacedNode(() => node.clock.block(60), 2_000);
+  it.each([
+    ['one with handlers of 60 ms, a distant database and a backlog', { most: 1 }],
+    ['zero with handlers that take seconds', { handlerMs: 2_000, claimMs: 50, most: 0 }],
+    ['zero if a claim takes no time beside the handlers', { claimMs: 0.1, most: 0 }],
+    ['zero if jobs are claimed as soon as they are due', { waitedMs: 5, most: 0 }],
+  ])('is %s', async (_, given) => {
+    const { handlerMs, claimMs, waitedMs, most } = { handlerMs: 60, claimMs: 5, waitedMs: 1_000, ...given };
+    const node: PacedNode = await pacedNode(() => node.clock.block(handlerMs), 2_000);
+    const exchange = node.queue.exchange.bind(node.queue);
+    node.queue.exchange = async (request) => {
+      const answer = await exchange(request);
+      if (answer.claimed.length > 0) node.clock.block(claimMs);
+      return { ...answer, claimed: answer.claimed.map((job) => ({ ...job, waitedMs })) };
+    };
     await node.enqueue(...many(40));
-    expect(await workOff(node, 40)).toBe(0);
+    expect(await workOff(node, 40)).toBe(most);
   });
 
   it('is in the hundreds with fast handlers', async () => {
