@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { defineJob, defineLimit } from '../dist/index.js';
 import { Noop, startApp } from './app.mjs';
 import { now } from './peers/numbers.mjs';
-import { meter } from './peers/meter.mjs';
+import { meter } from './meter.mjs';
 
 const OneAtATime = defineLimit('bench.turn', { concurrency: 1 });
 export const JOBS = {

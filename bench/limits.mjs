@@ -1,10 +1,8 @@
 /**
- * `npm run bench:limits -- [--only keys,graphile,busy,turn,beside] [--jobs N] [--keys N] [--waiting N] [--turns N] [--runs N] [--seconds N]`:
+ * `npm run bench:limits -- [--only keys,busy,turn] [--jobs N] [--keys N] [--waiting N] [--turns N] [--runs N] [--seconds N]`:
  * what limits cost. A drain has 24 slots and no-op handlers, and is timed from its first handler to its last, for `--seconds` at most.
- * `graphile` needs `npm ci --prefix bench/peers` first.
+ * The comparison with graphile-worker, and the cost of a limit for other jobs, are scenarios of `npm run bench:peers`.
  */
-import { existsSync } from 'node:fs';
-import { join } from 'node:path';
 import { RatchetLimits } from '../dist/index.js';
 import { startApp } from './app.mjs';
 import { BUSY_KEY, JOBS } from './limits-node.mjs';
@@ -14,27 +12,11 @@ import { compare, line, rateOf, scenarios, settle, start } from './scenarios.mjs
 const SIZES = { jobs: 100_000, keys: 10_000, waiting: 1_000_000, turns: 500, runs: 3, seconds: 30 };
 /** Turns that are not counted, while the code is cold. */
 const WARM_UP = 20;
-const PEERS_NODE = join(import.meta.dirname, 'peers/node_modules/node/bin/node');
 
 const SCENARIOS = {
   async keys() {
     const without = await drain(PLAIN);
     compare('with keys / without limits', await drain(KEYED), without, 'at least 0.5');
-  },
-  async graphile() {
-    if (!existsSync(PEERS_NODE)) return console.log('  NOT RUN: it needs `npm ci --prefix bench/peers`');
-    const ours = await drain(KEYED);
-    for (const mode of ['default', 'pooled', 'batched']) {
-      const peer = (settings) => start('peers/named-queues.mjs', { mode, ...settings }, PEERS_NODE);
-      const rate = await measure(`graphile-worker, named queues, ${mode}`, (url) =>
-        rateOf(peer({ url, ...size })),
-      );
-      const probe = peer({ url: await freshUrl(), jobs: 10, keys: 1, probe: true });
-      const most = await probe.next();
-      await probe.stop();
-      if (most === 1) compare(`with keys / ${mode}`, ours, rate, 'at least 5');
-      else line('', `not compared: in this mode ${most} of 10 jobs of one queue ran at once`);
-    }
   },
   async busy() {
     const beside = (waiting) =>
@@ -45,12 +27,6 @@ const SCENARIOS = {
   async turn() {
     await handOver('on the same node', ['ping']);
     await handOver('to another process', ['ping', 'pong']);
-  },
-  async beside() {
-    const without = await drain(PLAIN);
-    const title = 'without limits, beside a handler with';
-    const beside = await drain({ ...PLAIN, title, handlers: ['plain', 'keyed'] });
-    compare('beside it / alone', beside, without, 'about 1');
   },
 };
 

@@ -14,9 +14,9 @@ export const compare = (title, one, other, goal) =>
   line(title, `${(one / other).toFixed(2).padStart(7)} x       goal: ${goal}`);
 
 /** A worker. `failed` rejects when it ends by itself. */
-export function start(script, settings, execPath = process.execPath) {
+export function start(script, settings) {
   const given = JSON.stringify({ slots: SLOTS, ...settings });
-  const child = fork(join(import.meta.dirname, script), [given], { execPath });
+  const child = fork(join(import.meta.dirname, script), [given]);
   const exited = once(child, 'exit');
   const messages = on(child, 'message');
   const failed = exited.then(([code]) => Promise.reject(new Error(`${script} ended with ${code}`)));

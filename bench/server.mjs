@@ -32,6 +32,7 @@ export async function startServer() {
       ...['-c', 'listen_addresses=127.0.0.1'],
       ...['-c', 'shared_buffers=512MB'],
       ...['-c', 'max_wal_size=4GB'],
+      ...['-c', 'max_connections=300'],
     ],
     onLog: () => {},
     onError: () => {},

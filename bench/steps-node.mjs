@@ -4,7 +4,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { defineJob, defineSignal, RatchetEvents } from '../dist/index.js';
 import { Noop, startApp } from './app.mjs';
-import { meter } from './peers/meter.mjs';
+import { meter } from './meter.mjs';
 import { median, now } from './peers/numbers.mjs';
 
 export const JOBS = {

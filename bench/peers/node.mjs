@@ -1,74 +1,141 @@
 /**
- * A process that is measured: it loads one system and does what the runner asks. It lives through all rounds of a
- * scenario, so that its code stays compiled, but holds no connection and no timer during the rounds of others.
+ * A process that is measured. It loads one system and runs the commands that the runner sends. The process lives through
+ * all rounds of a scenario, so that its code stays compiled. It must hold no connection and no timer while other systems
+ * have their rounds.
  */
+import { randomUUID } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { Session } from 'node:inspector/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
+import pg from 'pg';
 import { now } from './numbers.mjs';
 
 const { adapter, mode, url } = JSON.parse(process.argv[2]);
 const system = await import(`./systems/${adapter}.mjs`);
 const inspector = new Session();
 
+/** Makes a payload about 340 bytes long. */
+const TEXT = 'x'.repeat(300);
+const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
+const CLOSE_TIMEOUT_MS = 3000;
+
 let queue;
-let handled;
-let first;
+let handled = 0;
+let firstJob;
 let gate;
-let starts;
+let executions = [];
+let claims;
+let connections = [];
 
 function cpuMicros() {
   const { user, system } = process.cpuUsage();
   return user + system;
 }
 
+/** Returns a function that ends the process unless the jobs of each key start in the order in which they were enqueued. */
+function orderCheck(keys) {
+  const expected = Array.from({ length: keys }, (_, key) => key);
+  return ({ n }) => {
+    const key = n % keys;
+    if (n !== expected[key]) fail(`Job ${n} started, but job ${expected[key]} was the next job of its key.`);
+    expected[key] += keys;
+  };
+}
+
+/** Ends the process. A queue would catch an error from a handler, and retry the job. */
+function fail(message) {
+  console.error(message);
+  process.exit(1);
+}
+
+async function untilNothingIsOpen() {
+  for (const start = now(); ; await sleep(10)) {
+    const open = process.getActiveResourcesInfo().filter((kind) => /^(TCP|Timeout)/.test(kind));
+    if (open.length === 0) return;
+    if (now() - start > CLOSE_TIMEOUT_MS) fail(`${adapter} was closed, but still has ${open.join(', ')}.`);
+  }
+}
+
 const commands = {
   ready() {},
 
-  /** Starts a worker. An `idle` one notes when each job begins; the handlers of others wait for `go`. */
-  async work({ slots, idle }) {
+  /** Starts a worker for a backlog. Its handlers wait for the command `go`, and do nothing else. */
+  async drain(workload) {
     handled = 0;
-    starts = [];
-    first = Promise.withResolvers();
-    gate = idle ? undefined : Promise.withResolvers();
+    firstJob = Promise.withResolvers();
+    gate = Promise.withResolvers();
     const atGate = () => {
-      first.resolve();
+      firstJob.resolve();
       return gate.promise;
     };
-    const handler = async () => {
-      if (idle) starts.push(now());
+    const checkOrder = workload.keys && orderCheck(workload.keys);
+    const handler = async (payload) => {
+      if (checkOrder) checkOrder(payload);
       if (gate) await atGate();
       handled += 1;
     };
-    queue = await system.open({ url, mode, slots, idle, handler });
+    queue = await system.open({ url, mode, handler, ...workload });
     if (queue.run) {
       await atGate();
       handled = await queue.run();
     }
   },
-  firstJob: () => first.promise,
+  firstJob: () => firstJob.promise,
   go() {
     gate.resolve();
     gate = undefined;
     return { at: now(), cpuMicros: cpuMicros() };
   },
-  progress: () => ({ handled, cpuMicros: cpuMicros(), rss: process.memoryUsage.rss() }),
-  starts: () => starts,
+
+  /** Starts a worker that times each execution. Its handlers take from 0.5 to 1.5 times `handlerMs`. */
+  async serve({ handlerMs, ...workload }) {
+    handled = 0;
+    executions = [];
+    const handler = async ({ n, enqueuedAt }) => {
+      const startedAt = now();
+      // Multiples of the golden ratio spread the durations evenly, and give job `n` the same duration in every system.
+      if (handlerMs) await sleep(Math.round(handlerMs * (0.5 + ((n * GOLDEN_RATIO) % 1))));
+      executions.push({ enqueuedAt, startedAt, endedAt: now() });
+      handled += 1;
+    };
+    queue = await system.open({ url, mode, handler, ...workload });
+    claims = queue.onClaim && { requests: 0, jobs: 0 };
+    queue.onClaim?.((jobs) => {
+      claims.requests += 1;
+      claims.jobs += jobs;
+    });
+  },
+  /** Returns the executions that have ended since the last call. */
+  takeExecutions: () => executions.splice(0),
+
+  progress: () => ({ handled, claims, cpuMicros: cpuMicros() }),
+  rss: () => process.memoryUsage.rss(),
   liveHeap() {
     globalThis.gc();
     return process.memoryUsage().heapUsed;
   },
 
-  /** Opens the queue without a worker. */
-  async connect() {
+  /** Opens the queue without a worker, and `connections` connections for the app's own transactions. */
+  async connect({ connections: length = 0 } = {}) {
     queue = await system.open({ url, mode });
+    connections = Array.from({ length }, () => new pg.Client({ connectionString: url }));
+    await Promise.all(connections.map((connection) => connection.connect()));
   },
-  /** Resolves to the time of the call. */
   async enqueue(pauseMs) {
-    const at = now();
-    await queue.enqueue({ n: 1 });
-    // The runner sleeps meanwhile, and takes no core from the worker.
-    await new Promise((resolve) => setTimeout(resolve, pauseMs));
-    return at;
+    await queue.enqueue({ n: 1, enqueuedAt: now() });
+    // The pause is here so that the runner sleeps meanwhile, and takes no core from the worker.
+    await sleep(pauseMs);
+  },
+  /** Enqueues one job at each of the times, in milliseconds from now. A slow enqueue does not delay the next one. */
+  async enqueueAt(times) {
+    const start = now();
+    const calls = [];
+    for (const [n, time] of times.entries()) {
+      const waitMs = Math.round(start + time - now());
+      if (waitMs > 0) await sleep(waitMs);
+      calls.push(queue.enqueue({ n, enqueuedAt: now(), text: TEXT }));
+    }
+    await Promise.all(calls);
   },
   async enqueueRate({ size, bulk, ms }) {
     const payloads = Array.from({ length: size }, (_, n) => ({ n }));
@@ -79,7 +146,27 @@ const commands = {
     for (; now() - start < ms; jobs += size) await add(payloads);
     return (jobs * 1000) / (now() - start);
   },
-  close: () => queue.close(),
+  /** Runs one transaction after the other on every connection for `ms`. Each transaction enqueues one job. */
+  async runTransactions({ ms, withKey }) {
+    const start = now();
+    let jobs = 0;
+    async function loop(connection) {
+      while (now() - start < ms) await commitJob(connection, jobs++, withKey ? randomUUID() : undefined);
+    }
+    await Promise.all(connections.map(loop));
+    return { jobs, tookMs: now() - start };
+  },
+  async enqueueSameKeyTwice() {
+    const key = randomUUID();
+    await commitJob(connections[0], 0, key);
+    await commitJob(connections[0], 0, key);
+  },
+
+  async close() {
+    await queue.close();
+    await Promise.all(connections.splice(0).map((connection) => connection.end()));
+    await untilNothingIsOpen();
+  },
 
   async startProfile() {
     inspector.connect();
@@ -91,6 +178,12 @@ const commands = {
     inspector.disconnect();
   },
 };
+
+async function commitJob(connection, n, key) {
+  await connection.query('begin');
+  await queue.enqueueInTransaction(connection, { n, text: TEXT }, key);
+  await connection.query('commit');
+}
 
 // A command that fails ends the process with its error, and the runner fails with it.
 process.on('message', async ({ id, command, argument }) =>

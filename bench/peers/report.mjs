@@ -1,4 +1,4 @@
-/** From the rounds of a scenario to medians, ratios and goals, and those as text. */
+/** Turns the rounds of a scenario into medians, checks the goals against the medians, and prints both. */
 import { median } from './numbers.mjs';
 
 const HEADINGS = {
@@ -9,12 +9,20 @@ const HEADINGS = {
   jobs: 'backlog',
   p50: 'p50 ms',
   p99: 'p99 ms',
+  claims: 'claims/job',
+  busy: 'slots busy %',
+  importMs: 'import ms',
+  nestMs: '@nestjs/core ms',
+  importRatio: 'import/@nestjs/core',
   peak: 'peak RSS MB',
   heap: 'live heap MB',
   growth: 'heap late/early',
 };
 
-/** Ratchet's figure against the best that was measured `of` the goal's rivals; the figure itself if it names none. */
+/**
+ * Compares Ratchet's figure with the best figure among the entries that the goal lists in `of`. The bound of a goal
+ * without `of` applies to Ratchet's figure itself.
+ */
 function judge(goal, entries) {
   const valueOf = (name) => entries[name]?.medians[goal.figure];
   const rivals = goal.of?.filter((name) => name in entries).sort((a, b) => valueOf(a) - valueOf(b));
@@ -39,24 +47,37 @@ export function summarize({ title, goals }, measured) {
 
 function format(value) {
   if (!Number.isFinite(value)) return '-';
-  return value < 10 ? value.toFixed(2) : Math.round(value).toLocaleString('en').replaceAll(',', ' ');
+  if (value < 100) return value.toFixed(value < 10 ? 2 : 1);
+  return Math.round(value).toLocaleString('en').replaceAll(',', ' ');
 }
 
-export function print(scenario, { title, entries, goals }) {
-  const [main, ...others] = Object.keys(Object.values(entries)[0].medians);
-  const rows = [['', HEADINGS[main], 'range', 'ratchet/this', ...others.map((figure) => HEADINGS[figure])]];
-  for (const [name, { medians, rounds }] of Object.entries(entries)) {
-    const values = rounds.map((round) => round[main]);
-    rows.push([
-      name,
-      format(medians[main]),
-      `${format(Math.min(...values))} to ${format(Math.max(...values))}`,
-      format(entries.ratchet?.medians[main] / medians[main]),
-      ...others.map((figure) => format(medians[figure])),
-    ]);
-  }
+/** The first figure is followed by its range. Each figure that a goal compares is followed by Ratchet's ratio to it. */
+function columnsOf(entries, goals) {
+  const figures = new Set(Object.values(entries).flatMap(({ medians }) => Object.keys(medians)));
+  return [...figures].flatMap((figure, index) => {
+    const value = ({ medians }) => format(medians[figure]);
+    const ratio = ({ medians }) => format(entries.ratchet?.medians[figure] / medians[figure]);
+    function range({ rounds }) {
+      const values = rounds.map((round) => round[figure]);
+      return `${format(Math.min(...values))} to ${format(Math.max(...values))}`;
+    }
+    const isCompared = index === 0 || goals.some((goal) => goal.of && goal.figure === figure);
+    return [
+      { heading: HEADINGS[figure], cellOf: value },
+      ...(index === 0 ? [{ heading: 'range', cellOf: range }] : []),
+      ...(isCompared ? [{ heading: 'ratchet/this', cellOf: ratio }] : []),
+    ];
+  });
+}
+
+export function print(scenario, { title, entries, goals, seconds }) {
+  const columns = columnsOf(entries, goals);
+  const rows = [
+    ['', ...columns.map(({ heading }) => heading)],
+    ...Object.entries(entries).map(([name, entry]) => [name, ...columns.map(({ cellOf }) => cellOf(entry))]),
+  ];
   const widths = rows[0].map((_, i) => Math.max(...rows.map((row) => row[i].length)));
-  console.log(`\n${scenario}: ${title}`);
+  console.log(`\n${scenario}: ${title} (took ${seconds} s)`);
   for (const row of rows) {
     console.log(
       `  ${row.map((cell, i) => (i ? cell.padStart(widths[i]) : cell.padEnd(widths[i]))).join('   ')}`,

@@ -8,12 +8,18 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { availableParallelism, cpus } from 'node:os';
 import { dirname, join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { now } from './numbers.mjs';
 import { print, summarize } from './report.mjs';
-import { SCENARIOS, SYSTEMS } from './scenarios.mjs';
+import { GROUPS, SCENARIOS } from './scenarios/index.mjs';
 import { startPostgres, startRedis } from './servers.mjs';
+import { SYSTEMS } from './systems/index.mjs';
 
 const USAGE = `npm run bench:peers -- [options]
-  --only a,b     scenarios: ${Object.keys(SCENARIOS).join(', ')}
+  --only a,b     everyday scenarios: ${GROUPS.everyday.join(', ')}
+                 other scenarios: ${Object.keys(SCENARIOS)
+                   .filter((name) => !GROUPS.everyday.includes(name))
+                   .join(', ')}
+                 groups of scenarios: ${Object.keys(GROUPS).join(', ')}
                  systems: ${Object.keys(SYSTEMS).join(', ')}
   --rounds N     rounds after the warm-up (default 3)
   --json FILE    write every round, median and goal there
@@ -30,10 +36,12 @@ function readOptions() {
   });
   const rounds = Number(values.rounds ?? 3);
   if (!Number.isInteger(rounds) || rounds < 1)
-    throw new Error(`--rounds: "${values.rounds}" is no whole number above 0`);
-  const only = values.only?.split(',').map((name) => name.trim()) ?? [];
+    throw new Error(`--rounds: "${values.rounds}" is not a whole number above 0`);
+  const only = (values.only?.split(',') ?? [])
+    .map((name) => name.trim())
+    .flatMap((name) => (Object.hasOwn(GROUPS, name) ? GROUPS[name] : name));
   const unknown = only.find((name) => !Object.hasOwn({ ...SCENARIOS, ...SYSTEMS }, name));
-  if (unknown !== undefined) throw new Error(`--only: "${unknown}" is neither a scenario nor a system`);
+  if (unknown !== undefined) throw new Error(`--only: "${unknown}" is not a scenario, a group or a system`);
   const [scenarios, chosen] = [SCENARIOS, SYSTEMS].map(Object.keys).map((names) => {
     const named = names.filter((name) => only.includes(name));
     return named.length > 0 ? named : names;
@@ -50,7 +58,7 @@ function readOptions() {
 async function startNode(name, settings) {
   const child = fork(join(import.meta.dirname, 'node.mjs'), [JSON.stringify(settings)], {
     execArgv: ['--expose-gc'],
-    // Or graphile-worker would write a line for each job.
+    // Without this variable, graphile-worker writes a log line for each job.
     env: { ...process.env, NO_LOG_SUCCESS: '1' },
   });
   const asked = new Map();
@@ -84,36 +92,40 @@ async function openEntry(name, number, scenario, servers) {
   const server = servers[SYSTEMS[system].server];
   const settings = { adapter, mode, url: await server.freshUrl(number) };
   const storage = await (await import(`./systems/${adapter}.mjs`)).storage(settings);
+  const url = scenario.isFar ? await server.farUrl(settings.url) : settings.url;
   const length = scenario.processes?.(variant) ?? 1;
-  const nodes = await Promise.all(Array.from({ length }, () => startNode(name, settings)));
-  return { name, variant, server, storage, nodes, rounds: [] };
+  const nodes = await Promise.all(Array.from({ length }, () => startNode(name, { ...settings, url })));
+  return { name, number, variant, server, storage, nodes, rounds: [] };
 }
 
 async function runScenario(name, names, servers, options) {
   const scenario = SCENARIOS[name];
   const rounds = scenario.rounds ?? options.rounds;
   const entries = [];
+  const startedAt = now();
   try {
     for (const entry of names) entries.push(await openEntry(entry, entries.length, scenario, servers));
-    for (const entry of entries) await (scenario.warmUp ?? scenario.round)(entry);
+    for (const entry of entries) await (scenario.warmUp ?? scenario.round)(entry, 0);
     for (let round = 1; round <= rounds; round++) {
       // Back and forth, so that nobody always follows the same system.
       for (const entry of round % 2 ? entries : entries.toReversed()) {
         const profile =
           round === rounds &&
+          entry.nodes.length > 0 &&
           options.profile &&
           join(options.profile, `${name}-${entry.name.replace('/', '-')}.cpuprofile`);
         if (profile) await entry.nodes[0].ask('startProfile');
-        entry.rounds.push(await scenario.round(entry));
+        entry.rounds.push(await scenario.round(entry, round));
         if (profile) await entry.nodes[0].ask('saveProfile', profile);
       }
     }
-    return summarize(scenario, entries);
+    return { ...summarize(scenario, entries), seconds: Math.round((now() - startedAt) / 1000) };
   } finally {
-    for (const { nodes, storage } of entries) {
-      await Promise.all(nodes.map((node) => node.stop()));
+    await Promise.all(entries.flatMap(({ nodes }) => nodes.map((node) => node.stop())));
+    for (const { number, server, storage } of entries) {
       await storage.clear();
       await storage.close();
+      await server.drop?.(number);
     }
   }
 }
@@ -121,7 +133,7 @@ async function runScenario(name, names, servers, options) {
 function describeSetup(servers, rounds) {
   const versionOf = (name) =>
     JSON.parse(readFileSync(join(import.meta.dirname, 'node_modules', name, 'package.json'), 'utf8')).version;
-  const packages = ['nestjs-ratchet', 'graphile-worker', 'pg-boss', 'bullmq', 'pg'];
+  const packages = ['nestjs-ratchet', 'graphile-worker', 'pg-boss', '@dbos-inc/dbos-sdk', 'bullmq', 'pg'];
   return {
     machine: `${availableParallelism()} × ${cpus()[0]?.model}`,
     node: process.version,

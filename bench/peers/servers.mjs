@@ -1,59 +1,69 @@
-/** The two servers. Each has a `version`, gives a `freshUrl(number)` to each entry, and tells its `cpuMicros()`. */
-import { spawn, spawnSync } from 'node:child_process';
+/**
+ * Starts PostgreSQL and Redis for the runner. Each server has a `version`, gives every entry a database of its own with
+ * `freshUrl(number)`, and reports the CPU time that it has used with `cpuMicros()`.
+ */
+import { fork, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import pg from 'pg';
 import { freePort, freshDatabase, startServer } from '../server.mjs';
-
-const MICROS_PER_TICK = 10_000;
-
-/** The ticks include those of children that have ended. Nothing if the process has gone, or there is no /proc. */
-function statOf(pid) {
-  try {
-    const fields = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1).split(' ').map(Number);
-    return { pid: Number(pid), parent: fields[1], ticks: fields[11] + fields[12] + fields[13] + fields[14] };
-  } catch {
-    return undefined;
-  }
-}
-
-/** The CPU time of a process and its children; NaN where it cannot be known. */
-function cpuMicros(pid) {
-  if (!statOf(pid)) return NaN;
-  return readdirSync('/proc')
-    .filter(Number)
-    .map(statOf)
-    .filter((stat) => stat?.pid === pid || stat?.parent === pid)
-    .reduce((sum, stat) => sum + stat.ticks * MICROS_PER_TICK, 0);
-}
+import { cpuMicros, localPostmaster } from './server-cpu.mjs';
 
 export async function startPostgres() {
   const { url, stop } = await startServer();
-  const client = new pg.Client({ connectionString: url });
-  await client.connect();
-  const { rows } = await client.query(
-    `select pg_backend_pid() as pid, current_setting('server_version') || ', fsync ' || current_setting('fsync') as version`,
+  const admin = new pg.Client({ connectionString: url });
+  admin.on('error', () => {}); // The next query fails.
+  await admin.connect();
+  const { rows } = await admin.query(
+    `select pg_backend_pid() as pid, inet_client_port() as port,
+            current_setting('server_version') || ', fsync ' || current_setting('fsync') as version`,
   );
-  // The process ids of a server that somebody else started may be those of another machine.
-  const postmaster = process.env.BENCH_DATABASE_URL ? undefined : statOf(rows[0].pid)?.parent;
-  await client.end();
+  const postmaster = localPostmaster(rows[0].pid, rows[0].port);
+  const nameOf = (number) => `bench_peers_${number}`;
+  let relay;
   return {
     version: rows[0].version,
-    freshUrl: async (number) => (await freshDatabase(url, `bench_peers_${number}`)).url,
+    freshUrl: async (number) => (await freshDatabase(url, nameOf(number))).url,
+    drop: (number) => admin.query(`drop database ${nameOf(number)} with (force)`),
+    /** Returns a URL for the same database, on which every round trip takes about 2 ms longer. */
+    async farUrl(nearUrl) {
+      relay ??= await startRelay(admin);
+      const far = new URL(nearUrl);
+      far.host = `127.0.0.1:${relay.port}`;
+      for (const parameter of ['host', 'port']) far.searchParams.delete(parameter);
+      return far.href;
+    },
     cpuMicros: () => cpuMicros(postmaster),
-    stop,
+    async stop() {
+      relay?.stop();
+      await admin.end();
+      await stop();
+    },
   };
 }
 
-/** As durable as PostgreSQL: a write is on the disk before it is answered. Nothing if there is no redis-server. */
+async function startRelay({ host, port }) {
+  const target = host.startsWith('/') ? { path: `${host}/.s.PGSQL.${port}` } : { host, port };
+  const child = fork(join(import.meta.dirname, 'relay.mjs'), [JSON.stringify(target)]);
+  const relayPort = await new Promise((resolve, reject) => {
+    child.once('message', resolve);
+    child.once('exit', (code) => reject(new Error(`The delay relay ended with ${code}.`)));
+  });
+  return { port: relayPort, stop: () => child.kill() };
+}
+
+/**
+ * Starts a Redis that is as durable as PostgreSQL: a write is on the disk before it is answered. Resolves to `undefined`
+ * if redis-server is not installed.
+ */
 export async function startRedis() {
   const probe = spawnSync('redis-server', ['--version'], { encoding: 'utf8' });
   if (probe.error) return undefined;
   const dir = mkdtempSync(join(tmpdir(), 'ratchet-bench-redis-'));
   const port = await freePort();
-  // No snapshots and no rewrites of the log: they would run into somebody's round.
+  // Snapshots and rewrites of the log are off, because they would take CPU time from a later round.
   const settings = {
     bind: '127.0.0.1',
     port,

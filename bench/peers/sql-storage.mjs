@@ -1,4 +1,4 @@
-/** The tables of a queue on PostgreSQL, as the runner fills, watches and empties them: alike for every system. */
+/** Fills, watches and empties the tables of a queue on PostgreSQL for the runner, in the same way for every system. */
 import pg from 'pg';
 
 async function connect(url) {
@@ -8,18 +8,30 @@ async function connect(url) {
   return client;
 }
 
-export async function sqlStorage(url, { table, others = [], insert, unfinished = 'true' }) {
+/**
+ * `table` holds the jobs, and `others` are emptied with it. `insert` adds $1 jobs. `unfinished` is the condition for a
+ * job that has no outcome yet. `succeeded` is the FROM clause for the jobs that succeeded, if the queue keeps them.
+ */
+export async function sqlStorage(url, { table, others = [], insert, unfinished = 'true', succeeded }) {
   const client = await connect(url);
   const query = async (text, values) => (await client.query(text, values)).rows;
+  const count = async (from) => (await query(`select count(*)::int from ${from}`))[0].count;
+  /** Finishes the work that a fill leaves to the server, so that the round does not pay for it. */
+  async function settle(...moreTables) {
+    await query(`vacuum analyze ${[table, ...moreTables].join()}`);
+    await query('checkpoint');
+  }
   return {
     query,
+    settle,
     async fill(jobs) {
       await query(insert, [jobs]);
-      await query(`vacuum analyze ${table}`);
-      await query('checkpoint');
+      await settle();
     },
+    unfinished: () => count(`${table} where ${unfinished}`),
+    succeeded: succeeded && (() => count(succeeded)),
     drained: async () => (await query(`select from ${table} where ${unfinished} limit 1`)).length === 0,
-    clear: () => query(`truncate ${[table, ...others].join()}`),
+    clear: () => query(`truncate ${[table, ...others].join()} cascade`),
     /** Runs `work` beside a long transaction, whose snapshot keeps every dead row from being removed. */
     async pinned(work) {
       const holder = await connect(url);
@@ -34,4 +46,12 @@ export async function sqlStorage(url, { table, others = [], insert, unfinished =
     },
     close: () => client.end(),
   };
+}
+
+/** Enqueues the jobs 0 to `jobs` - 1 in order through an open queue, and then closes the queue. */
+export async function fillInBatches(queue, jobs) {
+  for (let from = 0; from < jobs; from += 1000) {
+    await queue.enqueueMany(Array.from({ length: Math.min(1000, jobs - from) }, (_, n) => ({ n: from + n })));
+  }
+  await queue.close();
 }

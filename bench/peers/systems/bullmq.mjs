@@ -8,7 +8,7 @@ export async function open({ url, slots, handler }) {
   const connection = new Redis(url, { maxRetriesPerRequest: null });
   const queue = new Queue(QUEUE, { connection });
   await queue.waitUntilReady();
-  const worker = handler && new Worker(QUEUE, handler, { connection, concurrency: slots });
+  const worker = handler && new Worker(QUEUE, (job) => handler(job.data), { connection, concurrency: slots });
   await worker?.waitUntilReady();
   return {
     queue,
@@ -32,6 +32,7 @@ export async function storage({ url }) {
       }
     },
     drained: async () => (await queue.getJobCountByTypes('waiting', 'active')) === 0,
+    succeeded: () => queue.getCompletedCount(),
     clear: () => connection.flushdb('SYNC'),
     close,
   };

@@ -1,7 +1,7 @@
 /**
- * pg-boss, which keeps finished jobs. The mode `fetch` is a loop of `fetch` and `complete`; `worker` is `work` with
- * bursts and LISTEN/NOTIFY switched on. It has batches instead of slots, and is not held to their number: batches as
- * small as that would slow it down.
+ * pg-boss, which keeps finished jobs. The mode `fetch` is a loop of `fetch` and `complete`, and its enqueues send no
+ * notification. The mode `worker` uses `work`, with bursts and LISTEN/NOTIFY switched on. pg-boss has batches instead of
+ * slots. When it drains a backlog, its batches are larger than the number of slots, because small batches slow it down.
  */
 import { PgBoss } from 'pg-boss';
 import { sqlStorage } from '../sql-storage.mjs';
@@ -10,14 +10,14 @@ const QUEUE = 'noop';
 const BATCH_SIZE = 500;
 const LOOPS = 2;
 
-export async function open({ url, mode, idle, handler }) {
+export async function open({ url, mode, slots, mostlyIdle, handler }) {
   const notify = mode === 'worker';
   const boss = new PgBoss({ connectionString: url, useListenNotify: notify && Boolean(handler) });
   boss.on('error', console.error);
   await boss.start();
   await boss.createQueue(QUEUE, { notify });
 
-  const handleAll = async (jobs) => void (await Promise.all(jobs.map(handler)));
+  const handleAll = async (jobs) => void (await Promise.all(jobs.map((job) => handler(job.data))));
   async function fetchUntilEmpty() {
     for (;;) {
       const jobs = await boss.fetch(QUEUE, { batchSize: BATCH_SIZE });
@@ -31,9 +31,9 @@ export async function open({ url, mode, idle, handler }) {
   }
   const loops = handler && mode === 'fetch' ? Array.from({ length: LOOPS }, fetchUntilEmpty) : [];
   if (handler && mode === 'worker') {
-    // A notification wakes every loop, so that one alone is quicker on an idle queue.
-    const options = idle ? {} : { batchSize: BATCH_SIZE, localConcurrency: LOOPS, burstWhenBatchFull: true };
-    await boss.work(QUEUE, options, handleAll);
+    // A notification makes every loop fetch, so a single loop is faster and cheaper on a queue that is mostly idle.
+    const options = mostlyIdle ? { batchSize: slots } : { batchSize: BATCH_SIZE, localConcurrency: LOOPS };
+    await boss.work(QUEUE, { ...options, burstWhenBatchFull: true }, handleAll);
   }
   return {
     enqueue: (data) => boss.send(QUEUE, data),
@@ -42,6 +42,12 @@ export async function open({ url, mode, idle, handler }) {
         QUEUE,
         payloads.map((data) => ({ data })),
       ),
+    // The job's id is the cheapest key that pg-boss enforces. `singletonKey` has no effect on a standard queue.
+    enqueueInTransaction: (transaction, data, key) =>
+      boss.send(QUEUE, data, {
+        db: { executeSql: (text, values) => transaction.query(text, values) },
+        ...(key && { id: key }),
+      }),
     async close() {
       await Promise.all(loops);
       await boss.stop();
@@ -54,6 +60,7 @@ export async function storage({ url, mode }) {
   return sqlStorage(url, {
     table: 'pgboss.job',
     unfinished: `state < 'completed'`,
+    succeeded: `pgboss.job where state = 'completed'`,
     insert: `insert into pgboss.job (name, policy, data)
              select '${QUEUE}', 'standard', jsonb_build_object('n', n) from generate_series(1, $1::int) n`,
   });

@@ -1,4 +1,4 @@
-import { now } from './numbers.mjs';
+import { now } from './peers/numbers.mjs';
 
 /** What each handler of a forked worker calls. Tells the parent `{ done, ms }` since the first call, after `jobs` calls or `seconds`. */
 export function meter(jobs, seconds) {

@@ -1,0 +1,72 @@
+/** Times workers that drain a backlog. All scenarios that report the rate of a worker use this file. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import {
+  askAll,
+  checkAndClear,
+  cpuPerJob,
+  SLOTS,
+  takeSample,
+  untilDrained,
+  untilHandled,
+} from './rounds.mjs';
+
+/** The time that a worker gets to finish starting after its first job has arrived. */
+const BOOT_MS = 200;
+
+/**
+ * Starts the workers, and holds their first handlers until all workers have started. The time runs from then until the
+ * server has recorded the outcomes. Jobs that a worker claims ahead before that are claimed for free, which favours
+ * graphile-worker's large local queues.
+ */
+export async function timeWorkers(entry, jobs, { workload, watch, end = untilDrained } = {}) {
+  const { nodes, storage, server } = entry;
+  async function measure() {
+    await askAll(nodes, 'firstJob');
+    await sleep(BOOT_MS * Math.ceil(nodes.length / 2));
+    const before = { serverMicros: server.cpuMicros(), progress: await askAll(nodes, 'go') };
+    const start = Math.min(...before.progress.map(({ at }) => at));
+    await untilHandled(nodes, jobs, start, watch);
+    const { at, recorded = jobs } = await end(storage);
+    const cpu = cpuPerJob(before, await takeSample(entry), recorded);
+    return { rate: (recorded * 1000) / (at - start), ...cpu, jobs };
+  }
+  const [, figures] = await Promise.all([
+    askAll(nodes, 'drain', { slots: SLOTS, jobs, ...workload }),
+    measure(),
+  ]);
+  await askAll(nodes, 'close');
+  return figures;
+}
+
+/** Creates a backlog and drains it. With `pinned`, a long transaction holds a snapshot meanwhile. */
+export async function drain(entry, jobs, options = {}) {
+  await entry.storage.fill(jobs, options.workload);
+  const run = () => timeWorkers(entry, jobs, options);
+  const figures = await (options.pinned ? entry.storage.pinned(run) : run());
+  await checkAndClear(entry, jobs);
+  return figures;
+}
+
+/**
+ * Returns the `warmUp` and the `round` of a scenario whose rounds take about `seconds`, for fast and slow systems alike.
+ * The size of each backlog (`entry.backlog`) follows from the rate of the previous drain.
+ */
+export function timedDrains({
+  seconds,
+  workloadOf = () => ({}),
+  minBacklogOf = (entry) => 3000 * entry.nodes.length,
+  warmUpSecondsOf = () => seconds,
+}) {
+  async function drainAndResize(entry, nextSeconds) {
+    const figures = await drain(entry, entry.backlog ?? minBacklogOf(entry), { workload: workloadOf(entry) });
+    entry.backlog = Math.max(minBacklogOf(entry), Math.ceil((figures.rate * nextSeconds) / 100) * 100);
+    return figures;
+  }
+  return {
+    async warmUp(entry) {
+      await drainAndResize(entry, warmUpSecondsOf(entry));
+      await drainAndResize(entry, seconds);
+    },
+    round: (entry) => drainAndResize(entry, seconds),
+  };
+}

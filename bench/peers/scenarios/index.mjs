@@ -1,0 +1,40 @@
+/**
+ * Lists the scenarios in the order in which they run. A scenario has these properties:
+ *
+ * - `title` says what is measured.
+ * - `entries` lists what is compared, each as `system` or `system/variant`. Every entry gets its own database and its
+ *   own processes (`nodes`). `processes(variant)` gives the number of processes, which is 1 by default.
+ * - `isFar` puts a delay of 2 ms between those processes and the database.
+ * - `round(entry, number)` measures once and returns the figures. It throws if jobs were lost or ran twice.
+ * - `warmUp(entry)` runs before the rounds. By default, it is a round whose figures are discarded.
+ * - `goals` lists bounds (`atLeast` or `atMost`) for a `figure` of the entry `ratchet`. With `of`, the bound applies to
+ *   the ratio between that figure and the best figure among the listed entries.
+ */
+import { DRAINS, LARGE_BACKLOGS, MANY_PROCESSES } from './drains.mjs';
+import { ENQUEUES } from './enqueues.mjs';
+import { IMPORT } from './import.mjs';
+import { LATENCIES } from './latencies.mjs';
+import { LIMITS } from './limits.mjs';
+import { BUSY_SLOTS } from './slots.mjs';
+import { STEADY } from './steady.mjs';
+import { STEPS } from './steps.mjs';
+import { TRANSACTIONS } from './transactions.mjs';
+
+const EVERYDAY = {
+  ...TRANSACTIONS,
+  ...STEADY,
+  ...MANY_PROCESSES,
+  ...BUSY_SLOTS,
+  ...LIMITS,
+  ...STEPS,
+  ...IMPORT,
+};
+
+export const SCENARIOS = { ...EVERYDAY, ...DRAINS, ...ENQUEUES, ...LATENCIES, ...LARGE_BACKLOGS };
+
+/** The names that `--only` accepts for several scenarios at once. */
+export const GROUPS = {
+  everyday: Object.keys(EVERYDAY),
+  transactions: Object.keys(TRANSACTIONS),
+  steady: Object.keys(STEADY),
+};

@@ -1,0 +1,33 @@
+/** Measures what concurrency limits cost, both for the jobs that have a limit and for the other jobs on the same node. */
+import { drain, timedDrains } from './backlog.mjs';
+import { SLOTS } from './rounds.mjs';
+import { timeExecutions } from './slots.mjs';
+
+/** Without a local queue, graphile-worker is about a hundred times slower with this many named queues. */
+const NAMED_QUEUES = ['graphile-batched', 'graphile-2000'];
+const KEYS = 10_000;
+const JOBS_PER_KEY = 4;
+
+export const LIMITS = {
+  'beside-limit': {
+    title: 'drain jobs without limits on a node that also has a handler with a limit',
+    entries: ['ratchet', 'ratchet/no-limit'],
+    ...timedDrains({
+      seconds: 2,
+      workloadOf: ({ variant }) => ({ hasLimitedHandler: variant !== 'no-limit' }),
+    }),
+    goals: [{ figure: 'rate', atLeast: 0.95, of: ['ratchet/no-limit'] }],
+  },
+  'ordered-keys': {
+    title:
+      "drain jobs of 10 000 keys, in order and one at a time for each key (graphile-worker's named queues)",
+    entries: ['ratchet', ...NAMED_QUEUES],
+    async warmUp(entry) {
+      // The handlers of the rounds check the order, but are too short to overlap. Slower handlers check the limit here.
+      await timeExecutions(entry, 5, { slots: SLOTS, keys: 1, handlerMs: 20 }, 1);
+      await drain(entry, 2 * KEYS, { workload: { keys: KEYS } });
+    },
+    round: (entry) => drain(entry, JOBS_PER_KEY * KEYS, { workload: { keys: KEYS } }),
+    goals: [{ figure: 'rate', atLeast: 1.25, of: NAMED_QUEUES }],
+  },
+};

@@ -1,0 +1,96 @@
+/**
+ * A web process enqueues jobs at random times (a Poisson process), and several worker processes run them. The wait is the
+ * time from the call of enqueue to the handler's first line. The CPU time is that of the web process, the workers and the
+ * server, including what they do while they are idle. In one round, all systems get the same arrival times.
+ */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { median, now, quantile, seededRandom, sum } from '../numbers.mjs';
+import { askAll, checkAndClear, cpuPerJob, expectCount, handledIn, STALL_MS, takeSample } from './rounds.mjs';
+
+const PEERS_WITH_WAKEUPS = ['graphile-default', 'graphile-tuned', 'pgboss-worker'];
+/** The goals compare Ratchet with the peers on PostgreSQL. BullMQ is measured for information only. */
+const PEERS = [...PEERS_WITH_WAKEUPS, 'dbos-queue'];
+const WORKLOAD = { slots: 20, handlerMs: 20, mostlyIdle: true };
+/** At 20 jobs a second, the code would stay uncompiled for minutes. So every system first gets this burst. */
+const WARM_UP = { rate: 400, seconds: 2 };
+/** Each round starts new workers. These jobs are not measured. They open connections and prepare statements. */
+const LEAD_IN = { rate: 200, seconds: 0.5 };
+/** The time after the last arrival in which outcomes are recorded. graphile-worker's tuned mode takes up to 250 ms. */
+const TAIL_MS = 350;
+
+function steady({ rate, seconds, workers }) {
+  return {
+    title: `${rate} jobs a second from another process, ${workers} workers, handlers of ${WORKLOAD.handlerMs} ms`,
+    entries: ['ratchet', ...PEERS, 'bullmq'],
+    // The last process is the producer, so that `--profile` records a worker.
+    processes: () => workers + 1,
+    async warmUp(entry) {
+      await open(entry);
+      const { jobs } = await arrive(entry, WARM_UP, 0);
+      await close(entry, jobs);
+    },
+    round: (entry, number) => round(entry, { rate, seconds }, number),
+    goals: [
+      { figure: 'p50', atMost: 0.8, of: PEERS },
+      { figure: 'cpu', atMost: 0.8, of: PEERS },
+      // DBOS saves CPU time by letting jobs wait for its next poll, so the other peers also have a goal of their own.
+      { figure: 'cpu', atMost: 0.8, of: PEERS_WITH_WAKEUPS },
+      ...(rate === 20 ? [{ figure: 'claims', atMost: 1.3 }] : []),
+    ],
+  };
+}
+
+export const STEADY = {
+  steady20x3: steady({ rate: 20, seconds: 5, workers: 3 }),
+  steady20x8: steady({ rate: 20, seconds: 5, workers: 8 }),
+  steady300x3: steady({ rate: 300, seconds: 2.5, workers: 3 }),
+  steady300x8: steady({ rate: 300, seconds: 2.5, workers: 8 }),
+};
+
+async function round(entry, load, seed) {
+  await open(entry);
+  const leadIn = await arrive(entry, LEAD_IN, 0);
+  await askAll(entry.nodes, 'takeExecutions');
+  const { jobs, before, after } = await arrive(entry, load, seed);
+  const executions = (await askAll(entry.nodes, 'takeExecutions')).flat();
+  await close(entry, leadIn.jobs + jobs);
+
+  const waits = executions.map(({ enqueuedAt, startedAt }) => startedAt - enqueuedAt);
+  const figures = { p50: median(waits), p99: quantile(waits, 0.99), ...cpuPerJob(before, after, jobs) };
+  if (!after.progress[0].claims) return figures;
+  const total = (sample, what) => sum(sample.progress.map(({ claims }) => claims?.[what] ?? 0));
+  const counted = (what) => total(after, what) - total(before, what);
+  // If the counted requests did not bring in every job, Ratchet has a way to claim that this benchmark does not see.
+  expectCount(entry, 'jobs from the counted claims', Math.min(counted('jobs'), jobs), jobs);
+  return { ...figures, claims: counted('requests') / jobs };
+}
+
+async function open({ nodes }) {
+  await Promise.all([askAll(nodes.slice(0, -1), 'serve', WORKLOAD), nodes.at(-1).ask('connect')]);
+}
+
+async function close(entry, jobs) {
+  await askAll(entry.nodes, 'close');
+  await checkAndClear(entry, jobs);
+}
+
+/** Lets jobs arrive, and returns samples from before the first job and from after the last outcome was recorded. */
+async function arrive(entry, { rate, seconds }, seed) {
+  // With a given number of arrivals, the times of a Poisson process are independent and uniformly distributed.
+  const random = seededRandom(seed);
+  const jobs = rate * seconds;
+  const times = Array.from({ length: jobs }, () => random() * seconds * 1000).sort((a, b) => a - b);
+
+  const before = await takeSample(entry);
+  await entry.nodes.at(-1).ask('enqueueAt', times);
+  // The runner asks rarely, because the CPU time for answering would be charged to the system.
+  for (const start = now(); now() - start < STALL_MS;) {
+    await sleep(TAIL_MS);
+    const after = await takeSample(entry);
+    const handled = handledIn(after.progress) - handledIn(before.progress);
+    if (handled >= jobs && (await entry.storage.drained())) return { jobs, before, after };
+  }
+  throw new Error(
+    `${entry.name}: some jobs were not finished ${STALL_MS / 1000} s after the last one had arrived.`,
+  );
+}

@@ -1,0 +1,91 @@
+/**
+ * DBOS, which keeps finished workflows. A job is a workflow. The modes are:
+ *
+ * - `queue`: A `DBOSClient` enqueues, and workers take the workflows from a queue. DBOS has no wakeups for queues, so
+ *   the workers poll, ten times as often as by default.
+ * - `sql`: The same, but transactions call the SQL function `dbos.enqueue_workflow`, which needs only one round trip.
+ * - `direct`: Each slot starts one workflow after the other in its own process. This is the fastest way to run steps,
+ *   because no queue is involved.
+ */
+import { DBOS, DBOSClient } from '@dbos-inc/dbos-sdk';
+import { sqlStorage } from '../sql-storage.mjs';
+
+const APPLICATION = 'bench';
+const TARGET = { queueName: 'noop', workflowName: 'noop' };
+const POLL_MS = 100;
+
+// DBOS sends a query on each new connection without awaiting it, for which `pg` would print a deprecation warning.
+process.noDeprecation = true;
+
+/** The options of the worker that is open. DBOS is global, so the workflow is registered only once in a process. */
+let worker;
+
+const workflow = DBOS.registerWorkflow(
+  async (payload) => {
+    for (let step = 0; step < worker.steps; step++) {
+      await DBOS.runStep(async () => step, { name: `step-${step}` });
+    }
+    await worker.handler(payload);
+  },
+  { name: TARGET.workflowName },
+);
+
+export const open = (options) => (options.handler ? openWorker(options) : openClient(options));
+
+async function openWorker({ url, mode, slots, handler, steps = 0, jobs }) {
+  worker = { handler, steps };
+  DBOS.setConfig({
+    name: APPLICATION,
+    systemDatabaseUrl: url,
+    applicationVersion: '1',
+    // A process that launches takes over the running workflows of its executor id, so each process needs its own id.
+    executorID: `process-${process.pid}`,
+    logLevel: 'error',
+    ...(mode === 'direct' && { systemDatabasePoolSize: slots + 1 }),
+  });
+  await DBOS.launch();
+  const close = () => DBOS.shutdown();
+  if (mode !== 'direct') {
+    await DBOS.registerQueue(TARGET.queueName, { workerConcurrency: slots, minPollingIntervalMs: POLL_MS });
+    return { close };
+  }
+
+  let started = 0;
+  async function fillSlot() {
+    while (started < jobs) await workflow({ n: started++ });
+  }
+  async function run() {
+    await Promise.all(Array.from({ length: slots }, fillSlot));
+    return started;
+  }
+  return { run, close };
+}
+
+async function openClient({ url, mode }) {
+  const client = await DBOSClient.create({ systemDatabaseUrl: url, applicationName: APPLICATION });
+  const enqueueWithClient = (transaction, payload, key) =>
+    client.enqueueInTransaction(transaction, { ...TARGET, workflowID: key }, payload);
+  const enqueueWithSql = (transaction, payload, key) =>
+    transaction.query(`select dbos.enqueue_workflow('noop', 'noop', array[$1::json], workflow_id => $2)`, [
+      JSON.stringify(payload),
+      key,
+    ]);
+  return {
+    enqueue: (payload) => client.enqueue(TARGET, payload),
+    enqueueInTransaction: mode === 'sql' ? enqueueWithSql : enqueueWithClient,
+    close: () => client.destroy(),
+  };
+}
+
+export async function storage({ url, mode }) {
+  // A worker creates the schema and registers the queue.
+  await (await open({ url, mode, slots: 1, handler() {} })).close();
+  const tables = await sqlStorage(url, {
+    table: 'dbos.workflow_status',
+    others: ['dbos.workflow_input', 'dbos.workflow_output', 'dbos.operation_outputs'],
+    unfinished: `status <> 'SUCCESS'`,
+    succeeded: `dbos.workflow_status where status = 'SUCCESS'`,
+  });
+  // Only the mode `direct` drains a backlog, and that mode creates its workflows while it runs.
+  return { ...tables, fill: () => tables.query('checkpoint') };
+}
