@@ -18,6 +18,7 @@ import { wokenJobs } from './0013-woken-jobs.js';
 import { permits } from './0014-permits.js';
 import { generations } from './0015-generations.js';
 import { insertJob } from './0016-insert-job.js';
+import { sqlEnqueue } from './0017-sql-enqueue.js';
 import type { Migration } from './migration.js';
 
 /** All migrations, in order. A new migration also needs an entry in `LANDMARKS` in migration-sql.ts. */
@@ -38,6 +39,7 @@ export const MIGRATIONS: readonly Migration[] = [
   permits,
   generations,
   insertJob,
+  sqlEnqueue,
 ];
 
 /** The schema version that this release needs, which is the number of its last migration. */

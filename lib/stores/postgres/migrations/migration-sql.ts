@@ -81,6 +81,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'kept_permit.until': 14,
   'generation.lost_commits_at': 15,
   'insert_job()': 16,
+  '_enqueue_job()': 17,
 };
 
 /** The sequences and functions that the migrations create, and that remain when the tables are dropped. */
