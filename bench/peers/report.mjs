@@ -54,6 +54,7 @@ function format(value) {
 /** The first figure is followed by its range. Each figure that a goal compares is followed by Ratchet's ratio to it. */
 function columnsOf(entries, goals) {
   const figures = new Set(Object.values(entries).flatMap(({ medians }) => Object.keys(medians)));
+  const hasRatios = 'ratchet' in entries && Object.keys(entries).length > 1;
   return [...figures].flatMap((figure, index) => {
     const value = ({ medians }) => format(medians[figure]);
     const ratio = ({ medians }) => format(entries.ratchet?.medians[figure] / medians[figure]);
@@ -65,7 +66,7 @@ function columnsOf(entries, goals) {
     return [
       { heading: HEADINGS[figure], cellOf: value },
       ...(index === 0 ? [{ heading: 'range', cellOf: range }] : []),
-      ...(isCompared ? [{ heading: 'ratchet/this', cellOf: ratio }] : []),
+      ...(isCompared && hasRatios ? [{ heading: 'ratchet/this', cellOf: ratio }] : []),
     ];
   });
 }

@@ -9,14 +9,15 @@ const BATCHING = ['graphile-batched', 'graphile-2000', 'pgboss-fetch'];
 export const MANY_PROCESSES = {
   processes8: {
     title: '8 processes on one backlog, all together',
-    entries: ['ratchet', 'ratchet/alone', ...BATCHING, 'bullmq'],
+    // BullMQ is left out, because it reaches only a fraction of these rates and takes long to fill.
+    entries: ['ratchet', 'ratchet/alone', ...BATCHING],
     processes: (variant) => (variant === 'alone' ? 1 : 8),
     // Each of eight processes sees only an eighth of the jobs, and has to compile the same code as a single process.
     // With a warm-up of the usual length, they would still be compiling during the rounds.
-    ...timedDrains({ seconds: 3, warmUpSecondsOf: ({ nodes }) => (nodes.length > 1 ? 12 : 3) }),
+    ...timedDrains({ seconds: 4, warmUpSecondsOf: ({ nodes }) => (nodes.length > 1 ? 12 : 4) }),
     goals: [
       { figure: 'rate', atLeast: 0.9, of: ['ratchet/alone'] },
-      { figure: 'rate', atLeast: 1, of: [...BATCHING, 'bullmq'] },
+      { figure: 'rate', atLeast: 1, of: BATCHING },
     ],
   },
 };

@@ -4,20 +4,21 @@
  */
 import { cpuPerJob, expectCount, takeSample } from './rounds.mjs';
 
-const PEERS = ['graphile-default', 'pgboss-fetch', 'dbos-sql', 'dbos-queue'];
+const PEERS = ['graphile-default', 'pgboss-fetch', 'dbos-queue'];
 const CONNECTIONS = 8;
-const ROUND_MS = 1200;
+const ROUND_MS = 1000;
+const WARM_UP_MS = 2000;
 /** New connections load their catalogs and cache their plans during this time, which is not measured. */
 const LEAD_IN_MS = 300;
 
 function transactions({ withKey = false, isFar = false }) {
-  async function round(entry) {
+  async function measure(entry, ms) {
     const { storage } = entry;
     const [node] = entry.nodes;
     await node.ask('connect', { connections: CONNECTIONS });
     const leadIn = await node.ask('runTransactions', { ms: LEAD_IN_MS, withKey });
     const before = await takeSample(entry);
-    const { jobs, tookMs } = await node.ask('runTransactions', { ms: ROUND_MS, withKey });
+    const { jobs, tookMs } = await node.ask('runTransactions', { ms, withKey });
     const after = await takeSample(entry);
     // The count below also proves that the queue enforces the key: these two calls must add only one job.
     if (withKey) await node.ask('enqueueSameKeyTwice');
@@ -30,7 +31,8 @@ function transactions({ withKey = false, isFar = false }) {
     title: `enqueue in a transaction${withKey ? ' with a key' : ''}, ${CONNECTIONS} connections${isFar ? ', 2 ms away' : ''}`,
     entries: ['ratchet', ...PEERS],
     isFar,
-    round,
+    warmUp: (entry) => measure(entry, WARM_UP_MS),
+    round: (entry) => measure(entry, ROUND_MS),
     // graphile-worker has a goal of its own, because it is the only one of these peers whose enqueue wakes a worker.
     goals: [PEERS, ['graphile-default']].map((of) => ({ figure: 'rate', atLeast: isFar ? 1 : 2, of })),
   };

@@ -2,8 +2,8 @@
  * DBOS, which keeps finished workflows. A job is a workflow. The modes are:
  *
  * - `queue`: A `DBOSClient` enqueues, and workers take the workflows from a queue. DBOS has no wakeups for queues, so
- *   the workers poll, ten times as often as by default.
- * - `sql`: The same, but transactions call the SQL function `dbos.enqueue_workflow`, which needs only one round trip.
+ *   the workers poll, ten times as often as by default. Transactions call the SQL function `dbos.enqueue_workflow`,
+ *   because it is faster than the client's `enqueueInTransaction`.
  * - `direct`: Each slot starts one workflow after the other in its own process. This is the fastest way to run steps,
  *   because no queue is involved.
  */
@@ -61,18 +61,15 @@ async function openWorker({ url, mode, slots, handler, steps = 0, jobs }) {
   return { run, close };
 }
 
-async function openClient({ url, mode }) {
+async function openClient({ url }) {
   const client = await DBOSClient.create({ systemDatabaseUrl: url, applicationName: APPLICATION });
-  const enqueueWithClient = (transaction, payload, key) =>
-    client.enqueueInTransaction(transaction, { ...TARGET, workflowID: key }, payload);
-  const enqueueWithSql = (transaction, payload, key) =>
-    transaction.query(`select dbos.enqueue_workflow('noop', 'noop', array[$1::json], workflow_id => $2)`, [
-      JSON.stringify(payload),
-      key,
-    ]);
   return {
     enqueue: (payload) => client.enqueue(TARGET, payload),
-    enqueueInTransaction: mode === 'sql' ? enqueueWithSql : enqueueWithClient,
+    enqueueInTransaction: (transaction, payload, key) =>
+      transaction.query(`select dbos.enqueue_workflow('noop', 'noop', array[$1::json], workflow_id => $2)`, [
+        JSON.stringify(payload),
+        key,
+      ]),
     close: () => client.destroy(),
   };
 }

@@ -26,7 +26,6 @@ export const SYSTEMS = {
   'pgboss-fetch': { adapter: 'pg-boss', mode: 'fetch', server: 'postgres' },
   'pgboss-worker': { adapter: 'pg-boss', mode: 'worker', server: 'postgres' },
   'dbos-queue': { adapter: 'dbos', mode: 'queue', server: 'postgres' },
-  'dbos-sql': { adapter: 'dbos', mode: 'sql', server: 'postgres' },
   'dbos-direct': { adapter: 'dbos', mode: 'direct', server: 'postgres' },
   bullmq: { adapter: 'bullmq', server: 'redis' },
 };
