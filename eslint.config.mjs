@@ -71,6 +71,7 @@ const bareLogger = {
 export default ts.config(
   {
     ignores: [
+      'build',
       'dist',
       'lib/dashboard/built-page.js',
       'sample/dist',

@@ -6,9 +6,9 @@ import { randomUUID } from 'node:crypto';
 import { pathToFileURL } from 'node:url';
 import pg from 'pg';
 
-/** Prepares to drain the pending jobs called `name`, with the statements of the build at the URL `dist`. */
-export async function drainBare({ url, dist, name, slots }) {
-  const load = (path) => import(`${String(dist).replace(/\/$/, '')}/${path}.js`);
+/** Prepares to drain the pending jobs called `name`, with the statements of the last `npm run build`. */
+export async function drainBare({ url, name, slots }) {
+  const load = (path) => import(`../build/${path}.js`);
   const { exchangeParameters, exchangeStatement, lockBucket, shapeOf } = await load(
     'stores/postgres/exchange/exchange',
   );
@@ -85,12 +85,7 @@ if (import.meta.url === pathToFileURL(process.argv[1]).href) {
     const { url } = await freshDatabase(server.url, 'bare');
     await (await openStore(url)).store.close();
     await fill(url, jobs);
-    const bare = await drainBare({
-      url,
-      dist: new URL('../dist', import.meta.url),
-      name: 'bench.noop',
-      slots,
-    });
+    const bare = await drainBare({ url, name: 'bench.noop', slots });
     const start = performance.now();
     const drained = await bare.run();
     console.log(`${Math.round((drained * 1000) / (performance.now() - start))} jobs/s`);

@@ -1,9 +1,9 @@
 /** Turns of one bucket straight on the store: what a claim costs, without handlers. */
 import pg from 'pg';
 import { uuidv7 } from 'uuidv7';
-import { clientConfigOf } from '../dist/stores/postgres/connections/connection-config.js';
-import { PoolSqlClient } from '../dist/stores/postgres/connections/pool-sql-client.js';
-import { PostgresJobStore } from '../dist/stores/postgres/postgres-job-store.js';
+import { clientConfigOf } from '../build/stores/postgres/connections/connection-config.js';
+import { PoolSqlClient } from '../build/stores/postgres/connections/pool-sql-client.js';
+import { PostgresJobStore } from '../build/stores/postgres/postgres-job-store.js';
 
 /** A store with one registered node and one bucket. */
 export async function openStore(url) {

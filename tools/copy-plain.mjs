@@ -1,5 +1,5 @@
 /** Copies the plain JavaScript of lib/ (what runs in a worker thread, or must be CommonJS) to where the compiler has put the rest. */
-import { chmod, cp, mkdir, readdir } from 'node:fs/promises';
+import { cp, mkdir, readdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 
 const [from, to] = process.argv.slice(2);
@@ -8,5 +8,3 @@ for (const file of plain) {
   await mkdir(dirname(join(to, file)), { recursive: true });
   await cp(join(from, file), join(to, file));
 }
-// npm does this when it links the bin, but a link into a checkout outlives the next build.
-await chmod(join(to, 'cli', 'bin.js'), 0o755);

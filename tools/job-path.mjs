@@ -4,6 +4,7 @@
  *
  * `npm run build && node tools/job-path.mjs`; it starts an embedded PostgreSQL of its own.
  */
+import { readFileSync } from 'node:fs';
 import { chmod, mkdtemp, rm } from 'node:fs/promises';
 import { Session } from 'node:inspector/promises';
 import { tmpdir } from 'node:os';
@@ -38,13 +39,22 @@ async function takeCalls() {
   const { result } = await profiler.post('Profiler.takePreciseCoverage');
   const calls = new Map();
   for (const { url, functions } of result) {
-    const names = functions
-      .filter(({ ranges }) => ranges[0].count > 0)
-      .map(({ functionName }) => functionName);
-    if (url.startsWith(DIST) && names.length > 0)
-      calls.set(url.slice(DIST.length).replace(/\.js$/, ''), names);
+    if (!url.startsWith(DIST)) continue;
+    for (const { functionName, ranges } of functions.filter(({ ranges }) => ranges[0].count > 0)) {
+      const file = sourceAt(url, ranges[0].startOffset);
+      if (file) calls.set(file, [...(calls.get(file) ?? []), functionName]);
+    }
   }
   return calls;
+}
+
+const commentsByUrl = new Map();
+
+/** Returns the source file of a position in a chunk. In a chunk, the code of each file follows a comment with that file's path. */
+function sourceAt(url, offset) {
+  if (!commentsByUrl.has(url))
+    commentsByUrl.set(url, [...readFileSync(new URL(url), 'utf8').matchAll(/^\/\/ lib\/(.+)\.[jt]s$/gm)]);
+  return commentsByUrl.get(url).findLast(({ index }) => index < offset)?.[1];
 }
 
 /** The files that ran for most jobs: a heartbeat or a poll that falls into the time of one is not on its path. */

@@ -10,7 +10,7 @@ import { dirname, join } from 'node:path';
 import { transform } from '@swc/core';
 import ts from 'typescript';
 import { Checks, pack, peerConflicts, ROOT, run } from './packed.mjs';
-import { modulesOf } from './typings.mjs';
+import { typingsOf } from './typings.mjs';
 
 const manifest = JSON.parse(await readFile(join(ROOT, 'package.json'), 'utf8'));
 const home = join(ROOT, 'node_modules', '.pack-smoke');
@@ -21,6 +21,8 @@ const checks = new Checks();
 const OPTIONAL_OF = { './class-validator': ['class-transformer', 'class-validator'] };
 /** The pages that are about the source, which the package leaves out. Only they may link to it. */
 const ABOUT_SOURCE = ['docs/architecture.md', 'docs/guarantees.md'];
+/** Node needs about a millisecond for each module. */
+const MAX_LOADED_FILES = 20;
 
 async function install() {
   await rm(home, { recursive: true, force: true });
@@ -61,7 +63,7 @@ async function contents() {
   const { optional, known } = peers();
   for (const [name, { types }] of Object.entries(manifest.exports)) {
     if (!types) continue;
-    const needed = await modulesOf(join(installed, types));
+    const { packages: needed } = await typingsOf(join(installed, types));
     const own = OPTIONAL_OF[name] ?? [];
     const foreign = needed.filter((module) => optional.includes(module) && !own.includes(module));
     checks.equal(`the typings of ${name} need no optional peer of another entry`, foreign.join(), '');
@@ -132,6 +134,48 @@ async function loads() {
     'a decorated handler loads, compiled by swc',
     await node('decorated.mjs'),
     'Object JobContext',
+  );
+}
+
+async function loadsLittle() {
+  const loadedBy = async (...names) => (await node('loaded.mjs', ...names)).split('\n');
+  const packagesOf = (files) =>
+    [...new Set(files.map((file) => /.*node_modules\/((@[^/]+\/)?[^/]+)/.exec(file)?.[1] ?? file))]
+      .sort()
+      .join();
+  const files = await loadedBy('@nestjs/common', '@nestjs/core', manifest.name);
+  checks.equal(
+    `after Nest, the import loads ${files.length} files, and at most ${MAX_LOADED_FILES} are allowed`,
+    files.length <= MAX_LOADED_FILES,
+    true,
+  );
+  checks.equal(
+    'the import loads no driver, optional peer or cron parser',
+    packagesOf(files),
+    'nestjs-ratchet,uuidv7',
+  );
+  checks.equal(
+    'the metric producer loads without Nest',
+    packagesOf(await loadedBy(`${manifest.name}/metric-producer`)),
+    manifest.name,
+  );
+}
+
+async function names() {
+  checks.equal(
+    'every exported class and function has its own name, and exists once',
+    await node('names.mjs'),
+    '',
+  );
+  checks.equal(
+    'a stack trace names the class and the method',
+    await node('stack.mjs'),
+    /at OptionSection\.collect \(/,
+  );
+  checks.equal(
+    'with source maps, a stack trace also names the source file',
+    await node('--enable-source-maps', 'stack.mjs'),
+    /\.collect \(.*lib\/support\/input\/option-section\.ts:\d+/,
   );
 }
 
@@ -270,6 +314,8 @@ try {
   await manual();
   await olderPeers();
   await loads();
+  await loadsLittle();
+  await names();
   await commandLine();
   await classes();
   await withoutTerminus();

@@ -1,8 +1,9 @@
-/** Which modules the type declarations of an entry need: an optional peer among them would break users without it. */
+/** Follows the imports of an entry's type declarations, for the build and for the package check. */
 import { readFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 
-export async function modulesOf(entry) {
+/** Returns the declaration files that `entry` needs, and the packages that those files import. */
+export async function typingsOf(entry) {
   const seen = new Set();
   const modules = new Set();
   const visit = async (file) => {
@@ -22,5 +23,5 @@ export async function modulesOf(entry) {
     }
   };
   await visit(entry);
-  return [...modules].sort();
+  return { files: [...seen], packages: [...modules].sort() };
 }

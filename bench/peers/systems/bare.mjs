@@ -4,6 +4,4 @@ import { NAME } from './ratchet.mjs';
 
 export { storage } from './ratchet.mjs';
 
-const dist = new URL('.', import.meta.resolve('nestjs-ratchet')).href;
-
-export const open = ({ url, slots }) => drainBare({ url, dist, name: NAME, slots });
+export const open = ({ url, slots }) => drainBare({ url, name: NAME, slots });

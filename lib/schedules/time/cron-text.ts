@@ -3,12 +3,13 @@
  * is wrong and how to fix it.
  */
 
-import { CronExpressionParser, type CronFieldCollection } from 'cron-parser';
+import type { CronFieldCollection } from 'cron-parser';
 import { describeError } from '../../errors/describe-error.js';
 import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
 import { counted, escapeControls, nearest, showValue } from '../../errors/wording.js';
 import { durationMs } from '../../support/input/values.js';
 import { jsonText } from '../../jobs/json-writer.js';
+import { requireCronParser } from './require-cron-parser.cjs';
 import { type WallFields, WallPattern } from './wall-pattern.js';
 
 /**
@@ -166,6 +167,8 @@ export function normalizeLenientCron(text: string): string {
  * one month is given. And its errors do not name the field.
  */
 function readFields(text: string, fields: readonly string[], hashSeed: string, owner: string): WallFields {
+  // Load the package outside the `try`, so that a broken installation is not reported as an invalid expression.
+  requireCronParser();
   const itemsOf = (index: 0 | 1 | 2 | 3 | 4 | 5): CronFieldCollection[] => {
     const field = fields[index] ?? '';
     // Do not split a field that has a # or an empty item, so that cron-parser sees the whole list and rejects it. A #
@@ -275,7 +278,7 @@ function readItem(index: number, item: string, hashSeed: string): CronFieldColle
   // cron-parser treats an empty seed as no seed, which would give `H` a different value on each node. `currentDate` is
   // only used by the parser's iterator, which is never called.
   const options = { hashSeed: hashSeed || '-', tz: 'UTC', currentDate: 0 };
-  const { fields } = CronExpressionParser.parse(alone, options);
+  const { fields } = requireCronParser().CronExpressionParser.parse(alone, options);
   if (knownItems.size >= MAX_CACHED_ITEMS) knownItems.clear();
   if (!alone.includes('H')) knownItems.set(alone, fields);
   return fields;

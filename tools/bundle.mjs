@@ -1,0 +1,99 @@
+/**
+ * Makes `dist/` from the compiler's output in `build/`. This is the last step of `npm run build`.
+ *
+ * Node needs about a millisecond for each module that it loads, so the files of `lib/` are joined into a few chunks. The entries share
+ * these chunks, so that every class exists only once. Nothing is minified, every function keeps its name, and a comment above each part of a
+ * chunk names its source file. The source maps contain the sources, because the package does not include `lib/`.
+ */
+import { chmod, cp, mkdir, readFile, writeFile } from 'node:fs/promises';
+import { dirname, join, relative } from 'node:path';
+import { build } from 'esbuild';
+import { restoreNames } from './restore-names.mjs';
+import { typingsOf } from './typings.mjs';
+
+const ROOT = join(import.meta.dirname, '..');
+const [LIB, BUILD, DIST] = ['lib', 'build', 'dist'].map((folder) => join(ROOT, folder));
+/** lib/nest/boot-checks.ts looks for package.json two folders above its own file, so the chunks must be one folder deep. */
+const CHUNKS = 'chunks';
+/** lib/stores/postgres/cluster/heartbeat.ts looks for this script next to its own file, which is a chunk. */
+const HEARTBEAT_THREAD = 'lib/stores/postgres/cluster/beat-worker.mjs';
+/** The files that `import()` loads, after the main entry or together with it. */
+const LOADED_ON_DEMAND = ['lib/cli/run.ts', 'lib/stores/postgres/postgres-store.ts'];
+/** The entries that programs also use without the main entry. These entries must not load it. */
+const STANDALONE = ['./embedded', './metric-producer', './store'];
+
+const manifest = JSON.parse(await readFile(join(ROOT, 'package.json'), 'utf8'));
+const entries = Object.entries(manifest.exports).filter(([, { types }]) => types);
+const bin = manifest.bin[manifest.name];
+const sourceOf = (target) => join(LIB, relative('dist', target)).replace(/\.js$/, '.ts');
+
+/**
+ * esbuild makes one chunk for each combination of entries that share a file, which would cut the main entry into more than 40 chunks. So
+ * these files get an import of the whole main entry. An app that uses one of them has loaded the main entry anyway.
+ */
+const importersOfMain = new Set([
+  ...entries
+    .filter(([name]) => name !== '.' && !STANDALONE.includes(name))
+    .map(([, entry]) => sourceOf(entry.default)),
+  ...LOADED_ON_DEMAND.map((file) => join(ROOT, file)),
+]);
+
+/** Gives esbuild the compiler's output for each TypeScript file, because esbuild itself emits no decorator metadata. */
+async function loadCompiled({ path }) {
+  const compiled = join(BUILD, relative(LIB, path)).replace(/\.ts$/, '.js');
+  const [code, map] = await Promise.all([readFile(compiled, 'utf8'), readFile(`${compiled}.map`, 'base64')]);
+  const contents = [
+    code.replace(/^\/\/# sourceMappingURL=.*/m, ''),
+    importersOfMain.has(path) ? `import ${JSON.stringify(join(LIB, 'index.ts'))};` : '',
+    `//# sourceMappingURL=data:application/json;base64,${map}`,
+  ];
+  return { contents: contents.join('\n'), loader: 'js' };
+}
+
+async function bundle(options) {
+  const { outputFiles, warnings } = await build({
+    absWorkingDir: ROOT,
+    bundle: true,
+    format: 'esm',
+    platform: 'node',
+    packages: 'external',
+    // With `"sideEffects": false`, esbuild would drop the added imports of the main entry.
+    ignoreAnnotations: true,
+    // A CommonJS file stays a file of its own, because it needs the real `require`.
+    loader: { '.cjs': 'copy' },
+    assetNames: `${CHUNKS}/[name]`,
+    chunkNames: `${CHUNKS}/[name]-[hash]`,
+    sourcemap: true,
+    plugins: [{ name: 'compiled', setup: ({ onLoad }) => onLoad({ filter: /\.ts$/ }, loadCompiled) }],
+    write: false,
+    ...options,
+  });
+  if (warnings.length > 0)
+    throw new Error('The build must have no warnings. esbuild has printed them above.');
+  const texts = new Map(outputFiles.map(({ path, text }) => [path, text]));
+  for (const [path, text] of texts) {
+    const map = texts.get(`${path}.map`);
+    await mkdir(dirname(path), { recursive: true });
+    await writeFile(path, map ? restoreNames(text, JSON.parse(map)) : text);
+  }
+}
+
+/** Copies the type declarations that the entries need. The others describe code that no user can import. */
+async function copyTypings() {
+  const typings = await Promise.all(
+    entries.map(([, { types }]) => typingsOf(join(BUILD, relative('dist', types)))),
+  );
+  for (const file of new Set(typings.flatMap(({ files }) => files)))
+    await cp(file, join(DIST, relative(BUILD, file)));
+}
+
+await bundle({
+  entryPoints: [...entries.map(([, entry]) => entry.default), bin].map(sourceOf),
+  splitting: true,
+  outbase: LIB,
+  outdir: DIST,
+});
+await bundle({ entryPoints: [HEARTBEAT_THREAD], outfile: join(DIST, CHUNKS, 'beat-worker.mjs') });
+await copyTypings();
+// npm does this when it links the bin, but a link into a checkout outlives the next build.
+await chmod(join(ROOT, bin), 0o755);
