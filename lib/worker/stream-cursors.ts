@@ -425,7 +425,8 @@ export class StreamCursors {
    * Notes that a job may have become claimable before the position at which claims start, so that claims would miss it.
    */
   behind(): void {
-    this.#passOver.clear();
+    // Clearing causes another scan, which is only needed if claims skip jobs, or may do so after the current scan.
+    if (!this.#isClear || this.#scanning) this.#passOver.clear();
     this.#cursors.behind();
     this.#planProbe();
   }

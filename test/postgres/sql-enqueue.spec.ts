@@ -373,6 +373,7 @@ describe('the SQL function enqueue', () => {
         '22003',
         /the number 9007199254740993, which JavaScript would round.*string/,
       ],
+      [`'job', '"\\u0000"'`, '22P05', /Remove that character/],
       [`'job', '-1e999'`, '22003', /JavaScript would round/],
       [withOptions('{"metadata":[9007199254740993]}'), '22003', /metadata contains/],
       [
@@ -430,9 +431,8 @@ describe('the SQL function enqueue', () => {
     await client.query('begin');
     const work = `(select sum(seq_tup_read + idx_tup_fetch)::int from pg_stat_xact_user_tables)`;
     const before = await selectValue<number>(client, work);
-    // The name has the collation of TG_TABLE_NAME.
     await client.query(`
-      select ratchet.enqueue('job'::name || '', to_jsonb(n), jsonb_build_object('businessKey', n::text, 'idempotencyKey', n::text, 'onConflict', 'replace'))
+      select ratchet.enqueue('job', to_jsonb(n), jsonb_build_object('businessKey', n::text, 'idempotencyKey', n::text, 'onConflict', 'replace'))
         from generate_series(1, 500) n`);
     expect((await selectValue<number>(client, work)) - before).toBeLessThan(500);
     const { rows } = await client.query<{ id: string; payload: number; at: Date }>(

@@ -6,7 +6,11 @@ import {
   type CursorsInUse,
   PASS_OVER_MS,
   PassOver,
+  StreamCursors,
+  type StreamCursorsParts,
 } from '../../lib/worker/stream-cursors.js';
+import type { BucketRef } from '../../lib/store/membership.js';
+import { FakeClock } from '../support/fake-clock.js';
 import fc from 'fast-check';
 
 const SLOW = FAST_PROBE_MS * 5;
@@ -233,5 +237,20 @@ describe('PassOver', () => {
     expect(over.scanned([stream], 6_000, 1)).toBe(false);
     expect(over.nextScanAtMs(true)).toBe(6_099);
     expect(over.beginScan(6_099)).toEqual({});
+  });
+});
+
+describe('StreamCursors', () => {
+  it('does not scan again for each late commit, while its claims skip no jobs', async () => {
+    let scans = 0;
+    const foreign = () => ((scans += 1), Promise.resolve([]));
+    const parts = { clock: new FakeClock(), queue: { foreign } } as unknown as StreamCursorsParts;
+    const cursors = new StreamCursors(parts, { lane: 'default' } as BucketRef, () => {});
+    for (let wakeup = 0; wakeup < 3; wakeup += 1) {
+      cursors.behind();
+      cursors.claimed(cursors.inUse(), [], true);
+      await new Promise(setImmediate);
+    }
+    expect(scans).toBe(1);
   });
 });

@@ -241,7 +241,8 @@ begin
 exception when data_exception then
   get stacked diagnostics reason = pg_exception_detail;
   perform _enqueue_fail(job, concat_ws(' ', path || ' is not valid JSON.', left(nullif(reason, ''), 200),
-                                       'Build the value with jsonb_build_object() or to_jsonb().'), code, sqlstate);
+    case when sqlstate = '22P05' then 'Remove that character, because the database cannot store it.'
+         else 'Build the value with jsonb_build_object() or to_jsonb().' end), code, sqlstate);
 end
 $ratchet$;
 

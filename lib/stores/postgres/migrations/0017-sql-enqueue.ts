@@ -278,8 +278,8 @@ $ratchet$;
  * Returns one overload of the public function. PostgreSQL has no implicit cast from `json` to `jsonb`, so each type needs
  * an overload. An untyped literal or parameter would fit both, so a third overload takes `text`, which PostgreSQL prefers.
  *
- * The name gets the default collation, because a function passes the collation of its arguments on to its variables. With
- * the collation of `TG_TABLE_NAME`, for example, the lookups of keys could not use their indexes.
+ * The name gets the default collation, because a function passes the collation of its arguments on to its variables. A
+ * case-insensitive collation of the caller's column would make the pattern matches fail.
  */
 const overload = (parameter: string, payload: string): string => `
 create or replace function $schema$.enqueue(name text, payload ${parameter}, options anycompatible default null::jsonb) returns uuid
