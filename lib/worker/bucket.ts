@@ -521,6 +521,7 @@ export class WorkerBucket {
     if (this.#sliceEndsMs !== undefined) return this.#sliceEndsMs;
     setImmediate(() => {
       this.#sliceEndsMs = undefined;
+      this.buffer.noteTick(this.parts.clock.monotonicMs());
       inOwnContext(() => this.advance());
     });
     this.parts.claimer.poke();

@@ -23,9 +23,7 @@ const MIN_IDLE_SHARE = 0.005;
 const BACKLOG_AFTER_MS = 100;
 /** To measure the recent throughput, finished executions are counted in intervals of this length. */
 const CELL_MS = 10;
-/**
- * When a job has waited this long in the buffer, the buffer shrinks to its target size and releases the surplus jobs.
- */
+/** When a job has waited this long in the buffer, the buffer releases the jobs that it cannot expect to start soon. */
 const MAX_WAIT_MS = 500;
 /** While jobs are buffered or being claimed, a timer fires at this interval to detect a frozen process. */
 const TICK_MS = 50;
@@ -69,7 +67,8 @@ interface Cell {
  *   then there are enough jobs for every node, and larger claims cost less.
  * - With handlers of up to a second, the target is just large enough to fill the slots while the next claim is in
  *   flight. This applies only during a backlog, when no other node has a free slot for these jobs.
- * - If a job has waited for half a second, the handlers have become slow. Jobs above the target size are released.
+ * - If a job has waited for half a second, the handlers may have become slow. Jobs above the target size are
+ *   released, unless as many fast jobs have ended in that half second.
  * - After the process was frozen, or after a message that something may be paused, the buffer is *in doubt*. No
  *   buffered job starts until the claimer has checked the jobs against the database.
  */
@@ -194,6 +193,13 @@ export class JobBuffer {
       this.#hasBacklog = true;
   }
 
+  /** Notes that the event loop is turning. This is more exact than the timer, which is late in a busy process. */
+  noteTick(nowMs: number): void {
+    if (this.size === 0 && !this.#expecting) return;
+    this.#detectFreeze(nowMs);
+    this.#tickMs = nowMs;
+  }
+
   /** Requests a check against the database, because a message says that buffered jobs may have been paused. */
   doubt(): void {
     if (this.#trust === 'in_doubt') return;
@@ -275,7 +281,10 @@ export class JobBuffer {
     if (this.#checkLater) this.doubt();
     const [oldest] = this.#waiting;
     if (oldest && nowMs - oldest.sinceMs >= MAX_WAIT_MS) {
-      this.listener.onSurplus(this.#waiting.splice(this.#targetSize(nowMs)).map(({ job }) => job));
+      // The target size drops quickly, even if the process only waits for a core or for a check. A release makes every
+      // node check its buffer, which would cause further releases. So keep the jobs that the longer-term pace can start.
+      const kept = Math.max(this.#targetSize(nowMs), this.#sumSince(nowMs - MAX_WAIT_MS, 'fast'));
+      this.listener.onSurplus(this.#waiting.splice(kept).map(({ job }) => job));
     }
     if (this.size > 0 || this.#expecting) this.#watch(nowMs);
   }

@@ -23,6 +23,19 @@ const COMPRESSION_FACTOR = 20;
 const FIRST_ID = `'00000000-0000-0000-0000-000000000000'::uuid`;
 
 const CHOSEN = 'j.ctid as place, case when j.payload is null then j.id end as apart';
+
+/**
+ * True if a transaction that the statement's snapshot does not see has locked or changed the row `j`. Such a row is
+ * nearly always in another node's claim, and a claim must get past thousands of those. `skip locked` alone would ask
+ * the lock manager about each row. If the other claim has committed meanwhile, `skip locked` would even lock the running
+ * job, and so delay the job's outcome.
+ *
+ * `age` counts back from the claim's own transaction id. A row of a later transaction is left to `skip locked`.
+ */
+const IS_TAKEN = `case when j.xmax = '0' then false
+                    else j.xmax = any (array(select x::xid from pg_snapshot_xip(pg_current_snapshot()) x))
+                      or age(j.xmax) between 1 and (select age(pg_snapshot_xmax(pg_current_snapshot())::xid)) end`;
+
 const BOOST = `(@boost::bigint * interval '1 millisecond')`;
 
 /**
@@ -125,10 +138,10 @@ function lockedSlice(schema: string, bounded: boolean, only: boolean): string {
                and (j.scheduled_at, j.id) >= (o.since, o.since_id)${among('j', only)}
              order by j.lane, j.priority, j.scheduled_at, j.id`;
   const rows = bounded
-    ? `(select j.ctid, j.name, j.version from ${schema}.job j where ${inSlice} limit @want::int + @readPast::int) r
+    ? `(select j.ctid, j.name, j.version from ${schema}.job j where not ${IS_TAKEN} and ${inSlice} limit @want::int + @readPast::int) r
               join ${schema}.job j on j.ctid = r.ctid
              where ${runnable('r', '@handlers', '@versions')} and ${due}`
-    : `${schema}.job j where ${runnable('j', '@handlers', '@versions')} and ${inSlice}`;
+    : `${schema}.job j where case when ${IS_TAKEN} then false else ${runnable('j', '@handlers', '@versions')} end and ${inSlice}`;
   return `
             select ${CHOSEN}, j.executions > 0 as ran
               from ${rows}
@@ -161,13 +174,14 @@ export function nextDue(schema: string, now: string, only?: boolean): string {
 /**
  * Returns the CTE `may_begin (id, seq)`, which lists the buffered jobs that may start. A job may start if its claim is
  * still held and no pause was requested. The node must also still own the bucket, and the lane must not be paused.
+ * One pass over the primary key finds all rows, and `width_bucket` finds the position of each row in the sorted ids.
  */
 export function checkPart(schema: string): string {
   return `may_begin as materialized (
-  select c.id, c.seq from bucket_row cross join unnest(@checkIds::uuid[], @checkSeqs::bigint[]) as c (id, seq)
-    join ${schema}.job j on j.id = any (array[c.id])
-   where j.claim_seq = c.seq and j.status is not distinct from ${STATUS.running} and j.bucket is not distinct from @bucket::uuid
-     and not j.pause_requested and not bucket_row.paused
+  select j.id, j.claim_seq as seq from ${schema}.job j
+   where j.id = any (@checkIds::uuid[]) and j.claim_seq = (@checkSeqs::bigint[])[width_bucket(j.id, @checkIds::uuid[])]
+     and j.status is not distinct from ${STATUS.running} and j.bucket is not distinct from @bucket::uuid
+     and not j.pause_requested and (select not paused from bucket_row)
 )`;
 }
 

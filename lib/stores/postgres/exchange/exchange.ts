@@ -245,7 +245,8 @@ function answer(schema: string, { claim, succeed, settle, failing, check, only }
     failing &&
       `(select json_agg(f) from (select lane, priority from failure_jobs) f) as spawned, (select json_agg(id) from undoing) as undoing`,
     check &&
-      `(select json_agg(c.id) from unnest(@checkIds::uuid[]) as c (id) where c.id not in (select id from may_begin)) as gone`,
+      `(select json_agg(c.id) from unnest(@checkIds::uuid[]) as c (id)
+         where (select count(*) from may_begin) < cardinality(@checkIds::uuid[]) and c.id not in (select id from may_begin)) as gone`,
   ];
   return `select ${columns.filter(Boolean).join(',\n       ')}
  where ${requireGeneration(schema)}`;
@@ -272,7 +273,7 @@ export function exchangeParameters(
 ): unknown[] {
   const { bucket, handlers, want, wantAhead = 0, ahead } = request;
   const sent = rowsOf(request);
-  const checked = ahead?.begin ?? request.check ?? [];
+  const checked = (ahead?.begin ?? request.check ?? []).toSorted(byId);
   const ranks = bucket.priority === undefined ? ALL_RANKS : [bucket.priority];
   const values: Record<string, () => unknown> = {
     offset: () => offsetMs,
@@ -321,10 +322,14 @@ export function exchangeParameters(
  * report is dropped, because one statement can change a row only once.
  */
 function rowsOf({ settle, progress }: ExchangeRequest): readonly (ClaimRef & Partial<Settlement>)[] {
-  if (progress.length === 0) return settle.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+  if (progress.length === 0) return settle.toSorted(byId);
   const settled = new Set(settle.map(({ id }) => id));
   const reports = progress.filter(({ id }) => !settled.has(id));
   return [...settle, ...reports.map(({ id, claimSeq, value }) => ({ id, claimSeq, progress: value }))];
+}
+
+function byId(one: ClaimRef, other: ClaimRef): number {
+  return one.id < other.id ? -1 : 1;
 }
 
 function kindOf({ outcome, limits, steps }: Partial<Settlement>): number {
