@@ -226,19 +226,26 @@ describe('claiming', () => {
     expect((await turn(bucket, { want: 1, readPast: 100 })).claimed.map((j) => j.id)).toEqual([uuid(399)]);
   });
 
-  it('skips thousands of locked rows with readAll', async () => {
-    await insertJobs(
-      database,
-      Array.from({ length: 3_002 }, (_, n) => ({ id: uuid(n) })),
-    );
-    const other = await database.connect();
-    await other.query(`begin; select from ratchet.job where id < '${uuid(3_000)}' for update`);
-    const bounded = await turn(bucket, { want: 2 });
-    const all = await turn(bucket, { want: 2, readAll: true });
-    await other.query('rollback');
-    expect(bounded.claimed).toEqual([]);
-    expect(all.claimed.map(({ id }) => id)).toEqual([uuid(3_000), uuid(3_001)]);
-  });
+  it.each([false, true])(
+    'skips thousands of locked rows, but only while they are locked (readAll: %s)',
+    async (readAll) => {
+      await insertJobs(
+        database,
+        Array.from({ length: 3_002 }, (_, n) => ({ id: uuid(n) })),
+      );
+      const claim = async (): Promise<string[]> =>
+        (await turn(bucket, { want: 1, readAll })).claimed.map(({ id }) => id);
+      const [older, other] = [await database.connect(), await database.connect()];
+      await older.query('begin; select pg_current_xact_id()');
+      await other.query(`begin; select from ratchet.job where id < '${uuid(3_000)}' for update`);
+      // The first claim commits, so the snapshot of the second one lists the locking transaction by its id.
+      const whileLocked = [await claim(), await claim()];
+      await other.query('rollback');
+      const afterwards = await claim();
+      await older.query('rollback');
+      expect([...whileLocked, afterwards]).toEqual([[uuid(3_000)], [uuid(3_001)], [uuid(0)]]);
+    },
+  );
 
   it.each([false, true])(
     'skips smaller ids only among the jobs that are due exactly at the scan cursor (readAll: %s)',

@@ -11,7 +11,7 @@ import { STATUS } from '../job-codes.js';
 
 /**
  * The number of extra index entries that a claim reads in each index range. This lets the claim get past jobs that this
- * node has no handler for, and past rows that other claims have locked.
+ * node has no handler for, and past rows that later claims have locked.
  */
 export const READ_AHEAD = 300;
 
