@@ -230,7 +230,7 @@ function generatedCalls(): Call[] {
     options: fc.oneof(mixed, timed, keyed, keyed),
     before,
   });
-  return fc.sample(call, { seed: 17, numRuns: 400, unbiased: true }) as Call[];
+  return fc.sample(call, { seed: 17, numRuns: 400 }) as Call[];
 }
 
 /** Makes the calls, and returns their results and every row that they wrote. Each id is replaced by the number of its call. */
@@ -245,7 +245,7 @@ async function outcomeOf(
   const results: string[] = [];
   for (const [index, call] of calls.entries()) {
     if (call.before) await client.query(call.before);
-    const result = await enqueue(call).catch((error: Error) => error.message.split(':')[0]!);
+    const result = await enqueue(call).catch((error: unknown) => (error as Error).message.split(':')[0]!);
     if (!numbers.has(result)) numbers.set(result, index);
     results.push(`${index} ${JSON.stringify(call.options).slice(0, 200)}: ${result}`);
   }
