@@ -2,18 +2,22 @@
  * Sends and receives wakeups and signals. The client, the worker and the schedules use this class instead of calling
  * the coordinator directly. It must never throw, even if a custom coordinator does: a lost message only delays a job.
  */
+import { randomInt } from 'node:crypto';
 import { describeError } from '../errors/describe-error.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { inOwnContext } from '../support/timing/clock.js';
 import type {
+  Availability,
   ClusterCoordinator,
   ClusterSignal,
   JobSignal,
   Wakeup,
   WakeupHint,
 } from '../store/cluster-coordinator.js';
+
+export const MAX_TICKET = 2 ** 31 - 1;
 
 /**
  * Delivers each message to the listeners in this process first, and then to other nodes through the coordinator. Code
@@ -34,7 +38,8 @@ export class ClusterMessages {
 
   constructor(
     private readonly coordinator: ClusterCoordinator,
-    private readonly source: string,
+    /** The node id with which this process signs its messages. */
+    readonly source: string,
   ) {}
 
   newWork(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
@@ -59,6 +64,13 @@ export class ClusterMessages {
       this.#signalListeners.emit(stamped);
       this.#callCoordinator('publish', () => this.coordinator.publish(stamped));
     });
+  }
+
+  /** Tells the other nodes whether this node has free slots in a lane. */
+  announce(availability: Omit<Availability, 'source'>): void {
+    this.#callCoordinator('announceAvailability', () =>
+      this.coordinator.announceAvailability?.({ ...availability, source: this.source }),
+    );
   }
 
   /**
@@ -97,12 +109,16 @@ export class ClusterMessages {
    * The listener should then check the database.
    */
   onCatchUp(listener: () => void): () => void {
-    const unregister = this.#callCoordinator('registerCatchUpListener', () =>
+    return this.#subscribe('registerCatchUpListener', () =>
       this.coordinator.registerCatchUpListener(listener),
     );
-    return () => {
-      if (typeof unregister === 'function') this.#callCoordinator('registerCatchUpListener', unregister);
-    };
+  }
+
+  /** Registers a listener for the announcements of other nodes about their free slots. */
+  onAvailability(listener: (availability: Availability) => void): () => void {
+    return this.#subscribe('registerAvailabilityListener', () =>
+      this.coordinator.registerAvailabilityListener?.(listener),
+    );
   }
 
   /** True if the coordinator reports that messages from other nodes are currently arriving. */
@@ -117,9 +133,17 @@ export class ClusterMessages {
     register: () => () => void,
   ): () => void {
     const forget = listeners.add(listener);
-    const unregister = this.#callCoordinator(method, register);
+    const unsubscribe = this.#subscribe(method, register);
     return () => {
       forget();
+      unsubscribe();
+    };
+  }
+
+  /** Registers a listener with the coordinator, and returns a function that removes the listener. */
+  #subscribe(method: string, register: () => (() => void) | undefined): () => void {
+    const unregister = this.#callCoordinator(method, register);
+    return () => {
       if (typeof unregister === 'function') this.#callCoordinator(method, unregister);
     };
   }
@@ -155,6 +179,11 @@ export class ClusterMessages {
       describeError(error).stack,
     );
   }
+}
+
+/** Returns the hint for a wakeup that only one node needs to follow at once, because it stands for few jobs. */
+export function forOneNode(): WakeupHint {
+  return { ticket: randomInt(MAX_TICKET + 1) };
 }
 
 function isThenable(value: unknown): value is PromiseLike<unknown> {

@@ -13,16 +13,22 @@ export interface WakeupHint {
    * the lane again from an earlier position.
    */
   readonly behind?: boolean;
+  /**
+   * A random integer from 0 to 2^31 - 1, set if the wakeup only announces a few jobs that were just enqueued and are
+   * due. The nodes compute from this number which of them claims first. Without a ticket, every node claims at once.
+   */
+  readonly ticket?: number;
 }
 
 /**
  * Announces that a lane has work, or will have work soon. Several wakeups may be merged into one, which gets the
  * highest priority and the earliest due time. Its `behind` flag is set if any of the original wakeups had that flag.
+ * It keeps a `ticket` only if all of the original wakeups had one.
  */
 export interface Wakeup extends WakeupHint {
   readonly lane: string;
   readonly priority: PriorityRank;
-  /** The sender's node id, for diagnostics only. Two processes can have the same id for a short time. */
+  /** The sender's node id. Two processes can have the same id for a short time. */
   readonly source: string;
 }
 
@@ -55,6 +61,16 @@ export interface HungrySignal {
 
 // eslint-disable-next-line @typescript-eslint/no-deprecated -- older nodes may be in the cluster
 export type ClusterSignal = JobSignal | HungrySignal;
+
+/** Announces whether a node has free slots in a lane. The nodes use this to decide who claims first after a wakeup. */
+export interface Availability {
+  /** The sender's node id. */
+  readonly source: string;
+  readonly lane: string;
+  /** Nodes with the same group can run the same jobs of the lane. */
+  readonly group: string;
+  readonly hasFreeSlots: boolean;
+}
 
 /** The connection state of a coordinator. */
 export interface CoordinatorHealth {
@@ -104,6 +120,14 @@ export abstract class ClusterCoordinator {
    * may be called more than once.
    */
   abstract close(): Promise<void>;
+
+  /**
+   * Sends this node's availability to the other nodes in the background. Must return immediately. If a coordinator
+   * lacks this method, every node claims after every wakeup.
+   */
+  announceAvailability?(availability: Availability): void;
+  /** Registers a listener for the availability of other nodes. The rules of {@link registerWakeupListener} apply. */
+  registerAvailabilityListener?(listener: (availability: Availability) => void): () => void;
 
   /**
    * Registers a listener that is called after a reconnect, when messages may have been missed. Ratchet then checks the

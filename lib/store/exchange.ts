@@ -139,6 +139,11 @@ export interface ExchangeRequest {
    */
   readonly readAll?: boolean;
   /**
+   * True if the worker expects only the few new jobs that a wakeup has announced. The store may then use a cheaper
+   * claim, which takes no suspect and leaves out `nextDueInMs`. A store can ignore this field.
+   */
+  readonly expectsFew?: boolean;
+  /**
    * @deprecated Workers no longer send this field, which claimed jobs for the node's buffer and recorded when they
    * started. Use `wantAhead`.
    */
@@ -212,6 +217,9 @@ export interface ExchangeAnswer {
    */
   readonly nextDueInMs: number | undefined;
 }
+
+/** Up to this many new jobs count as few: one node is woken for them, and it tries a cheaper claim. */
+export const FEW_JOBS = 4;
 
 /** A job that a node has claimed and may run. */
 export interface ClaimedJob extends JobAttributes {

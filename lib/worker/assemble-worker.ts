@@ -6,6 +6,7 @@
 import { AwaitedEnds } from '../cluster/awaited-ends.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
+import { WakeupOrder } from '../cluster/wakeup-order.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { rankOf } from '../jobs/priority.js';
 import { NodeRecurring } from '../schedules/node-recurring.js';
@@ -110,8 +111,11 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const exchanger = exchangerOf(queue);
   const workerBuckets = new Set<WorkerBucket>();
   const orphanedClaims = new OrphanedClaims({ ...basics, queue }, workerBuckets);
+  const wakeupOrder = new WakeupOrder(messages, clock);
+  for (const { lane, buckets: served } of lanes)
+    wakeupOrder.serve(lane, [JSON.stringify(served), ...runnable.map((handler) => JSON.stringify(handler))]);
   const claimer = new Claimer(
-    { ...basics, queue, exchanger, handlers, limits, suspects, orphanedClaims },
+    { ...basics, queue, exchanger, handlers, limits, suspects, orphanedClaims, wakeupOrder },
     workerBuckets,
   );
   const outcomes = { limits, lateOutcomes, tally, waker };

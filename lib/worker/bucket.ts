@@ -190,6 +190,11 @@ export class WorkerBucket {
     return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.capacity);
   }
 
+  /** True if the bucket would start a new job of its lane at once. */
+  get isAvailable(): boolean {
+    return this.#state === 'serving' && this.freeSlots > 0 && this.claimFailures.count === 0;
+  }
+
   get pollSituation(): PollSituation {
     return {
       claiming: this.#state === 'serving',
@@ -323,11 +328,14 @@ export class WorkerBucket {
    * Notifies the bucket that there may be work, now or after `dueInMs`. Each claim scans the pending jobs from where
    * the last claim stopped. `behind` means that the new job may sort before that position, so a normal claim would miss
    * it.
+   *
+   * @param stepInMs - If above 0, another node should claim first, and this bucket steps in after this time.
    */
-  wake({ dueInMs = 0, behind }: WakeupHint = {}): void {
+  wake({ dueInMs = 0, behind, ticket }: WakeupHint = {}, stepInMs = 0): void {
     if (behind) this.cursors.behind();
     if (dueInMs > 0) this.poll.dueIn(this.parts.clock.monotonicMs(), dueInMs);
-    else this.poll.wake();
+    else if (stepInMs > 0) this.poll.postpone(this.parts.clock.monotonicMs(), stepInMs);
+    else this.poll.wake(ticket !== undefined);
     this.parts.claimer.poke();
   }
 

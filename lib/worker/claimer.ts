@@ -6,8 +6,9 @@
  * jobs in the lost reply would stay claimed and never run.
  */
 import { setImmediate } from 'node:timers';
+import type { WakeupOrder } from '../cluster/wakeup-order.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import type { Wakeup, WakeupHint } from '../store/cluster-coordinator.js';
+import type { Availability, Wakeup, WakeupHint } from '../store/cluster-coordinator.js';
 import type { JobQueue } from '../store/job-queue.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
@@ -43,6 +44,7 @@ export interface ClaimerParts extends NodeBasics {
   readonly limits: NodeLimits;
   readonly suspects: Suspects;
   readonly orphanedClaims: OrphanedClaims;
+  readonly wakeupOrder: WakeupOrder;
 }
 
 /**
@@ -71,13 +73,14 @@ export class Claimer extends Loop {
 
   /** Subscribes to wakeups and cancellations, from this process and from other nodes. */
   listen(): void {
-    const { messages, events } = this.parts;
+    const { messages, events, wakeupOrder } = this.parts;
     this.#unregister = [
       messages.onWakeup((wakeup) => {
         events.meter?.woken();
-        this.wake(wakeup, wakeup.lane);
-        if (this.parts.limits.isActive) this.#wakeForLimits(wakeup);
+        this.wake(wakeup, wakeup.lane, wakeupOrder.woken(wakeup));
+        if (this.parts.limits.isActive && wakeup.ticket === undefined) this.#wakeForLimits(wakeup);
       }),
+      messages.onAvailability((availability) => this.#heard(availability)),
       messages.onCatchUp(() => this.wake({ behind: true })),
       messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.cancel(signal.jobId, signal.claimSeq);
@@ -93,13 +96,13 @@ export class Claimer extends Loop {
   }
 
   /** Wakes the buckets of one lane, or all buckets if `lane` is left out. */
-  wake(hint: WakeupHint = {}, lane?: string): void {
+  wake(hint: WakeupHint = {}, lane?: string, stepInMs = 0): void {
     for (const bucket of this.buckets) {
       if (lane !== undefined && bucket.ref.lane !== lane) continue;
-      // A pause or a drain sends a wakeup with the `behind` flag. Prefetched jobs may then no longer be allowed to
-      // start, so they must be checked again.
-      if (hint.behind) bucket.buffer.doubt();
-      bucket.wake(hint);
+      // A pause or a drain sends a wakeup with the `behind` flag and no ticket. Prefetched jobs may then no longer be
+      // allowed to start, so they must be checked again.
+      if (hint.behind && hint.ticket === undefined) bucket.buffer.doubt();
+      bucket.wake(hint, stepInMs);
     }
   }
 
@@ -139,8 +142,25 @@ export class Claimer extends Loop {
     }
   }
 
+  /** Notes whether another node has free slots. If not, this node may have to follow a wakeup that it left to that node. */
+  #heard(availability: Availability): void {
+    const stepInMs = this.parts.wakeupOrder.heard(availability);
+    if (stepInMs === undefined) return;
+    for (const { ref, poll } of this.buckets) {
+      if (ref.lane === availability.lane && poll.isPostponed)
+        poll.postpone(this.parts.clock.monotonicMs(), stepInMs);
+    }
+    this.poke();
+  }
+
   protected override round(): Promise<unknown> | number {
     const buckets = [...this.buckets];
+    // A request in flight reserves slots that it may not need, so the free slots are known only between requests.
+    if (!buckets.some(({ hasRequestInFlight }) => hasRequestInFlight)) {
+      this.parts.wakeupOrder.announce((lane) =>
+        buckets.some(({ ref, isAvailable }) => ref.lane === lane && isAvailable),
+      );
+    }
     const requests: Promise<void>[] = [];
     let restMs = Infinity;
     // Rotate the order of the buckets to be fair. The first bucket gets the free slots, and the chance to claim a
@@ -198,18 +218,17 @@ export class Claimer extends Loop {
     const { generation, ...from } = cursors.inUse();
     bucket.beginRequest(want, wantAhead > 0);
     const suspect = ![...this.buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.beginClaim();
-    const asked = { want, wantAhead, suspect, ...from };
+    const expectsFew = poll.beginPoll(clock.monotonicMs());
+    const asked = { want, wantAhead, suspect, expectsFew, ...from };
     const noteResult = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
       const how = count === want + wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
       buffer.claimed(how, count);
       poll.polled(clock.monotonicMs(), {
-        found: count > 0,
+        count,
         more: how !== 'short' || nextDueInMs === 0,
         nextDueInMs,
       });
     };
-
-    poll.beginPoll();
 
     const admits = limits.isActive && limits.mayAdmit && bucket.mayAdmit;
     const admission = admits ? await this.#admit(bucket, asked) : undefined;
@@ -222,7 +241,9 @@ export class Claimer extends Loop {
         noteResult(admitted + claimed.length, isCutOff, sooner(nextDueInMs, admission?.nextDueInMs));
         bucket.leftSlotsUnused = isShort && admission?.nextDueInMs === 0;
         bucket.accept(claimed);
-        if (owned && !paused) cursors.claimed({ floors: from.floors, generation }, claimed, isShort);
+        // The queries that follow a claim would cost more than a small claim itself. The next full claim starts them.
+        if (owned && !paused && !expectsFew)
+          cursors.claimed({ floors: from.floors, generation }, claimed, isShort);
       });
     } else if (admission) {
       bucket.leftSlotsUnused = false;

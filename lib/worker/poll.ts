@@ -3,6 +3,7 @@
  * claimer reads and updates. This file reads no clock and sets no timer: callers pass monotonic milliseconds.
  */
 import type { PollSettings } from '../settings/worker-settings.js';
+import { FEW_JOBS } from '../store/exchange.js';
 
 /**
  * How often a bucket polls for jobs.
@@ -34,6 +35,10 @@ export interface PollSituation {
 const BURST_POLLS = 3;
 /** The fraction of the interval that is random, so that nodes that were woken together do not keep polling together. */
 const JITTER = 0.1;
+/** A bucket leaves wakeups to other nodes for at most this long in a row. */
+const MAX_POSTPONE_MS = 2_000;
+/** A small claim does not see everything, so a bucket sends a full claim at least this often while it gets wakeups. */
+const FULL_CLAIM_EVERY_MS = 10_000;
 
 /**
  * Returns the poll state and interval after `quietMs` without activity. A longer quiet time never gives a shorter
@@ -122,7 +127,8 @@ function clamp(min: number, value: number, max: number): number {
 
 /** The result of a claim, as far as it affects the next poll. */
 export interface PollResult {
-  readonly found: boolean;
+  /** The number of claimed jobs. */
+  readonly count: number;
   /** True if the claim left due jobs unclaimed. Otherwise `nextDueInMs` says when the next job is due. */
   readonly more: boolean;
   readonly nextDueInMs: number | undefined;
@@ -144,10 +150,25 @@ export class Poll {
   #woken = false;
   /** The earliest due time that was reported since the last claim was sent. */
   #reportedDueAtMs = Infinity;
+  /** Set while the bucket leaves a wakeup to another node. The bucket claims at `atMs`, which never passes `latestMs`. */
+  #postponed: { readonly atMs: number; readonly latestMs: number } | undefined;
+  readonly #maxPostponeMs: number;
+  /**
+   * Until this time, a wakeup for few jobs is followed by a small claim (`ExchangeRequest.expectsFew`). Any other reason
+   * to claim ends this period, and a full claim starts a new one.
+   */
+  #smallUntilMs = -Infinity;
+  /** True if the last claim that was sent is a small claim. */
+  #isSmall = false;
+  /** True if a reason for a full claim has come up since the last claim was sent. */
+  #needsFullClaim = false;
+  readonly #fullClaimEveryMs: number;
   #lastPace: Pace | undefined;
 
   constructor(settings: PollSettings) {
     this.#pace = new PollPace(settings);
+    this.#maxPostponeMs = Math.min(settings.minMs, MAX_POSTPONE_MS);
+    this.#fullClaimEveryMs = Math.min(settings.maxMs, FULL_CLAIM_EVERY_MS);
   }
 
   get mayHaveWork(): boolean {
@@ -159,9 +180,26 @@ export class Poll {
     return this.#hasBacklog;
   }
 
-  wake(): void {
+  /** @param isForFew - True if the wakeup only announces a few jobs that were just enqueued. */
+  wake(isForFew = false): void {
+    if (!isForFew) this.#needsFullClaim = true;
     this.#mayHaveWork = true;
     this.#woken = true;
+    this.#pace.noteActivity();
+  }
+
+  /** True if the bucket has left a wakeup to another node, and has not claimed since. */
+  get isPostponed(): boolean {
+    return this.#postponed !== undefined;
+  }
+
+  /**
+   * Notes a wakeup that another node should follow first. This bucket claims after `delayMs`, and that claim replaces
+   * the next poll. A later call moves the claim again, but only up to a limit.
+   */
+  postpone(nowMs: number, delayMs: number): void {
+    const latestMs = this.#postponed?.latestMs ?? nowMs + this.#maxPostponeMs;
+    this.#postponed = { atMs: Math.min(nowMs + delayMs, latestMs), latestMs };
     this.#pace.noteActivity();
   }
 
@@ -179,25 +217,38 @@ export class Poll {
   /** Returns the milliseconds until the next poll or due job, or `Infinity` while the bucket does not poll. */
   nextInMs(nowMs: number, situation: PollSituation): number {
     const pollInMs = this.#pace.nextInMs(nowMs, situation);
-    return pollInMs === undefined ? Infinity : Math.min(pollInMs, this.dueInMs(nowMs));
+    if (pollInMs === undefined) return Infinity;
+    const claimInMs = this.#postponed ? Math.max(0, this.#postponed.atMs - nowMs) : pollInMs;
+    return Math.min(claimInMs, this.dueInMs(nowMs));
   }
 
   wakeIfDue(nowMs: number, situation: PollSituation): void {
-    if (this.nextInMs(nowMs, situation) === 0) this.#mayHaveWork = true;
+    if (this.nextInMs(nowMs, situation) > 0) return;
+    this.#mayHaveWork = true;
+    if (!this.#postponed) this.#needsFullClaim = true;
   }
 
-  /** Notes that a claim is being sent. */
-  beginPoll(): void {
+  /** Notes that a claim is being sent. Returns true if a small claim is enough. */
+  beginPoll(nowMs: number): boolean {
+    if (this.#needsFullClaim || this.#dueAtMs <= nowMs) this.#smallUntilMs = -Infinity;
+    this.#isSmall = nowMs < this.#smallUntilMs;
+    this.#needsFullClaim = false;
     this.#woken = false;
+    this.#postponed = undefined;
     this.#reportedDueAtMs = Infinity;
+    return this.#isSmall;
   }
 
-  polled(nowMs: number, { found, more, nextDueInMs = Infinity }: PollResult): void {
+  polled(nowMs: number, { count, more, nextDueInMs = Infinity }: PollResult): void {
     this.#hasBacklog = more;
     this.#mayHaveWork = more || this.#woken;
-    this.#pace.polled(nowMs, found);
+    this.#pace.polled(nowMs, count > 0);
+    if (more || count >= FEW_JOBS) this.#smallUntilMs = -Infinity;
+    else if (!this.#isSmall) this.#smallUntilMs = nowMs + this.#fullClaimEveryMs;
+    // A small claim does not look for the next due job, so the known time stays valid.
+    const knownDueAtMs = this.#isSmall ? this.#dueAtMs : this.#reportedDueAtMs;
     // Add one millisecond, because a claim that comes slightly too early would find nothing.
-    if (!more) this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + 1, this.#reportedDueAtMs);
+    if (!more) this.#dueAtMs = Math.min(nowMs + Math.max(0, nextDueInMs) + 1, knownDueAtMs);
   }
 
   /** Returns the current poll state and interval for a snapshot, without changing anything. */

@@ -6,6 +6,7 @@ import { type NewJob } from '../../lib/store/new-job.js';
 import { newJob } from './support.js';
 
 const HOUR = 3_600_000;
+const ticket = expect.any(Number);
 
 function sent(jobs: NewJob[], insertedAgoMs = 0): Omit<Wakeup, 'source'>[] {
   const messages = new ClusterMessages(new NoCoordinator(), 'n');
@@ -38,8 +39,8 @@ describe('wakeLanes', () => {
   });
 
   it('sets `behind` when the commit was late, because the scan cursor may have passed the job', () => {
-    expect(sent([newJob()], 50)).toEqual([{ lane: 'default', priority: 2 }]);
-    expect(sent([newJob()], 150)).toEqual([{ lane: 'default', priority: 2, behind: true }]);
+    expect(sent([newJob()], 50)).toEqual([{ lane: 'default', priority: 2, ticket }]);
+    expect(sent([newJob()], 150)).toEqual([{ lane: 'default', priority: 2, behind: true, ticket }]);
     expect(sent([newJob({ delayMs: 10 })], 150)).toEqual([{ lane: 'default', priority: 2, behind: true }]);
   });
 

@@ -457,12 +457,15 @@ describe('the SQL function enqueue', () => {
       await client.query(`listen ${quoteSchema(channelOf(schema))}`);
       const enqueue = `select ${quoteSchema(schema)}.enqueue`;
       await client.query(`set local ratchet.notify = off; ${enqueue}('job', null, '{"lane":"silent"}')`);
-      await client.query(`${enqueue}('job', null, jsonb_build_object('delay', n)) from generate_series(0, 9) n;
+      await client.query(`${enqueue}('job', null, jsonb_build_object('delay', n / 5 * 60000)) from generate_series(0, 9) n;
                           ${enqueue}('job', null, jsonb_build_object('lane', 'a"b', 'priority', 'high'))`);
-      await until(() => heard.length >= 2);
-      expect(heard).toMatchObject([
-        { kind: 'wakeup', lane: 'default', priority: 2, behind: true },
-        { kind: 'wakeup', lane: 'a"b', priority: 3, behind: true },
+      await until(() => heard.length >= 3);
+      const wakeup = { kind: 'wakeup', source: 'sql enqueue', behind: true };
+      // Only a job that is due has a ticket. All nodes must learn about a delayed job.
+      expect(heard).toEqual([
+        { ...wakeup, lane: 'default', priority: 2, ticket: expect.any(Number) },
+        { ...wakeup, lane: 'default', priority: 2 },
+        { ...wakeup, lane: 'a"b', priority: 3, ticket: expect.any(Number) },
       ]);
     }
   });

@@ -148,7 +148,7 @@ describe('PollPace', () => {
 });
 
 describe('Poll', () => {
-  const short = { found: false, more: false, nextDueInMs: undefined };
+  const short = { count: 0, more: false, nextDueInMs: undefined };
 
   it('wakes when the next job is due', () => {
     const poll = new Poll(DEFAULT);
@@ -165,14 +165,50 @@ describe('Poll', () => {
   it('keeps a wakeup and a due time that arrive while a claim is in flight', () => {
     const poll = new Poll(DEFAULT);
     poll.dueIn(0, 50);
-    poll.beginPoll();
+    poll.beginPoll(0);
     poll.dueIn(0, 300);
     poll.wake();
     poll.polled(100, short);
     expect([poll.dueInMs(100), poll.mayHaveWork]).toEqual([200, true]);
-    poll.beginPoll();
+    poll.beginPoll(100);
     poll.polled(400, short);
     expect([poll.dueInMs(400), poll.mayHaveWork]).toEqual([Infinity, false]);
+  });
+
+  it('moves a postponed claim with each new wakeup, but by no more than two seconds in total', () => {
+    const poll = new Poll(DEFAULT);
+    poll.polled(0, short);
+    for (let nowMs = 0; nowMs < 2_000; nowMs += 50) {
+      poll.postpone(nowMs, 100);
+      expect(poll.nextInMs(nowMs, FREE)).toBe(Math.min(100, 2_000 - nowMs));
+    }
+    poll.wakeIfDue(2_000, FREE);
+    expect([poll.mayHaveWork, poll.beginPoll(2_000), poll.isPostponed]).toEqual([true, true, false]);
+  });
+
+  it('remembers the next due time across a small claim, and sends a full claim at that time', () => {
+    const poll = new Poll(DEFAULT);
+    poll.polled(0, { ...short, nextDueInMs: 300 });
+    poll.wake(true);
+    expect(poll.beginPoll(100)).toBe(true);
+    poll.polled(100, { ...short, count: 1 });
+    expect(poll.dueInMs(100)).toBe(201);
+    poll.wake(true);
+    expect(poll.beginPoll(301)).toBe(false);
+  });
+
+  it.each<[string, number, (poll: Poll) => void]>([
+    ['any other wakeup', 1, (poll) => poll.wake()],
+    ['a poll', 600, (poll) => poll.wakeIfDue(600, FREE)],
+    ['a claim that left jobs', 1, (poll) => poll.polled(0, { ...short, more: true })],
+    ['a claim of many jobs', 1, (poll) => poll.polled(0, { ...short, count: 10 })],
+    ['ten seconds', 10_000, () => {}],
+  ])('sends a full claim after %s, also if the first try fails', (_, nowMs, happen) => {
+    const poll = new Poll(DEFAULT);
+    poll.polled(0, short);
+    happen(poll);
+    poll.wake(true);
+    expect([poll.beginPoll(nowMs), poll.beginPoll(nowMs)]).toEqual([false, false]);
   });
 
   it('schedules no poll without a free slot or while claiming is not allowed, even if a job is due', () => {

@@ -4,13 +4,14 @@
  */
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
-import type { ClusterMessages } from '../../cluster/cluster-messages.js';
+import { type ClusterMessages, forOneNode } from '../../cluster/cluster-messages.js';
 import { defined } from '../../support/collections/defined.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
+import { FEW_JOBS } from '../../store/exchange.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { JobRecords } from '../../store/job-records.js';
@@ -406,6 +407,10 @@ const MAX_CLOCK_SKEW_MS = 3_600_000;
 
 /** Sends the wakeups for a commit: one for each lane and priority that got a job, with the earliest due time. */
 export function wakeLanes(messages: ClusterMessages, jobs: readonly NewJob[], sinceInsertMs = 0): void {
+  // All nodes must learn about a job that cannot start now, because any of them may be the one that is free later.
+  const isOneNodeEnough =
+    jobs.length <= FEW_JOBS && jobs.every((job) => job.delayMs === 0 && !job.runAt && !job.limits);
+  const forFew = isOneNodeEnough && jobs.length > 0 ? forOneNode() : {};
   const streams = new Map<string, { readonly job: NewJob; dueInMs: number; behind: boolean }>();
   for (const job of jobs) {
     const distance = job.runAt ? job.runAt.getTime() - Date.now() : job.delayMs - sinceInsertMs;
@@ -417,5 +422,9 @@ export function wakeLanes(messages: ClusterMessages, jobs: readonly NewJob[], si
     streams.set(key, stream);
   }
   for (const { job, dueInMs, behind } of streams.values())
-    messages.newWork(job.lane, job.priority, behind ? { behind } : dueInMs > 0 ? { dueInMs } : {});
+    messages.newWork(
+      job.lane,
+      job.priority,
+      behind ? { behind, ...forFew } : dueInMs > 0 ? { dueInMs } : forFew,
+    );
 }

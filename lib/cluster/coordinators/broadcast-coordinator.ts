@@ -1,6 +1,6 @@
 /**
  * The base class of the PostgreSQL, memory and broker coordinators, which apps can extend too. It handles everything
- * that does not depend on the transport: listeners, batching, retries and log lines.
+ * that does not depend on the transport: listeners, validation and log lines. `Publisher` batches and retries.
  */
 import { randomBytes } from 'node:crypto';
 import { defined } from '../../support/collections/defined.js';
@@ -8,9 +8,9 @@ import type { PriorityRank } from '../../jobs/priority.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Throttle } from '../../support/logging/throttle.js';
-import { Alarm, type Clock, inOwnContext, realTime, within } from '../../support/timing/clock.js';
-import { retryDelayMs, type RetryPace } from '../../support/timing/retry.js';
+import { inOwnContext, realTime, within } from '../../support/timing/clock.js';
 import {
+  type Availability,
   ClusterCoordinator,
   type ClusterSignal,
   type CoordinatorHealth,
@@ -18,13 +18,8 @@ import {
   type WakeupHint,
 } from '../../store/cluster-coordinator.js';
 import { Listeners } from '../cluster-messages.js';
-import {
-  type CoordinatorMessage,
-  decode,
-  encode,
-  PendingMessages,
-  readMessage,
-} from './coordinator-message.js';
+import { type CoordinatorMessage, decode, encode, readMessage } from './coordinator-message.js';
+import { Publisher } from './publisher.js';
 
 /** Describes the limits of the transport that a {@link BroadcastCoordinator} uses. */
 export interface BroadcastOptions {
@@ -37,14 +32,12 @@ export interface BroadcastOptions {
   /**
    * The minimum time between two calls of `broadcast`, in milliseconds.
    *
-   * @defaultValue `20`, or `2` if the previous call carried only a single message
+   * @defaultValue none up to 500 messages per second, and up to `20` under heavier load
    */
   readonly intervalMs?: number;
 }
 
 const MAX_BYTES = 64_000;
-const INTERVAL_MS = 20;
-const SINGLE_MESSAGE_INTERVAL_MS = 2;
 /**
  * How long `close` waits for pending messages to be sent. The wait is short, because the transport may be unreachable
  * and no job is lost if the messages are dropped.
@@ -57,7 +50,7 @@ const DISCONNECT_MS = 1_000;
  * channel, a socket or a topic. Your subclass implements `connect`, `broadcast` and `disconnect`. This class does the
  * rest:
  *
- * - It batches messages. The first message is sent immediately, and under load one batch follows every 20 ms.
+ * - It sends each message immediately. Under heavy load, it collects messages for up to 20 ms.
  * - It splits batches to fit `maxBytes`.
  * - It retries while the transport is down, and keeps only a limited number of messages meanwhile.
  * - It validates incoming messages, and catches the errors of listeners.
@@ -89,6 +82,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   readonly #token = randomBytes(8).toString('hex');
   readonly #wakeups = new Listeners<Wakeup>();
   readonly #signals = new Listeners<ClusterSignal>();
+  readonly #availabilities = new Listeners<Availability>();
   readonly #catchUps = new Listeners<undefined>();
   readonly #publisher: Publisher;
   #connected = false;
@@ -100,8 +94,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
     this.#maxBytes = maxBytes;
     this.#publisher = new Publisher({
       clock: realTime,
-      intervalMs: intervalMs ?? INTERVAL_MS,
-      loneIntervalMs: intervalMs ?? SINGLE_MESSAGE_INTERVAL_MS,
+      intervalMs,
       send: (messages) => this.#send(messages),
       onFault: (error) =>
         this.#log.warn(
@@ -141,6 +134,14 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
 
   override publish(signal: ClusterSignal): void {
     this.#publish(signal);
+  }
+
+  override announceAvailability(availability: Availability): void {
+    this.#publish({ kind: 'availability', ...availability });
+  }
+
+  override registerAvailabilityListener(listener: (availability: Availability) => void): () => void {
+    return this.#register(this.#availabilities, listener);
   }
 
   override registerWakeupListener(listener: (wakeup: Wakeup) => void): () => void {
@@ -206,8 +207,10 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
 
   #emit(message: CoordinatorMessage): void {
     if (message.kind === 'wakeup') {
-      const { lane, priority, source, dueInMs, behind } = message;
-      this.#wakeups.emit(defined({ lane, priority, source, dueInMs, behind }));
+      const { lane, priority, source, dueInMs, behind, ticket } = message;
+      this.#wakeups.emit(defined({ lane, priority, source, dueInMs, behind, ticket }));
+    } else if (message.kind === 'availability') {
+      this.#availabilities.emit(message);
     } else {
       this.#signals.emit(message);
     }
@@ -233,121 +236,6 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
       DISCONNECT_MS,
       Promise.resolve().then(() => this.disconnect()),
     );
-  }
-}
-
-export interface PublisherParts {
-  /** Sends messages to the other processes. Rejects if the messages may not have been delivered. */
-  readonly send: (messages: readonly CoordinatorMessage[]) => Promise<void>;
-  readonly clock: Clock;
-  /** The minimum time from one send to the next, in milliseconds. */
-  readonly intervalMs: number;
-  /**
-   * Replaces `intervalMs` after a send that carried a single message. With so little traffic, a longer wait would not
-   * produce larger batches. Defaults to `intervalMs`.
-   */
-  readonly loneIntervalMs?: number;
-  /** Called at the first of several consecutive failures. `onRecovered` is called when a send succeeds again. */
-  readonly onFault: (error: unknown) => void;
-  readonly onRecovered: () => void;
-}
-
-const RETRIES: RetryPace = { firstMs: 200, maxMs: 10_000, jitter: 0.5 };
-
-/**
- * Sends pending messages in batches. The first message is sent at the end of the current tick, and after that at most
- * one batch per interval. Sends never overlap, and a failed send is retried with a growing delay.
- *
- * The states are:
- * - `idle`: nothing is pending.
- * - `soon`: a send is scheduled for the end of the tick.
- * - `sending`: a send is in flight.
- * - `resting`: the publisher waits for the end of the interval or of the retry delay.
- * - `closed`: new messages are ignored.
- */
-export class Publisher {
-  readonly #parts: PublisherParts;
-  readonly #pending = new PendingMessages();
-  #state: 'idle' | 'soon' | 'sending' | 'resting' | 'closed' = 'idle';
-  #sending: Promise<void> = Promise.resolve();
-  #failures = 0;
-  /** The number of messages that were added since the last send. */
-  #added = 0;
-  readonly #restEnd: Alarm;
-
-  constructor(parts: PublisherParts) {
-    this.#parts = parts;
-    this.#restEnd = new Alarm(parts.clock);
-  }
-
-  /** Queues a message for the next send. Never throws and never waits. */
-  add(message: CoordinatorMessage): void {
-    if (this.#state === 'closed') return;
-    this.#pending.add(message, this.#parts.clock.monotonicMs());
-    this.#added += 1;
-    if (this.#state !== 'idle') return;
-    this.#state = 'soon';
-    // Wait for the end of the tick, so that other messages of this tick join the batch. For example, one `enqueueMany`
-    // can wake several lanes.
-    void Promise.resolve().then(() => inOwnContext(() => this.#send()));
-  }
-
-  /**
-   * Makes a last attempt to send the pending messages, and resolves when that attempt ends. Never rejects, but has no
-   * timeout of its own.
-   */
-  async close(): Promise<void> {
-    if (this.#state === 'closed') return this.#sending;
-    this.#restEnd.clear();
-    const inFlight = this.#sending;
-    this.#state = 'closed';
-    this.#sending = inFlight.then(() => this.#attempt()).then(() => undefined);
-    await this.#sending;
-  }
-
-  #send(): void {
-    if (this.#state === 'closed') return;
-    this.#state = 'sending';
-    const { clock, intervalMs: usualMs, loneIntervalMs = usualMs } = this.#parts;
-    const intervalMs = this.#added > 1 ? usualMs : loneIntervalMs;
-    this.#added = 0;
-    const startedMs = clock.monotonicMs();
-    this.#sending = this.#attempt().then((waitMs) => {
-      if (this.#state === 'closed') return;
-      this.#rest(waitMs ?? Math.max(0, intervalMs - (clock.monotonicMs() - startedMs)), waitMs !== undefined);
-    });
-  }
-
-  /**
-   * Sends the pending messages once. Returns the retry delay in milliseconds if the send failed, and otherwise
-   * `undefined`.
-   */
-  async #attempt(): Promise<number | undefined> {
-    const { clock, send, onFault, onRecovered: onMended } = this.#parts;
-    const messages = this.#pending.take(clock.monotonicMs());
-    if (messages.length === 0) return undefined;
-    try {
-      await send(messages);
-      if (this.#failures > 0) onMended();
-      this.#failures = 0;
-      return undefined;
-    } catch (error) {
-      this.#pending.putBack(messages, clock.monotonicMs());
-      if (this.#failures === 0) onFault(error);
-      this.#failures += 1;
-      return retryDelayMs(RETRIES, this.#failures);
-    }
-  }
-
-  #rest(ms: number, failed: boolean): void {
-    this.#state = 'resting';
-    // A retry timer must not keep the process alive while the transport is unreachable.
-    this.#restEnd.set(ms, () => this.#rested(), { background: failed });
-  }
-
-  #rested(): void {
-    this.#state = 'idle';
-    if (this.#pending.size > 0) this.#send();
   }
 }
 

@@ -4,11 +4,21 @@
  */
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
 import type { PriorityRank } from '../../jobs/priority.js';
-import type { ClusterSignal, JobSignal, Wakeup, WakeupHint } from '../../store/cluster-coordinator.js';
+import type {
+  Availability,
+  ClusterSignal,
+  JobSignal,
+  Wakeup,
+  WakeupHint,
+} from '../../store/cluster-coordinator.js';
 import { splitBySize } from '../../support/collections/split-by-size.js';
+import { MAX_TICKET } from '../cluster-messages.js';
 
-/** A wakeup or a signal that one process sends to the other processes. */
-export type CoordinatorMessage = ({ readonly kind: 'wakeup' } & Wakeup) | ClusterSignal;
+/** A message that one process sends to the other processes. */
+export type CoordinatorMessage = ({ readonly kind: 'wakeup' } & Wakeup) | Notice;
+
+/** Any message other than a wakeup. */
+type Notice = ClusterSignal | ({ readonly kind: 'availability' } & Availability);
 
 /** The content of one string on the transport: the sender and a batch of messages. */
 export interface Envelope {
@@ -62,7 +72,8 @@ export function decode(text: string): Envelope | undefined {
  * invalid.
  */
 export function readMessage(value: unknown): CoordinatorMessage | undefined {
-  const { kind, lane, priority, source, dueInMs, behind, jobId, claimSeq } = fieldsOf(value);
+  const { kind, lane, priority, source, dueInMs, behind, ticket, group, hasFreeSlots, jobId, claimSeq } =
+    fieldsOf(value);
   if (!isText(source, SOURCE_LENGTH)) return undefined;
   if (kind === 'wakeup') {
     if (!isText(lane, JOB_LIMITS.laneLength) || !isRank(priority)) return undefined;
@@ -73,7 +84,12 @@ export function readMessage(value: unknown): CoordinatorMessage | undefined {
       source,
       ...(typeof dueInMs === 'number' && dueInMs > 0 ? { dueInMs } : {}),
       ...(behind === true ? { behind } : {}),
+      ...(isTicket(ticket) ? { ticket } : {}),
     };
+  }
+  if (kind === 'availability') {
+    if (!isText(lane, JOB_LIMITS.laneLength) || !isText(group, ID_LENGTH)) return undefined;
+    return { kind, source, lane, group, hasFreeSlots: hasFreeSlots === true };
   }
   if (kind === 'hungry') return isText(lane, JOB_LIMITS.laneLength) ? { kind, source, lane } : undefined;
   if (!isSignalKind(kind) || !isText(jobId, ID_LENGTH)) return undefined;
@@ -90,6 +106,10 @@ function isSignalKind(kind: unknown): kind is JobSignal['kind'] {
 
 function isText(value: unknown, maxLength: number): value is string {
   return typeof value === 'string' && value.length > 0 && value.length <= maxLength;
+}
+
+function isTicket(value: unknown): value is number {
+  return typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= MAX_TICKET;
 }
 
 function isRank(value: unknown): value is PriorityRank {
@@ -109,6 +129,7 @@ interface PendingWakeup extends Omit<Wakeup, keyof WakeupHint> {
    */
   readonly dueAtMs: number;
   readonly behind: boolean;
+  readonly ticket: number | undefined;
 }
 
 /**
@@ -117,7 +138,7 @@ interface PendingWakeup extends Omit<Wakeup, keyof WakeupHint> {
  */
 export class PendingMessages {
   #wakeups = new Map<string, PendingWakeup>();
-  #signals = new Map<string, ClusterSignal>();
+  #signals = new Map<string, Notice>();
 
   get size(): number {
     return this.#wakeups.size + this.#signals.size;
@@ -155,8 +176,8 @@ export class PendingMessages {
   }
 }
 
-function keyOf(signal: ClusterSignal): string {
-  if (signal.kind === 'hungry') return `${signal.kind} ${signal.lane}`;
+function keyOf(signal: Notice): string {
+  if (signal.kind === 'hungry' || signal.kind === 'availability') return `${signal.kind} ${signal.lane}`;
   return `${signal.kind} ${signal.jobId} ${signal.claimSeq ?? ''}`;
 }
 
@@ -168,10 +189,10 @@ function put<Value>(into: Map<string, Value>, key: string, value: Value): void {
 }
 
 function pendingOf(
-  { lane, priority, source, dueInMs = 0, behind = false }: Wakeup,
+  { lane, priority, source, dueInMs = 0, behind = false, ticket }: Wakeup,
   nowMs: number,
 ): PendingWakeup {
-  return { lane, priority, source, behind, dueAtMs: dueInMs > 0 ? nowMs + dueInMs : 0 };
+  return { lane, priority, source, behind, ticket, dueAtMs: dueInMs > 0 ? nowMs + dueInMs : 0 };
 }
 
 function mergeWakeups(earlier: PendingWakeup | undefined, later: PendingWakeup): PendingWakeup {
@@ -181,11 +202,12 @@ function mergeWakeups(earlier: PendingWakeup | undefined, later: PendingWakeup):
     priority: earlier.priority > later.priority ? earlier.priority : later.priority,
     dueAtMs: Math.min(earlier.dueAtMs, later.dueAtMs),
     behind: earlier.behind || later.behind,
+    ticket: earlier.ticket === undefined ? undefined : later.ticket,
   };
 }
 
 function messageOf(
-  { lane, priority, source, dueAtMs, behind }: PendingWakeup,
+  { lane, priority, source, dueAtMs, behind, ticket }: PendingWakeup,
   nowMs: number,
 ): CoordinatorMessage {
   const dueInMs = Math.ceil(dueAtMs - nowMs);
@@ -196,5 +218,6 @@ function messageOf(
     source,
     ...(dueInMs > 0 ? { dueInMs } : {}),
     ...(behind ? { behind } : {}),
+    ...(ticket === undefined ? {} : { ticket }),
   };
 }

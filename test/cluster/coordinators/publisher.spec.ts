@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from '@jest/globals';
-import { Publisher } from '../../../lib/cluster/coordinators/broadcast-coordinator.js';
+import { Publisher } from '../../../lib/cluster/coordinators/publisher.js';
 import { type CoordinatorMessage } from '../../../lib/cluster/coordinators/coordinator-message.js';
 import { FakeClock, settled } from '../../support/fake-clock.js';
 
@@ -13,10 +13,9 @@ class Bench {
   answer: () => Promise<void> = () => Promise.resolve();
   readonly publisher: Publisher;
 
-  constructor(pace: { loneIntervalMs?: number } = {}) {
+  constructor(pace: { intervalMs?: number } = { intervalMs: 20 }) {
     this.publisher = new Publisher({
       clock: this.clock,
-      intervalMs: 20,
       ...pace,
       send: (messages) => {
         this.sent.push(messages.map((message) => ('lane' in message ? message.lane : message.jobId)));
@@ -53,7 +52,7 @@ describe('Publisher', () => {
     expect(bench.sent).toEqual([['b', 'a']]);
   });
 
-  it('sends at most once in 20 ms, and loses no message', async () => {
+  it('with a fixed interval, sends at most once in that time, and loses no message', async () => {
     await bench.add('a');
     await bench.add('b');
     await bench.pass(19);
@@ -67,20 +66,29 @@ describe('Publisher', () => {
     expect(bench.sent).toHaveLength(3);
   });
 
-  it('pauses only briefly after a single message, but for the full interval after several merged messages', async () => {
-    bench = new Bench({ loneIntervalMs: 2 });
-    await bench.add('a');
-    for (const [restMs, ...lanes] of [
-      [2, 'b', 'b'],
-      [20, 'c'],
-      [2, 'd'],
-    ] as const) {
-      await bench.add(...lanes);
-      await bench.pass(restMs - 1);
-      expect(bench.sent.flat()).not.toContain(lanes[0]);
-      await bench.pass(1);
-      expect(bench.sent.at(-1)).toEqual([lanes[0]]);
+  it('sends each of 300 messages a second at once', async () => {
+    bench = new Bench({});
+    for (let count = 1; count <= 300; count += 1) {
+      await bench.add('a');
+      expect(bench.sent).toHaveLength(count);
+      // Three messages arrive together every 10 ms.
+      if (count % 3 === 0) bench.clock.advance(10);
     }
+  });
+
+  it('sends once in 20 ms during a flood of messages, and at once again afterwards', async () => {
+    bench = new Bench({});
+    for (let ms = 0; ms < 400; ms += 1) {
+      if (ms === 200) bench.sent.length = 0;
+      await bench.add(...Array<string>(10).fill('a'));
+      bench.clock.advance(1);
+      await settled();
+    }
+    expect(bench.sent).toHaveLength(10);
+    await bench.pass(1_000);
+    await bench.add('b');
+    await bench.add('c');
+    expect(bench.sent.slice(-2)).toEqual([['b'], ['c']]);
   });
 
   it('does not start a send while another send is in progress', async () => {

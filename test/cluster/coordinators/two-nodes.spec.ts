@@ -9,10 +9,12 @@ import {
   JobScheduler,
   RatchetModule,
 } from 'nestjs-ratchet';
-import { EngineEvents } from '../../../lib/events/engine-events.js';
+import { DebugPoints, EngineEvents } from '../../../lib/events/engine-events.js';
+import { ClusterMessages } from '../../../lib/cluster/cluster-messages.js';
 import { Apps } from '../../module/app.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { LISTENERS } from './postgres-fixture.js';
+import { holdAt } from '../../support/engine-node.js';
 import { pollOption } from '../../support/poll.js';
 
 const Mail = defineJob<{ readonly n: number }>('mail.send', { lane: 'mail' });
@@ -56,8 +58,8 @@ function boot(options: object, providers: (typeof MailJobs)[] = []): Promise<Tes
 }
 
 /** A node with the handlers, that listens. */
-async function listeningNode(): Promise<TestingModule> {
-  const app = await boot({}, [MailJobs]);
+async function listeningNode(options = {}): Promise<TestingModule> {
+  const app = await boot(options, [MailJobs]);
   const up = eventsOf(app).next('coordinator', ({ state }) => state === 'up');
   if (app.get(ClusterCoordinator).health().state !== 'connected') await up;
   return app;
@@ -127,5 +129,68 @@ describe('a job that is enqueued on one node and run by another', () => {
     expect((await down).detail).toMatch(/./);
     await enqueuer.get(JobScheduler).enqueue(Mail, { n: 1 });
     await started;
+  });
+});
+
+describe('a steady stream of jobs from another process to three nodes', () => {
+  /** Starts the nodes, and runs jobs until each node has announced its free slots to the others. */
+  async function cluster(options = {}) {
+    const nodes = [await listeningNode(options), await listeningNode(options), await listeningNode(options)];
+    const scheduler = (await boot({ worker: false })).get(JobScheduler);
+    const pairs = new Set<string>();
+    nodes.forEach((node, index) =>
+      node
+        .get(ClusterMessages, { strict: false })
+        .onAvailability(({ source }) => pairs.add(`${index}${source}`)),
+    );
+    /** Enqueues a job, and resolves to the node that runs it. */
+    const run = async (): Promise<TestingModule> => {
+      const started = new Promise<TestingModule>((resolve) => {
+        for (const node of nodes) node.get(MailJobs).onMail = () => resolve(node);
+      });
+      await scheduler.enqueue(Mail, { n: 1 });
+      return started;
+    };
+    while (pairs.size < 6) await run();
+    return { nodes, scheduler, run };
+  }
+
+  it('costs about one claim for each job, and reaches every node', async () => {
+    const { nodes, run } = await cluster();
+    let claims = 0;
+    for (const node of nodes) eventsOf(node).on('round_trip', ({ wanted }) => (claims += Math.sign(wanted)));
+    const runners = new Set<TestingModule>();
+    for (let n = 0; n < ENQUEUES; n += 1) runners.add(await run());
+    expect(runners.size).toBe(3);
+    // On a busy machine, a job can take so long that a second node steps in.
+    expect(claims / ENQUEUES).toBeLessThan(2);
+  });
+
+  it('goes on without a poll while two of the nodes hang', async () => {
+    const { nodes, run } = await cluster();
+    const holds = nodes
+      .slice(1)
+      .map((node) => holdAt(node.get(DebugPoints, { strict: false }), 'claim.sending'));
+    let ranOnFirst = 0;
+    try {
+      for (let n = 0; n < 8; n += 1) if ((await run()) === nodes[0]) ranOnFirst += 1;
+    } finally {
+      for (const { goOn } of holds) goOn();
+    }
+    // Each of the other nodes may have had one claim in flight before it hung.
+    expect(ranOnFirst).toBeGreaterThanOrEqual(6);
+  });
+
+  it('fills the slots of all nodes without a poll', async () => {
+    const { nodes, scheduler } = await cluster({ concurrency: 2 });
+    let running = 0;
+    const full = new Promise<void>((resolve) => {
+      for (const node of nodes) node.get(MailJobs).onEndless = () => (running += 1) === 6 && resolve();
+    });
+    const jobs = await scheduler.enqueueMany(Endless, Array(4).fill({ payload: undefined }));
+    const more = [await scheduler.enqueue(Endless), await scheduler.enqueue(Endless)];
+    await full;
+    expect(running).toBe(6);
+    for (const { id } of [...jobs, ...more]) await scheduler.cancel(id);
   });
 });

@@ -1,7 +1,11 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import pg from 'pg';
 import { READ_AHEAD } from '../../../lib/stores/postgres/exchange/claim.js';
-import { lockBucket } from '../../../lib/stores/postgres/exchange/exchange.js';
+import {
+  exchangeParameters,
+  lockBucket,
+  smallClaimStatement,
+} from '../../../lib/stores/postgres/exchange/exchange.js';
 import { insertClaimed, insertClaimedChildren } from '../../../lib/stores/postgres/insert/insert-claimed.js';
 import { insertRows, parentParameters } from '../../../lib/stores/postgres/insert/insert-jobs.js';
 import { type Statement } from '../../../lib/stores/postgres/sql.js';
@@ -181,7 +185,13 @@ async function faultsOf(on: pg.Client, { call, by, mostBlocks }: Case): Promise<
   return faults.map((fault) => `${call.name}: ${fault}`);
 }
 
-const everything = (): Case[] => [...claims(), ...aboutClaims(LOST)];
+function smallClaim(): Case {
+  const statement = smallClaimStatement(SCHEMA);
+  const values = exchangeParameters(wholeRequest(bucket, { want: 24 }), 0, statement);
+  return { call: { ...statement, values }, by: ['ctid', 'job_claim'], mostBlocks: 1500 };
+}
+
+const everything = (): Case[] => [...claims(), smallClaim(), ...aboutClaims(LOST)];
 
 async function expectCheap(cases: readonly Case[], on = client): Promise<void> {
   const faults: string[] = [];

@@ -26,6 +26,7 @@ import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.
 import { checkPart, claimPart, markPart, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';
 import { KIND, PROGRESS, settlePart, STEPS_KIND, succeedPart, TO_WAIT } from './settle.js';
+import { allowsSmallClaim, smallClaim } from './small-claim.js';
 
 /** Sends the requests that claim jobs and record outcomes. Claims and outcomes use separate connections. */
 export class HotPath {
@@ -41,7 +42,8 @@ export class HotPath {
     const request = given.settle.length + given.progress.length > 0 ? await this.#storable(given) : given;
     const { recentWrites } = this.session;
     recentWrites.settling(request.settle);
-    const answer = decodeExchange(request, await this.#send(request));
+    const small = allowsSmallClaim(request) ? await this.#sendSmallClaim(request) : [];
+    const answer = decodeExchange(request, small.length > 0 ? small : await this.#send(request));
     recentWrites.settled(request.settle, answer);
     recentWrites.claimed(answer.claimed);
     return answer;
@@ -68,6 +70,14 @@ export class HotPath {
     const claimed = decodeClaimedJobs(row?.['jobs'], bucket.lane);
     session.recentWrites.claimed(claimed);
     return claimed;
+  }
+
+  #sendSmallClaim(request: ExchangeRequest): Promise<Row[]> {
+    const { session } = this;
+    return session.engine.loops.claim(() => {
+      const statement = session.statement(smallClaimStatement) as ExchangeStatement;
+      return [{ statement, parameters: exchangeParameters(request, session.offsetMs, statement) }];
+    });
   }
 
   #send(request: ExchangeRequest): Promise<Row[]> {
@@ -215,6 +225,11 @@ const BUCKET_LOCK = 'for share of b';
 export const lockBucket: MakeStatement = (schema) => ({
   name: 'ratchet-lock-bucket',
   text: `select from ${schema}.bucket b where b.id = $1::uuid and b.epoch = $2::int ${BUCKET_LOCK}`,
+});
+
+export const smallClaimStatement = (schema: string): ExchangeStatement => ({
+  name: 'ratchet-exchange-small-claim',
+  ...numbered(smallClaim(schema, NOW)),
 });
 
 export function exchangeStatement(schema: string, shape: ExchangeShape): ExchangeStatement {

@@ -200,12 +200,13 @@ const INSERT_WITH_BUSINESS_KEY = `
 /**
  * The message has the format of cluster/coordinators/coordinator-message.ts, and the channel is that of `channelOf`.
  *
- * The message depends only on the lane and the priority, so PostgreSQL merges the messages of a transaction. It has no due
+ * The message has no part that is specific to the job, so PostgreSQL merges the messages of a transaction. For that reason,
+ * the ticket of a job that is due comes from the transaction's id. The message has no due
  * time, because the time of the commit is unknown here: the woken nodes get the next due time from their claims. For the
  * same reason, the message always says that the job may be `behind` the position that claims have reached.
  */
 const WAKE = `
-create or replace function $schema$._enqueue_wake(lane text, priority smallint) returns void language plpgsql ${IN_SCHEMA} as $ratchet$
+create or replace function $schema$._enqueue_wake(lane text, priority smallint, is_due boolean) returns void language plpgsql ${IN_SCHEMA} as $ratchet$
 declare
   channel text := 'ratchet:' || current_schema();
   bytes constant bytea := convert_to(channel, 'UTF8');
@@ -218,8 +219,8 @@ begin
             || left(encode(sha256(convert_to(current_schema(), 'UTF8')), 'hex'), 8);
   end if;
   perform pg_notify(channel, format(
-    '{"v":1,"from":"sql","messages":[{"kind":"wakeup","lane":%s,"priority":%s,"source":"sql enqueue","behind":true}]}',
-    to_json(lane), priority));
+    '{"v":1,"from":"sql","messages":[{"kind":"wakeup","lane":%s,"priority":%s,"source":"sql enqueue","behind":true%s}]}',
+    to_json(lane), priority, case when is_due then ',"ticket":' || (pg_current_xact_id()::text::bigint & 2147483647)::text end));
 end
 $ratchet$;
 `;
@@ -268,7 +269,7 @@ ${CHECK_PRIORITY}
   if payload_bytes > ${INLINE_PAYLOAD_BYTES} then
     insert into job_payload (job_id, payload) values (new_job.id, job_payload);
   end if;
-  if notifies then perform _enqueue_wake(new_job.lane, new_job.priority); end if;
+  if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, new_job.scheduled_at <= clock_timestamp()); end if;
   return new_job.id;
 end
 $ratchet$;

@@ -1,0 +1,52 @@
+/**
+ * Builds the SQL of a small claim, which `HotPath` tries first when a wakeup has announced only a few new jobs.
+ * Starting the full statement of claim.ts costs the server far more than claiming one job does.
+ *
+ * The small claim takes either all due jobs or none, so it needs no claim order. It leaves out suspects (jobs that were
+ * running in repeated crashes) and the next due time. Other wakeups announce those, and lead to a full claim.
+ */
+import { type ExchangeRequest, FEW_JOBS } from '../../../store/exchange.js';
+import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../failover/generation.js';
+import { STATUS } from '../job-codes.js';
+import { runnable } from '../sql.js';
+import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
+
+/**
+ * Returns true if a request can try the small claim. That claim reads the index from its start and without a limit, so
+ * there must be no dead entries to skip (`floors`), and no jobs that this node cannot run (`readAll`).
+ */
+export function allowsSmallClaim(request: ExchangeRequest): boolean {
+  const { expectsFew, want, readAll, floors, only, settle, progress, check } = request;
+  const onlyClaims = settle.length + progress.length === 0 && !check && !only;
+  return (
+    expectsFew === true && want > 0 && onlyClaims && readAll === true && Object.keys(floors).length === 0
+  );
+}
+
+/**
+ * Returns the statement, with the named parameters of exchange.ts. It returns no row if the full claim must decide:
+ * when more jobs are due than it may take, or when the bucket is not active or its lane is paused.
+ */
+export function smallClaim(schema: string, now: string): string {
+  const max = `least(@free::int, ${FEW_JOBS})`;
+  return `with due as materialized (
+  select array(select d.ctid from unnest(@priorities::smallint[]) as t (p) cross join lateral (
+                 select j.ctid from ${schema}.job j
+                  where j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = @lane::text and j.priority = t.p
+                    and j.scheduled_at <= ${now} and ${runnable('j', '@handlers', '@versions')}
+                  order by j.lane, j.priority, j.scheduled_at, j.id limit ${FEW_JOBS + 1} for update skip locked) d) as places
+    from ${schema}.bucket b
+   where b.id = @bucket::uuid and b.epoch = @epoch::int and b.status = 'active'
+     and not exists (select from ${schema}.lane l where l.name = @lane::text and l.paused_at is not null)
+     for share of b
+),
+claimed as (
+  update ${schema}.job j
+     set status = ${STATUS.running}, claim_seq = ${nextClaimSeq('j.claim_seq', CHECKED_GENERATION)}, bucket = @bucket::uuid,
+         begun_at = ${now}, executions = j.executions + 1
+   where j.ctid = any ((select places from due where cardinality(places) <= ${max})::tid[])
+  returning ${claimedJob(largePayload(schema))} as job
+)
+select 'active' as status, (select ${claimedJobs('job', now)} from claimed) as jobs
+  from due where cardinality(places) <= ${max} and ${requireGeneration(schema)}`;
+}
