@@ -1,14 +1,14 @@
 /**
  * Installs the packed tarball into the apps of test/fixtures (each with the versions of its own lock file), compiles them
  * against its typings, and runs them on a real database: as they are, bundled, and under jest and vitest.
- * Needs `npm run build` before, and the registry.
+ * Needs the registry. It makes a build of its own and never reads `dist`, so the package check can run at the same time.
  */
 import { existsSync } from 'node:fs';
 import { chmod, cp, mkdtemp, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import pg from 'pg';
-import { startEmbeddedPostgres } from '../dist/stores/postgres/embedded/index.js';
 import { Checks, pack, ROOT, run } from './packed.mjs';
 
 const EXPECTED = Array(2)
@@ -25,11 +25,11 @@ const TSC = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc');
 const BUNDLERS = ['esbuild', 'webpack', 'rspack'];
 
 const home = await mkdtemp(join(tmpdir(), 'ratchet-fixtures-'));
+const checkout = join(home, 'checkout');
 const checks = new Checks();
 
 /** As `npm install git+https://…` gets it: from sources without `dist`. */
 async function packSources() {
-  const checkout = join(home, 'checkout');
   for (const name of [
     'lib',
     'page',
@@ -194,6 +194,9 @@ async function toolsOfNest12(folder, env) {
 try {
   await chmod(home, 0o755);
   const tarball = await packSources();
+  const { startEmbeddedPostgres } = await import(
+    pathToFileURL(join(checkout, 'dist/stores/postgres/embedded/index.js')).href
+  );
   const server = await startEmbeddedPostgres({ dataDir: join(home, 'postgres') });
   const ends = await Promise.allSettled([
     tryFixture('nest11', tarball, server.url, toolsOfNest11),
