@@ -144,6 +144,12 @@ export interface ExchangeRequest {
    */
   readonly expectsFew?: boolean;
   /**
+   * True if the worker has not called `LimitStore.admit` before this claim. The store must then claim nothing if that
+   * call could claim a job, and must set `nextAdmissionInMs` in its reply. Only sent to stores with
+   * {@link JobStoreFeatures.admissionCheck}.
+   */
+  readonly checkAdmission?: boolean;
+  /**
    * @deprecated Workers no longer send this field, which claimed jobs for the node's buffer and recorded when they
    * started. Use `wantAhead`.
    */
@@ -216,6 +222,11 @@ export interface ExchangeAnswer {
    * needs a free slot and may not wait in the node's buffer.
    */
   readonly nextDueInMs: number | undefined;
+  /**
+   * For a request with `checkAdmission`, the milliseconds until the worker should call `LimitStore.admit`. 0 means now,
+   * and that nothing was claimed. Absent if none of the bucket's jobs waits for a limit.
+   */
+  readonly nextAdmissionInMs?: number;
 }
 
 /** Up to this many new jobs count as few: one node is woken for them, and it tries a cheaper claim. */

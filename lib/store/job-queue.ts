@@ -77,6 +77,11 @@ export interface QueueFeatures {
    */
   readonly claimAhead?: boolean;
   /**
+   * True if the store supports the request field `checkAdmission`. Otherwise a node that has handlers with limits calls
+   * `LimitStore.admit` before every claim.
+   */
+  readonly admissionCheck?: boolean;
+  /**
    * True if the store tracks how long a job has been reporting that a service is down. It must store the `outage` flag
    * of an outcome, and return `outageMs` with later claims. Otherwise an error with `retryAfter` is an ordinary
    * failure.

@@ -255,6 +255,11 @@ export interface JobStoreFeatures {
    * `check`). When the store rescues a prefetched job, it must count an execution, because the job may have started.
    */
   readonly claimAhead?: boolean;
+  /**
+   * True if the store supports the request field `checkAdmission`. Otherwise a node that has handlers with limits calls
+   * `LimitStore.admit` before every claim.
+   */
+  readonly admissionCheck?: boolean;
   /** True if the store supports the filter `errorGroups`. Otherwise a query with that filter is rejected. */
   readonly errorGroups?: boolean;
   /**

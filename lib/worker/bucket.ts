@@ -106,6 +106,11 @@ export class WorkerBucket {
    * slots stayed empty last time. The next claim of jobs with limits may then use all slots.
    */
   leftSlotsUnused = false;
+  /**
+   * The time from which a job with limits can probably start. Until then, the bucket sends no admission before its
+   * claims. A wrong guess only costs a round trip, because such a claim takes nothing if an admission is needed.
+   */
+  admissionDueAtMs = -Infinity;
   /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
   readonly #lackingPermits = new Set<ClaimedJob>();
   readonly #idleWaiters = new Waiters();
@@ -333,6 +338,8 @@ export class WorkerBucket {
    */
   wake({ dueInMs = 0, behind, ticket }: WakeupHint = {}, stepInMs = 0): void {
     if (behind) this.cursors.behind();
+    // Only wakeups for jobs without limits have a ticket.
+    if (dueInMs <= 0 && ticket === undefined) this.admissionDueAtMs = -Infinity;
     if (dueInMs > 0) this.poll.dueIn(this.parts.clock.monotonicMs(), dueInMs);
     else if (stepInMs > 0) this.poll.postpone(this.parts.clock.monotonicMs(), stepInMs);
     else this.poll.wake(ticket !== undefined);

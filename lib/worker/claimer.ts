@@ -38,7 +38,7 @@ export const MAX_JOBS_PER_CLAIM = 1_000;
 const MAX_ADMISSION_AGE_MS = 4_500;
 
 export interface ClaimerParts extends NodeBasics {
-  readonly queue: Pick<JobQueue, 'insertClaimed'>;
+  readonly queue: Pick<JobQueue, 'insertClaimed' | 'features'>;
   readonly exchanger: Pick<JobQueue, 'exchange'>;
   readonly handlers: HandlerRegistry;
   readonly limits: NodeLimits;
@@ -208,12 +208,12 @@ export class Claimer extends Loop {
   }
 
   /**
-   * Claims up to `want` jobs for free slots and `wantAhead` jobs for the buffer. A node with limits sends two requests.
-   * The first (the admission) claims jobs with limits, but leaves slots free for jobs without limits that should run
-   * earlier. The second request fills those slots.
+   * Claims up to `want` jobs for free slots and `wantAhead` jobs for the buffer. If a job with limits can probably start,
+   * this takes two requests. The first (the admission) claims jobs with limits, but leaves slots free for jobs without
+   * limits that should run earlier. The second request fills those slots.
    */
   async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
-    const { suspects, limits, clock } = this.parts;
+    const { suspects, limits, clock, queue } = this.parts;
     const { poll, cursors, buffer } = bucket;
     const { generation, ...from } = cursors.inUse();
     bucket.beginRequest(want, wantAhead > 0);
@@ -230,15 +230,27 @@ export class Claimer extends Loop {
       });
     };
 
-    const admits = limits.isActive && limits.mayAdmit && bucket.mayAdmit;
+    const mayAdmit = limits.isActive && limits.mayAdmit && bucket.mayAdmit;
+    const isAdmissionDue = bucket.hasUnconfirmedStarts || bucket.admissionDueAtMs <= clock.monotonicMs();
+    const admits = mayAdmit && (isAdmissionDue || !queue.features?.admissionCheck);
+    const checkAdmission = mayAdmit && !admits;
     const admission = admits ? await this.#admit(bucket, asked) : undefined;
     const rest = admits ? admission && remainingRequest(admission, asked) : asked;
     const admitted = admission?.claimed.length ?? 0;
     if (rest && bucket.state === 'serving') {
-      await this.#send(bucket, rest, this.#exchange, ({ claimed, nextDueInMs, owned, paused }) => {
+      const request = checkAdmission ? { ...rest, checkAdmission } : rest;
+      await this.#send(bucket, request, this.#exchange, (answer, nowMs) => {
+        const { claimed, nextDueInMs, nextAdmissionInMs, owned, paused } = answer;
+        if (checkAdmission) bucket.admissionDueAtMs = nowMs + (nextAdmissionInMs ?? Infinity);
+        // The store has claimed nothing. The poll stays open, so the next round of the loop sends the admission.
+        if (nextAdmissionInMs === 0) return;
         const isShort = claimed.length < rest.want + rest.wantAhead && nextDueInMs !== 0;
         const isCutOff = nextDueInMs === 0 || admission?.cutOff === true;
-        noteResult(admitted + claimed.length, isCutOff, sooner(nextDueInMs, admission?.nextDueInMs));
+        noteResult(
+          admitted + claimed.length,
+          isCutOff,
+          sooner(nextDueInMs, admission?.nextDueInMs ?? nextAdmissionInMs),
+        );
         bucket.leftSlotsUnused = isShort && admission?.nextDueInMs === 0;
         bucket.accept(claimed);
         // The queries that follow a claim would cost more than a small claim itself. The next full claim starts them.
@@ -259,7 +271,9 @@ export class Claimer extends Loop {
     const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, bucket.leftSlotsUnused);
     const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
-    return this.#send(bucket, asked, admit, ({ claimed, counted }, nowMs) => {
+    bucket.admissionDueAtMs = Infinity;
+    return this.#send(bucket, asked, admit, ({ claimed, counted, nextDueInMs = Infinity }, nowMs) => {
+      bucket.admissionDueAtMs = Math.min(bucket.admissionDueAtMs, nowMs + nextDueInMs);
       const isStale = ({ begun }: ClaimedJob): boolean =>
         begun ? counted && nowMs - sentMs > MAX_ADMISSION_AGE_MS : changes !== this.#limitChanges;
       const fresh = claimed.filter((job) => !isStale(job));

@@ -2,6 +2,7 @@
 import { type StoreCapability } from 'nestjs-ratchet/testing';
 
 export const MEMORY_LACKS: readonly StoreCapability[] = [
+  'admissionCheck',
   'countConnections',
   'deleteBucket',
   'faultIn',

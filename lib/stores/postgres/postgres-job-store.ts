@@ -101,6 +101,7 @@ export class PostgresJobStore extends JobStore {
   override readonly features = {
     concurrentExchanges: true,
     claimAhead: true,
+    admissionCheck: true,
     errorGroups: true,
     outages: true,
     limits: true,

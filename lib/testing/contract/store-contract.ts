@@ -6,6 +6,7 @@ import { contractRunner } from './contract-runner.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
 import { describeFencedLeases, describeJobs } from './store/jobs.js';
+import { describeAdmissionCheck } from './store/limits/admission-check.js';
 import { describeConcurrency, describeOrder, describeRates } from './store/limits/admission.js';
 import { describeChanges, describeKeptPermits, describeListing } from './store/limits/control.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
@@ -68,6 +69,12 @@ export function describeStoreContract(
     describeCases(suite, 'steps: undo', ['steps'], describeUndo);
     describeCases(suite, 'steps: wait graph', ['steps'], describeWaitGraph);
     describeCases(suite, 'limits: concurrency', ['limits'], describeConcurrency);
+    describeCases(
+      suite,
+      'limits: claims without admit',
+      ['limits', 'admissionCheck'],
+      describeAdmissionCheck,
+    );
     describeCases(suite, 'limits: order', ['limits'], describeOrder);
     describeCases(suite, 'limits: rates', ['limits'], describeRates);
     describeCases(suite, 'limits: holds and changes', ['limits'], describeChanges);

@@ -65,7 +65,7 @@ const among = (row: string, only = false): string =>
  */
 export function claimPart(
   schema: string,
-  { mark, only, bounded }: { mark: boolean; only: boolean; bounded: boolean },
+  { mark, only, bounded, yields }: { mark: boolean; only: boolean; bounded: boolean; yields?: boolean },
   now: string,
 ): string {
   const needsSlot = mark ? 'null' : 'array_position(ran, true, @free::int + 1) - 1';
@@ -102,7 +102,7 @@ chosen as (
           union all
           select c.* from slices o cross join lateral (${lockedSlice(schema, bounded, only)}) c
           limit @want::int) x
-   where exists (select from bucket_row where status = 'active' and not paused)
+   where exists (select from bucket_row where status = 'active' and not paused${yields ? ' and admission_in is distinct from 0' : ''})
 ),
 taken as materialized (
   select found, places[:least(found, ${needsSlot}, case when weigh then (
@@ -123,6 +123,13 @@ claimed as (
 ),
 answer as materialized (select count(*) as claimed, ${claimedJobs('job', now)} as jobs from claimed)`;
 }
+
+/**
+ * Returns SQL for the milliseconds until the bucket needs an admission (a claim of jobs with limits). If the value is
+ * 0, the statement must claim nothing, because a job with limits may come first in the claim order.
+ */
+export const nextAdmissionIn = (schema: string): string =>
+  `${schema}.next_admission_in(@offset::bigint, @bucket::uuid, @lane::text, @priorities::smallint[], @handlers::text[], @versions::int[], @free::int)`;
 
 /**
  * Returns a query that locks the due jobs that this node has handlers for. The query reads one range of the index,

@@ -23,7 +23,7 @@ import { insertRows, isLarge, parentParameters } from '../insert/insert-jobs.js'
 import { turnFields } from '../limits/stored-turns.js';
 import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
-import { checkPart, claimPart, markPart, nextDue, READ_AHEAD } from './claim.js';
+import { checkPart, claimPart, markPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';
 import { KIND, PROGRESS, settlePart, STEPS_KIND, succeedPart, TO_WAIT } from './settle.js';
 import { allowsSmallClaim, smallClaim } from './small-claim.js';
@@ -75,7 +75,8 @@ export class HotPath {
   #sendSmallClaim(request: ExchangeRequest): Promise<Row[]> {
     const { session } = this;
     return session.engine.loops.claim(() => {
-      const statement = session.statement(smallClaimStatement) as ExchangeStatement;
+      const make = request.checkAdmission ? yieldingSmallClaimStatement : smallClaimStatement;
+      const statement = session.statement(make) as ExchangeStatement;
       return [{ statement, parameters: exchangeParameters(request, session.offsetMs, statement) }];
     });
   }
@@ -155,6 +156,8 @@ export interface ExchangeShape {
   readonly claim: boolean;
   /** True if the claim reads only a limited number of rows. */
   readonly bounded: boolean;
+  /** True if the statement claims nothing when a job with limits may be able to start. */
+  readonly yields?: boolean;
   /** True if the statement may claim only the jobs in the request's `only` list, and their children. */
   readonly only: boolean;
   /** True if the statement locks the bucket's row itself, instead of relying on an earlier `lockBucket`. */
@@ -171,6 +174,7 @@ export function shapeOf({
   ahead,
   only,
   readAll,
+  checkAdmission,
 }: ExchangeRequest): ExchangeShape {
   const claim = want + wantAhead > 0;
   const mark = ahead !== undefined;
@@ -194,6 +198,7 @@ export function shapeOf({
     mark,
     claim,
     bounded: claim && !readAll,
+    yields: claim && checkAdmission,
     only: only !== undefined,
     lock: claim || mark,
   };
@@ -229,13 +234,19 @@ export const lockBucket: MakeStatement = (schema) => ({
 
 export const smallClaimStatement = (schema: string): ExchangeStatement => ({
   name: 'ratchet-exchange-small-claim',
-  ...numbered(smallClaim(schema, NOW)),
+  ...numbered(smallClaim(schema, NOW, false)),
+});
+
+const yieldingSmallClaimStatement = (schema: string): ExchangeStatement => ({
+  name: 'ratchet-exchange-small-claim-yields',
+  ...numbered(smallClaim(schema, NOW, true)),
 });
 
 export function exchangeStatement(schema: string, shape: ExchangeShape): ExchangeStatement {
   const parts = [
     `bucket_row as materialized (
   select b.status, exists (select from ${schema}.lane l where l.name = @lane::text and l.paused_at is not null) as paused
+         ${shape.yields ? `, ${nextAdmissionIn(schema)} as admission_in` : ''}
     from ${schema}.bucket b
    where b.id = @bucket::uuid and b.epoch = @epoch::int and b.status in ('active', 'completing') ${shape.lock ? BUCKET_LOCK : ''}
 )`,
@@ -252,10 +263,14 @@ export function exchangeStatement(schema: string, shape: ExchangeShape): Exchang
 }
 
 /** Builds the final SELECT, which returns one row with the status of the bucket and the result of each part. */
-function answer(schema: string, { claim, succeed, settle, failing, check, only }: ExchangeShape): string {
+function answer(
+  schema: string,
+  { claim, succeed, settle, failing, check, only, yields }: ExchangeShape,
+): string {
   const columns = [
     `(select case when paused and status = 'active' then 'paused' else status end from bucket_row) as status`,
     claim && `(select jobs from answer) as jobs, ${nextDue(schema, NOW, only)} as due`,
+    yields && `(select admission_in from bucket_row) as admission_in`,
     (succeed || settle) && `(select json_agg(u) from unrecorded u) as unrecorded`,
     failing &&
       `(select json_agg(f) from (select lane, priority from failure_jobs) f) as spawned, (select json_agg(id) from undoing) as undoing`,
@@ -380,6 +395,7 @@ interface AnswerRow {
   readonly status: 'active' | 'paused' | 'completing' | null;
   readonly jobs?: string | null;
   readonly due?: number | null;
+  readonly admission_in?: number | null;
   readonly unrecorded?: readonly { readonly id: string; readonly stands: boolean }[] | null;
   readonly spawned?: ExchangeAnswer['spawned'] | null;
   readonly gone?: readonly string[] | null;
@@ -390,7 +406,16 @@ export function decodeExchange(
   { bucket, settle, priorityBoostMs }: ExchangeRequest,
   [row]: readonly object[],
 ): ExchangeAnswer {
-  const { status, jobs, due, unrecorded, spawned, gone, undoing } = row as AnswerRow;
+  const {
+    status,
+    jobs,
+    due,
+    unrecorded,
+    spawned,
+    gone,
+    undoing,
+    admission_in: admissionIn,
+  } = row as AnswerRow;
   const left = new Map(unrecorded?.map(({ id, stands }) => [id, stands]));
   const sent = settle.map(({ id }) => id);
   return {
@@ -405,5 +430,6 @@ export function decodeExchange(
     claimed: decodeClaimedJobs(jobs, bucket.lane, priorityBoostMs),
     spawned: spawned ?? [],
     nextDueInMs: due ?? undefined,
+    ...(typeof admissionIn === 'number' && { nextAdmissionInMs: admissionIn }),
   };
 }

@@ -9,6 +9,7 @@ import { type ExchangeRequest, FEW_JOBS } from '../../../store/exchange.js';
 import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../failover/generation.js';
 import { STATUS } from '../job-codes.js';
 import { runnable } from '../sql.js';
+import { nextAdmissionIn } from './claim.js';
 import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
 
 /**
@@ -26,16 +27,20 @@ export function allowsSmallClaim(request: ExchangeRequest): boolean {
 /**
  * Returns the statement, with the named parameters of exchange.ts. It returns no row if the full claim must decide:
  * when more jobs are due than it may take, or when the bucket is not active or its lane is paused.
+ *
+ * @param yields - If true, the statement claims nothing when a job with limits may be able to start.
  */
-export function smallClaim(schema: string, now: string): string {
+export function smallClaim(schema: string, now: string, yields: boolean): string {
   const max = `least(@free::int, ${FEW_JOBS})`;
   return `with due as materialized (
-  select array(select d.ctid from unnest(@priorities::smallint[]) as t (p) cross join lateral (
+  select ${yields ? `a.admission_in, case when a.admission_in = 0 then '{}' else` : ''}
+         array(select d.ctid from unnest(@priorities::smallint[]) as t (p) cross join lateral (
                  select j.ctid from ${schema}.job j
                   where j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = @lane::text and j.priority = t.p
                     and j.scheduled_at <= ${now} and ${runnable('j', '@handlers', '@versions')}
-                  order by j.lane, j.priority, j.scheduled_at, j.id limit ${FEW_JOBS + 1} for update skip locked) d) as places
-    from ${schema}.bucket b
+                  order by j.lane, j.priority, j.scheduled_at, j.id limit ${FEW_JOBS + 1} for update skip locked) d)
+         ${yields ? 'end' : ''} as places
+    from ${schema}.bucket b ${yields ? `cross join (select ${nextAdmissionIn(schema)} as admission_in offset 0) a` : ''}
    where b.id = @bucket::uuid and b.epoch = @epoch::int and b.status = 'active'
      and not exists (select from ${schema}.lane l where l.name = @lane::text and l.paused_at is not null)
      for share of b
@@ -47,6 +52,6 @@ claimed as (
    where j.ctid = any ((select places from due where cardinality(places) <= ${max})::tid[])
   returning ${claimedJob(largePayload(schema))} as job
 )
-select 'active' as status, (select ${claimedJobs('job', now)} from claimed) as jobs
+select 'active' as status, (select ${claimedJobs('job', now)} from claimed) as jobs${yields ? ', admission_in' : ''}
   from due where cardinality(places) <= ${max} and ${requireGeneration(schema)}`;
 }

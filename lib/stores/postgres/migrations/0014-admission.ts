@@ -24,6 +24,7 @@ import {
   streamOf,
   WOKEN_STREAM_OFFSET,
 } from './0014-candidates.js';
+import { ONE_PER_KEY } from './0014-one-per-key.js';
 import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT } from './0014-rivals.js';
 
 /**
@@ -180,6 +181,9 @@ ${SHARED_VARIABLES}
   limit_changed boolean;
   more_changes boolean := false;
   more boolean := false;
+  -- The limits that the shortcut for one job per key can handle, each followed by a tab.
+  simple_prefixes text[];
+  is_done boolean := false;
   own contender;
   has_due_lines boolean;
   has_rivals boolean;
@@ -244,8 +248,9 @@ ${OPEN_NAMES}
   has_due_lines := next_at is not null;
 ${HELD_KEYS}
 ${REGISTER}
+${ONE_PER_KEY}
 
-  for round in 1 .. case when open_names is null then 0 else ${MAX_ROUNDS} end loop
+  for round in 1 .. case when open_names is null or is_done then 0 else ${MAX_ROUNDS} end loop
     if has_rivals then${choose(true)}
     else${choose(false)}
     end if;

@@ -27,10 +27,15 @@ export const keptPermits = (now: string, schemaPrefix = ''): string => `
 
 /** The number of extra pending jobs to scan, because some jobs may have no handler on this node. */
 const READ_AHEAD = 300;
-const MAX_PAYLOAD_BYTES = 8_000_000;
+export const MAX_PAYLOAD_BYTES = 8_000_000;
+
+/** SQL for the estimated size of the payload that job `j` has in `job_payload`. */
+export const payloadBytes = (j: string): string => `coalesce((
+                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
+                   from job_payload p where p.job_id = ${j}.id), 0)`;
 
 /** SQL for a job's effective priority, which rises while the job waits. The formula must match `claimOrder`. */
-const levelOf = (priority: string, dueAt: string): string =>
+export const levelOf = (priority: string, dueAt: string): string =>
   `${priority} + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - ${dueAt}) * 1000 / boost_ms), ${MAX_BOOSTS})::int end`;
 
 /** SQL for the position of a permit's limit in `limit_names`. Null if the node does not declare that limit. */
@@ -176,6 +181,19 @@ export const FREE_PERMITS = `select 0 as sort, t as turn, numbers[${limitOf('t')
             select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates`;
 
 /**
+ * The clauses from FROM onward that select the first job `j` of the strictly ordered queue `f`. They select nothing if
+ * that job is locked. The column `head_row` points to the first job, unless the queue has unprocessed changes.
+ */
+export const strictHead = (lock: string): string => `
+                from job j
+               where f.is_strict and ${FITS_FRONT} and not ${heldByFailure('j')} and (j.id = f.head or among is not null) and j.ctid = case
+                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
+                       then f.head_row
+                       else (select h.ctid from job h where h.line = f.id and ${standsInLine('h')} and ${isAmong('h')}
+                              order by h.line, ${placeOf('h')}, h.id limit 1) end
+                 ${lock}`;
+
+/**
  * Returns the CTEs that find the jobs which a bucket could start (`candidates`). The last CTE, `crowded`, lists the
  * candidates for which no permit is left.
  *
@@ -245,17 +263,7 @@ export const findCandidates = (lock: string): string => `
                greatest(c.scheduled_at, f.served_at) as since, ${FAIR_AT} as fair_at, ${levelOf('c.priority', FAIR_AT)} as fair_level,
                least(c.scheduled_at, ${FIRST_AT}) as claim_at, ${FIRST_AT} is not null as goes_first
           from rooms r cross join fronts f cross join lateral (
-            -- From a strictly ordered queue, take only the first job, and take nothing if that job is locked. The
-            -- column head_row points to the first job, unless the queue has changes that were not processed yet.
-            select * from (
-              select ${CANDIDATE}
-                from job j
-               where f.is_strict and ${FITS_FRONT} and not ${heldByFailure('j')} and (j.id = f.head or among is not null) and j.ctid = case
-                       when among is null and not more_changes and f.id <> all (array(select c.line from line_change c where c.line is not null order by c.at))
-                       then f.head_row
-                       else (select h.ctid from job h where h.line = f.id and ${standsInLine('h')} and ${isAmong('h')}
-                              order by h.line, ${placeOf('h')}, h.id limit 1) end
-                 ${lock}) head
+            select * from (select ${CANDIDATE} ${strictHead(lock)}) head
             union all
             -- From other queues, take at most as many jobs as there are free permits. Later queues contribute fewer
             -- jobs.
@@ -301,9 +309,7 @@ export const ASSIGN_SLOTS = `
       -- follows.
       select s.*, row_number() over first as slot, sum(s.bytes) over first - s.bytes as bytes_before from (
         select c.place, c.nth, o.ids[c.nth] as id, o.levels[c.nth] as level, o.times[c.nth] as scheduled_at, c.needs_slot,
-               case when c.is_large then coalesce((
-                 select pg_column_size(p.payload) * case when pg_column_compression(p.payload) is null then 1 else 20 end
-                   from job_payload p where p.job_id = c.id), 0) else 0 end as bytes
+               case when c.is_large then ${payloadBytes('c')} else 0 end as bytes
           from standing o cross join (
             select c.id, c.place, c.needs_slot, c.is_large, row_number() over (order by ${FAIR_ORDER}) as nth
               from candidates c where c.id not in (select id from refused)) c
@@ -376,11 +382,15 @@ export const READ_LIMITS = `
     ) n;
   strict_limits := coalesce(strict_limits, '{}');`;
 
+/** Selects one row `(turn)` for each permit that a running job or handler holds. */
+export const PERMITS_IN_USE = `
+            (select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
+            union all
+            select unnest(k.turns) from (${keptPermits('clock')}) k`;
+
 export const COUNT_PERMITS = `
   select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
-         coalesce(jsonb_object_agg(t.turn, true) filter (where t.jobs >= t.most), '{}')
+         coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
     into running, full_turns
     from (select turn, count(*) as jobs, numbers[${limitOf('turn')}] as most
-            from ((select unnest(j.turns) collate "C" as turn from job j where j.status = 1 and j.line is not null order by j.bucket)
-                  union all
-                  select unnest(k.turns) from (${keptPermits('clock')}) k) j group by 1) t;`;
+            from (${PERMITS_IN_USE}) j group by 1 offset 0) t;`;

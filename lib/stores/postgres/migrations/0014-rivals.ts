@@ -40,7 +40,7 @@ const RESERVE_TIME = `interval '1 second'`;
  * Selects the competing buckets (rows `c` of `contender`). These buckets share a limit with this bucket, can run
  * different jobs, and are currently claiming.
  */
-const ACTIVE_RIVALS = `
+export const ACTIVE_RIVALS = `
           select c.* from contender c
            where c.kind <> own.kind and c.declared_names && limit_names
              and (select b.status = 'active' from bucket b where b.id = c.bucket)

@@ -96,6 +96,7 @@ const FUNCTIONS = [
   'rate_room(text, integer, float8, timestamptz)',
   'look_at_lines(uuid[], tid[], timestamptz[], text[], timestamptz)',
   'lock_admissions()',
+  'next_admission_in(float8, uuid, text, smallint[], text[], integer[], integer)',
   'forget_waits()',
   'note_redrive()',
   'forget_step_commit()',

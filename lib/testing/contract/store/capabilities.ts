@@ -37,6 +37,7 @@ const CHECKS = {
   countWorkflows: ({ jobs }) => jobs.countWorkflows !== undefined,
   holderOf: ({ jobs }) => jobs.holderOf !== undefined,
   claimAhead: ({ queue }) => queue.features?.claimAhead,
+  admissionCheck: ({ queue }) => queue.features?.admissionCheck,
   concurrentExchanges: ({ queue }) => queue.features?.concurrentExchanges,
   outages: ({ queue }) => queue.features?.outages,
   insertClaimed: ({ queue }) => queue.insertClaimed !== undefined,

@@ -1,0 +1,106 @@
+/**
+ * Defines the SQL function `next_admission_in` of migration 14. A claim of jobs without limits calls this function
+ * (exchange/claim.ts), so that a node needs no separate admission while none of its jobs with limits can start. The
+ * function only reads, and takes no lock. It must return 0 whenever `admit` could claim a job, and a needless 0 only
+ * costs time. The SQL must not change once it is released. See 0014-candidates.ts for the terms in the SQL.
+ *
+ * The function does not reuse the statements of `admit`, because starting them costs more than the claim itself.
+ */
+import { canRun, PERMITS_IN_USE } from './0014-candidates.js';
+import { ACTIVE_RIVALS } from './0014-rivals.js';
+
+/**
+ * Applies the limit `rule` to the stream of `queue`. If the limit blocks all jobs of that name, the loop continues with
+ * the next stream. Otherwise the keys that the limit blocks are added to `full_turns`.
+ */
+const APPLY_RULE = `
+      limit_name := rule ->> 'name';
+      shared_turn := limit_name || E'\\t';
+      select r.concurrency, r.rate_max, r.rate_ms, r.paused_at into override from limit_rule r where r.name = limit_name;
+      continue streams when override.paused_at is not null;
+
+      most := coalesce(override.concurrency, (rule ->> 'concurrency')::int);
+      if most is not null and limit_name <> all (counted_limits) then
+        counted_limits := counted_limits || limit_name;
+        select full_turns || coalesce(jsonb_object_agg(t.turn, true), '{}') into full_turns
+          from (select turn from (${PERMITS_IN_USE}) p where starts_with(turn, shared_turn) group by turn having count(*) >= most) t;
+      end if;
+      continue streams when (use -> 'shared')::boolean and full_turns ? shared_turn;
+
+      most := case when (use -> 'shared_rate')::boolean then coalesce(override.rate_max, (rule ->> 'max')::int) end;
+      free_at := (rate_room(shared_turn, most, coalesce(override.rate_ms, (rule ->> 'ms')::float8), clock)).free_at;
+      next_at := least(next_at, free_at);
+      continue streams when free_at is not null;
+
+      -- As in "admit", a key on hold counts as full if the limit has a concurrency per key but one shared rate.
+      if (use -> 'shared_rate')::boolean and not (use -> 'shared')::boolean then
+        select full_turns || coalesce(jsonb_object_agg(h.turn, true), '{}'), least(next_at, min(h.until)) into full_turns, next_at
+          from limit_hold h where h.turn > shared_turn and h.turn < limit_name || E'\\n' and h.until > clock;
+      end if;`;
+
+export const NEXT_ADMISSION = `
+-- Returns the milliseconds until the bucket should call "admit": 0 for now, and null if none of its jobs waits for a
+-- limit. "free" is the number of free slots.
+create or replace function $schema$.next_admission_in(
+  offset_ms float8, bucket_id uuid, lane_name text, priorities smallint[], handlers text[], versions integer[], free integer
+) returns float8 language plpgsql stable set search_path = $schema$, pg_temp as $ratchet$
+declare
+  clock constant timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
+  knows_hashed_keys constant boolean := true;
+  last_stream bigint := ${-(2n ** 63n)};
+  queue record;
+  own contender;
+  limit_names text[];
+  use jsonb;
+  rule jsonb;
+  override record;
+  limit_name text;
+  shared_turn text;
+  most integer;
+  counted_limits text[] := '{}';
+  full_turns jsonb := '{}';
+  free_at timestamptz;
+  next_at timestamptz;
+begin
+  perform from line_change c order by c.at limit 1;
+  if found then return 0; end if;
+
+  -- The loop visits the first queue of each stream that exists, so its cost does not grow with the number of handlers.
+  <<streams>>
+  loop
+    select l.stream, l.name, l.lane, l.priority, l.due_at into queue from line l where l.stream > last_stream order by l.stream, l.due_at limit 1;
+    exit when not found;
+    last_stream := queue.stream;
+    continue when queue.lane <> lane_name or queue.priority <> all (priorities) or queue.name <> all (handlers);
+    -- A blocked queue is checked again after a second, because the wakeup for a free permit can be lost.
+    next_at := least(next_at, case when queue.due_at > clock then queue.due_at else clock + interval '1 second' end);
+    continue when queue.due_at > clock;
+
+    -- A bucket without this row has no known limits, so any due queue leads to the admission that inserts the row.
+    if own.bucket is null then
+      select c.* into own from contender c where c.bucket = bucket_id;
+      limit_names := own.declared_names;
+      -- Only an admission answers an offer, keeps slots reserved, and tells rivals the number of free slots.
+      if own.slots = 0 or own.offered_at is not null or own.reserved_until > clock then return 0; end if;
+      if own.slots <> greatest(free, 1) then
+        perform from (${ACTIVE_RIVALS}) c limit 1;
+        if found then return 0; end if;
+      end if;
+    end if;
+
+    for nth in 0 .. coalesce(jsonb_array_length(own.declared -> 'uses'), 0) - 1 loop
+      use := own.declared -> 'uses' -> nth;
+      continue when use ->> 'job' <> queue.name;
+      rule := own.declared -> 'rules' -> ((use -> 'no')::int - 1);
+${APPLY_RULE}
+    end loop;
+
+    select l.due_at into free_at from line l
+     where l.stream = last_stream and ${canRun('l')} and (l.due_at > clock or not full_turns ?| l.turns) order by l.stream, l.due_at limit 1;
+    if free_at <= clock then return 0; end if;
+    next_at := least(next_at, free_at);
+  end loop;
+  return date_part('epoch', next_at - clock) * 1000;
+end
+$ratchet$;
+`;
