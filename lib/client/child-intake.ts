@@ -12,7 +12,8 @@ import type { JobDefinition } from '../jobs/job-definition.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/new-job.js';
 import { handleOf } from './job-handle.js';
-import { type JobMaker, requireSaved, submitTraced, transactionOf } from './job-maker.js';
+import { type JobMaker, requireSaved, submitOneTraced, transactionOf } from './job-maker.js';
+import { andThen } from '../support/timing/maybe-promise.js';
 import type { Results } from './results/result-waiter.js';
 
 /**
@@ -39,10 +40,11 @@ export class SchedulerChildIntake extends ChildIntake {
     const { id: parentId, claimSeq } = parent;
     requireSaved(definition, options);
     const transaction = transactionOf(definition, options) ?? parent.transaction;
-    const validating = this.maker
-      .make(id, definition, payload, options, ['transaction', 'durability'])
-      .then((job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }));
-    const inserted = await submitTraced(this.events, validating, (job) =>
+    const validating = andThen(
+      this.maker.make(id, definition, payload, options, ['transaction', 'durability']),
+      (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }),
+    );
+    const inserted = await submitOneTraced(this.events, validating, (job) =>
       this.intake.submit(job, transaction),
     );
     return handleOf(this.results, await validating, inserted);

@@ -18,12 +18,19 @@ import {
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
+import { andThen, isThenable, type MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
-import { decodePayload, encodeMetadata, encodePayload, payloadText } from '../jobs/payload-codec.js';
+import {
+  decodePayloadNow,
+  encodeMetadata,
+  encodePayload,
+  encodePayloadNow,
+  payloadText,
+} from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
@@ -87,33 +94,30 @@ export class JobMaker {
   constructor(private readonly options: JobMakerOptions) {}
 
   /**
-   * Builds a single job.
+   * Builds a single job. Returns the job itself unless its schema is asynchronous, so that the job can be sent into a
+   * transaction in the same tick. Never throws: an invalid argument gives a rejected promise.
    *
    * @param allow - Further option keys to accept. The caller reads these options separately.
    */
-  async make(
+  make(
     id: string,
     definition: JobDefinition,
     payload: unknown,
     options: unknown,
     allow: readonly string[],
-  ): Promise<NewJob> {
+  ): MaybePromise<NewJob> {
     const calledAtMs = performance.now();
-    this.#requireDefinition(definition);
-    const { payloadBytes } = this.options;
-    const settings = this.#settings(definition, options, allow);
-    const text = definition.schema
-      ? await encodePayload(definition, payload, payloadBytes)
-      : payloadText(definition, payload, payloadBytes);
-    const job = {
-      id,
-      name: definition.name,
-      version: definition.version,
-      payload: text,
-      calledAtMs,
-      ...settings,
-    };
-    return isLimited(definition, job) ? await this.#withPermits(definition, job) : job;
+    try {
+      this.#requireDefinition(definition);
+      const { name, version } = definition;
+      const settings = this.#settings(definition, options, allow);
+      return andThen(encodePayloadNow(definition, payload, this.options.payloadBytes), (text) => {
+        const job = { id, name, version, payload: text, calledAtMs, ...settings };
+        return isLimited(definition, job) ? this.#withPermits(definition, job) : job;
+      });
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
   }
 
   /**
@@ -192,8 +196,8 @@ export class JobMaker {
    * Adds the permits that the job needs (`turns`). The payload is decoded first, so that the key functions of the
    * limits see the same value as the handler.
    */
-  async #withPermits(definition: JobDefinition, job: NewJob): Promise<NewJob> {
-    const { name, version, limitKey } = job;
+  #withPermits(definition: JobDefinition, job: NewJob): MaybePromise<NewJob> {
+    const { name, limitKey } = job;
     if (this.options.refusesLimits) throw new LimitsUnsupportedError(name);
     if (this.#placeholders.has(definition)) return job;
     if (limitKey !== undefined && !takesLimitKey(definition)) {
@@ -202,10 +206,8 @@ export class JobMaker {
       throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, allowed);
     }
     const needsPayload = limitKey === undefined && hasKeyFunction(definition);
-    const payload = needsPayload
-      ? await decodePayload(definition, JSON.parse(job.payload), version)
-      : undefined;
-    return { ...job, limits: turnsOf(definition, payload, limitKey) };
+    const decoding = needsPayload ? decodePayloadNow(definition, JSON.parse(job.payload)) : undefined;
+    return andThen(decoding, (payload) => ({ ...job, limits: turnsOf(definition, payload, limitKey) }));
   }
 
   #requireDefinition(definition: unknown): asserts definition is JobDefinition {
@@ -440,6 +442,18 @@ export function submitTraced<Made extends NewJob | readonly NewJob[], Answer>(
   submit: (validating: Promise<Made>) => Promise<Answer>,
 ): Promise<Answer> {
   return events.tracer ? events.tracer.enqueue(validating, submit) : submit(validating);
+}
+
+/** Works like `submitTraced` for the result of `JobMaker.make`, and does not turn a finished job into a promise. */
+export function submitOneTraced<Answer>(
+  events: EngineEvents,
+  made: MaybePromise<NewJob>,
+  submit: (made: MaybePromise<NewJob>) => Promise<Answer>,
+): Promise<Answer> {
+  const { tracer } = events;
+  if (!tracer) return submit(made);
+  if (isThenable(made) || !tracer.enqueueNow) return tracer.enqueue(Promise.resolve(made), submit);
+  return tracer.enqueueNow(made, () => submit(made));
 }
 
 /**

@@ -65,6 +65,7 @@ import {
   type JobMaker,
   optionOf,
   requireKeyless,
+  submitOneTraced,
   submitTraced,
   transactionOf,
 } from './job-maker.js';
@@ -624,10 +625,10 @@ export class JobScheduler {
     const buffered = isBuffered(definition, options, () => intake.inTransaction());
     const validating = maker.make(id, definition, payload, options, allow);
     if (buffered) {
-      const [handle] = await this.#buffer(validating.then((job) => [job]));
+      const [handle] = await this.#buffer(Promise.resolve(validating).then((job) => [job]));
       return handle as JobHandle<never>;
     }
-    const inserted = await submitTraced(events, validating, (job) => intake.submit(job, transaction));
+    const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
     return handleOf(results, await validating, inserted);
   }
 

@@ -44,6 +44,8 @@ export interface JobTracer {
     making: Promise<Made>,
     submit: (making: Promise<Made>) => Promise<Answer>,
   ): Promise<Answer>;
+  /** Works like `enqueue` for a job that is already built, and sets its `trace` before calling `submit`. */
+  enqueueNow?<Answer>(job: TracedJob, submit: () => Promise<Answer>): Promise<Answer>;
   execute(job: TracedJob & { readonly executions: number }): ExecutionTrace | undefined;
 }
 

@@ -13,6 +13,7 @@ import {
   PayloadTooLargeError,
   PayloadUpcastError,
 } from '../errors/enqueue-errors.js';
+import { andThen, isThenable, type MaybePromise } from '../support/timing/maybe-promise.js';
 import type { JobDefinition } from './job-definition.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js';
@@ -32,13 +33,26 @@ export async function encodePayload(
   maxBytes: number,
   root = 'payload',
 ): Promise<string> {
+  return await encodePayloadNow(definition, value, maxBytes, root);
+}
+
+/** Works like `encodePayload`, but returns or throws immediately unless the schema is asynchronous. */
+export function encodePayloadNow(
+  definition: JobDefinition,
+  value: unknown,
+  maxBytes: number,
+  root = 'payload',
+): MaybePromise<string> {
   const { name, schema } = definition;
-  if (schema) outputOf(name, await runSchema(name, schema, value, root), root);
-  const { text, changed } = write(definition, value, maxBytes, root);
-  // Each execution validates the stored JSON form. A schema that accepts only the original value would fail every
-  // execution, so check that form here too.
-  if (schema && changed) await validateStored(name, schema, JSON.parse(text), root, STORED_HINT);
-  return text;
+  if (!schema) return payloadText(definition, value, maxBytes, root);
+  return andThen(runSchema(name, schema, value, root), (result) => {
+    outputOf(name, result, root);
+    const { text, changed } = write(definition, value, maxBytes, root);
+    // Each execution validates the stored JSON form. A schema that accepts only the original value would fail every
+    // execution, so check that form here too.
+    if (!changed) return text;
+    return andThen(validateStored(name, schema, JSON.parse(text), root, STORED_HINT), () => text);
+  });
 }
 
 /**
@@ -99,6 +113,14 @@ export async function decodePayload(
 }
 
 /**
+ * Works like `decodePayload` for a payload of the definition's own version, but returns or throws immediately unless
+ * the schema is asynchronous.
+ */
+export function decodePayloadNow({ name, schema }: JobDefinition, stored: unknown): MaybePromise<unknown> {
+  return schema ? validateStored(name, schema, stored, 'payload', '') : stored;
+}
+
+/**
  * Returns a hint to add to a validation error if the payload has an older version than its definition. Without the
  * hint, someone who inspects the failed job could not see that.
  */
@@ -121,19 +143,19 @@ async function upcast(definition: JobDefinition, stored: unknown, fromVersion: n
  * Validates a stored payload and returns the schema's output. A missing payload is stored as `null`, so if the schema
  * rejects `null`, `undefined` is tried too.
  */
-async function validateStored(
+function validateStored(
   jobName: string,
   schema: StandardSchemaV1,
   stored: unknown,
   root: string,
   hint: string,
-): Promise<unknown> {
-  const result = await runSchema(jobName, schema, stored, root);
-  if (stored === null && result.issues !== undefined) {
-    const absent = await runSchema(jobName, schema, undefined, root);
-    if (absent.issues === undefined) return absent.value;
-  }
-  return outputOf(jobName, result, root, hint);
+): MaybePromise<unknown> {
+  return andThen(runSchema(jobName, schema, stored, root), (result) => {
+    if (stored !== null || result.issues === undefined) return outputOf(jobName, result, root, hint);
+    return andThen(runSchema(jobName, schema, undefined, root), (absent) =>
+      outputOf(jobName, absent.issues === undefined ? absent : result, root, hint),
+    );
+  });
 }
 
 /**
@@ -152,18 +174,22 @@ function outputOf(
   throw new PayloadInvalidError(jobName, issues, hint);
 }
 
-async function runSchema(
+function runSchema(
   jobName: string,
   schema: StandardSchemaV1,
   value: unknown,
   root: string,
-): Promise<StandardSchemaV1.Result<unknown>> {
-  try {
-    return await schema['~standard'].validate(value);
-  } catch (error) {
+): MaybePromise<StandardSchemaV1.Result<unknown>> {
+  const reject = (error: unknown): never => {
     const { message } = describeError(error);
     const issue = { path: root, message: `The schema threw an error: ${message}` };
     throw new PayloadInvalidError(jobName, [issue], '', { cause: error });
+  };
+  try {
+    const result = schema['~standard'].validate(value);
+    return isThenable(result) ? Promise.resolve(result).catch(reject) : result;
+  } catch (error) {
+    return reject(error);
   }
 }
 

@@ -65,6 +65,14 @@ export class SpanTracer implements JobTracer {
     return result;
   }
 
+  enqueueNow<Answer>(job: TracedJob, submit: () => Promise<Answer>): Promise<Answer> {
+    let settle!: (answer: Promise<Answer>) => void;
+    const result = new Promise<Answer>((resolve) => (settle = resolve));
+    this.#guarded(() => this.#send([job], this.parts.api.context.active(), result));
+    settle(submit());
+    return result;
+  }
+
   execute(job: TracedJob & { readonly executions: number }): ExecutionTrace | undefined {
     return this.#guarded(() => {
       const { api, tracer, links } = this.parts;

@@ -6,6 +6,7 @@
 import type { TransactionIsolation } from '../jobs/transactional.js';
 import type { EntityManager } from '../jobs/transaction-types.js';
 import type { ClaimRef, Settlement } from './exchange.js';
+import type { Inserted, NewJob } from './new-job.js';
 import type { TransactionEnd } from './transaction-end.js';
 
 /**
@@ -22,9 +23,11 @@ export interface Transactions<Tx = unknown> {
   /**
    * Joins the transaction that the handle is in at the moment of the call. This method is synchronous.
    *
+   * @param job - The only job that the call will insert, if it is already known. A store may ignore it. A store that
+   * needs a request to join a transaction may insert the job with that request: see {@link JoinedCall.inserted}.
    * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
    */
-  join(handle: unknown): JoinedCall<Tx>;
+  join(handle: unknown, job?: NewJob): JoinedCall<Tx>;
   /**
    * Returns a handle that always refers to the transaction that `handle` is in right now. Implement this method if the
    * driver reuses the same handle when it retries a transaction. Enqueueing a batch of jobs takes several writes.
@@ -70,6 +73,11 @@ export interface JoinedCall<Tx = unknown> {
    * @throws TransactionNotActiveError, ForeignTransactionError
    */
   requireOpen(): Promise<void>;
+  /**
+   * Returns the result for the job that was passed to `join`, if the store has already inserted or rejected that job.
+   * The engine calls this method after `requireOpen`, and inserts the job itself if there is no result.
+   */
+  inserted?(): Inserted | undefined;
   /**
    * Registers a listener for the commit. The listener is never called after a rollback of the whole transaction, and is
    * not guaranteed to be called after a commit. It must not throw.

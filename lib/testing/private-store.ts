@@ -10,6 +10,7 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { declaredLimits } from '../store/limit-store.js';
 import type { NewJob } from '../store/new-job.js';
+import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
 import type { StepWrite } from '../store/step-store.js';
 import type { StoreConnection } from '../store/store.js';
@@ -100,8 +101,8 @@ export class ImmediateIntake extends Intake {
     super(parts);
   }
 
-  override async submit(pendingJobs: Promise<NewJob>): Promise<Submitted> {
-    const [inserted] = await this.submitMany(pendingJobs.then((job) => [job]));
+  override async submit(pendingJob: MaybePromise<NewJob>): Promise<Submitted> {
+    const [inserted] = await this.submitMany(Promise.resolve(pendingJob).then((job) => [job]));
     if (!inserted) throw new TypeError('The job store returned no result for an inserted job.');
     return inserted;
   }

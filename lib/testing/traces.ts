@@ -7,6 +7,7 @@ import { Intake, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
 import type { LimitStore } from '../store/limit-store.js';
 import type { NewJob } from '../store/new-job.js';
+import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { StepStore } from '../store/step-store.js';
 import type { SignalRef, TestTraces } from '../store/test-support.js';
 
@@ -93,7 +94,7 @@ export class Traces {
 export class RecordingIntake extends Intake {
   readonly traces = new Traces();
 
-  override async submit(pendingJobs: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
+  override async submit(pendingJobs: MaybePromise<NewJob>, transaction?: unknown): Promise<Submitted> {
     const inserted = await super.submit(pendingJobs, transaction);
     this.traces.noteSubmitted([inserted]);
     return inserted;

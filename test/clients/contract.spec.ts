@@ -20,6 +20,9 @@ import {
   type TransactionalStepContext,
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
+import pg from 'pg';
+import { z } from 'zod';
+import { PostgresSession } from '../../lib/stores/postgres/session.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
 import { Apps } from '../module/app.js';
 import { createTestDatabase, serverUrl, type TestDatabase } from '../support/database.js';
@@ -28,6 +31,7 @@ import { until } from '../support/until.js';
 import { Note, POOL_SIZE, SET_UPS, SOURCES, type Subject } from './set-ups.js';
 
 const Echo = defineJob<unknown>('echo');
+const Checked = defineJob('checked', { schema: z.string(), concurrency: { limit: 1, key: (text) => text } });
 const Work = defineJob<undefined>('work', { maxRetries: 0 });
 const Strict = defineJob<undefined>('strict', { maxRetries: 0 });
 const AWKWARD = `? \\? $1 :name 'a' "b" {c,NULL} \\ é😀`;
@@ -110,6 +114,17 @@ async function makePoolReadOnly(): Promise<void> {
   await Promise.all(Array.from({ length: POOL_SIZE }, () => client.transaction(turn)));
 }
 
+/** Counts the statements that Ratchet sends into transactions during `work`. */
+async function statementsOf(work: () => Promise<unknown>): Promise<number> {
+  const send = jest.spyOn(PostgresSession.prototype, 'app');
+  try {
+    await work();
+    return send.mock.calls.filter(([, , transaction]) => transaction).length;
+  } finally {
+    send.mockRestore();
+  }
+}
+
 async function cutOff(tx: AnyTransaction): Promise<void> {
   const [row] = await client.query(tx, 'select pg_backend_pid() as pid');
   await database.query('select pg_terminate_backend($1, 20000)', [row!['pid']]);
@@ -160,6 +175,50 @@ describe("a caller's transaction", () => {
       await until(async () => (await scheduler.get(job.id))?.status === 'succeeded');
       expect(await scheduler.get(job.id)).toMatchObject({ result: payload, tags: [AWKWARD] });
       expect(await notes()).toEqual(['order']);
+    });
+
+    it('gets each job with one statement, with any key and even if the key is taken', async () => {
+      const stop = app.get(RatchetEvents).on('job.enqueued', () => undefined);
+      const [idempotencyKey, businessKey] = ['i', 'b'];
+      const calls: ((transaction: AnyTransaction) => Promise<unknown>)[] = [
+        (tx) => later(tx, 1),
+        (tx) => later(tx, 2, { idempotencyKey }),
+        (tx) => later(tx, 3, { idempotencyKey }),
+        (tx) => later(tx, 4, { businessKey }),
+        (tx) => expect(later(tx, 5, { businessKey })).rejects.toThrow('BUSINESS_KEY_HELD'),
+        (tx) => later(tx, 6, { businessKey, onConflict: 'return', idempotencyKey: 'both' }),
+        (tx) => later(tx, 7, { businessKey, onConflict: 'replace' }),
+        (transaction) => scheduler.enqueue(Checked, 'key', { transaction, delay: '1h' }),
+      ];
+      // Ratchet checks the database of a client at the first call, and that of an executor once for each object.
+      await rolledBack((tx) => later(tx, 0));
+      const counts: number[] = [];
+      for (const call of calls)
+        await client.transaction(async (tx) => {
+          await (name.includes('executor') ? later(tx, 'first') : note(tx, String(counts.length)));
+          counts.push(await statementsOf(() => call(tx)));
+        });
+      stop();
+      expect(counts).toEqual(calls.map(() => 1));
+      expect((await waiting()).filter((payload) => payload !== 'first')).toEqual([1, 2, 7]);
+    });
+
+    it('gets a job as its first write with one statement if the client reports open transactions', async () => {
+      const count = await client.transaction((tx) => statementsOf(() => later(tx, 1)));
+      expect(count).toBe(/Prisma|Kysely|postgres\.js|executor|8\.11/.test(name) ? 2 : 1);
+      expect(await waiting()).toEqual([1]);
+    });
+
+    it.each(['commit', 'rollback'])('rejects an enqueue after a raw %s', async (end) => {
+      let call!: Promise<unknown>;
+      const work = async (tx: AnyTransaction) => {
+        await note(tx, 'written');
+        await client.query(tx, end);
+        await (call = later(tx, 1));
+      };
+      await expect(client.transaction(work)).rejects.toBeDefined();
+      await expect(call).rejects.toMatchObject(NOT_ACTIVE);
+      expect(await waiting()).toEqual([]);
     });
 
     it('leaves no job after a rollback, and result() rejects with JOB_NOT_FOUND', async () => {
@@ -373,13 +432,45 @@ describe("a caller's transaction", () => {
     }
   });
 
+  it.each([false, true])(
+    'rejects an enqueue that is queued behind a rollback on a pg client (pipeline: %s)',
+    async (pipeline) => {
+      const connection = new pg.Client({ connectionString: database.url, pipeline } as pg.ClientConfig);
+      await connection.connect();
+      try {
+        await connection.query('begin');
+        await later(connection, 1);
+        const rollback = connection.query('rollback');
+        await expect(later(connection, 2)).rejects.toMatchObject(NOT_ACTIVE);
+        await rollback;
+        expect(await waiting()).toEqual([]);
+      } finally {
+        await connection.end();
+      }
+    },
+  );
+
+  it('does not let a single job overtake an earlier call through the same executor', async () => {
+    const connection = await database.connect();
+    const executor = { query: (text: string, values: unknown[]) => connection.query(text, values) };
+    const options = { businessKey: 'one', onConflict: 'replace' } as const;
+    await connection.query('begin');
+    await later(executor, 0);
+    await Promise.all([
+      scheduler.enqueueMany(Echo, [{ payload: 1, options }], { transaction: executor, delay: '1h' }),
+      later(executor, 2, options),
+    ]);
+    await connection.query('commit');
+    expect(await waiting()).toEqual([0, 2]);
+  });
+
   it('rejects an enqueue whose statement the client drops at a rollback, as postgres.js 3 does', async () => {
     const connection = await database.connect();
     await connection.query('begin');
     const sql = {
       savepoint: undo,
       async unsafe(text: string, parameters?: unknown[]): Promise<unknown> {
-        if (!text.includes('insert into')) return (await connection.query(text, parameters)).rows;
+        if (!text.includes('insert_job')) return (await connection.query(text, parameters)).rows;
         await connection.query('rollback');
         return new Promise(() => undefined);
       },

@@ -39,29 +39,35 @@ describe('CommitWatch', () => {
     expect(asked).toEqual([50, 100, 200, 400, 800, 1_600, 2_600, 3_600].map((ms) => `${ms}: 1,2`));
   });
 
-  it('polls immediately when a pg client ends its transaction, and removes its listener', () =>
-    admin(async (client) => {
-      const listeners = client.connection.listenerCount('readyForQuery');
-      await client.query('begin');
-      watch.add('1', told, pgTransaction(client as never).onEnd);
-      commit();
-      await client.query('savepoint s');
-      expect(asked).toEqual([]);
-      await client.query('commit');
-      await settled();
-      expect([told.mock.calls, clock.pending]).toEqual([[[true]], 0]);
-      expect(client.connection.listenerCount('readyForQuery')).toBe(listeners);
-    }));
-
-  it('removes its listener from the connection even while the poll has no reply', () =>
-    admin(async (client) => {
-      const listeners = client.connection.listenerCount('readyForQuery');
-      answer = () => new Promise(() => undefined);
-      await client.query('begin');
-      watch.add('1', told, pgTransaction(client as never).onEnd);
-      await client.query('commit');
-      expect(client.connection.listenerCount('readyForQuery')).toBe(listeners);
-    }));
+  it.each<[string, string[], { polls: number; committed: boolean }]>([
+    ['a commit', ['savepoint s', 'release s', 'commit'], { polls: 0, committed: true }],
+    ['a commit that begins the next transaction', ['commit and chain'], { polls: 0, committed: true }],
+    ['a rollback', ['rollback'], { polls: 1, committed: false }],
+    ['a rollback and a later commit', ['rollback; begin; commit'], { polls: 1, committed: false }],
+    ['a commit after an error', ['select 1 / 0', 'commit'], { polls: 1, committed: false }],
+    [
+      'a commit that fails',
+      ['create temp table t (n int unique initially deferred); insert into t values (1), (1)', 'commit'],
+      { polls: 1, committed: false },
+    ],
+  ])(
+    'reports %s on a pg client immediately, and removes its listeners',
+    (_, statements, { polls, committed }) =>
+      admin(async (client) => {
+        const listeners = () =>
+          ['readyForQuery', 'commandComplete'].map((event) => client.connection.listenerCount(event));
+        const before = listeners();
+        answer = async () => [{ id: '1', committed: false }];
+        await client.query('begin');
+        watch.observe('1', pgTransaction(client as never).onEnd!);
+        watch.add('1', told);
+        await pass(500);
+        for (const text of statements) await client.query(text).catch(() => undefined);
+        await settled();
+        expect([told.mock.calls, asked.length, clock.pending]).toEqual([[[committed]], polls, 0]);
+        expect(listeners()).toEqual(before);
+      }),
+  );
 
   it('warns once when polls fail, and polls a last time on close', async () => {
     answer = () => Promise.reject(new Error('away'));

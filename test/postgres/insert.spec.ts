@@ -120,6 +120,49 @@ describe('PostgresJobStore.insert', () => {
     );
   });
 
+  it('reads no whole table for a single job, although its plans were made while the tables were empty', async () => {
+    const empty = await createTestDatabase();
+    const own = createStore(empty.url);
+    try {
+      await own.open();
+      await empty.query('analyze');
+      const client = await empty.connect();
+      await client.query('begin');
+      const scans = async () =>
+        (await client.query(`select sum(seq_scan)::int from pg_stat_xact_user_tables`)).rows as unknown;
+      const before = await scans();
+      const idempotencyKey = { key: 'i', expiresInMs: 60_000 };
+      for (const fields of [
+        { idempotencyKey },
+        { businessKey: 'b' },
+        { businessKey: 'b', onConflict: 'replace' },
+      ])
+        for (let count = 0; count < 8; count += 1)
+          await own.insert([newJob(fields as Partial<NewJob>)], transactionOf(client));
+      expect(await scans()).toEqual(before);
+    } finally {
+      await own.close();
+      await empty.drop();
+    }
+  });
+
+  it('keeps inserting single jobs on an open connection after a later migration has added a column', async () => {
+    const client = await database.connect();
+    await client.query('begin');
+    const insert = (): Promise<unknown> =>
+      store.insert([newJob({ businessKey: 'column', onConflict: 'replace' })], transactionOf(client));
+    try {
+      await insert();
+      await insert();
+      await client.query(
+        'alter table ratchet.job add later text; alter table ratchet.job_history add later text',
+      );
+      expect(await insert()).toMatchObject([{ outcome: 'created', replaced: expect.any(String) }]);
+    } finally {
+      await client.query('rollback');
+    }
+  });
+
   it('saves no job when the last of several statements fails', async () => {
     const jobs = Array.from({ length: 4_500 }, () => newJob({ lane: 'nothing' }));
     const bad = newJob({ lane: 'nothing', payload: '"\\u0000"' });

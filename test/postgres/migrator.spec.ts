@@ -11,7 +11,7 @@ import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-st
 import { type Row, type SqlClient } from '../../lib/stores/postgres/sql.js';
 import { until } from '../chaos/chaos-fixture.js';
 import { createTestDatabase, type TestDatabase } from '../support/database.js';
-import { createStore, newJob, registerTestNode } from '../support/store.js';
+import { createStore, newJob, registerTestNode, transactionOf } from '../support/store.js';
 
 let database: TestDatabase;
 let stores: PostgresJobStore[];
@@ -189,6 +189,27 @@ describe('migrations', () => {
       }
     },
   );
+
+  it('let a role of an older release enqueue, although new functions are not executable by everyone', async () => {
+    const role = database.name;
+    await migrateTo(11);
+    await database.query(`create role ${role}; alter default privileges revoke execute on functions from public;
+      grant usage on schema ratchet to ${role};
+      grant select, insert, update, delete on all tables in schema ratchet to ${role}`);
+    const client = await database.connect();
+    try {
+      const upgraded = store();
+      await upgraded.open();
+      await client.query(`begin; set local role ${role}; set local search_path = ''`);
+      const job = newJob({ businessKey: 'b', idempotencyKey: { key: 'i', expiresInMs: 1_000 } });
+      expect(await upgraded.insert([job], transactionOf(client))).toEqual([
+        { outcome: 'created', id: job.id },
+      ]);
+    } finally {
+      await client.query('rollback');
+      await database.query(`drop owned by ${role}; drop role ${role}`);
+    }
+  });
 
   it('fail with SCHEMA_PRIVILEGE when the role may not create the schema', async () => {
     await database.query(`create role ${database.name} login password 'x'`);

@@ -14,6 +14,7 @@ import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { FEW_JOBS } from '../../store/exchange.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
+import { isThenable, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/job-records.js';
 import {
   requireAccepted,
@@ -115,13 +116,15 @@ export class Intake {
   /**
    * Resolves when the job is committed, or written into the caller's transaction.
    *
-   * @param validating - The job, as a promise because validation may still be running. The transaction is determined at
+   * @param validating - The job, or a promise of it if validation is still running. The transaction is determined at
    * the time of the call, because validation may finish after the caller has left that transaction.
    * @param transaction - A transaction of any supported client. Defaults to the transaction from the module option
    * `transaction`.
    */
-  async submit(validating: Promise<NewJob>, transaction?: unknown): Promise<Submitted> {
-    const joined = this.#joinTransaction(transaction, validating);
+  async submit(validating: MaybePromise<NewJob>, transaction?: unknown): Promise<Submitted> {
+    const joined = isThenable(validating)
+      ? this.#joinTransaction(transaction, validating)
+      : this.#joinTransaction(transaction, undefined, validating);
     const [inserted] = joined
       ? await this.#join(joined, async () => [await validating])
       : await this.#commit([await validating], true);
@@ -159,7 +162,7 @@ export class Intake {
     work: (inside: unknown) => Promise<T>,
     afterCommit?: () => void,
   ): Promise<T> {
-    const joined = this.#joinTransaction(transaction, Promise.resolve());
+    const joined = this.#joinTransaction(transaction);
     if (!joined) return await this.#outstanding.add(work(undefined)).finally(afterCommit);
     return await joined.inTurn(async () => {
       try {
@@ -241,12 +244,14 @@ export class Intake {
   /**
    * Joins the caller's transaction, if any. Call this before the first `await`, while that transaction is
    * still current.
+   *
+   * @param job - The only job of the call, if it is already built. The store may insert it while joining.
    */
-  #joinTransaction(given: unknown, validating: Promise<unknown>): JoinedCall | undefined {
+  #joinTransaction(given: unknown, validating?: Promise<unknown>, job?: NewJob): JoinedCall | undefined {
     // Prevent an unhandled rejection. The promise is awaited later, or never if this method throws.
-    validating.catch(() => undefined);
+    validating?.catch(() => undefined);
     const handle = given ?? this.ambientTransaction();
-    return handle === undefined ? undefined : this.transactions.join(handle);
+    return handle === undefined ? undefined : this.transactions.join(handle, job);
   }
 
   async #commit(jobs: readonly NewJob[], canBatch: boolean): Promise<readonly Accepted[]> {
@@ -295,28 +300,37 @@ export class Intake {
     }
   }
 
-  #join(joined: JoinedCall, validating: () => Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
-    return joined.inTurn(async () => {
-      const jobs = this.#noteUnservedLanes(await validating());
-      let inserted: readonly Inserted[];
-      try {
-        await joined.requireOpen();
-        inserted = await this.#outstanding.add(this.#write(jobs, joined));
-      } catch (error) {
-        joined.doubt?.();
-        throw enqueueError(error, []);
-      }
-      // If a job is rejected here, nothing was written, and the caller's transaction remains usable.
-      return requireAccepted(jobs, inserted).map((result) => ({ ...result, within: joined.end }));
-    });
+  async #join(
+    joined: JoinedCall,
+    validating: () => Promise<readonly NewJob[]>,
+  ): Promise<readonly Submitted[]> {
+    try {
+      return await joined.inTurn(async () => {
+        const jobs = this.#noteUnservedLanes(await validating());
+        let inserted: readonly Inserted[];
+        try {
+          await joined.requireOpen();
+          inserted = await this.#outstanding.add(this.#write(jobs, joined));
+        } catch (error) {
+          joined.doubt?.();
+          throw error;
+        }
+        // If a job is rejected here, nothing was written, and the caller's transaction remains usable.
+        return requireAccepted(jobs, inserted).map((result) => ({ ...result, within: joined.end }));
+      });
+    } catch (error) {
+      // The store may have sent the insert while joining, so `inTurn` itself can fail with the insert's error.
+      throw enqueueError(error, []);
+    }
   }
 
   async #write(jobs: readonly NewJob[], joined: JoinedCall): Promise<readonly Inserted[]> {
     let committed = (): void => undefined;
-    const startedAt = performance.now();
+    const early = joined.inserted?.();
+    const startedAt = (early && jobs[0]?.calledAtMs) ?? performance.now();
     // Register the listener before the insert. A caller that sends a raw COMMIT can finish before the insert returns.
     joined.afterCommit(() => committed());
-    const inserted = await this.#store.insert(jobs, joined.transaction);
+    const inserted = early ? [early] : await this.#store.insert(jobs, joined.transaction);
     committed = () => this.#afterCommit(jobs, inserted, performance.now() - startedAt);
     // `follow` detects if the insert is undone by a rollback to a savepoint, but costs a query. Call it only if there
     // are event listeners or metrics, which must not report a job that does not exist. A wakeup for such a job is

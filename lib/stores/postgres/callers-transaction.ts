@@ -46,24 +46,36 @@ const markHandlerTransaction: MakeStatement = () => markText(NOTE_ROLE);
  * Each call through such a client adds a new string. To keep calls from getting slower and slower, the statement
  * removes the old strings from `$2` (inclusive) to `$3` (exclusive).
  */
-const markClientCall: MakeStatement = () => ({
+const markCallText = (moreColumns: string) => ({
   text: `select set_config('${SETTING}', concat_ws(' ', string_agg(mark, ' '), $1::text), true) is null as ignored,
        current_setting('transaction_isolation') as isolation, ${READ_ROLE},
-       case when not pg_is_in_recovery() then pg_current_xact_id()::text end as id
+       case when not pg_is_in_recovery() then pg_current_xact_id()::text end as id${moreColumns}
   from string_to_table(current_setting('${SETTING}', true), ' ') as mark
  where mark collate "C" < $2::text or mark collate "C" >= $3::text`,
 });
+const markClientCall: MakeStatement = () => markCallText('');
+const markAndIdentify: MakeStatement = () => markCallText(`, ${identityColumns('$4')}`);
+
+/** A transaction for which `reachedBy` will be called. `enlist` then reads what that check needs, to save a query. */
+export interface UncheckedTransaction extends StoreTransaction {
+  readonly isUnchecked?: boolean;
+}
+
+/** The `identityColumns` that `enlist` has read for a transaction. */
+const identities = new WeakMap<StoreTransaction, Row>();
+/** The identity that Ratchet's own connections had at the last check. */
+const ownIdentities = new WeakMap<PostgresSession, unknown>();
 
 export async function enlist(
   session: PostgresSession,
-  transaction: StoreTransaction,
+  transaction: UncheckedTransaction,
 ): Promise<{ readonly isolation: string; readonly id?: string }> {
   if (transaction.unheard) {
-    const [row] = await session.app(
-      markClientCall,
-      [transaction.mark, ...transaction.unheard.spentMarks],
-      transaction,
-    );
+    const marks = [transaction.mark, ...transaction.unheard.spentMarks];
+    const [row] = await (transaction.isUnchecked
+      ? session.app(markAndIdentify, [...marks, session.schemaName], transaction)
+      : session.app(markClientCall, marks, transaction));
+    if (row && transaction.isUnchecked) identities.set(transaction, row);
     session.roles.note(transaction, row);
     return { isolation: row?.['isolation'] as string, id: (row?.['id'] as string | null) ?? undefined };
   }
@@ -94,25 +106,31 @@ export function markable(mark: string, text: (schema: string, inside: string) =>
 }
 
 /**
- * Returns a string that identifies the server, the database and the table `job` in the schema named `$1`. Two
- * connections get the same string if they reach the same table. The result is null if the table does not exist.
+ * Returns the SQL columns `readonly` and `identity`. The identity is a string that identifies the server, the database
+ * and the table `job` in the given schema. Two connections get the same string if they reach the same table. The string
+ * is null if the table does not exist.
  *
- * The statement reads the catalog, which needs no privileges. `to_regclass` would fail on a schema that the role may
- * not use, and that error would abort the caller's transaction.
+ * The query reads the catalog, which needs no privileges. `to_regclass` would fail on a schema that the role may not
+ * use, and that error would abort the caller's transaction.
  */
-const databaseIdentity: MakeStatement = () => ({
-  text: `select (select d.oid::text || '/' || c.oid::text || '/' || extract(epoch from pg_postmaster_start_time())::text
+function identityColumns(schemaName: string): string {
+  return `(select d.oid::text || '/' || c.oid::text || '/' || extract(epoch from pg_postmaster_start_time())::text
            from pg_class c
            join pg_namespace n on n.oid = c.relnamespace
            join pg_database d on d.datname = current_database()
-          where n.nspname = $1 and c.relname = 'job') as identity, ${READ_ONLY_COLUMN}`,
-});
+          where n.nspname = ${schemaName} and c.relname = 'job') as identity, ${READ_ONLY_COLUMN}`;
+}
+
+const databaseIdentity: MakeStatement = () => ({ text: `select ${identityColumns('$1')}` });
 
 export async function reachedBy(session: PostgresSession, transaction: StoreTransaction): Promise<boolean> {
   const parameters = [session.schemaName];
-  const [theirs] = await session.app(databaseIdentity, parameters, transaction);
+  const theirs =
+    identities.get(transaction) ?? (await session.app(databaseIdentity, parameters, transaction))[0];
   if (typeof theirs?.['identity'] !== 'string') return false;
+  if (theirs['identity'] === ownIdentities.get(session)) return true;
   const [ours] = await session.app(databaseIdentity, parameters);
+  ownIdentities.set(session, ours?.['identity']);
   if (theirs['identity'] === ours?.['identity']) return true;
   // During a failover, the app's connection and Ratchet's connection may briefly lead to different servers. Report that
   // as an outage, and not as a transaction on the wrong database.

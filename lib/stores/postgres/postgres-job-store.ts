@@ -82,6 +82,7 @@ import { LOG_ROWS, STEP_ROWS } from './history/job-rows.js';
 import { ensurePartitions } from './history/partitions.js';
 import { Retention } from './history/retention.js';
 import { requireStorable } from './insert/insert-jobs.js';
+import { type FirstInsert, type FirstInsertResult, insertFirst } from './insert/insert-one.js';
 import { JobInserter } from './insert/job-inserter.js';
 import { type MigrationMode, Migrator, StartUp, type StartUpOptions } from './migrations/migrator.js';
 import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
@@ -228,6 +229,11 @@ export class PostgresJobStore extends JobStore {
     transaction: StoreTransaction,
   ): Promise<{ readonly isolation: string; readonly id?: string }> {
     return enlist(this.session, transaction);
+  }
+
+  /** Works like `enlist`, and inserts a job with the same statement. See `InsertFirst`. */
+  insertFirst(request: FirstInsert): Promise<FirstInsertResult> | undefined {
+    return insertFirst(this.session, request);
   }
 
   override transactionEnds(ids: readonly string[]): Promise<readonly EndedTransaction[]> {

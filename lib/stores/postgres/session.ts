@@ -342,6 +342,11 @@ class DatabaseEncoding {
     return this.#name === 'UTF8' || this.#name === 'SQL_ASCII';
   }
 
+  /** True if the database can store the string, and no query is needed to find that out. */
+  certainlyHolds(text: string): boolean {
+    return this.holdsAll || text.search(BEYOND_ASCII) < 0;
+  }
+
   async holds(texts: readonly (string | undefined)[], runQuery: RunQuery): Promise<boolean> {
     return (await this.#lacking(texts, runQuery)).size === 0;
   }

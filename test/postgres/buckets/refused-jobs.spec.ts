@@ -176,7 +176,6 @@ describe('a job whose priority is disabled on every node of its lane', () => {
       kind: 'plain',
       fenced: false,
       large: false,
-      guarded: false,
       checked: false,
       marked: false,
       runs: false,

@@ -50,12 +50,22 @@ export interface ClientTransaction {
   readonly scope?: object;
   /** True if a statement that is queued after the COMMIT or ROLLBACK may hang, without being sent or rejected. */
   readonly dropsLateStatements?: boolean;
-  query(text: string, parameters: (string | null)[]): Promise<ClientRows>;
   /**
-   * Calls `listener` when the transaction ends, by a commit or a rollback. Returns a function that stops listening.
-   * Only set for clients that report the end.
+   * True if even the first statement of a call can run after the transaction or savepoint has ended, or can hang. That
+   * statement must then write nothing, so an enqueue takes two statements.
    */
-  readonly onEnd?: (listener: () => void) => () => void;
+  readonly needsSeparateMark?: boolean;
+  /**
+   * @param asksIfOpen - If true, the last parameter is null. An adapter that knows whether the connection is in a
+   * transaction when the statement is sent replaces that parameter with the answer.
+   */
+  query(text: string, parameters: (string | null)[], asksIfOpen?: boolean): Promise<ClientRows>;
+  /**
+   * Calls `listener` once when the transaction ends, by a commit or a rollback. Returns a function that stops
+   * listening. Only set for clients that report the end. Call it directly after the reply to a statement in the
+   * transaction. `isWhole` is true if all that was written since that reply is certainly committed.
+   */
+  readonly onEnd?: (listener: (isWhole: boolean) => void) => () => void;
   /**
    * Makes the pool close the connection when the connection is released. The transaction is not affected. Returns
    * `false` if the pool does not support this.

@@ -13,7 +13,7 @@ import {
   requireRoot,
 } from './client.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
-import { type PgClient, whenIdle } from './pg.js';
+import { type PgClient, queryOn, whenEnded } from './pg.js';
 
 interface Knex extends KnexHandle {
   readonly client: {
@@ -36,13 +36,13 @@ export const knex: Client = {
     return {
       key: client,
       database: client.config,
-      async query(text, parameters) {
+      async query(text, parameters, asksIfOpen) {
         // The client of a transaction always returns the same connection, and that connection needs no release.
         connection ??= await client.acquireConnection();
         if (isCompleted()) throw TransactionNotActiveError.ended();
-        return (await connection.query(text, parameters)).rows;
+        return queryOn(connection, text, parameters, asksIfOpen);
       },
-      onEnd: (listener) => whenIdle(connection, listener),
+      onEnd: (listener) => whenEnded(connection, listener),
       discardOnRelease() {
         // Mark the connection as broken in the same way as Knex does, so that Knex's pool replaces it.
         if (connection) Object.assign(connection, { __knex__disposed: 'the server is read-only' });

@@ -9,7 +9,7 @@ import { pg } from './pg.js';
 
 interface PgPromiseHandle {
   /** Only tasks and transactions have this context. `finish` is the time at which the task or transaction ended. */
-  readonly ctx?: { readonly inTransaction?: boolean; readonly finish?: unknown };
+  readonly ctx?: { readonly inTransaction?: boolean; readonly txLevel?: number; readonly finish?: unknown };
   /**
    * The underlying pg client, which only the result of `db.connect()` has. The app may have sent BEGIN on this client.
    */
@@ -27,6 +27,8 @@ export const pgPromise: Client = {
     return {
       key: ctx,
       database: ctx,
+      // A nested transaction gets its `finish` only after the reply to its rollback.
+      needsSeparateMark: ctx.txLevel !== 0,
       async query(text, values) {
         // After a nested transaction has ended, its handle would send statements into the outer transaction.
         if (ctx.finish) throw TransactionNotActiveError.ended();

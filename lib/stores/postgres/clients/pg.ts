@@ -21,6 +21,8 @@ export interface PgClient extends EventEmitter {
   /** The protocol connection. A client of pg-native does not have one. */
   readonly connection?: EventEmitter;
   readonly readyForQuery?: boolean;
+  /** True if the client sends a statement before the earlier statements are answered. */
+  readonly pipeline?: boolean;
   /**
    * Older versions of pg lack this method. Ratchet then cannot tell here whether a transaction is open, but the
    * database checks that too and writes nothing if none is.
@@ -32,6 +34,7 @@ export interface PgClient extends EventEmitter {
 
 /** The status that the server reports for a connection that is not in a transaction. */
 const IDLE = 'I';
+const IN_TRANSACTION = 'T';
 
 export const pg: Client = {
   name: 'pg pool or client',
@@ -52,10 +55,34 @@ export function pgTransaction(client: PgClient): ClientTransaction {
   return {
     key,
     database: key,
-    query: async (text, parameters) => (await client.query(text, parameters)).rows,
-    onEnd: (onIdle) => whenIdle(client, onIdle),
+    query: (text, parameters, asksIfOpen) => queryOn(client, text, parameters, asksIfOpen),
+    onEnd: (listener) => whenEnded(client, listener),
     discardOnRelease: () => discardOnRelease(client),
   };
+}
+
+/** Implements `ClientTransaction.query` for a pg client. */
+export async function queryOn(
+  client: PgClient,
+  text: string,
+  parameters: readonly unknown[],
+  asksIfOpen = false,
+): Promise<ClientRows> {
+  // pg calls `toPostgres` when it sends the statement, which may be after other statements in its queue.
+  const values =
+    asksIfOpen && client.getTransactionStatus
+      ? parameters.with(-1, { toPostgres: () => isInTransaction(client) })
+      : parameters;
+  return (await client.query(text, values)).rows;
+}
+
+/**
+ * Returns whether the statement that the client is sending right now will run inside a transaction, or null if the
+ * client cannot tell. The server has reported this with its reply to the previous statement.
+ */
+export function isInTransaction(client: PgClient): boolean | null {
+  if (!client.getTransactionStatus || !client.connection || client.pipeline) return null;
+  return client.getTransactionStatus() === IN_TRANSACTION;
 }
 
 /**
@@ -70,19 +97,28 @@ export function discardOnRelease(client: object): boolean {
 }
 
 /**
- * Calls `onIdle` when the client's current transaction ends, and returns a function that stops listening. `onIdle` is
- * called only once. On a busy connection, many later transactions can end while Ratchet is still finding out whether
- * this one committed.
+ * Implements `ClientTransaction.onEnd` for a pg client. The server answers each statement with a tag. The tag is COMMIT
+ * only after a successful commit, and ROLLBACK after a failed transaction and after a rollback to a savepoint.
  */
-export function whenIdle(client: PgClient | undefined, onIdle: () => void): () => void {
+export function whenEnded(client: PgClient | undefined, listener: (isWhole: boolean) => void): () => void {
   const connection = client?.connection;
-  const stop = (): void => void connection?.off('readyForQuery', listener);
-  const listener = ({ status }: { status: string }): void => {
-    if (status !== IDLE) return;
+  // In a pipeline, the replies to later statements may already have passed, so a COMMIT may be that of a later
+  // transaction.
+  let isWhole = !client?.pipeline;
+  const stop = (): void => void connection?.off('commandComplete', onTag).off('readyForQuery', onStatus);
+  const end = (): void => {
     stop();
-    onIdle();
+    listener(isWhole);
   };
-  connection?.on('readyForQuery', listener);
+  const onTag = ({ text }: { text: string }): void => {
+    if (text === 'COMMIT') end();
+    else if (text === 'ROLLBACK' || text === 'PREPARE TRANSACTION') isWhole = false;
+  };
+  const onStatus = ({ status }: { status: string }): void => {
+    if (status !== IN_TRANSACTION) isWhole = false;
+    if (status === IDLE) end();
+  };
+  connection?.on('commandComplete', onTag).on('readyForQuery', onStatus);
   return stop;
 }
 

@@ -3,7 +3,7 @@
  * gives to its callback.
  */
 import { type Client, type ClientRows, type ClientTransaction, withMethods } from './client.js';
-import { hasMethods } from '../../../support/input/shapes.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export interface Sql {
   unsafe(text: string, ...rest: unknown[]): PromiseLike<ClientRows>;
@@ -20,10 +20,13 @@ export const postgresJs: Client = {
 export function sqlTransaction(sql: Sql): ClientTransaction {
   // eslint-disable-next-line @typescript-eslint/unbound-method -- a closure of this transaction, never called
   const key = sql.savepoint;
+  const isVersion3 = !hasMethods(sql, 'rollback', 'json');
   return {
     key,
     scope: key,
-    database: key,
+    // The function `json` is a closure of the client, which all of its transactions share.
+    database: isVersion3 ? key : (at(sql, 'json') as object),
+    needsSeparateMark: isVersion3,
     // In postgres.js 3, a statement that is queued after the end of the transaction may never settle.
     dropsLateStatements: true,
     query: async (text, parameters) => [...(await sql.unsafe(text, parameters))],

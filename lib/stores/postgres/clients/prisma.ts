@@ -84,6 +84,7 @@ export const prisma: Client = {
     return {
       key: scope ?? at(tx, ID) ?? Symbol(),
       database,
+      needsSeparateMark: mayRaceWithRollback,
       async query(text, parameters) {
         // Check that the nested transaction is still open. Otherwise Prisma would silently run the statement in the
         // outer transaction.

@@ -36,10 +36,11 @@ export async function sendThrough(
   transaction: ClientTransaction,
   text: string,
   parameters: readonly unknown[],
+  asksIfOpen?: boolean,
 ): Promise<Row[]> {
   const statement = asTextStatement(text, parameters);
   try {
-    return await transaction.query(statement.text, statement.values);
+    return await transaction.query(statement.text, statement.values, asksIfOpen);
   } catch (thrown) {
     const error = driverErrorOf(thrown);
     throw TRANSACTION_ENDED.test(`${error.code ?? ''} ${error.message}`)

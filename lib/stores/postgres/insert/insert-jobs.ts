@@ -12,15 +12,13 @@ import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
 import { columnOf, GIVEN, GIVEN_TYPED, KEPT, LIMIT_COLUMNS } from '../job-columns.js';
 import { TURN_COLUMNS_TYPED, turnFields } from '../limits/stored-turns.js';
 import type { PostgresSession } from '../session.js';
-import { columnsOf, INLINE_PAYLOAD_BYTES, KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
+import { columnsOf, INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
 import { STATUS } from '../job-codes.js';
 
-/** Says how the insert treats idempotency keys and business keys. */
+/** Says how the insert treats business keys. Idempotency keys are reserved by a separate statement. */
 export type InsertKind =
   /** Checks no keys. */
   | 'plain'
-  /** Inserts only the jobs whose idempotency key is new or has expired. */
-  | 'idempotent'
   /** Skips the jobs whose business key is held by a live job. */
   | 'keep'
   /**
@@ -45,11 +43,6 @@ export interface InsertVariant {
   /** True if at least one payload is large, and is therefore stored in the table `job_payload`. */
   readonly large: boolean;
   /**
-   * True if the insert waits at most two seconds for a key that an open transaction has locked. This is only used
-   * outside a caller's transaction.
-   */
-  readonly guarded: boolean;
-  /**
    * Set if each job's creation time is the time of its `enqueue` call instead of the insert. This needs two more
    * parameters (see `callOrigin`). The value is `alone` if the statement is its own transaction, and `inside` if it is
    * part of a longer transaction.
@@ -57,7 +50,8 @@ export interface InsertVariant {
   readonly dated?: 'alone' | 'inside' | undefined;
   /**
    * True if the caller has already checked for disabled priorities. Otherwise the statement checks: if any job has a
-   * disabled priority, the statement inserts nothing and returns the rejected jobs.
+   * disabled priority, the statement inserts nothing and returns the rejected jobs. Jobs with keys must be checked by
+   * the caller, because a duplicate is not rejected.
    */
   readonly checked: boolean;
   /**
@@ -66,17 +60,6 @@ export interface InsertVariant {
    */
   readonly marked: boolean;
 }
-
-/**
- * For each kind of insert, the keys by which a new job can turn out to be a duplicate of an existing job. A duplicate
- * adds nothing to the queue, so it is not rejected even if its priority is disabled.
- */
-const DEDUPLICATING_KEYS: Readonly<Record<InsertKind, readonly ('idempotency' | 'business')[]>> = {
-  plain: [],
-  idempotent: ['idempotency'],
-  keep: ['business'],
-  replace: [],
-};
 
 const statementsByVariant = new Map<string, MakeStatement>();
 
@@ -87,7 +70,7 @@ const statementsByVariant = new Map<string, MakeStatement>();
 export function insertJobs(variant: InsertVariant): MakeStatement {
   const flags = [
     variant.kind,
-    ...(['runs', 'traces', 'limited', 'fenced', 'large', 'guarded', 'checked', 'marked'] as const).filter(
+    ...(['runs', 'traces', 'limited', 'fenced', 'large', 'checked', 'marked'] as const).filter(
       (flag) => variant[flag],
     ),
     ...(variant.dated ? [variant.dated] : []),
@@ -107,7 +90,7 @@ export function insertJobs(variant: InsertVariant): MakeStatement {
  * follow in order: two for the parents' claims, two for backdating, and one that identifies the caller's transaction.
  */
 function insertText(schema: string, variant: InsertVariant): string {
-  const { kind, runs, traces, limited, fenced, large, guarded, dated, checked, marked } = variant;
+  const { kind, runs, traces, limited, fenced, large, dated, checked, marked } = variant;
   const next = fenced ? 5 : 3;
   const origin = dated ? callOrigin(dated, `$${next}`, `$${next + 1}`) : 'null::timestamptz';
   const calls = runs ? ['i.called_us', 'unnest(i.calls_us)'] : ['i.called_us'];
@@ -121,21 +104,20 @@ function insertText(schema: string, variant: InsertVariant): string {
   const inside = marked ? isInside(`$${dated ? next + 2 : next}`) : undefined;
   const parts = [
     `clock as materialized (
-  select ${storeClock('$1')} as now, ${origin} as origin${guarded ? `, set_config('lock_timeout', '${KEY_LOCK_TIMEOUT}', true)` : ''}${inside ? `\n   where ${inside}` : ''}
+  select ${storeClock('$1')} as now, ${origin} as origin${inside ? `\n   where ${inside}` : ''}
 )`,
     `${checked ? 'input' : 'given'} as materialized (
   select i.*, clock.now, clock.origin
     from clock cross join json_to_recordset($2::json) as i (${GIVEN_TYPED}, id uuid, lane text, delay_ms float8,
-         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text, key_ms float8${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${TURN_COLUMNS_TYPED}, limit_key text` : ''})
+         run_at timestamptz, called_us float8, payload jsonb, large boolean, business_key text, key text${runs ? ', ids uuid[], traces text[], calls_us float8[]' : ''}${limited ? `, ${TURN_COLUMNS_TYPED}, limit_key text` : ''})
    ${fenced ? `where ${parentClaimsHeld(schema, '$3', '$4')}` : ''}
 )`,
     ...(checked
       ? []
       : [
-          refusedJobs(schema, DEDUPLICATING_KEYS[kind]),
+          refusedJobs(schema, []),
           'input as not materialized (select g.* from given g where not exists (select from refused))',
         ]),
-    ...(kind === 'idempotent' ? [claimKeys(schema)] : []),
     ...(kind === 'replace' ? [supersede(schema)] : []),
     `created as (
   insert into ${schema}.job (${GIVEN}, id, lane, scheduled_at, created_at, payload, business_key, idempotency_key${limited ? `, ${LIMIT_COLUMNS}, status` : ''})
@@ -144,7 +126,6 @@ function insertText(schema: string, variant: InsertVariant): string {
          ${createdAt('i.now', 'i.origin', calls)},
          ${payload}, i.business_key, i.key${limited ? `, ${columnsOf('i', LIMIT_COLUMNS)}, case when i.line is null then ${STATUS.pending} else ${STATUS.waiting} end` : ''}
     from input i
-    ${kind === 'idempotent' ? 'join claimed_keys k on k.job_id = i.id' : ''}
     ${kind === 'replace' ? 'left join holders h on h.successor = i.id' : ''}
    ${order}
   ${byKey ? 'on conflict (business_key) where business_key is not null do nothing' : ''}
@@ -227,20 +208,6 @@ export function parentClaimsHeld(schema: string, ids: string, sequences: string)
     ) = cardinality(${ids}::uuid[])`;
 }
 
-/**
- * Returns the CTE `claimed_keys`, which inserts the idempotency keys of the jobs in `input`. An expired key passes to
- * the new job. A key that has not expired still belongs to the job that used it first.
- */
-export function claimKeys(schema: string): string {
-  return `claimed_keys as (
-  insert into ${schema}.idempotency_key as k (key, job_id, expires_at)
-  select i.key, i.id, i.now + i.key_ms * interval '1 millisecond' from input i where i.key is not null order by i.key
-  on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
-        where k.expires_at <= ${storeClock('$1')}
-  returning k.job_id
-)`;
-}
-
 function supersede(schema: string): string {
   return `holders as (
   delete from ${schema}.job j using input i
@@ -282,7 +249,12 @@ function largePayloads(schema: string): string {
  * @param originMs - The value of `performance.now()` from which the times of the `enqueue` calls are counted.
  */
 export function insertRows(jobs: readonly NewJob[], originMs = 0): string {
-  return `[${jobs.map((job) => `{${fieldsOf(job, job.payload, calledUs(job, originMs))}${isLarge(job) ? ',"large":true' : ''}}`).join()}]`;
+  return `[${jobs.map((job) => insertRow(job, originMs)).join()}]`;
+}
+
+/** Encodes one job as a JSON object. `more` holds further fields, each with a comma before it. */
+export function insertRow(job: NewJob, originMs = 0, more = ''): string {
+  return `{${fieldsOf(job, job.payload, calledUs(job, originMs))}${isLarge(job) ? ',"large":true' : ''}${more}}`;
 }
 
 /**

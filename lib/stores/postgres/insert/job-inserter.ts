@@ -26,6 +26,7 @@ import {
   selectRefused,
   SENT_AT,
 } from './insert-jobs.js';
+import { insertOne, isInsertableAlone } from './insert-one.js';
 import {
   alignCreation,
   claimIdempotencyKeys,
@@ -50,9 +51,9 @@ const CHUNK_JOBS = 2_000;
 const CHUNK_BYTES = 8_000_000;
 
 /**
- * Inserts new jobs into the live table. Jobs without an idempotency key or business key usually need one statement, and
- * so does a single job with one such key. Several jobs with keys, or one job with both keys, need a transaction. A
- * rejected job is reported in the returned rows, because an SQL error would abort the caller's transaction.
+ * Inserts new jobs into the live table. A single job usually needs one statement (insert-one.ts), and so do several
+ * jobs without an idempotency key or business key. Several jobs with keys need a transaction.
+ * A rejected job is reported in the returned rows, because an SQL error would abort the caller's transaction.
  */
 export class JobInserter {
   readonly #origin: ClockOrigin;
@@ -64,16 +65,12 @@ export class JobInserter {
   async insert(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {
     const [first] = jobs;
     if (!first) return [];
-    if (first.isBuffered) await this.#origin.refresh();
-    if (!jobs.some(isKeyed)) return this.#plain(jobs, transaction);
-    if (jobs.length > 1 || (first.businessKey !== undefined && first.idempotencyKey)) {
-      return this.#grouped(jobs, transaction);
+    if (jobs.length === 1 && isInsertableAlone(first)) {
+      const inserted = await insertOne(this.session, first, transaction);
+      if (inserted) return [inserted];
     }
-    return [
-      await (first.idempotencyKey
-        ? this.#idempotent(first, transaction)
-        : this.#business(first, transaction)),
-    ];
+    if (first.isBuffered) await this.#origin.refresh();
+    return jobs.some(isKeyed) ? this.#grouped(jobs, transaction) : this.#plain(jobs, transaction);
   }
 
   /**
@@ -100,7 +97,6 @@ export class JobInserter {
       kind,
       fenced,
       large,
-      guarded: !transaction && kind !== 'plain',
       dated: isDated ? (transaction ? 'inside' : 'alone') : undefined,
       checked,
     } as const;
@@ -171,40 +167,6 @@ export class JobInserter {
       await this.sendPlain(jobs, inside);
       return jobs.map(({ id }) => ({ outcome: 'created', id }) as const);
     });
-  }
-
-  async #idempotent(job: NewJob, transaction?: StoreTransaction): Promise<Inserted> {
-    const key = job.idempotencyKey?.key ?? '';
-    for (let attempt = 0; attempt < KEY_TRIES; attempt += 1) {
-      const rows = await this.send('idempotent', [job], transaction, job.parent !== undefined);
-      const refusal = await this.#refusalOf([job], rows.filter(isRefused), transaction);
-      if (refusal?.[0]) return refusal[0];
-      if (rows.length > 0) return { outcome: 'created', id: job.id };
-      if (!(await this.areParentClaimsHeld([job], transaction))) return { outcome: 'fenced' };
-      const [owner] = await this.session.app(selectKeyOwners, [[key]], transaction);
-      if (owner) return { outcome: 'existing', id: owner['id'] as string };
-    }
-    throw contended('idempotency', key);
-  }
-
-  async #business(job: NewJob, transaction?: StoreTransaction): Promise<Inserted> {
-    const kind = job.onConflict === 'replace' ? 'replace' : 'keep';
-    for (let attempt = 0; attempt < KEY_TRIES; attempt += 1) {
-      const [row] = await this.send(kind, [job], transaction, job.parent !== undefined);
-      const refusal = row && isRefused(row) ? await this.#refusalOf([job], [row], transaction) : undefined;
-      if (refusal?.[0]) return refusal[0];
-      if (row) return created(job.id, row['replaced'] as string | null | undefined);
-      if (!(await this.areParentClaimsHeld([job], transaction))) return { outcome: 'fenced' };
-      const [holder] = await this.session.app(selectHolders, [[job.businessKey]], transaction);
-      const running = holder?.['running'] === 'true';
-      const id = holder?.['id'] as string | undefined;
-      if (id !== undefined && job.onConflict === 'return') return { outcome: 'existing', id };
-      // With `onConflict: 'replace'`, the insert would have replaced a job that is not running. So if such a job has
-      // the business key now, it was enqueued after the insert. Try again to replace it.
-      if (id !== undefined && (kind === 'keep' || running)) return { outcome: 'held', holder: id, running };
-    }
-    if (acceptsConflict(job)) throw contended('business', job.businessKey);
-    return { outcome: 'held', running: false };
   }
 
   #grouped(jobs: readonly NewJob[], transaction?: StoreTransaction): Promise<readonly Inserted[]> {

@@ -4,7 +4,7 @@
  */
 import { markable } from '../callers-transaction.js';
 import { KEY_LOCK_TIMEOUT, type MakeStatement, storeClock } from '../sql.js';
-import { claimKeys, parentClaimsHeld } from './insert-jobs.js';
+import { parentClaimsHeld } from './insert-jobs.js';
 import { STATUS } from '../job-codes.js';
 
 /** Limits how long a transaction that Ratchet started waits for a lock. */
@@ -18,7 +18,7 @@ export const selectParentClaimsHeld: MakeStatement = (schema) => ({
 });
 
 /**
- * Reserves idempotency keys, and returns the ids of the jobs whose key was free. `$1` is the clock offset, and `$2` the
+ * Reserves idempotency keys, and returns the ids of the jobs whose key was free or had expired. `$1` is the clock offset, and `$2` the
  * jobs from `insertRows`. If the caller's transaction has already ended, the statement writes nothing and returns one
  * row without an id.
  */
@@ -30,7 +30,13 @@ with input as materialized (
   select i.*, ${storeClock('$1')} as now from json_to_recordset($2::json) as i (id uuid, key text, key_ms float8)
    where ${inside}
 ),
-${claimKeys(schema)}
+claimed_keys as (
+  insert into ${schema}.idempotency_key as k (key, job_id, expires_at)
+  select i.key, i.id, i.now + i.key_ms * interval '1 millisecond' from input i where i.key is not null order by i.key
+  on conflict (key) do update set job_id = excluded.job_id, expires_at = excluded.expires_at
+        where k.expires_at <= ${storeClock('$1')}
+  returning k.job_id
+)
 select job_id::text as id from claimed_keys
  union all select null where not ${inside}`;
 }

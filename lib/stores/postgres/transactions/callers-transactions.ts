@@ -9,8 +9,12 @@ import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import { TransactionalNeedsDataSourceError } from '../../../errors/execution-errors.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import type { JobStore } from '../../../store/job-store.js';
+import type { NewJob } from '../../../store/new-job.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { HandlerTransactionSource } from '../clients/client.js';
+import { runnerOf } from '../clients/typeorm.js';
+import type { InsertFirst } from '../insert/insert-one.js';
+import { PostgresJobStore } from '../postgres-job-store.js';
 import { faultIn } from '../connections/client-statements.js';
 import type { DatabaseLink } from '../database.js';
 import { DataSourceTransactions } from './data-source-transactions.js';
@@ -21,7 +25,7 @@ import { CommitWatch } from './commit-watch.js';
 import { Enlistment } from './enlistment.js';
 import type { AppTransactions, JoinedCall, Transactions } from '../../../store/transactions.js';
 import { type JoinedTransaction, JoinedTransactions } from './joined-transactions.js';
-import { sqlAppTransactions } from './sql-app-transactions.js';
+import { openHandlerTransactions, sqlAppTransactions } from './sql-app-transactions.js';
 
 export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly watch: CommitWatch;
@@ -47,13 +51,18 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
         ? new LentTransactions({ source, store, outsideClient: client, onEnd: this.watch.checkNow })
         : dataSource && new DataSourceTransactions(dataSource);
     this.forHandlers = transactionSource && sqlAppTransactions(store, transactionSource);
-    this.#clients = new ClientCalls(store, this.watch);
-    this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction));
+    // An app's own `JobStore` must see every job in its method `insert`, even if it wraps a `PostgresJobStore`.
+    const insertFirst: InsertFirst = (request) =>
+      store.insert === PostgresJobStore.prototype.insert
+        ? (store as PostgresJobStore).insertFirst(request)
+        : undefined;
+    this.#clients = new ClientCalls(store, this.watch, insertFirst);
+    this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction), insertFirst);
     this.#afterCommit = new AfterCommit(this.#joined);
     this.#enlistment = new Enlistment({
       dataSource,
       reaches: (transaction) => store.reachedBy(transaction),
-      join: (runner) => this.#joined.of(runner, this.#afterCommit.watch(runner)),
+      join: (runner, job) => this.#joined.of(runner, this.#afterCommit.watch(runner), job),
     });
   }
 
@@ -67,12 +76,16 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
    *
    * @throws TransactionNotActiveError, TransactionReleasedError, ForeignTransactionError
    */
-  join(handle: unknown): JoinedCall<StoreTransaction> {
+  join(handle: unknown, job?: NewJob): JoinedCall<StoreTransaction> {
     const client = clientOf(handle);
-    if (!client) return this.#joinTypeOrm(this.#enlistment.find(handle));
+    if (!client) {
+      const joined = this.#enlistment.find(handle, isRunnerOfHandler(handle) ? undefined : job);
+      return this.#joinTypeOrm(joined, job);
+    }
     const opened = client.open(handle);
     if (!opened) throw TransactionNotActiveError.root(client.name, client.transactionHint);
-    return this.#clients.join(client, handle, opened);
+    // With these clients, the handle does not show whether it belongs to a handler's transaction.
+    return this.#clients.join(client, handle, opened, openHandlerTransactions.size > 0 ? undefined : job);
   }
 
   setUpError(owners: readonly string[]): Error {
@@ -85,7 +98,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     return this.watch.close();
   }
 
-  #joinTypeOrm(joined: JoinedTransaction): JoinedCall<StoreTransaction> {
+  #joinTypeOrm(joined: JoinedTransaction, job: NewJob | undefined): JoinedCall<StoreTransaction> {
     return {
       transaction: joined,
       end: joined.end,
@@ -94,6 +107,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
         await joined.requireOpen();
         await this.#enlistment.requireSameDatabase(joined);
       },
+      inserted: () => joined.resultFor(job),
       afterCommit: (listener) =>
         this.#afterCommit.listen(joined.runner, () => {
           if (!joined.isUndone) listener();
@@ -101,4 +115,10 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       doubt: () => this.#joined.doubt(joined),
     };
   }
+}
+
+function isRunnerOfHandler(handle: unknown): boolean {
+  const runner = runnerOf(handle);
+  for (const open of openHandlerTransactions) if (runnerOf(open.handle) === runner) return true;
+  return false;
 }

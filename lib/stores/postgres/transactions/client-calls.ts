@@ -3,6 +3,10 @@
  * clients do not announce savepoints, commits or rollbacks, so the transaction may change between any two calls. Each
  * call therefore first sets a *mark*, a unique value in a transaction-local setting, and writes only while that mark is
  * still set. The database supplies the id of the transaction, and later reports how the transaction ended.
+ *
+ * The statement that sets the mark is sent at the moment of the call. So it can also insert the call's job, and the
+ * enqueue takes one round trip. If that statement cannot be sure that it runs inside the transaction, it only sets the
+ * mark.
  */
 import { randomBytes } from 'node:crypto';
 import type { Client, ClientTransaction } from '../clients/client.js';
@@ -10,6 +14,9 @@ import { ForeignTransactionError, TransactionNotActiveError } from '../../../err
 import { sendThrough } from '../connections/client-statements.js';
 import { STATEMENT_GUARD_MS } from '../connections/driver.js';
 import { ReadOnlyConnections } from '../connections/read-only-connections.js';
+import type { UncheckedTransaction } from '../callers-transaction.js';
+import type { FirstInsertResult, InsertFirst } from '../insert/insert-one.js';
+import type { NewJob } from '../../../store/new-job.js';
 import type { JobStore } from '../../../store/job-store.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { inTime, realTime, within } from '../../../support/timing/clock.js';
@@ -24,8 +31,8 @@ const REPLY_WAIT_MS = 1_000;
 interface Marked {
   readonly transaction: StoreTransaction;
   readonly opened: ClientTransaction;
-  /** The database id of the whole transaction, or `undefined` if the store does not report an id. */
-  readonly id: Promise<string | undefined>;
+  /** The reply to the statement that set the mark. It has no `id` if the store does not report one. */
+  readonly reply: Promise<Partial<FirstInsertResult>>;
   /** The number of Ratchet calls, such as `enqueue`, that are still running and share this mark of the transaction. */
   calls: number;
 }
@@ -52,27 +59,39 @@ export class ClientCalls {
   constructor(
     private readonly store: JobStore,
     private readonly watch: CommitWatch,
+    private readonly insertFirst: InsertFirst,
   ) {}
 
-  join(client: Client, handle: unknown, opened: ClientTransaction): JoinedCall<StoreTransaction> {
-    const marked = this.#pendingMarks.get(opened.key) ?? this.#mark(client, opened);
+  /** @param job - A job that may be inserted by the statement that sets the mark. */
+  join(
+    client: Client,
+    handle: unknown,
+    opened: ClientTransaction,
+    job?: NewJob,
+  ): JoinedCall<StoreTransaction> {
+    const pending = this.#pendingMarks.get(opened.key);
+    const marked = pending ?? this.#mark(client, opened, job);
     marked.calls += 1;
     const { transaction } = marked;
     const end = new TransactionEnd({ owns: (other) => other === handle });
     const listeners: (() => void)[] = [];
+    let inserted: FirstInsertResult['inserted'];
     let writer: string | undefined;
     const watch = (id: string): void => {
-      this.watch.add(id, () => end.tell(), marked.opened.onEnd);
-      this.watch.add(writer ?? id, (committed) => {
+      this.watch.add(id, () => end.tell());
+      const notify = (committed: boolean): void => {
         if (committed) for (const listener of listeners) listener();
-      });
+      };
+      this.watch.add(writer ?? id, notify, id);
     };
     return {
       transaction,
       end,
       inTurn: async (work) => {
         try {
-          const id = await marked.id;
+          const reply = await marked.reply;
+          const { id } = reply;
+          if (!pending) ({ inserted, writer } = reply);
           const result = await this.#mutex.run(id ?? opened.key, work);
           if (id !== undefined) watch(id);
           return result;
@@ -82,10 +101,11 @@ export class ClientCalls {
         }
       },
       requireOpen: () => this.#requireSameDatabase(client, marked),
+      inserted: () => inserted,
       afterCommit: (listener) => void listeners.push(listener),
       follow: async (jobId) => {
         try {
-          writer = await this.store.writerOf(transaction, jobId);
+          writer ??= await this.store.writerOf(transaction, jobId);
         } catch (error) {
           // The job is already written, so the call must not fail if the app committed before this query ran. Any other
           // error is rethrown, because it has aborted the transaction. The app's COMMIT would then roll back, and still
@@ -96,13 +116,15 @@ export class ClientCalls {
     };
   }
 
-  #mark({ name, defersWrites }: Client, opened: ClientTransaction): Marked {
+  #mark({ name, defersWrites }: Client, opened: ClientTransaction, job: NewJob | undefined): Marked {
     const mark = this.#prefix + (this.#count++).toString(16).padStart(12, '0');
     const [oldest] = this.#inUse;
     let known: string | undefined;
-    const transaction: StoreTransaction = {
+    const isUnchecked = !this.#checkedDatabases.has(opened.database);
+    const transaction: UncheckedTransaction = {
       mark,
       defersWrites,
+      isUnchecked,
       unheard: { spentMarks: [this.#prefix, oldest?.transaction.mark ?? mark] },
       onReadOnly: () => this.#readOnly.discardOnRelease(name, opened),
       query: (text, parameters) => {
@@ -110,13 +132,40 @@ export class ClientCalls {
         return opened.dropsLateStatements ? this.#unlessDropped(reply, known) : reply;
       },
     };
-    const id = this.#enlist(opened, transaction)
-      .then((transactionId) => (known = transactionId))
+    const mayInsert = job !== undefined && !isUnchecked && !opened.needsSeparateMark;
+    const sent: Marked['reply'] =
+      (mayInsert ? this.#insertFirst(opened, transaction, job) : undefined) ?? this.store.enlist(transaction);
+    const reply = sent
+      .then((result) => {
+        known = result.id;
+        this.#requireSameTransaction(opened, known);
+        if (known !== undefined && opened.onEnd) this.watch.observe(known, opened.onEnd);
+        return result;
+      })
       .finally(() => this.#pendingMarks.delete(opened.key));
-    const marked = { transaction, opened, id, calls: 0 };
+    const marked = { transaction, opened, reply, calls: 0 };
     this.#inUse.add(marked);
     this.#pendingMarks.set(opened.key, marked);
     return marked;
+  }
+
+  #insertFirst(
+    opened: ClientTransaction,
+    transaction: StoreTransaction,
+    job: NewJob,
+  ): ReturnType<InsertFirst> {
+    const busyMarks: string[] = [];
+    for (const other of this.#inUse)
+      if (other.opened.database === opened.database) busyMarks.push(other.transaction.mark ?? '');
+    return this.insertFirst({
+      job,
+      busyMarks,
+      expectedId: opened.scope && this.#idOfScope.get(opened.scope),
+      transaction: {
+        ...transaction,
+        query: (text, parameters) => sendThrough(opened, text, parameters, true),
+      },
+    });
   }
 
   /**
@@ -133,17 +182,13 @@ export class ClientCalls {
   }
 
   /**
-   * Tags the transaction with a unique value (its mark), and returns the database id of the transaction.
-   *
    * @throws TransactionNotActiveError if the app's transaction object had a different id in an earlier call. That means
    * that the original transaction has ended, and its connection is being reused.
    */
-  async #enlist({ scope }: ClientTransaction, transaction: StoreTransaction): Promise<string | undefined> {
-    const { id } = await this.store.enlist(transaction);
-    if (!scope) return id;
+  #requireSameTransaction({ scope }: ClientTransaction, id: string | undefined): void {
+    if (!scope) return;
     if ((this.#idOfScope.get(scope) ?? id) !== id) throw TransactionNotActiveError.ended();
     this.#idOfScope.set(scope, id);
-    return id;
   }
 
   async #requireSameDatabase({ name }: Client, { opened, transaction }: Marked): Promise<void> {

@@ -1,7 +1,8 @@
 /**
- * Polls the database to learn whether the app's transactions have committed or rolled back, with one query for all open
- * transactions. `client-calls.ts` uses this to wake workers after a commit. The result is only a hint, and correctness
- * must not depend on it. Without the hint, a worker finds the job at its next poll.
+ * Learns whether the app's transactions have committed or rolled back. If the client shows the commit, no query is
+ * needed. Otherwise this file polls the database, with one query for all open transactions. `client-calls.ts` uses this
+ * to wake workers after a commit. The result is only a hint, and correctness must not depend on it. Without the hint, a
+ * worker finds the job at its next poll.
  */
 import type { ClientTransaction } from '../clients/client.js';
 import type { LineLogger } from '../../../support/logging/line-logger.js';
@@ -12,14 +13,20 @@ import { Alarm, type Clock, inOwnContext, realTime, within } from '../../../supp
 
 /**
  * The delay between a write and the first check. The delay doubles after each check that finds a transaction still
- * open, up to `MAX_DELAY_MS`.
+ * open, up to `MAX_DELAY_MS`. If the client reports the end, only the longest delay is used, in case the connection is
+ * lost.
  */
 const FIRST_DELAY_MS = 50;
 const MAX_DELAY_MS = 1_000;
 
 interface Watched {
   readonly listeners: ((committed: boolean) => void)[];
-  readonly stopListening: (() => void) | undefined;
+  /** The id of the whole transaction. It differs from the watched id if that id belongs to a savepoint. */
+  readonly transactionId: string;
+  /** The ids of the watched savepoints of this transaction. */
+  readonly savepoints: string[];
+  /** Only set while the client is expected to report the end. */
+  stopListening?: (() => void) | undefined;
 }
 
 export class CommitWatch {
@@ -39,12 +46,33 @@ export class CommitWatch {
     this.#alarm = new Alarm(clock, { background: true });
   }
 
+  /**
+   * Listens for the end of a transaction on its client. Call this directly after the reply to a statement in that
+   * transaction, because a later COMMIT on the same connection may belong to another transaction.
+   */
+  observe(id: string, onEnd: NonNullable<ClientTransaction['onEnd']>): void {
+    if (this.#closed || this.#open.has(id)) return;
+    const watched = this.#watch(id, id);
+    watched.stopListening = onEnd((isWhole) => {
+      watched.stopListening = undefined;
+      if (!isWhole) {
+        this.#lastWriteMs = this.clock.monotonicMs();
+        return this.checkNow();
+      }
+      inOwnContext(() => {
+        for (const each of [id, ...watched.savepoints]) this.#end(each, true);
+      });
+      if (this.#open.size === 0) this.#alarm.clear();
+    });
+    this.#alarm.setIfSooner(MAX_DELAY_MS, this.checkNow);
+  }
+
   /** Calls `listener` when the transaction or savepoint with this id has ended. The listener must not throw. */
-  add(id: string, listener: (committed: boolean) => void, onEnd?: ClientTransaction['onEnd']): void {
+  add(id: string, listener: (committed: boolean) => void, transactionId = id): void {
     if (this.#closed) return;
-    const watched = this.#open.get(id) ?? { listeners: [], stopListening: onEnd?.(this.checkNow) };
+    const watched = this.#open.get(id) ?? this.#watch(id, transactionId);
     watched.listeners.push(listener);
-    this.#open.set(id, watched);
+    if (this.#isObserved(watched)) return;
     this.#lastWriteMs = this.clock.monotonicMs();
     this.#alarm.setIfSooner(FIRST_DELAY_MS, this.checkNow);
   }
@@ -69,6 +97,24 @@ export class CommitWatch {
     this.#open.clear();
   }
 
+  #watch(id: string, transactionId: string): Watched {
+    const watched = { listeners: [], transactionId, savepoints: [] };
+    this.#open.set(id, watched);
+    if (id !== transactionId) this.#open.get(transactionId)?.savepoints.push(id);
+    return watched;
+  }
+
+  #isObserved({ transactionId }: Watched): boolean {
+    return this.#open.get(transactionId)?.stopListening !== undefined;
+  }
+
+  #end(id: string, committed: boolean): void {
+    const watched = this.#open.get(id);
+    this.#open.delete(id);
+    watched?.stopListening?.();
+    for (const listener of watched?.listeners ?? []) listener(committed);
+  }
+
   async #checkWhileRequested(): Promise<void> {
     while (this.#checkAgain && this.#open.size > 0) {
       this.#checkAgain = false;
@@ -76,18 +122,15 @@ export class CommitWatch {
     }
     this.#checking = undefined;
     if (this.#open.size === 0) return this.#alarm.clear();
-    const quietMs = this.clock.monotonicMs() - this.#lastWriteMs;
+    const areAllObserved = [...this.#open.values()].every((watched) => this.#isObserved(watched));
+    const quietMs = areAllObserved ? MAX_DELAY_MS : this.clock.monotonicMs() - this.#lastWriteMs;
     this.#alarm.setIfSooner(Math.min(Math.max(quietMs, FIRST_DELAY_MS), MAX_DELAY_MS), this.checkNow);
   }
 
   async #check(): Promise<void> {
     try {
-      for (const { id, committed } of await this.store.transactionEnds([...this.#open.keys()])) {
-        const watched = this.#open.get(id);
-        this.#open.delete(id);
-        watched?.stopListening?.();
-        for (const listener of watched?.listeners ?? []) listener(committed);
-      }
+      for (const { id, committed } of await this.store.transactionEnds([...this.#open.keys()]))
+        this.#end(id, committed);
       this.#warning.forget();
     } catch (error) {
       if (this.#closed || !this.#warning.allows()) return;

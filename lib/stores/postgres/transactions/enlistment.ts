@@ -8,6 +8,7 @@ import {
   TransactionNotActiveError,
   TransactionReleasedError,
 } from '../../../errors/enqueue-errors.js';
+import type { NewJob } from '../../../store/new-job.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import type { JoinedTransaction } from './joined-transactions.js';
 import {
@@ -26,8 +27,8 @@ export interface EnlistmentOptions {
    * transaction.
    */
   readonly reaches: (transaction: StoreTransaction) => Promise<boolean>;
-  /** Joins the transaction or savepoint that the runner is currently in. */
-  readonly join: (runner: QueryRunnerShape) => JoinedTransaction;
+  /** Joins the transaction or savepoint that the runner is currently in. `job` may be inserted while joining. */
+  readonly join: (runner: QueryRunnerShape, job?: NewJob) => JoinedTransaction;
 }
 
 /** Finds and checks the TypeORM transaction that the app has passed. Works with TypeORM 0.3 and 1.x. */
@@ -46,7 +47,7 @@ export class Enlistment {
    * @throws TransactionReleasedError if the transaction has ended and its runner was released.
    * @throws ForeignTransactionError if the transaction is not on PostgreSQL.
    */
-  find(given: unknown): JoinedTransaction {
+  find(given: unknown, job?: NewJob): JoinedTransaction {
     const runner = runnerOf(given);
     if (!runner?.isTransactionActive) {
       throw runner?.isReleased
@@ -57,7 +58,7 @@ export class Enlistment {
     if (runner.isReleased) throw TransactionNotActiveError.cutOff();
     const source = dataSourceOf(runner);
     if (source && source.options.type !== 'postgres') throw new ForeignTransactionError(nameOf(source));
-    return this.options.join(runner);
+    return this.options.join(runner, source && this.#isChecked(source) ? job : undefined);
   }
 
   isInside(given: unknown): boolean {
@@ -67,9 +68,13 @@ export class Enlistment {
   /** @throws ForeignTransactionError if the transaction is on a different database than Ratchet's tables. */
   async requireSameDatabase(transaction: JoinedTransaction): Promise<void> {
     const source = dataSourceOf(transaction.runner);
-    if (source === this.options.dataSource || !source || this.#checkedDataSources.has(source)) return;
+    if (!source || this.#isChecked(source)) return;
     if (!(await this.options.reaches(transaction))) throw new ForeignTransactionError(nameOf(source));
     this.#checkedDataSources.add(source);
+  }
+
+  #isChecked(source: DataSourceShape): boolean {
+    return source === this.options.dataSource || this.#checkedDataSources.has(source);
   }
 }
 

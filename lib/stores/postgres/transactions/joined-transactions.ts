@@ -2,10 +2,12 @@
  * Tracks the app's TypeORM transactions from the first enqueue to the commit or rollback, for
  * `callers-transactions.ts`. A job must be written inside the transaction or savepoint in which it was enqueued, or not
  * at all. To ensure that, Ratchet sets a *mark*, a unique value in a transaction-local setting, and writes only while
- * that mark is still set.
+ * that mark is still set. If possible, the statement that sets the mark also inserts the first job.
  */
 import { randomUUID } from 'node:crypto';
-import { discardOnRelease } from '../clients/pg.js';
+import { discardOnRelease, isInTransaction, pg, type PgClient } from '../clients/pg.js';
+import type { InsertFirst } from '../insert/insert-one.js';
+import type { Inserted, NewJob } from '../../../store/new-job.js';
 import { type QueryRunnerShape, runnerOf } from '../clients/typeorm.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
@@ -42,16 +44,20 @@ export class JoinedTransactions implements TransactionBoundaries {
   readonly #levels = new WeakMap<object, TransactionLevel>();
 
   /** @param enlist - Makes the store tag a transaction with a unique value (its mark), which later writes check. */
-  constructor(private readonly enlist: (transaction: StoreTransaction) => Promise<unknown>) {}
+  constructor(
+    private readonly enlist: (transaction: StoreTransaction) => Promise<unknown>,
+    private readonly insertFirst: InsertFirst,
+  ) {}
 
   /**
    * Returns the transaction or savepoint that the runner is in at the moment of the call.
    *
    * @param wasWatched - True if Ratchet has been receiving the runner's transaction events. If false, the cached state
    * may be outdated and is not used.
+   * @param job - A job that may be inserted together with a new mark. See {@link JoinedTransaction.resultFor}.
    * @throws TransactionNotActiveError if the transaction is being rolled back.
    */
-  of(runner: QueryRunnerShape, wasWatched: boolean): JoinedTransaction {
+  of(runner: QueryRunnerShape, wasWatched: boolean, job?: NewJob): JoinedTransaction {
     if (wasWatched && this.#rollingBack.has(runner)) throw TransactionNotActiveError.ended();
     const known = wasWatched ? this.#current.get(runner) : undefined;
     if (known) return known;
@@ -61,7 +67,11 @@ export class JoinedTransactions implements TransactionBoundaries {
       this.#levelOf(runner, wasWatched),
     );
     this.#current.set(runner, joined);
-    joined.enlist(this.enlist);
+    // The job must not overtake earlier enqueues that are still waiting.
+    const mayInsert = job !== undefined && this.#mutex.done(runner) === undefined;
+    joined.enlist(
+      () => (mayInsert ? joined.insertFirst(job, this.insertFirst) : undefined) ?? this.enlist(joined),
+    );
     return joined;
   }
 
@@ -148,6 +158,7 @@ export class JoinedTransactions implements TransactionBoundaries {
 export class JoinedTransaction implements StoreTransaction {
   readonly mark = randomUUID();
   #marked: Promise<unknown> = Promise.resolve();
+  #first: { readonly job: NewJob; readonly inserted: Inserted | undefined } | undefined;
   #rolledBack = false;
 
   /** @param end - Tracks the end of the whole transaction, even if this object represents a savepoint. */
@@ -181,11 +192,31 @@ export class JoinedTransaction implements StoreTransaction {
    * waiting for earlier enqueues. If it were sent later, the app might already have ended this transaction and begun
    * another.
    */
-  enlist(send: (transaction: StoreTransaction) => Promise<unknown>): void {
-    this.#marked = send(this);
+  enlist(send: () => Promise<unknown>): void {
+    this.#marked = send();
     // If tagging the transaction fails, `requireOpen` throws the error before each write. There may be no write at all,
     // so this prevents an unhandled rejection.
     this.#marked.catch(() => undefined);
+  }
+
+  /** Sends a statement that sets the mark and inserts `job`. Returns `undefined` if that is not possible. */
+  insertFirst(job: NewJob, insert: InsertFirst): Promise<void> | undefined {
+    const client = this.runner.databaseConnection as PgClient | undefined;
+    if (!client || !pg.owns(client)) return undefined;
+    // pg calls `toPostgres` when it sends the statement. The app's subscribers can delay the statement until after a
+    // rollback.
+    const isOpen = { toPostgres: () => !this.#rolledBack && isInTransaction(client) };
+    const transaction: StoreTransaction = {
+      mark: this.mark,
+      query: (text, parameters) => this.query(text, parameters.with(-1, isOpen)),
+      onReadOnly: () => this.onReadOnly(),
+    };
+    return insert({ job, transaction })?.then(({ inserted }) => void (this.#first = { job, inserted }));
+  }
+
+  /** Returns the result of `job` if the statement that set the mark has already inserted or rejected it. */
+  resultFor(job: NewJob | undefined): Inserted | undefined {
+    return this.#first?.job === job ? this.#first?.inserted : undefined;
   }
 
   /** Records that a rollback was requested, so that waiting enqueues do not send their statements. */

@@ -30,6 +30,13 @@ export interface SourceRequest extends AppTransactionRequest {
  */
 export type BegunTransaction = StoreTransaction & Omit<AppTransaction, 'isStrict'>;
 
+/**
+ * The open transactions of handlers and steps in this process. A handler may have changed its database role, and a
+ * statement that names Ratchet's schema would then abort the transaction. So a call that may be in one of these
+ * transactions must read the role with a separate statement first (see ../handler-role.ts).
+ */
+export const openHandlerTransactions = new Set<BegunTransaction>();
+
 export function sqlAppTransactions(
   store: JobStore,
   source: TransactionSource,
@@ -48,7 +55,12 @@ export function sqlAppTransactions(
       try {
         const isStrict = isStrictIsolation((await store.enlist(transaction)).isolation);
         if (request.isolation === undefined) isStrictByDefault = isStrict;
-        return Object.assign(transaction, { isStrict });
+        const end = transaction.end.bind(transaction);
+        openHandlerTransactions.add(transaction);
+        return Object.assign(transaction, {
+          isStrict,
+          end: (reason?: Error) => end(reason).finally(() => openHandlerTransactions.delete(transaction)),
+        });
       } catch (error) {
         await transaction.end();
         throw error;

@@ -1,0 +1,123 @@
+/**
+ * Inserts a single job with one call of a SQL function from migration 16, whose plans the server caches. `JobInserter`
+ * tries this first, and `transactions/` uses it to mark a transaction and insert its first job in one round trip.
+ *
+ * The functions handle all common cases, including keys that are taken. In a rare case they write nothing, and the
+ * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
+ */
+import { performance } from 'node:perf_hooks';
+import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import type { Inserted, NewJob } from '../../../store/new-job.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
+import { isInside } from '../callers-transaction.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement } from '../sql.js';
+import { insertRow, SENT_AT } from './insert-jobs.js';
+
+const callInsert = (schema: string, isAlone: boolean): string =>
+  `${schema}.insert_job($1::jsonb, $2::float8, $3::float8, ${String(isAlone)})`;
+
+const insertAlone: MakeStatement = (schema) => ({
+  name: 'ratchet-insert-one',
+  text: `select ${callInsert(schema, true)} as result`,
+});
+const insertInside: MakeStatement = (schema) => ({ text: `select ${callInsert(schema, false)} as result` });
+const insertIfMarked: MakeStatement = (schema) => ({
+  text: `select case when ${isInside('$4')} then ${callInsert(schema, false)} else 'ended' end as result`,
+});
+const markAndInsert: MakeStatement = (schema) => ({
+  text: `select ${schema}.mark_and_insert_job($1::jsonb, $2::float8, $3, $4, $5, $6, $7, $8::boolean) as result`,
+});
+
+/** True if the SQL functions can insert the job. Jobs of a batch and buffered jobs need further statements. */
+export function isInsertableAlone({ batch, isBuffered }: NewJob): boolean {
+  return !batch && !isBuffered;
+}
+
+/** @throws TransactionNotActiveError if the transaction has a `mark`, and has already ended. */
+export async function insertOne(
+  session: PostgresSession,
+  job: NewJob,
+  transaction: StoreTransaction | undefined,
+): Promise<Inserted | undefined> {
+  // `SENT_AT` only works with `pg`, and a transaction may use another client. A transaction does not wait for a
+  // connection, so the current time is the send time there.
+  const parameters = [encode(session, job), session.offsetMs, transaction ? performance.now() : SENT_AT];
+  const [row] = await (transaction?.mark === undefined
+    ? session.app(transaction ? insertInside : insertAlone, parameters, transaction)
+    : session.app(insertIfMarked, [...parameters, transaction.mark], transaction));
+  const result = row?.['result'] as string | null;
+  if (result === 'ended') throw TransactionNotActiveError.ended();
+  return decode(job, result?.split(' ') ?? []);
+}
+
+/** A request to mark a transaction of the app, and to insert a job with the same statement. */
+export interface FirstInsert {
+  readonly job: NewJob;
+  /**
+   * The transaction to mark. The statement's last parameter is null. If `query` knows whether the caller's transaction
+   * is open when the server receives the statement, it must send `true` or `false` instead.
+   */
+  readonly transaction: StoreTransaction;
+  /** The marks of unfinished calls. If the transaction has one of these marks, the job is not inserted. */
+  readonly busyMarks?: readonly string[];
+  /** The id that the transaction had at an earlier call. If its id is different now, the job is not inserted. */
+  readonly expectedId?: string | undefined;
+}
+
+export interface FirstInsertResult {
+  /** The id of the whole transaction. */
+  readonly id: string;
+  /** The job's result, or `undefined` if the transaction was only marked. */
+  readonly inserted: Inserted | undefined;
+  /** If the job was created, the id of the savepoint or transaction that wrote it. */
+  readonly writer: string | undefined;
+}
+
+/**
+ * Sends the statement before it returns, like `JobStore.enlist`. Returns `undefined`, and sends nothing, if the job
+ * needs another statement before its insert.
+ */
+export type InsertFirst = (request: FirstInsert) => Promise<FirstInsertResult> | undefined;
+
+/** Implements {@link InsertFirst}. */
+export function insertFirst(
+  session: PostgresSession,
+  { job, transaction, busyMarks = [], expectedId }: FirstInsert,
+): Promise<FirstInsertResult> | undefined {
+  // After a test has moved the clock, a partition of the history may have to be created first.
+  if (!isInsertableAlone(job) || session.offsetMs !== 0) return undefined;
+  const json = encode(session, job);
+  if (!session.encoding.certainlyHolds(json)) return undefined;
+  const spentMarks = transaction.unheard?.spentMarks ?? ['', ''];
+  const marks = [transaction.mark, ...spentMarks, busyMarks.join(' ')];
+  const parameters = [json, performance.now(), ...marks, expectedId ?? null, null];
+  return session.app(markAndInsert, parameters, transaction).then(([row]) => {
+    const [id = '', ...words] = (row?.['result'] as string).split(' ');
+    const inserted = decode(job, words);
+    if (inserted) session.recentWrites.inserted([job], [inserted], false);
+    return { id, inserted, writer: inserted?.outcome === 'created' ? fullId(id, words[1]) : undefined };
+  });
+}
+
+function encode(session: PostgresSession, job: NewJob): string {
+  let more = job.onConflict ? `,"on_conflict":"${job.onConflict}"` : '';
+  if (job.parent) more += `,"parent_seq":${job.parent.claimSeq},"generation":${session.generation}`;
+  return insertRow(job, 0, more);
+}
+
+function decode({ id }: NewJob, [outcome, first = '', second]: readonly string[]): Inserted | undefined {
+  if (outcome === 'created') return second ? { outcome, id, replaced: second } : { outcome, id };
+  if (outcome === 'existing') return { outcome, id: first };
+  return outcome === 'held' ? { outcome, holder: first, running: second === 'true' } : undefined;
+}
+
+/**
+ * Returns the full id of a savepoint or transaction from a row's `xmin`, which holds only the lower 32 bits. This works
+ * because a savepoint's id comes after the id of its transaction.
+ */
+function fullId(transactionId: string, xmin = transactionId): string {
+  if (xmin === transactionId) return transactionId;
+  const id = BigInt(transactionId);
+  return String(id + BigInt.asUintN(32, BigInt(xmin) - id));
+}
