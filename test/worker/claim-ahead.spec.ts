@@ -2,8 +2,10 @@ import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it, jest } from '@jest/globals';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
 import { StoreError } from '../../lib/store/store-fault.js';
+import type { ClaimedJob } from '../../lib/store/exchange.js';
+import { JobBuffer } from '../../lib/worker/buffer.js';
 import { deferred, holdAt, type TestHandler } from '../support/engine-node.js';
-import { settled } from '../support/fake-clock.js';
+import { FakeClock, settled } from '../support/fake-clock.js';
 import { registerTestNode } from '../support/store.js';
 import { claimingAhead, many, StoppedClock } from './pace-fixture.js';
 import { type Node, WorkerFixture } from './worker-fixture.js';
@@ -84,6 +86,24 @@ describe('the number of jobs that a bucket claims ahead', () => {
     const most = await workOff(node, 150);
     expect(most).toBeLessThanOrEqual(bufferSize);
     expect(most).toBeGreaterThanOrEqual(bufferSize / 2);
+  });
+});
+
+describe('a buffer whose jobs have waited for half a second', () => {
+  it('releases them only when no fast job has ended for that long', () => {
+    const clock = new FakeClock();
+    const released: ClaimedJob[] = [];
+    const buffer = new JobBuffer(clock, BUFFER, {
+      onSurplus: (jobs) => released.push(...jobs),
+      onDoubt() {},
+    });
+    buffer.add({ id: 'waiting' } as ClaimedJob, clock.monotonicMs());
+    clock.advance(200);
+    buffer.count(1, clock.monotonicMs());
+    clock.advance(450);
+    expect(released).toEqual([]);
+    clock.advance(100);
+    expect(released).toEqual([{ id: 'waiting' }]);
   });
 });
 

@@ -57,6 +57,13 @@ export const isRolledBack = (schema: string): string =>
  */
 const UNDO_WRITE = { asItWas: 0, owed: 1, none: 2 };
 
+/** A record replaces only an open record or an earlier try, so that a repeated write changes nothing. */
+const UNLESS_RECORDED = `on conflict (job_id, name) do update
+     set (no, state, value, error, tries, failures, answer_no, needs_commit, wrote_rows, ended_at)
+       = (excluded.no, excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.answer_no,
+          excluded.needs_commit, excluded.wrote_rows, excluded.ended_at)
+   where excluded.tries > s.tries or (s.state = 'open' and excluded.tries = s.tries)`;
+
 /**
  * Builds the statement that writes step records. The statement locks each job's row. So a rescue or cancel either comes
  * first and this write is rejected, or comes later and sees the records. The job's row is only updated if a column
@@ -119,11 +126,7 @@ recorded as (
     from clock c cross join json_to_recordset($2::json) as r (id uuid, name text, no int, kind text, state text, value text, error text,
          tries int, failures int, compensates boolean, took float8, answer int, claim bigint, wrote boolean)
    where r.id in (select id from held) is true
-  on conflict (job_id, name) do update
-     set (no, state, value, error, tries, failures, answer_no, needs_commit, wrote_rows, ended_at)
-       = (excluded.no, excluded.state, excluded.value, excluded.error, excluded.tries, excluded.failures, excluded.answer_no,
-          excluded.needs_commit, excluded.wrote_rows, excluded.ended_at)
-   where excluded.tries > s.tries or (s.state = 'open' and excluded.tries = s.tries)
+  ${UNLESS_RECORDED}
 )${
     plain
       ? ''
@@ -152,6 +155,35 @@ unawaited as (delete from ${schema}.step_wait w using gone f where w.job_id = an
 ${unserved(schema, '$3', '$4')}${inside ? '\n union all select null, null where not exists (select from clock)' : ''}`;
 }
 
+/**
+ * The fast path for writes that pass `isFirstSuccess`, as most writes do. Jobs wait for this statement after every
+ * step, and it is cheaper than the one of `writeText`. `$1` is the clock offset, `$2` the sorted job ids, and `$3`
+ * the claim numbers. `$4` has an array for each job, with the fields that `writeFirstSuccesses` lists.
+ */
+const writeSuccesses: MakeStatement = (schema) => ({
+  name: 'ratchet-write-steps-succeeded',
+  text: `
+with held as materialized (
+  select j.id, j.version <= ${HASHED_KEYS_MARK} or j.failures + j.crashes > 0 as changes, $4::jsonb -> (width_bucket(j.id, $2::uuid[]) - 1) as r
+    from ${schema}.job j
+   where j.id = any ($2::uuid[]) and j.claim_seq = ($3::bigint[])[width_bucket(j.id, $2::uuid[])]
+     and j.status is not distinct from ${STATUS.running} and ${requireGeneration(schema)}
+     for update skip locked
+),
+clock as materialized (select ${storeClock('$1')} as now),
+marked as (
+  update ${schema}.job j
+     set version = j.version + case when j.version <= ${HASHED_KEYS_MARK} then ${STEPS_MARK} else 0 end, failures = 0, crashes = 0
+   where j.id = any (array(select id from held where changes))
+),
+recorded as (
+  insert into ${schema}.step as s (job_id, name, no, kind, state, value, answer_no, began_at, ended_at)
+  select id, r ->> 0, (r -> 1)::int, 'step', 'succeeded', (r ->> 2)::json, (r ->> 3)::int, c.now - (r -> 4)::float8 * interval '1 microsecond', c.now
+    from clock c cross join held
+  ${UNLESS_RECORDED}
+)${unserved(schema, '$2', '$3')}`,
+});
+
 const writePlain: MakeStatement = (schema) => ({
   name: 'ratchet-write-steps',
   text: writeText(schema, { plain: true, locks: 'skip' }),
@@ -172,16 +204,47 @@ const writeAllInside = writeInside(false);
 const isPlain = ({ waits, forget, unawait, compensable, hashesKeys }: StepWrite): boolean =>
   !waits?.length && !forget?.length && !unawait?.length && !compensable?.length && !hashesKeys;
 
+/** True if the write only records that a step without a compensation has succeeded at its first try. */
+function isFirstSuccess(write: StepWrite): boolean {
+  const [record] = write.records;
+  return (
+    write.records.length === 1 &&
+    write.advances === true &&
+    write.undo === undefined &&
+    isPlain(write) &&
+    record?.kind === 'step' &&
+    record.state === 'succeeded' &&
+    record.tries + record.failures === 0 &&
+    record.error === undefined &&
+    !record.compensates &&
+    !record.needsCommit
+  );
+}
+
+function writeFirstSuccesses(session: PostgresSession, writes: readonly StepWrite[]): Promise<Row[]> {
+  const sorted = writes.toSorted(byId);
+  const fields = sorted.map(({ records }) => {
+    const { name, no, value = null, answerNo = null, tookMs = 0 } = records[0] as StepRecord;
+    return `[${JSON.stringify(name)},${no},${JSON.stringify(value)},${answerNo},${Math.round(tookMs * 1_000)}]`;
+  });
+  return send(session, writeSuccesses, [session.offsetMs, ...claimParameters(sorted), `[${fields.join()}]`]);
+}
+
+function sendWrites(session: PostgresSession, writes: readonly StepWrite[]): Promise<Row[]> {
+  if (writes.every(isFirstSuccess)) return writeFirstSuccesses(session, writes);
+  const parameters = recordParameters(session, writes);
+  return writes.every(isPlain)
+    ? send(session, writePlain, parameters)
+    : send(session, writeAll, [...parameters, ...rareParameters(writes)]);
+}
+
+const byId = (one: ClaimRef, other: ClaimRef): number => (one.id < other.id ? -1 : 1);
+
 export async function writeRecords(session: PostgresSession, given: readonly StepWrite[]): Promise<Unserved> {
   const writes = await escapeForEncoding(session, given);
-  const parameters = recordParameters(session, writes);
   const { recentWrites } = session;
   for (const write of writes) recentWrites.writingSteps(write);
-  const unwritten = unservedOf(
-    await (writes.every(isPlain)
-      ? send(session, writePlain, parameters)
-      : send(session, writeAll, [...parameters, ...rareParameters(writes)])),
-  );
+  const unwritten = unservedOf(await sendWrites(session, writes));
   const unwrittenIds = new Set([...unwritten.lost, ...unwritten.skipped]);
   for (const write of writes)
     if (!unwrittenIds.has(write.id)) recentWrites.wroteSteps(write, write.records, write.undo);
@@ -272,7 +335,7 @@ async function escapeForEncoding(
 }
 
 function recordParameters(session: PostgresSession, writes: readonly StepWrite[]): unknown[] {
-  const sorted = writes.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+  const sorted = writes.toSorted(byId);
   const rows: string[] = [];
   for (const write of sorted) for (const record of write.records) rows.push(recordRow(write, record));
   return [

@@ -39,6 +39,29 @@ export function describeRecords({ it, expect }: Cases): void {
     expect(await recordsOf(scene, other)).toMatchObject([{ name: 'a' }]);
   });
 
+  it('one write of successful steps gives each job its own record, rejects a stale claim, and may be repeated', async (scene) => {
+    const stale = await scene.node.claimOne();
+    const current = await reclaim(scene, stale);
+    const [first, second] = [await scene.node.claimOne(), await scene.node.claimOne()];
+    const writeAll = (text: string) =>
+      scene.steps.write(
+        [second, stale, first].map((job, index) => ({
+          ...keyOf(job),
+          records: [
+            step(`"${index}"`, index + 1, { answerNo: index + 2, value: JSON.stringify(text + job.id) }),
+          ],
+          advances: true,
+        })),
+      );
+    for (const text of ['\\', 'repeated'])
+      expect(await writeAll(text)).toEqual({ lost: [stale.id], skipped: [] });
+    expect(await recordsOf(scene, current)).toEqual([]);
+    const records = [...(await recordsOf(scene, second)), ...(await recordsOf(scene, first))];
+    expect(records).toMatchObject([step('"0"', 1, { answerNo: 2 }), step('"2"', 3, { answerNo: 4 })]);
+    expect(records.map(({ value }) => parsed(value))).toEqual([`\\${second.id}`, `\\${first.id}`]);
+    expect((await reclaim(scene, first)).version).toBe(1 + STEPS_MARK);
+  });
+
   it('write rejects a claim whose job was retried, canceled or rescued', async (scene) => {
     const { node, jobs, steps } = scene;
     const [retried, canceled, rescued] = [
