@@ -450,6 +450,32 @@ describe("a caller's transaction", () => {
     },
   );
 
+  describe('of pg, on which Ratchet may prepare its statement', () => {
+    async function preparedAfterEnqueues(connection: pg.Client): Promise<number | null> {
+      for (const n of [1, 2, 3]) {
+        await connection.query('begin');
+        await later(connection, n);
+        await connection.query('commit');
+      }
+      return (await connection.query('select from pg_prepared_statements')).rowCount;
+    }
+
+    it.each(['discard all', 'deallocate all'])(
+      'keeps accepting jobs after the app runs %s',
+      async (reset) => {
+        const connection = await database.connect();
+        expect(await preparedAfterEnqueues(connection)).toBe(1);
+        await connection.query(reset);
+        expect(await preparedAfterEnqueues(connection)).toBe(0);
+      },
+    );
+
+    it('has no prepared statement if its process id is made up, as behind a pooler', async () => {
+      const connection = Object.assign(await database.connect(), { processID: 1 });
+      expect(await preparedAfterEnqueues(connection)).toBe(0);
+    });
+  });
+
   it('does not let a single job overtake an earlier call through the same executor', async () => {
     const connection = await database.connect();
     const executor = { query: (text: string, values: unknown[]) => connection.query(text, values) };

@@ -56,10 +56,11 @@ export interface ClientTransaction {
    */
   readonly needsSeparateMark?: boolean;
   /**
-   * @param asksIfOpen - If true, the last parameter is null. An adapter that knows whether the connection is in a
-   * transaction when the statement is sent replaces that parameter with the answer.
+   * @param isFirstInsert - True for the statement that marks the transaction and inserts a job. Its last parameter is
+   * null. An adapter that knows whether the connection is in a transaction when the statement is sent replaces that
+   * parameter with the answer. The statement returns the server's process id in the column `pid`.
    */
-  query(text: string, parameters: (string | null)[], asksIfOpen?: boolean): Promise<ClientRows>;
+  query(text: string, parameters: (string | null)[], isFirstInsert?: boolean): Promise<ClientRows>;
   /**
    * Calls `listener` once when the transaction ends, by a commit or a rollback. Returns a function that stops
    * listening. Only set for clients that report the end. Call it directly after the reply to a statement in the

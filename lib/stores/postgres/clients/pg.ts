@@ -15,11 +15,14 @@ import {
   requireRoot,
   withMethods,
 } from './client.js';
+import { queryPrepared } from './pg-prepared.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 
 export interface PgClient extends EventEmitter {
   /** The protocol connection. A client of pg-native does not have one. */
   readonly connection?: EventEmitter;
+  /** The process id that the server or a pooler reported when the client connected. */
+  readonly processID?: number | null;
   readonly readyForQuery?: boolean;
   /** True if the client sends a statement before the earlier statements are answered. */
   readonly pipeline?: boolean;
@@ -55,7 +58,7 @@ export function pgTransaction(client: PgClient): ClientTransaction {
   return {
     key,
     database: key,
-    query: (text, parameters, asksIfOpen) => queryOn(client, text, parameters, asksIfOpen),
+    query: (text, parameters, isFirstInsert) => queryOn(client, text, parameters, isFirstInsert),
     onEnd: (listener) => whenEnded(client, listener),
     discardOnRelease: () => discardOnRelease(client),
   };
@@ -66,14 +69,12 @@ export async function queryOn(
   client: PgClient,
   text: string,
   parameters: readonly unknown[],
-  asksIfOpen = false,
+  isFirstInsert = false,
 ): Promise<ClientRows> {
+  if (!isFirstInsert) return (await client.query(text, parameters)).rows;
   // pg calls `toPostgres` when it sends the statement, which may be after other statements in its queue.
-  const values =
-    asksIfOpen && client.getTransactionStatus
-      ? parameters.with(-1, { toPostgres: () => isInTransaction(client) })
-      : parameters;
-  return (await client.query(text, values)).rows;
+  const isOpen = client.getTransactionStatus ? { toPostgres: () => isInTransaction(client) } : null;
+  return queryPrepared(client, text, parameters.with(-1, isOpen));
 }
 
 /**

@@ -36,11 +36,11 @@ export async function sendThrough(
   transaction: ClientTransaction,
   text: string,
   parameters: readonly unknown[],
-  asksIfOpen?: boolean,
+  isFirstInsert?: boolean,
 ): Promise<Row[]> {
   const statement = asTextStatement(text, parameters);
   try {
-    return await transaction.query(statement.text, statement.values, asksIfOpen);
+    return await transaction.query(statement.text, statement.values, isFirstInsert);
   } catch (thrown) {
     const error = driverErrorOf(thrown);
     throw TRANSACTION_ENDED.test(`${error.code ?? ''} ${error.message}`)
@@ -49,16 +49,22 @@ export async function sendThrough(
   }
 }
 
+/** The last result of `asTextStatement`. A busy app sends the same statement again and again. */
+let lastRewritten = { text: '', cast: '' };
+
 /** Rewrites a statement so that all of its parameters are of type `text`. */
 export function asTextStatement(
   text: string,
   parameters: readonly unknown[],
 ): { readonly text: string; readonly values: (string | null)[] } {
-  // The subquery makes PostgreSQL parse an array parameter once, instead of once for each row.
-  const cast = text.replace(PARAMETER, (_, name: string, array?: string) =>
-    array ? `(select ${name}::text${array})${array}` : `${name}::text`,
-  );
-  return { text: cast, values: (parameters as (Scalar | Scalar[])[]).map(asText) };
+  if (text !== lastRewritten.text) {
+    // The subquery makes PostgreSQL parse an array parameter once, instead of once for each row.
+    const cast = text.replace(PARAMETER, (_, name: string, array?: string) =>
+      array ? `(select ${name}::text${array})${array}` : `${name}::text`,
+    );
+    lastRewritten = { text, cast };
+  }
+  return { text: lastRewritten.cast, values: (parameters as (Scalar | Scalar[])[]).map(asText) };
 }
 
 function asText(value: Scalar | Scalar[]): string | null {

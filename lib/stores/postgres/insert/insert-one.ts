@@ -26,7 +26,8 @@ const insertIfMarked: MakeStatement = (schema) => ({
   text: `select case when ${isInside('$4')} then ${callInsert(schema, false)} else 'ended' end as result`,
 });
 const markAndInsert: MakeStatement = (schema) => ({
-  text: `select ${schema}.mark_and_insert_job($1::jsonb, $2::float8, $3, $4, $5, $6, $7, $8::boolean) as result`,
+  text: `select ${schema}.mark_and_insert_job($1::jsonb, $2::float8, $3, $4, $5, $6, $7, $8::boolean) as result,
+       pg_backend_pid()::text as pid`,
 });
 
 /** True if the SQL functions can insert the job. Jobs of a batch and buffered jobs need further statements. */

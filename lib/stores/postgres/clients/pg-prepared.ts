@@ -1,0 +1,55 @@
+/**
+ * Prepares the statement of an enqueue on the app's own pg connections, which saves the server a fifth of its work.
+ * `pg.ts` calls this file. A prepared statement that is missing on the server would abort the app's transaction. So a
+ * statement is only prepared on a connection without a pooler, and only until the app deallocates anything there.
+ */
+import { hash } from 'node:crypto';
+import type { ClientRows } from './client.js';
+import type { PgClient } from './pg.js';
+
+/** Matches the tags with which the server confirms that it has dropped prepared statements. */
+const DEALLOCATED = /^(DISCARD ALL|DEALLOCATE)/;
+
+/** Whether statements may be prepared on a connection. A connection has no entry before its first statement. */
+const mayPrepare = new WeakMap<object, boolean>();
+const namesByText = new Map<string, string>();
+
+/**
+ * Sends a statement, by name if that is safe. The client receives the statement before this function returns. The
+ * statement must return the server's process id in the column `pid`.
+ */
+export async function queryPrepared(
+  client: PgClient,
+  text: string,
+  values: readonly unknown[],
+): Promise<ClientRows> {
+  const { connection } = client;
+  if (!connection) return (await client.query(text, values)).rows;
+  // If the client is busy, a DISCARD ALL may be waiting in its queue.
+  const isNamed = mayPrepare.get(connection) && client.readyForQuery && !client.pipeline;
+  try {
+    const { rows } = await (isNamed
+      ? client.query({ name: nameOf(text), text, values })
+      : client.query(text, values));
+    if (mayPrepare.has(connection)) return rows;
+    // A pooler tells the client a made-up process id when the client connects.
+    const isDirect = rows[0]?.['pid'] === String(client.processID);
+    mayPrepare.set(connection, isDirect);
+    if (isDirect)
+      connection.on('commandComplete', ({ text: tag }: { text: string }) => {
+        if (DEALLOCATED.test(tag)) mayPrepare.set(connection, false);
+      });
+    return rows;
+  } catch (error) {
+    // A function of the app can deallocate statements without a tag that shows it.
+    if ((error as { code?: unknown }).code === '26000') mayPrepare.set(connection, false);
+    throw error;
+  }
+}
+
+/** The name depends on the text, because several schemas or versions of Ratchet may use the same connection. */
+function nameOf(text: string): string {
+  const name = namesByText.get(text) ?? `ratchet-${hash('sha256', text).slice(0, 16)}`;
+  namesByText.set(text, name);
+  return name;
+}
