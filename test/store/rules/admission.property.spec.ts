@@ -29,6 +29,8 @@ const history = fc.record({
   order: fc.constantFrom('none' as const, 'kept' as const),
   /** The limit that the jobs named `other` have too. */
   shared: fc.constantFrom({ concurrency: 2 }, { rateLimit: { max: 3, durationMs: 2 * MINUTE_MS } }),
+  /** Without the jobs named `other`, PostgreSQL can take its shortcut for one job per key. */
+  hasOthers: fc.constantFrom(true, true, false),
   priorityBoostMs: fc.constantFrom(0, 2 * MINUTE_MS),
   steps: fc.array(step, { minLength: 30, maxLength: 40 }),
 });
@@ -36,7 +38,7 @@ const history = fc.record({
 itAgreesWithPostgres(
   'the admission rule takes the same jobs as PostgreSQL, and claims the same jobs ahead',
   history,
-  async (play, { perKey, order, shared, priorityBoostMs, steps }) => {
+  async (play, { perKey, order, shared, hasOthers, priorityBoostMs, steps }) => {
     const { store } = play;
     const [byKey, forAll] = [play.name('keyed'), play.name('shared')];
     const limits: DeclaredLimit[] = [
@@ -59,7 +61,8 @@ itAgreesWithPostgres(
     for (const { kind, jobs, want, wantAhead, index, retries } of steps) {
       if (kind === 'advance') play.advance(MINUTE_MS);
       if (kind === 'enqueue') {
-        const made = jobs.map(({ name, key, priority }) => {
+        const made = jobs.map(({ name: drawn, key, priority }) => {
+          const name = drawn === 'other' && !hasOthers ? 'job' : drawn;
           if (name === 'unlimited') return play.newJob({ priority });
           const turns: Turn[] = [{ limit: byKey, key, rateKey: key }];
           if (name === 'other') turns.push({ limit: forAll, key: '', rateKey: '' });

@@ -1,6 +1,6 @@
 /**
- * The shortcut of the SQL function `admit` (0014-admission.ts) for limits that run one job per key at a time. The first
- * job of a key queue may then start whenever its permit is free, so no permits need to be shared out. The shortcut must
+ * The shortcut of the SQL function `admit` (0014-admission.ts) for ordered limits of one job per key. Each key then has
+ * one queue, whose first job may start whenever its permit is free, so no permits need to be shared out. The shortcut must
  * claim exactly the jobs that the general search would claim. If it meets any other case, it claims nothing and leaves
  * the admission to that search. The SQL must not change once it is released. See 0014-candidates.ts for its terms.
  */
@@ -30,7 +30,8 @@ const CLAIM_HEADS = `
              cross join lateral (
                select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
                       ${levelOf('l.priority', 'l.since')} as level, right(l.turns[1], 1) <> E'\\t' as has_key,
-                      cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null as is_strict
+                      -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
+                      l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null as is_strict
                  from line l where ${IS_OPEN} order by l.stream, l.due_at, l.head limit n.most
              ) l
              order by l.level desc, l.since, l.head limit want

@@ -92,6 +92,13 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual([...a.slice(0, 2), ...b.slice(0, 2)]);
   });
 
+  it('unordered jobs of one key share its only permit, even if their priorities differ', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    await limited.insert(1, 'a', { priority: 2 });
+    const urgent = await limited.insert(1, 'a', { priority: 3 });
+    expect(await limited.admitIds()).toEqual(urgent);
+  });
+
   it('a key with a long queue does not starve the other keys', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     await limited.insert(20, 'busy');
