@@ -2,7 +2,6 @@
  * Sends and receives wakeups and signals. The client, the worker and the schedules use this class instead of calling
  * the coordinator directly. It must never throw, even if a custom coordinator does: a lost message only delays a job.
  */
-import { randomInt } from 'node:crypto';
 import { describeError } from '../errors/describe-error.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -43,11 +42,15 @@ export class ClusterMessages {
   ) {}
 
   newWork(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
-    inOwnContext(() => {
-      this.#wakeupListeners.emit({ lane, priority, source: this.source, ...hint });
-      this.newWorkElsewhere(lane, priority, hint);
-    });
+    this.local.newWork(lane, priority, hint);
+    this.newWorkElsewhere(lane, priority, hint);
   }
+
+  /** Sends wakeups only to the listeners in this process. */
+  readonly local = {
+    newWork: (lane: string, priority: PriorityRank, hint: WakeupHint = {}): void =>
+      inOwnContext(() => this.#wakeupListeners.emit({ lane, priority, source: this.source, ...hint })),
+  };
 
   /** Sends a wakeup like {@link ClusterMessages.newWork}, but only to other nodes. */
   newWorkElsewhere(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
@@ -183,7 +186,7 @@ export class ClusterMessages {
 
 /** Returns the hint for a wakeup that only one node needs to follow at once, because it stands for few jobs. */
 export function forOneNode(): WakeupHint {
-  return { ticket: randomInt(MAX_TICKET + 1) };
+  return { ticket: Math.floor(Math.random() * MAX_TICKET) };
 }
 
 function isThenable(value: unknown): value is PromiseLike<unknown> {

@@ -69,9 +69,23 @@ export interface NewJob extends Readonly<PlainAttributes> {
   readonly parent?: { readonly id: string; readonly claimSeq: string };
 }
 
+/**
+ * True if the job can start as soon as it is committed, so that one woken node is enough. All nodes must learn about a
+ * job that starts later, because any of them may be the one that is free then.
+ */
+export function isDueAtOnce({ delayMs, runAt, limits }: NewJob): boolean {
+  return delayMs === 0 && !runAt && !limits;
+}
+
 /** The result of inserting one {@link NewJob}. */
 export type Inserted =
-  | { readonly outcome: 'created'; readonly id: string; readonly replaced?: string }
+  /** `announced` is set if the store has already sent the job's wakeup to the other nodes. */
+  | {
+      readonly outcome: 'created';
+      readonly id: string;
+      readonly replaced?: string;
+      readonly announced?: true;
+    }
   /** An existing job is returned instead, because of the same idempotency key or because of `onConflict: 'return'`. */
   | { readonly outcome: 'existing'; readonly id: string }
   /** A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job. */

@@ -12,7 +12,7 @@ import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { FEW_JOBS } from '../../store/exchange.js';
-import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
+import { allOrNothing, type Inserted, isDueAtOnce, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import { isThenable, type MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/job-records.js';
@@ -345,7 +345,9 @@ export class Intake {
 
   /** Wakes the lanes and emits the events for jobs that were just committed. Never throws. */
   #afterCommit(jobs: readonly NewJob[], inserted: readonly Inserted[], sinceInsertMs = 0): void {
-    wakeLanes(this.#messages, unclaimedJobs(jobs, inserted), sinceInsertMs);
+    const isAnnounced = inserted.every((result) => 'announced' in result);
+    const messages = isAnnounced ? this.#messages.local : this.#messages;
+    wakeLanes(messages, unclaimedJobs(jobs, inserted), sinceInsertMs);
     emitEnqueued(this.#events, jobs, inserted);
   }
 
@@ -420,11 +422,12 @@ const LATE_COMMIT_MS = 100;
 const MAX_CLOCK_SKEW_MS = 3_600_000;
 
 /** Sends the wakeups for a commit: one for each lane and priority that got a job, with the earliest due time. */
-export function wakeLanes(messages: ClusterMessages, jobs: readonly NewJob[], sinceInsertMs = 0): void {
-  // All nodes must learn about a job that cannot start now, because any of them may be the one that is free later.
-  const isOneNodeEnough =
-    jobs.length <= FEW_JOBS && jobs.every((job) => job.delayMs === 0 && !job.runAt && !job.limits);
-  const forFew = isOneNodeEnough && jobs.length > 0 ? forOneNode() : {};
+export function wakeLanes(
+  messages: Pick<ClusterMessages, 'newWork'>,
+  jobs: readonly NewJob[],
+  sinceInsertMs = 0,
+): void {
+  const forFew = jobs.length <= FEW_JOBS && jobs.every(isDueAtOnce) ? forOneNode() : {};
   const streams = new Map<string, { readonly job: NewJob; dueInMs: number; behind: boolean }>();
   for (const job of jobs) {
     const distance = job.runAt ? job.runAt.getTime() - Date.now() : job.delayMs - sinceInsertMs;

@@ -188,6 +188,15 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
   }
 
   /**
+   * Encodes a message that the subclass sends by itself. Returns `undefined` if the message is too large.
+   *
+   * @internal
+   */
+  protected encodeAlone(message: CoordinatorMessage): string | undefined {
+    return encode({ from: this.#token, messages: [message] }, this.#maxBytes)[0];
+  }
+
+  /**
    * Warns about an unrecognized message. The warning is logged only once, because more such messages usually follow.
    */
   #warnUnrecognized(): void {

@@ -9,6 +9,7 @@ import { TransactionNotActiveError } from '../../errors/enqueue-errors.js';
 import { showValue } from '../../errors/wording.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { Throttle } from '../../support/logging/throttle.js';
+import type { NewJob } from '../../store/new-job.js';
 import type { StoreTransaction } from '../../store/sql-transaction.js';
 import { faultKindOf, isReadOnlyFault, StoreError } from '../../store/store-fault.js';
 import { realTime } from '../../support/timing/clock.js';
@@ -59,6 +60,8 @@ export class PostgresSession {
   readonly recentWrites = new RecentWrites();
   /** A listener that is called for each acknowledged heartbeat. It must not throw. */
   onBeat: ((beat: AcknowledgedBeat) => void) | undefined;
+  /** Builds the wakeup that the insert of a job can send. It is only set while LISTEN and NOTIFY are known to work. */
+  wakeupOf: ((job: NewJob) => [channel: string, nodeId: string, message: string] | undefined) | undefined;
   readonly #statements = new Map<MakeStatement, Statement>();
   #generation = '0';
 

@@ -1,11 +1,13 @@
+import { randomUUID } from 'node:crypto';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
 import { type Wakeup } from '../../../lib/store/cluster-coordinator.js';
 import { channelOf } from '../../../lib/stores/postgres/wakeups/postgres-coordinator.js';
 import { captureLogs } from '../../support/engine-node.js';
 import { createFakePooler } from '../../support/fake-pooler.js';
-import { createStore } from '../../support/store.js';
+import { createStore, newJob } from '../../support/store.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
+import { until } from '../../support/until.js';
 import { heard, LISTENERS, PostgresFixture, type TestCoordinator } from './postgres-fixture.js';
 
 let fixture: PostgresFixture;
@@ -345,3 +347,61 @@ function isDestroyed(client: object): boolean {
 function nextTick(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
+
+describe('the insert of a single job', () => {
+  /** A process without a worker that has already sent a wakeup. */
+  async function web(options = {}): Promise<TestCoordinator> {
+    const made = fixture.make({ worker: false, ...options });
+    made.coordinator.notifyNewWork(2, 'web', 'first');
+    await until(() => made.store.session.wakeupOf !== undefined);
+    return made;
+  }
+
+  it('sends the wakeup itself', async () => {
+    const [{ store }, worker] = [await web(), await fixture.listening()];
+    const hears = nextWakeup(worker, 'mail');
+    const inserted = await store.insert([newJob({ lane: 'mail', priority: 3 })]);
+    expect(inserted).toMatchObject([{ outcome: 'created', announced: true }]);
+    expect(await hears).toMatchObject({ lane: 'mail', priority: 3, ticket: expect.any(Number) });
+  });
+
+  it('leaves the wakeup to the coordinator while another insert is notifying, and does not wait', async () => {
+    const { store } = await web();
+    const other = await fixture.database.connect();
+    await other.query(`begin; select pg_advisory_xact_lock(hashtext('nestjs-ratchet wakeups'), 0)`);
+    const job = newJob();
+    expect(await store.insert([job])).toEqual([{ outcome: 'created', id: job.id }]);
+    await other.query('rollback');
+  });
+
+  it('sends no wakeup for a delayed job or a duplicate', async () => {
+    const { store } = await web();
+    const keyed = () => newJob({ businessKey: 'once', onConflict: 'return' });
+    await store.insert([keyed()]);
+    const sent = await notifications(async () => {
+      const results = [...(await store.insert([keyed()])), ...(await store.insert([newJob({ delayMs: 5 })]))];
+      expect(results.map((result) => [result.outcome, 'announced' in result])).toEqual([
+        ['existing', false],
+        ['created', false],
+      ]);
+    });
+    expect(sent).toEqual([]);
+  });
+
+  it('still inserts the job if the role may no longer notify', async () => {
+    const role = `quiet_${randomUUID().slice(0, 8)}`;
+    await fixture.database.query(`create role ${role} login password 'secret';
+      grant usage on schema ratchet to ${role}; grant all on all tables in schema ratchet to ${role}`);
+    const url = Object.assign(new URL(fixture.database.url), { username: role, password: 'secret' });
+    const store = createStore(url.href);
+    try {
+      await web({ store });
+      await fixture.database.query('revoke execute on function pg_notify from public');
+      const job = newJob();
+      expect(await store.insert([job])).toEqual([{ outcome: 'created', id: job.id }]);
+    } finally {
+      await store.close();
+      await fixture.database.query(`drop owned by ${role}; drop role ${role}`);
+    }
+  });
+});

@@ -12,6 +12,7 @@ import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
+import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
 
 const callInsert = (schema: string, isAlone: boolean): string =>
@@ -20,6 +21,10 @@ const callInsert = (schema: string, isAlone: boolean): string =>
 const insertAlone: MakeStatement = (schema) => ({
   name: 'ratchet-insert-one',
   text: `select ${callInsert(schema, true)} as result`,
+});
+const insertAndWake: MakeStatement = (schema) => ({
+  name: 'ratchet-insert-one-and-wake',
+  text: withWakeup(schema, callInsert(schema, true)),
 });
 const insertInside: MakeStatement = (schema) => ({ text: `select ${callInsert(schema, false)} as result` });
 const insertIfMarked: MakeStatement = (schema) => ({
@@ -44,12 +49,18 @@ export async function insertOne(
   // `SENT_AT` only works with `pg`, and a transaction may use another client. A transaction does not wait for a
   // connection, so the current time is the send time there.
   const parameters = [encode(session, job), session.offsetMs, transaction ? performance.now() : SENT_AT];
-  const [row] = await (transaction?.mark === undefined
-    ? session.app(transaction ? insertInside : insertAlone, parameters, transaction)
-    : session.app(insertIfMarked, [...parameters, transaction.mark], transaction));
+  const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
+  const [row] =
+    woken ??
+    (await (transaction?.mark === undefined
+      ? session.app(transaction ? insertInside : insertAlone, parameters, transaction)
+      : session.app(insertIfMarked, [...parameters, transaction.mark], transaction)));
   const result = row?.['result'] as string | null;
   if (result === 'ended') throw TransactionNotActiveError.ended();
-  return decode(job, result?.split(' ') ?? []);
+  const inserted = decode(job, result?.split(' ') ?? []);
+  return inserted?.outcome === 'created' && row?.['announced'] === ''
+    ? { ...inserted, announced: true }
+    : inserted;
 }
 
 /** A request to mark a transaction of the app, and to insert a job with the same statement. */

@@ -1,7 +1,7 @@
 /**
  * The default coordinator of the PostgreSQL store, created by `postgres-store.ts`. It delivers wakeups between nodes
- * with `LISTEN` and `NOTIFY`, so no other service is needed. `NOTIFY` must be sent outside the transactions that write
- * jobs, because the commits of notifying transactions wait for each other.
+ * with `LISTEN` and `NOTIFY`, so no other service is needed. `NOTIFY` must never be sent in a transaction of the app,
+ * because the commits of notifying transactions wait for each other.
  */
 import { createHash } from 'node:crypto';
 import type { Client, ClientConfig } from 'pg';
@@ -11,6 +11,7 @@ import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { realTime } from '../../../support/timing/clock.js';
 import type { CoordinatorHealth } from '../../../store/cluster-coordinator.js';
+import { forOneNode } from '../../../cluster/cluster-messages.js';
 import { BroadcastCoordinator } from '../../../cluster/coordinators/broadcast-coordinator.js';
 import {
   ConnectionHealth,
@@ -80,9 +81,18 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     await (this.#options.worker
       ? this.#session.service(notifyOthers, parameters)
       : this.#session.app(notifyOthers, parameters));
+    // This proves that the app uses this coordinator and that notifications work, so inserts may now send them too.
+    this.#session.wakeupOf = this.#wakeupOf;
   }
 
+  readonly #wakeupOf: PostgresSession['wakeupOf'] = ({ lane, priority }) => {
+    const source = this.#options.nodeId;
+    const text = this.encodeAlone({ kind: 'wakeup', lane, priority, source, ...forOneNode() });
+    return text === undefined ? undefined : [this.#channel, source, text];
+  };
+
   protected override async disconnect(): Promise<void> {
+    this.#session.wakeupOf = undefined;
     await this.#connection.close();
     this.#health.setHealth({ state: 'none', detail: 'closed' });
   }

@@ -1,0 +1,48 @@
+/**
+ * Lets the insert of a single job send the job's wakeup too, which saves a round trip before the job can start.
+ * ../insert/insert-one.ts calls this outside the app's transactions. The wakeup must never make an insert fail.
+ *
+ * PostgreSQL commits notifying transactions one at a time, and an insert waits for the disk during its commit. So only
+ * one insert of the database notifies at a time, chosen by an advisory lock that nobody waits for. The other inserts
+ * commit in parallel, and their wakeups are sent afterwards.
+ */
+import { isDueAtOnce, type NewJob } from '../../../store/new-job.js';
+import { StoreError } from '../../../store/store-fault.js';
+import type { PostgresSession } from '../session.js';
+import type { MakeStatement, Row } from '../sql.js';
+
+/** The SQLSTATEs of a full notification queue, and of a role that may not notify. */
+const NOTIFY_ERRORS = new Set(['54000', '42501']);
+
+/**
+ * Returns a statement that calls the function `insert_job` and notifies. `$4` is the channel, `$5` the id of the sending
+ * node, and `$6` the message. The column `announced` is null if the wakeup must still be sent.
+ */
+export function withWakeup(schema: string, callInsert: string): string {
+  return `select result,
+       case when starts_with(result, 'created') is not true then null
+            when not exists (select from ${schema}.node where id <> $5) then ''
+            when pg_try_advisory_xact_lock(hashtext('nestjs-ratchet wakeups'), 0) then pg_notify($4, $6)::text end as announced
+  from ${callInsert} as result`;
+}
+
+/**
+ * Sends a statement from {@link withWakeup}. Returns `undefined` if nothing was written, and the job must be inserted
+ * without its wakeup.
+ */
+export async function insertWithWakeup(
+  session: PostgresSession,
+  job: NewJob,
+  statement: MakeStatement,
+  parameters: readonly unknown[],
+): Promise<Row[] | undefined> {
+  const wakeup = isDueAtOnce(job) ? session.wakeupOf?.(job) : undefined;
+  if (!wakeup) return undefined;
+  try {
+    return await session.app(statement, [...parameters, ...wakeup]);
+  } catch (error) {
+    if (!(error instanceof StoreError && NOTIFY_ERRORS.has(error.sourceCode ?? ''))) throw error;
+    session.wakeupOf = undefined;
+    return undefined;
+  }
+}
