@@ -12,7 +12,7 @@ import type { Availability, Wakeup, WakeupHint } from '../store/cluster-coordina
 import type { JobQueue } from '../store/job-queue.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
-import type { ClaimedJob, ExchangeAnswer, ExchangeRequest } from '../store/exchange.js';
+import { type ClaimedJob, type ExchangeAnswer, type ExchangeRequest, FEW_JOBS } from '../store/exchange.js';
 import type { NewJob } from '../store/new-job.js';
 import { type AdmissionAnswer, LIMITS_LANE } from '../store/limit-store.js';
 import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
@@ -208,17 +208,19 @@ export class Claimer extends Loop {
   }
 
   /**
-   * Claims up to `want` jobs for free slots and `wantAhead` jobs for the buffer. If a job with limits can probably start,
+   * Claims up to `want` jobs for free slots and `maxAhead` jobs for the buffer. If a job with limits can probably start,
    * this takes two requests. The first (the admission) claims jobs with limits, but leaves slots free for jobs without
    * limits that should run earlier. The second request fills those slots.
    */
-  async #claim(bucket: WorkerBucket, want: number, wantAhead: number): Promise<void> {
+  async #claim(bucket: WorkerBucket, want: number, maxAhead: number): Promise<void> {
     const { suspects, limits, clock, queue } = this.parts;
     const { poll, cursors, buffer } = bucket;
     const { generation, ...from } = cursors.inUse();
+    const expectsFew = poll.beginPoll(clock.monotonicMs());
+    // A few jobs fit into the free slots, and a claim for the buffer would start the buffer's timer for nothing.
+    const wantAhead = expectsFew && want > FEW_JOBS ? 0 : maxAhead;
     bucket.beginRequest(want, wantAhead > 0);
     const suspect = ![...this.buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.beginClaim();
-    const expectsFew = poll.beginPoll(clock.monotonicMs());
     const asked = { want, wantAhead, suspect, expectsFew, ...from };
     const noteResult = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
       const how = count === want + wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
