@@ -99,19 +99,20 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
     expect(await limited.admitIds()).toEqual(urgent);
   });
 
-  it('a key with a long queue does not starve the other keys', async (scene) => {
-    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
-    await limited.insert(20, 'busy');
-    const [quiet] = await limited.insert(1, 'quiet');
-    const started: string[] = [];
-    for (let round = 0; round < 2; round += 1) {
-      scene.travel(MINUTE_MS);
-      const { claimed } = await limited.admit({ want: 1 });
-      for (const job of claimed) await scene.node.settle(job, SUCCEEDED);
-      started.push(...idsOf(claimed));
-    }
-    expect(started[1]).toBe(quiet);
-  });
+  for (const order of ['none', 'kept'] as const)
+    it(`a key with a long ${order === 'none' ? 'unordered' : 'ordered'} queue does not starve the other keys`, async (scene) => {
+      const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order });
+      await limited.insert(20, 'busy');
+      const [quiet] = await limited.insert(1, 'quiet');
+      const started: string[] = [];
+      for (let round = 0; round < 2; round += 1) {
+        scene.travel(MINUTE_MS);
+        const { claimed } = await limited.admit({ want: 1 });
+        for (const job of claimed) await scene.node.settle(job, SUCCEEDED);
+        started.push(...idsOf(claimed));
+      }
+      expect(started[1]).toBe(quiet);
+    });
 
   it('a job under two limits takes either both permits or neither', async (scene) => {
     const perUser = { name: 'user', concurrency: 1, isKeyed: true };
