@@ -116,7 +116,8 @@ export class JobMaker {
         return isLimited(definition, job) ? this.#withPermits(definition, job) : job;
       });
     } catch (error) {
-      return Promise.reject(error as Error);
+      const refusal = error as Error;
+      return Promise.reject(refusal);
     }
   }
 

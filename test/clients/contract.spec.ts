@@ -204,6 +204,7 @@ describe("a caller's transaction", () => {
     });
 
     it('gets a job as its first write with one statement if the client reports open transactions', async () => {
+      await rolledBack((tx) => later(tx, 0));
       const count = await client.transaction((tx) => statementsOf(() => later(tx, 1)));
       expect(count).toBe(/Prisma|Kysely|postgres\.js|executor|8\.11/.test(name) ? 2 : 1);
       expect(await waiting()).toEqual([1]);
@@ -435,7 +436,7 @@ describe("a caller's transaction", () => {
   it.each([false, true])(
     'rejects an enqueue that is queued behind a rollback on a pg client (pipeline: %s)',
     async (pipeline) => {
-      const connection = new pg.Client({ connectionString: database.url, pipeline } as pg.ClientConfig);
+      const connection = new pg.Client({ connectionString: database.url, pipeline });
       await connection.connect();
       try {
         await connection.query('begin');

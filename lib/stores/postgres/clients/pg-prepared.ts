@@ -4,8 +4,20 @@
  * statement is only prepared on a connection without a pooler, and only until the app deallocates anything there.
  */
 import { hash } from 'node:crypto';
+import type { EventEmitter } from 'node:events';
 import type { ClientRows } from './client.js';
-import type { PgClient } from './pg.js';
+
+/** The members of a pg client that sending a statement needs. */
+export interface PgQueries {
+  /** The protocol connection. A client of pg-native does not have one. */
+  readonly connection?: EventEmitter;
+  /** The process id that the server or a pooler reported when the client connected. */
+  readonly processID?: number | null;
+  readonly readyForQuery?: boolean;
+  /** True if the client sends a statement before the earlier statements are answered. */
+  readonly pipeline?: boolean;
+  query(...given: unknown[]): Promise<{ rows: ClientRows }>;
+}
 
 /** Matches the tags with which the server confirms that it has dropped prepared statements. */
 const DEALLOCATED = /^(DISCARD ALL|DEALLOCATE)/;
@@ -19,7 +31,7 @@ const namesByText = new Map<string, string>();
  * statement must return the server's process id in the column `pid`.
  */
 export async function queryPrepared(
-  client: PgClient,
+  client: PgQueries,
   text: string,
   values: readonly unknown[],
 ): Promise<ClientRows> {
@@ -29,7 +41,7 @@ export async function queryPrepared(
   const isNamed = mayPrepare.get(connection) && client.readyForQuery && !client.pipeline;
   try {
     const { rows } = await (isNamed
-      ? client.query({ name: nameOf(text), text, values })
+      ? client.query({ name: nameOf(text), text }, values)
       : client.query(text, values));
     if (mayPrepare.has(connection)) return rows;
     // A pooler tells the client a made-up process id when the client connects.

@@ -15,23 +15,15 @@ import {
   requireRoot,
   withMethods,
 } from './client.js';
-import { queryPrepared } from './pg-prepared.js';
+import { type PgQueries, queryPrepared } from './pg-prepared.js';
 import { at, hasMethods } from '../../../support/input/shapes.js';
 
-export interface PgClient extends EventEmitter {
-  /** The protocol connection. A client of pg-native does not have one. */
-  readonly connection?: EventEmitter;
-  /** The process id that the server or a pooler reported when the client connected. */
-  readonly processID?: number | null;
-  readonly readyForQuery?: boolean;
-  /** True if the client sends a statement before the earlier statements are answered. */
-  readonly pipeline?: boolean;
+export interface PgClient extends EventEmitter, PgQueries {
   /**
    * Older versions of pg lack this method. Ratchet then cannot tell here whether a transaction is open, but the
    * database checks that too and writes nothing if none is.
    */
   getTransactionStatus?(): string | null;
-  query(...given: unknown[]): Promise<{ rows: ClientRows }>;
   release(destroy?: boolean): void;
 }
 

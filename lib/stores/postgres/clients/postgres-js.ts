@@ -8,7 +8,11 @@ import { at, hasMethods } from '../../../support/input/shapes.js';
 export interface Sql {
   unsafe(text: string, ...rest: unknown[]): PromiseLike<ClientRows>;
   savepoint(work: (inner: Sql) => unknown): unknown;
+  typed(value: string | null, type: number): unknown;
 }
+
+/** PostgreSQL's id for the type `text`. */
+const TEXT_TYPE = 25;
 
 export const postgresJs: Client = {
   name: 'postgres.js client',
@@ -20,7 +24,7 @@ export const postgresJs: Client = {
 export function sqlTransaction(sql: Sql): ClientTransaction {
   // eslint-disable-next-line @typescript-eslint/unbound-method -- a closure of this transaction, never called
   const key = sql.savepoint;
-  const isVersion3 = !hasMethods(sql, 'rollback', 'json');
+  const isVersion3 = !hasMethods(sql, 'rollback', 'json', 'typed');
   return {
     key,
     scope: key,
@@ -29,7 +33,11 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
     needsSeparateMark: isVersion3,
     // In postgres.js 3, a statement that is queued after the end of the transaction may never settle.
     dropsLateStatements: true,
-    query: async (text, parameters) => [...(await sql.unsafe(text, parameters))],
+    async query(text, parameters) {
+      // Without the types, postgres.js would ask the server for them, which takes another round trip.
+      const values = isVersion3 ? parameters : parameters.map((value) => sql.typed(value, TEXT_TYPE));
+      return [...(await sql.unsafe(text, values))];
+    },
     // This timeout ends the session between two statements. If a running statement were cut off instead, postgres.js 3
     // would keep the error and later throw it as an uncaught exception.
     discardNow: async () => sql.unsafe('set local idle_in_transaction_session_timeout = 1'),
