@@ -118,6 +118,8 @@ export class WorkerBucket {
   #state: BucketState = 'serving';
   #sliceEndsMs: number | undefined;
   #idleEmitted = false;
+  /** True if a job of this bucket will be due again, for example for a retry, and no other node knows when. */
+  #hasUnsharedDueTime = false;
   /**
    * The claim request that is waiting for its reply. `slots` is the number of slots reserved for it. `canceled` lists
    * the jobs that were canceled meanwhile, as a map from job id to `claimSeq`.
@@ -354,6 +356,7 @@ export class WorkerBucket {
     const hint = delayMs === undefined ? { behind: true } : { dueInMs: delayMs };
     this.wake(hint);
     if (delayMs === undefined || this.hasEnded) this.#wakeOtherNodes(hint);
+    else this.#hasUnsharedDueTime = true;
   }
 
   /**
@@ -460,6 +463,7 @@ export class WorkerBucket {
   rest(nowMs: number): number {
     const { events } = this.parts;
     const { id, lane } = this.ref;
+    if (this.#hasUnsharedDueTime) this.#shareDueTimeIfFull(nowMs);
     const situation = this.pollSituation;
     const pace = this.poll.newPace(situation);
     if (pace) events.emit('pace', { bucket: id, lane, ...pace });
@@ -549,6 +553,14 @@ export class WorkerBucket {
     if (!this.isRecorded) return;
     this.#recordedWaiters.notify();
     if (this.isIdle) this.#idleWaiters.notify();
+  }
+
+  /** A bucket without a free slot may be unable to run its retry on time, so the other nodes must learn of the retry. */
+  #shareDueTimeIfFull(nowMs: number): void {
+    if (this.freeSlots > 0) return;
+    this.#hasUnsharedDueTime = false;
+    const dueInMs = this.poll.dueInMs(nowMs);
+    if (dueInMs < Infinity) this.#wakeOtherNodes({ dueInMs });
   }
 
   #wakeOtherNodes(hint: WakeupHint): void {

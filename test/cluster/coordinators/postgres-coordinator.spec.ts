@@ -7,7 +7,6 @@ import { captureLogs } from '../../support/engine-node.js';
 import { createFakePooler } from '../../support/fake-pooler.js';
 import { createStore, newJob } from '../../support/store.js';
 import { createTcpProxy } from '../../support/tcp-proxy.js';
-import { until } from '../../support/until.js';
 import { heard, LISTENERS, PostgresFixture, type TestCoordinator } from './postgres-fixture.js';
 
 let fixture: PostgresFixture;
@@ -349,16 +348,10 @@ function nextTick(): Promise<void> {
 }
 
 describe('the insert of a single job', () => {
-  /** A process without a worker that has already sent a wakeup. */
-  async function web(options = {}): Promise<TestCoordinator> {
-    const made = fixture.make({ worker: false, ...options });
-    made.coordinator.notifyNewWork(2, 'web', 'first');
-    await until(() => made.store.session.wakeupOf !== undefined);
-    return made;
-  }
+  const web = (options = {}): TestCoordinator => fixture.make({ worker: false, ...options });
 
   it('sends the wakeup itself', async () => {
-    const [{ store }, worker] = [await web(), await fixture.listening()];
+    const [{ store }, worker] = [web(), await fixture.listening()];
     const hears = nextWakeup(worker, 'mail');
     const inserted = await store.insert([newJob({ lane: 'mail', priority: 3 })]);
     expect(inserted).toMatchObject([{ outcome: 'created', announced: true }]);
@@ -366,7 +359,7 @@ describe('the insert of a single job', () => {
   });
 
   it('leaves the wakeup to the coordinator while another insert is notifying, and does not wait', async () => {
-    const { store } = await web();
+    const { store } = web();
     const other = await fixture.database.connect();
     await other.query(`begin; select pg_advisory_xact_lock(hashtext('nestjs-ratchet wakeups'), 0)`);
     const job = newJob();
@@ -375,7 +368,7 @@ describe('the insert of a single job', () => {
   });
 
   it('sends no wakeup for a delayed job or a duplicate', async () => {
-    const { store } = await web();
+    const { store } = web();
     const keyed = () => newJob({ businessKey: 'once', onConflict: 'return' });
     await store.insert([keyed()]);
     const sent = await notifications(async () => {
@@ -395,7 +388,7 @@ describe('the insert of a single job', () => {
     const url = Object.assign(new URL(fixture.database.url), { username: role, password: 'secret' });
     const store = createStore(url.href);
     try {
-      await web({ store });
+      web({ store });
       await fixture.database.query('revoke execute on function pg_notify from public');
       const job = newJob();
       expect(await store.insert([job])).toEqual([{ outcome: 'created', id: job.id }]);

@@ -118,6 +118,32 @@ describe('a job that is enqueued on one node and run by another', () => {
     expect(performance.now() - beganMs).toBeLessThan(1_000);
   });
 
+  it('is retried on time by an idle node if the node on which it failed has become full', async () => {
+    const first = await listeningNode({ concurrency: 1 });
+    const second = await listeningNode();
+    const retried = new Promise<number>((resolve) => (second.get(MailJobs).onMail = resolve));
+    first.get(MailJobs).onMail = () => {
+      throw new Error('not now');
+    };
+    const scheduler = first.get(JobScheduler);
+    // The first node normally claims these two jobs as it inserts them. Otherwise, the second node must not take them.
+    const hold = holdAt(second.get(DebugPoints, { strict: false }), 'claim.sending');
+    const failed = eventsOf(first).next('settled');
+    await scheduler.enqueue(Mail, { n: 7 }, { backoff: { type: 'fixed', delay: 500 } });
+    await failed;
+    const full = new Promise<void>((resolve) => (first.get(MailJobs).onEndless = resolve));
+    const told = new Promise<void>((resolve) => {
+      second
+        .get(ClusterMessages, { strict: false })
+        .onWakeup(({ ticket }) => ticket === undefined && resolve());
+    });
+    const { id } = await scheduler.enqueue(Endless);
+    await Promise.all([full, told]);
+    hold.goOn();
+    expect(await retried).toBe(7);
+    await scheduler.cancel(id);
+  });
+
   it('starts after the reconnect if its wakeup was sent while the node was not listening', async () => {
     const runner = await listeningNode();
     const enqueuer = await boot({ worker: false });

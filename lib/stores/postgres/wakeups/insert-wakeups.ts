@@ -11,8 +11,11 @@ import { StoreError } from '../../../store/store-fault.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';
 
-/** The SQLSTATEs of a full notification queue, and of a role that may not notify. */
-const NOTIFY_ERRORS = new Set(['54000', '42501']);
+/**
+ * The SQLSTATEs with which the wakeup can fail: the notification queue is full, the role may not notify, the server does
+ * not support notifications (two codes), or its encoding cannot store the node id.
+ */
+const NOTIFY_ERRORS = new Set(['54000', '42501', '0A000', '42883', '22P05']);
 
 /**
  * Returns a statement that calls the function `insert_job` and notifies. `$4` is the channel, `$5` the id of the sending

@@ -48,6 +48,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     const { session } = options.store;
     this.#session = session;
     this.#options = options;
+    session.wakeupOf = this.#wakeupOf;
     this.#channel = channelOf(session.schemaName);
     this.#health = new ConnectionHealth(options.onHealth);
     this.#connection = new ListenConnection({
@@ -81,7 +82,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     await (this.#options.worker
       ? this.#session.service(notifyOthers, parameters)
       : this.#session.app(notifyOthers, parameters));
-    // This proves that the app uses this coordinator and that notifications work, so inserts may now send them too.
+    // An insert turns its wakeups off if one of them fails. Notifications evidently work again.
     this.#session.wakeupOf = this.#wakeupOf;
   }
 
