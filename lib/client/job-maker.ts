@@ -5,6 +5,7 @@
  */
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
+import { types } from 'node:util';
 import { uuidv7 } from 'uuidv7';
 import { defined } from '../support/collections/defined.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
@@ -18,7 +19,7 @@ import {
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
-import { andThen, isThenable, type MaybePromise } from '../support/timing/maybe-promise.js';
+import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
@@ -111,10 +112,12 @@ export class JobMaker {
       this.#requireDefinition(definition);
       const { name, version } = definition;
       const settings = this.#settings(definition, options, allow);
-      return andThen(encodePayloadNow(definition, payload, this.options.payloadBytes), (text) => {
+      const build = (text: string): MaybePromise<NewJob> => {
         const job = { id, name, version, payload: text, calledAtMs, ...settings };
         return isLimited(definition, job) ? this.#withPermits(definition, job) : job;
-      });
+      };
+      const encoding = encodePayloadNow(definition, payload, this.options.payloadBytes);
+      return typeof encoding === 'string' ? build(encoding) : encoding.then(build);
     } catch (error) {
       const refusal = error as Error;
       return Promise.reject(refusal);
@@ -453,7 +456,7 @@ export function submitOneTraced<Answer>(
 ): Promise<Answer> {
   const { tracer } = events;
   if (!tracer) return submit(made);
-  if (isThenable(made) || !tracer.enqueueNow) return tracer.enqueue(Promise.resolve(made), submit);
+  if (types.isPromise(made) || !tracer.enqueueNow) return tracer.enqueue(Promise.resolve(made), submit);
   return tracer.enqueueNow(made, () => submit(made));
 }
 

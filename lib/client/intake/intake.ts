@@ -4,6 +4,7 @@
  */
 import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers';
+import { types } from 'node:util';
 import { type ClusterMessages, forOneNode } from '../../cluster/cluster-messages.js';
 import { defined } from '../../support/collections/defined.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
@@ -14,7 +15,7 @@ import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { FEW_JOBS } from '../../store/exchange.js';
 import { allOrNothing, type Inserted, isDueAtOnce, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
-import { isThenable, type MaybePromise } from '../../support/timing/maybe-promise.js';
+import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/job-records.js';
 import {
   requireAccepted,
@@ -122,7 +123,7 @@ export class Intake {
    * `transaction`.
    */
   async submit(validating: MaybePromise<NewJob>, transaction?: unknown): Promise<Submitted> {
-    const joined = isThenable(validating)
+    const joined = types.isPromise(validating)
       ? this.#joinTransaction(transaction, validating)
       : this.#joinTransaction(transaction, undefined, validating);
     const [inserted] = joined
