@@ -19,7 +19,7 @@ const CHUNKS = 'chunks';
 const HEARTBEAT_THREAD = 'lib/stores/postgres/cluster/beat-worker.mjs';
 /** The files that `import()` loads, after the main entry or together with it. */
 const LOADED_ON_DEMAND = ['lib/cli/run.ts', 'lib/stores/postgres/postgres-store.ts'];
-/** The entries that programs also use without the main entry. These entries must not load it. */
+/** The entries that programs also use without the main entry. These entries must not load the main entry. */
 const STANDALONE = ['./embedded', './metric-producer', './store'];
 
 const manifest = JSON.parse(await readFile(join(ROOT, 'package.json'), 'utf8'));
@@ -95,5 +95,5 @@ await bundle({
 });
 await bundle({ entryPoints: [HEARTBEAT_THREAD], outfile: join(DIST, CHUNKS, 'beat-worker.mjs') });
 await copyTypings();
-// npm does this when it links the bin, but a link into a checkout outlives the next build.
+// npm makes the bin executable when it links the package, but each new build of a linked checkout replaces that file.
 await chmod(join(ROOT, bin), 0o755);

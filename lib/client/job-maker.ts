@@ -95,8 +95,8 @@ export class JobMaker {
   constructor(private readonly options: JobMakerOptions) {}
 
   /**
-   * Builds a single job. Returns the job itself unless its schema is asynchronous, so that the job can be sent into a
-   * transaction in the same tick. Never throws: an invalid argument gives a rejected promise.
+   * Builds a single job. The result is a promise only if the schema is asynchronous or an argument is invalid, so that
+   * the job can usually be sent into a transaction in the same tick. This method never throws, but rejects the promise.
    *
    * @param allow - Further option keys to accept. The caller reads these options separately.
    */
@@ -448,7 +448,7 @@ export function submitTraced<Made extends NewJob | readonly NewJob[], Answer>(
   return events.tracer ? events.tracer.enqueue(validating, submit) : submit(validating);
 }
 
-/** Works like `submitTraced` for the result of `JobMaker.make`, and does not turn a finished job into a promise. */
+/** Works like `submitTraced` for the result of `JobMaker.make`, but submits an already built job in the same tick. */
 export function submitOneTraced<Answer>(
   events: EngineEvents,
   made: MaybePromise<NewJob>,

@@ -37,7 +37,7 @@ export class ClusterMessages {
 
   constructor(
     private readonly coordinator: ClusterCoordinator,
-    /** The node id with which this process signs its messages. */
+    /** The node id that this process puts into its messages as the sender. */
     readonly source: string,
   ) {}
 
@@ -69,7 +69,7 @@ export class ClusterMessages {
     });
   }
 
-  /** Tells the other nodes whether this node has free slots in a lane. */
+  /** Announces to the other nodes whether this node has free slots in a lane. */
   announce(availability: Omit<Availability, 'source'>): void {
     this.#callCoordinator('announceAvailability', () =>
       this.coordinator.announceAvailability?.({ ...availability, source: this.source }),
@@ -184,7 +184,7 @@ export class ClusterMessages {
   }
 }
 
-/** Returns the hint for a wakeup that only one node needs to follow at once, because it stands for few jobs. */
+/** Returns the hint for a wakeup that announces only a few jobs, so that only one node claims immediately. */
 export function forOneNode(): WakeupHint {
   return { ticket: Math.floor(Math.random() * MAX_TICKET) };
 }

@@ -1,6 +1,6 @@
 /**
- * Decides which node claims first after a wakeup, so that one new job does not make every node send a claim. The
- * claimer asks for each wakeup how long to wait, and reports which lanes have free slots.
+ * Decides which node claims first after a wakeup, so that one new job does not make every node send a claim. For each
+ * wakeup, the claimer asks this class how long to wait. The claimer also reports which lanes have free slots.
  *
  * The order may only delay a claim, and never cancel it. Every node still claims soon after every wakeup, so a wrong
  * or outdated order costs only latency.
@@ -10,12 +10,12 @@ import type { Availability, Wakeup } from '../store/cluster-coordinator.js';
 import type { Clock } from '../support/timing/clock.js';
 import type { ClusterMessages } from './cluster-messages.js';
 
-/** The second node in the order steps in after this long. The wait doubles for each further node. */
+/** The second node in the order claims (steps in) after this time. The wait doubles for each further node. */
 export const STEP_IN_MS = 100;
 const MAX_STEP_IN_MS = 500;
 /**
- * A node takes part only while wakeups are less than this far apart. With longer pauses, every node would step in after
- * every wakeup anyway.
+ * A node joins the order only while the time between wakeups is shorter than this. With longer pauses, every node would
+ * claim after every wakeup anyway.
  */
 const FREQUENT_WITHIN_MS = 1_000;
 /** While wakeups are frequent, a node repeats its announcement at this interval. */
@@ -24,7 +24,10 @@ const ANNOUNCE_EVERY_MS = 10_000;
 export const ANNOUNCEMENT_LIFETIME_MS = 15_000;
 /** A node that ran out of slots stays out of the order for this long, so that a busy node sends few announcements. */
 const REJOIN_AFTER_MS = 1_000;
-/** The maximum number of other nodes that are remembered for a lane. Anyone can write to the channel. */
+/**
+ * The maximum number of other nodes that are remembered for a lane. The limit is needed because anyone can write to the
+ * channel.
+ */
 const MAX_PEERS = 1_000;
 
 /** What this node knows about one lane that it serves. */
@@ -52,8 +55,8 @@ interface LaneState {
  * - A node that runs out of slots announces that, and the next node in the order claims at once.
  * - A node that has not announced free slots is not in the order, and claims at once if it can.
  *
- * Each node gets its position from a hash of the ticket and its id (rendezvous hashing). So a node that has missed an
- * announcement can only put itself too early, which costs a claim and no time.
+ * Each node gets its position from a hash of the ticket and its id (rendezvous hashing). So a node that does not know
+ * another node yet can only claim too early. That costs an extra claim, but delays no job.
  */
 export class WakeupOrder {
   readonly #lanes = new Map<string, LaneState>();
@@ -151,7 +154,10 @@ function seedOf(nodeId: string): number {
   return digestOf(nodeId).readInt32BE();
 }
 
-/** Mixes a node's seed with a ticket. All releases must compute the same score, or their nodes disagree on the order. */
+/**
+ * Mixes a node's seed with a ticket. This formula must not change, or nodes of different releases would disagree on the
+ * order.
+ */
 function scoreOf(seed: number, ticket: number): number {
   let score = seed ^ ticket;
   for (let round = 0; round < 3; round += 1) score = Math.imul(score ^ (score >>> 15), 0x2c1b3c6d);

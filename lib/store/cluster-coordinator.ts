@@ -14,8 +14,9 @@ export interface WakeupHint {
    */
   readonly behind?: boolean;
   /**
-   * A random integer from 0 to 2^31 - 1, set if the wakeup only announces a few jobs that were just enqueued and are
-   * due. The nodes compute from this number which of them claims first. Without a ticket, every node claims at once.
+   * A random integer from 0 to 2^31 - 1, from which the nodes compute which node claims first. The ticket is set if the
+   * wakeup only announces jobs that were just enqueued and are due, usually only a few. Without a ticket, every node
+   * claims at once.
    */
   readonly ticket?: number;
 }
@@ -62,7 +63,10 @@ export interface HungrySignal {
 // eslint-disable-next-line @typescript-eslint/no-deprecated -- older nodes may be in the cluster
 export type ClusterSignal = JobSignal | HungrySignal;
 
-/** Announces whether a node has free slots in a lane. The nodes use this to decide who claims first after a wakeup. */
+/**
+ * Announces whether a node has free slots in a lane. The nodes use these announcements to decide which node claims
+ * first after a wakeup.
+ */
 export interface Availability {
   /** The sender's node id. */
   readonly source: string;

@@ -140,12 +140,13 @@ export interface ExchangeRequest {
   readonly readAll?: boolean;
   /**
    * True if the worker expects only the few new jobs that a wakeup has announced. The store may then use a cheaper
-   * claim, which takes no suspect and leaves out `nextDueInMs`. A store can ignore this field.
+   * claim, which leaves out `nextDueInMs` and takes no suspect (a job that was running in repeated crashes). A store
+   * can ignore this field.
    */
   readonly expectsFew?: boolean;
   /**
-   * True if the worker has not called `LimitStore.admit` before this claim. The store must then claim nothing if that
-   * call could claim a job, and must set `nextAdmissionInMs` in its reply. Only sent to stores with
+   * True if the worker has not called `LimitStore.admit` before this claim. The store must then set `nextAdmissionInMs`
+   * in its reply, and must claim nothing if `admit` could claim a job. This field is only sent to stores with
    * {@link JobStoreFeatures.admissionCheck}.
    */
   readonly checkAdmission?: boolean;
@@ -223,13 +224,14 @@ export interface ExchangeAnswer {
    */
   readonly nextDueInMs: number | undefined;
   /**
-   * For a request with `checkAdmission`, the milliseconds until the worker should call `LimitStore.admit`. 0 means now,
-   * and that nothing was claimed. Absent if none of the bucket's jobs waits for a limit.
+   * For a request with `checkAdmission`, the milliseconds until the worker should call `LimitStore.admit`. The value 0
+   * means that the call is needed now, and that nothing was claimed. The field is absent if none of the bucket's jobs
+   * waits for a limit.
    */
   readonly nextAdmissionInMs?: number;
 }
 
-/** Up to this many new jobs count as few: one node is woken for them, and it tries a cheaper claim. */
+/** For up to this many new jobs, only one node claims immediately, and that node tries a cheaper claim. */
 export const FEW_JOBS = 4;
 
 /** A job that a node has claimed and may run. */

@@ -71,7 +71,7 @@ export interface NewJob extends Readonly<PlainAttributes> {
 
 /**
  * True if the job can start as soon as it is committed, so that one woken node is enough. All nodes must learn about a
- * job that starts later, because any of them may be the one that is free then.
+ * job that starts later, because it is not known which node will have a free slot then.
  */
 export function isDueAtOnce({ delayMs, runAt, limits }: NewJob): boolean {
   return delayMs === 0 && !runAt && !limits;

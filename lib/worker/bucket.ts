@@ -107,8 +107,9 @@ export class WorkerBucket {
    */
   leftSlotsUnused = false;
   /**
-   * The time from which a job with limits can probably start. Until then, the bucket sends no admission before its
-   * claims. A wrong guess only costs a round trip, because such a claim takes nothing if an admission is needed.
+   * The time from which a job with limits can probably start. Until then, the bucket sends no admission (a claim of
+   * jobs with limits) before its other claims. A wrong guess only costs a round trip, because those claims take nothing
+   * if an admission is needed.
    */
   admissionDueAtMs = -Infinity;
   /** Jobs that were claimed without the required permits. A job stays here while the node computes its limit keys. */
@@ -336,11 +337,11 @@ export class WorkerBucket {
    * the last claim stopped. `behind` means that the new job may sort before that position, so a normal claim would miss
    * it.
    *
-   * @param stepInMs - If above 0, another node should claim first, and this bucket steps in after this time.
+   * @param stepInMs - If above 0, another node should claim first, and this bucket claims after this time.
    */
   wake({ dueInMs = 0, behind, ticket }: WakeupHint = {}, stepInMs = 0): void {
     if (behind) this.cursors.behind();
-    // Only wakeups for jobs without limits have a ticket.
+    // A wakeup with a ticket never announces a job that waits for a permit, so no admission is needed.
     if (dueInMs <= 0 && ticket === undefined) this.admissionDueAtMs = -Infinity;
     if (dueInMs > 0) this.poll.dueIn(this.parts.clock.monotonicMs(), dueInMs);
     else if (stepInMs > 0) this.poll.postpone(this.parts.clock.monotonicMs(), stepInMs);
@@ -555,7 +556,10 @@ export class WorkerBucket {
     if (this.isIdle) this.#idleWaiters.notify();
   }
 
-  /** A bucket without a free slot may be unable to run its retry on time, so the other nodes must learn of the retry. */
+  /**
+   * Sends the next due time to the other nodes if no slot is free, because this bucket may then be unable to start a
+   * retry on time.
+   */
   #shareDueTimeIfFull(nowMs: number): void {
     if (this.freeSlots > 0) return;
     this.#hasUnsharedDueTime = false;

@@ -13,13 +13,18 @@ const WINDOW_MS = 50;
 const FULL_CLAIM_FACTOR = 5;
 /** With slower handlers, the buffer aims to hold the jobs that start during this many round trips of a claim. */
 const ROUND_TRIPS_AHEAD = 4;
-/** With slower handlers, the buffer holds no more jobs than start within this time, so other jobs are barely delayed. */
+/**
+ * With slower handlers, the buffer holds only the jobs that start within this time, to keep urgent jobs from waiting.
+ */
 const MAX_AHEAD_MS = 100;
-/** Jobs that take this long on average are not claimed ahead. */
+/** Jobs that take at least this long on average are not claimed ahead. */
 const SLOW_JOB_MS = 1_000;
-/** Jobs are not claimed ahead either if waiting for a claim leaves a slot empty for less than this share of the time. */
+/** Slower jobs are not claimed ahead if a claim takes less than this fraction of a job's average duration. */
 const MIN_IDLE_SHARE = 0.005;
-/** A job that was due for this long before its claim shows a backlog, because a node with a free slot is quicker. */
+/**
+ * If a job was due for this long before its claim, there is a backlog. A node with a free slot would have claimed the
+ * job sooner.
+ */
 const BACKLOG_AFTER_MS = 100;
 /** To measure the recent throughput, finished executions are counted in intervals of this length. */
 const CELL_MS = 10;
@@ -62,13 +67,14 @@ interface Cell {
 /**
  * The buffer follows four rules:
  *
- * - Its target size is the number of jobs that the bucket started and finished in the last 50 ms. That is zero with
- *   slow handlers, and hundreds with fast ones. The target is five times larger while claims come back full, because
- *   then there are enough jobs for every node, and larger claims cost less.
- * - With handlers of up to a second, the target is just large enough to fill the slots while the next claim is in
- *   flight. This applies only during a backlog, when no other node has a free slot for these jobs.
- * - If a job has waited for half a second, the handlers may have become slow. Jobs above the target size are
- *   released, unless as many fast jobs have ended in that half second.
+ * - Its target size is the number of jobs that the bucket started and finished in the last 50 ms. That number is zero
+ *   with slow handlers, and hundreds with fast handlers. The target is five times larger while claims come back full,
+ *   because then there are enough jobs for every node, and larger claims cost less.
+ * - With slower handlers, which take from 50 ms to a second, the target is just large enough to fill the slots while
+ *   the next claim is in flight. This rule applies only during a backlog, when no other node has a free slot for these
+ *   jobs.
+ * - If a job has waited for half a second, the handlers may have become slow. The buffer keeps its target size, or the
+ *   number of fast jobs that ended in that half second if that number is larger. The other jobs are released.
  * - After the process was frozen, or after a message that something may be paused, the buffer is *in doubt*. No
  *   buffered job starts until the claimer has checked the jobs against the database.
  */
@@ -188,12 +194,16 @@ export class JobBuffer {
   /** Notes how long a claim took, and the last job that the claim returned. Call this after `claimed`. */
   measure(tookMs: number, last: ClaimedJob): void {
     this.#roundTripMs += (tookMs - this.#roundTripMs) / 4;
-    // A job with limits may have waited for a permit while other nodes had free slots, so it shows no backlog.
+    // A job with limits may have waited for a permit while other nodes had free slots, so its wait says nothing about a
+    // backlog.
     if (this.#lastClaim !== 'short' && !last.turns && last.waitedMs >= BACKLOG_AFTER_MS)
       this.#hasBacklog = true;
   }
 
-  /** Notes that the event loop is turning. This is more exact than the timer, which is late in a busy process. */
+  /**
+   * Notes that the event loop has reached a new tick, so the process is not frozen. The timer alone is less exact,
+   * because it fires late in a busy process.
+   */
   noteTick(nowMs: number): void {
     if (this.size === 0 && !this.#expecting) return;
     this.#detectFreeze(nowMs);
@@ -251,8 +261,9 @@ export class JobBuffer {
   }
 
   /**
-   * Jobs of equal length may all end at once, and the buffer is too small for that. But the jobs that follow then start
-   * at different times, so their ends spread out.
+   * Returns the target size for handlers of 50 ms to a second. This size is too small if many jobs end at the same
+   * moment. That is acceptable, because the next jobs then start at different times, and so also end at different
+   * times.
    */
   #sizeForSlowerJobs(nowMs: number): number {
     const ended = this.#hasBacklog ? this.#sumSince(nowMs - MAX_WAIT_MS, 'all') : 0;
@@ -281,8 +292,9 @@ export class JobBuffer {
     if (this.#checkLater) this.doubt();
     const [oldest] = this.#waiting;
     if (oldest && nowMs - oldest.sinceMs >= MAX_WAIT_MS) {
-      // The target size drops quickly, even if the process only waits for a core or for a check. A release makes every
-      // node check its buffer, which would cause further releases. So keep the jobs that the longer-term pace can start.
+      // The target size drops quickly, even if the process is only waiting for the CPU or for a check of the buffer. A
+      // release makes every node check its buffer, which would cause further releases. So keep at least as many jobs as
+      // the fast jobs that ended in the last half second.
       const kept = Math.max(this.#targetSize(nowMs), this.#sumSince(nowMs - MAX_WAIT_MS, 'fast'));
       this.listener.onSurplus(this.#waiting.splice(kept).map(({ job }) => job));
     }

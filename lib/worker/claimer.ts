@@ -142,7 +142,10 @@ export class Claimer extends Loop {
     }
   }
 
-  /** Notes whether another node has free slots. If not, this node may have to follow a wakeup that it left to that node. */
+  /**
+   * Notes whether another node has free slots. If that node has none, a claim that this node has postponed may have to
+   * be sent sooner.
+   */
   #heard(availability: Availability): void {
     const stepInMs = this.parts.wakeupOrder.heard(availability);
     if (stepInMs === undefined) return;
@@ -208,16 +211,16 @@ export class Claimer extends Loop {
   }
 
   /**
-   * Claims up to `want` jobs for free slots and `maxAhead` jobs for the buffer. If a job with limits can probably start,
-   * this takes two requests. The first (the admission) claims jobs with limits, but leaves slots free for jobs without
-   * limits that should run earlier. The second request fills those slots.
+   * Claims up to `want` jobs for free slots and `maxAhead` jobs for the buffer. If a job with limits can probably
+   * start, this takes two requests. The first (the admission) claims jobs with limits, but leaves slots free for jobs
+   * without limits that should run earlier. The second request fills those slots.
    */
   async #claim(bucket: WorkerBucket, want: number, maxAhead: number): Promise<void> {
     const { suspects, limits, clock, queue } = this.parts;
     const { poll, cursors, buffer } = bucket;
     const { generation, ...from } = cursors.inUse();
     const expectsFew = poll.beginPoll(clock.monotonicMs());
-    // A few jobs fit into the free slots, and a claim for the buffer would start the buffer's timer for nothing.
+    // A few jobs fit into the free slots, and a claim for the buffer would start the buffer's timer needlessly.
     const wantAhead = expectsFew && want > FEW_JOBS ? 0 : maxAhead;
     bucket.beginRequest(want, wantAhead > 0);
     const suspect = ![...this.buckets].some(({ outbox }) => outbox.hasSuspect) && suspects.beginClaim();
@@ -244,7 +247,7 @@ export class Claimer extends Loop {
       await this.#send(bucket, request, this.#exchange, (answer, nowMs) => {
         const { claimed, nextDueInMs, nextAdmissionInMs, owned, paused } = answer;
         if (checkAdmission) bucket.admissionDueAtMs = nowMs + (nextAdmissionInMs ?? Infinity);
-        // The store has claimed nothing. The poll stays open, so the next round of the loop sends the admission.
+        // The store has claimed nothing. `poll.mayHaveWork` stays true, so the next round sends the admission.
         if (nextAdmissionInMs === 0) return;
         const isShort = claimed.length < rest.want + rest.wantAhead && nextDueInMs !== 0;
         const isCutOff = nextDueInMs === 0 || admission?.cutOff === true;
@@ -255,7 +258,7 @@ export class Claimer extends Loop {
         );
         bucket.leftSlotsUnused = isShort && admission?.nextDueInMs === 0;
         bucket.accept(claimed);
-        // The queries that follow a claim would cost more than a small claim itself. The next full claim starts them.
+        // `cursors.claimed` schedules queries that cost more than a small claim, so only a full claim calls it.
         if (owned && !paused && !expectsFew)
           cursors.claimed({ floors: from.floors, generation }, claimed, isShort);
       });

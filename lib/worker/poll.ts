@@ -35,9 +35,12 @@ export interface PollSituation {
 const BURST_POLLS = 3;
 /** The fraction of the interval that is random, so that nodes that were woken together do not keep polling together. */
 const JITTER = 0.1;
-/** A bucket leaves wakeups to other nodes for at most this long in a row. */
+/** A bucket postpones a claim for at most this long, even if new wakeups keep putting other nodes first. */
 const MAX_POSTPONE_MS = 2_000;
-/** A small claim does not see everything, so a bucket sends a full claim at least this often while it gets wakeups. */
+/**
+ * A small claim takes no suspect and does not report the next due time. So a bucket sends a full claim at least this
+ * often while it gets wakeups.
+ */
 const FULL_CLAIM_EVERY_MS = 10_000;
 
 /**
@@ -150,12 +153,12 @@ export class Poll {
   #woken = false;
   /** The earliest due time that was reported since the last claim was sent. */
   #reportedDueAtMs = Infinity;
-  /** Set while the bucket leaves a wakeup to another node. The bucket claims at `atMs`, which never passes `latestMs`. */
+  /** Set while the bucket lets another node claim first. The bucket claims at `atMs`, never later than `latestMs`. */
   #postponed: { readonly atMs: number; readonly latestMs: number } | undefined;
   readonly #maxPostponeMs: number;
   /**
-   * Until this time, a wakeup for few jobs is followed by a small claim (`ExchangeRequest.expectsFew`). Any other reason
-   * to claim ends this period, and a full claim starts a new one.
+   * Until this time, a wakeup for a few jobs is followed by a small claim (`ExchangeRequest.expectsFew`). Any other
+   * reason to claim ends this period, and a full claim starts a new period.
    */
   #smallUntilMs = -Infinity;
   /** True if the last claim that was sent is a small claim. */
@@ -188,14 +191,14 @@ export class Poll {
     this.#pace.noteActivity();
   }
 
-  /** True if the bucket has left a wakeup to another node, and has not claimed since. */
+  /** True if the bucket has postponed a claim to let another node claim first, and has not claimed since. */
   get isPostponed(): boolean {
     return this.#postponed !== undefined;
   }
 
   /**
-   * Notes a wakeup that another node should follow first. This bucket claims after `delayMs`, and that claim replaces
-   * the next poll. A later call moves the claim again, but only up to a limit.
+   * Notes a wakeup after which another node should claim first. This bucket claims after `delayMs`, and that claim
+   * replaces the next poll. A later call moves the claim again, but by at most `MAX_POSTPONE_MS` in total.
    */
   postpone(nowMs: number, delayMs: number): void {
     const latestMs = this.#postponed?.latestMs ?? nowMs + this.#maxPostponeMs;

@@ -425,7 +425,8 @@ export class StreamCursors {
    * Notes that a job may have become claimable before the position at which claims start, so that claims would miss it.
    */
   behind(): void {
-    // Clearing causes another scan, which is only needed if claims skip jobs, or may do so after the current scan.
+    // Clearing causes another scan for jobs that this node cannot run. That scan is only needed if claims are skipping
+    // such jobs, or if a scan is running and may find some.
     if (!this.#isClear || this.#scanning) this.#passOver.clear();
     this.#cursors.behind();
     this.#planProbe();

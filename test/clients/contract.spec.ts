@@ -177,7 +177,7 @@ describe("a caller's transaction", () => {
       expect(await notes()).toEqual(['order']);
     });
 
-    it('gets each job with one statement, with any key and even if the key is taken', async () => {
+    it('enqueues each job with one statement, with any key and even if the key is taken', async () => {
       const stop = app.get(RatchetEvents).on('job.enqueued', () => undefined);
       const [idempotencyKey, businessKey] = ['i', 'b'];
       const calls: ((transaction: AnyTransaction) => Promise<unknown>)[] = [
@@ -203,7 +203,7 @@ describe("a caller's transaction", () => {
       expect((await waiting()).filter((payload) => payload !== 'first')).toEqual([1, 2, 7]);
     });
 
-    it('gets a job as its first write with one statement if the client reports open transactions', async () => {
+    it('enqueues with one statement before any other write, if the client reports open transactions', async () => {
       await rolledBack((tx) => later(tx, 0));
       const count = await client.transaction((tx) => statementsOf(() => later(tx, 1)));
       expect(count).toBe(/Prisma|Kysely|postgres\.js|executor|8\.11/.test(name) ? 2 : 1);

@@ -498,7 +498,7 @@ describe('the SQL function enqueue', () => {
     await expect(run(`'ordered', '{"n":"one"}', '{"maxRetries":0}'`)).rejects.toThrow('PAYLOAD_INVALID');
   });
 
-  it('runs the examples of its page, and needs only the grants that the page lists', async () => {
+  it('runs the examples in the manual, and needs only the grants that the manual lists', async () => {
     const client = await apps.database.connect();
     // Roles belong to the server, not to the test's database.
     const role = apps.database.name;

@@ -90,7 +90,7 @@ describe('the number of jobs that a bucket claims ahead', () => {
 });
 
 describe('a buffer whose jobs have waited for half a second', () => {
-  it('releases them only when no fast job has ended for that long', () => {
+  it('releases those jobs only if no fast job has ended in that half second', () => {
     const clock = new FakeClock();
     const released: ClaimedJob[] = [];
     const buffer = new JobBuffer(clock, BUFFER, {

@@ -15,7 +15,7 @@ const BOOT_MS = 200;
 
 /**
  * Starts the workers, and holds their first handlers until all workers have started. The time runs from then until the
- * server has recorded the outcomes. Jobs that a worker claims ahead before that are claimed for free, which favours
+ * server has recorded the outcomes. The claims that a worker sends before that start are not timed, which favours
  * graphile-worker's large local queues.
  */
 export async function timeWorkers(entry, jobs, { workload, watch, end = untilDrained } = {}) {

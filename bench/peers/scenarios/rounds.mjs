@@ -16,7 +16,7 @@ export function expectCount(entry, what, actual, expected) {
     throw new Error(`${entry.name}: expected ${expected} ${what}, but counted ${actual}.`);
 }
 
-/** Resolves once `jobs` have been handled. It asks rarely while the end is far, because asking takes CPU time too. */
+/** Resolves once `jobs` have been handled. The nodes are polled rarely until near the end, because polls take CPU time. */
 export async function untilHandled(nodes, jobs, start, watch) {
   for (let last = { handled: 0, at: now() }; ;) {
     const handled = handledIn(await askAll(nodes, 'progress'));

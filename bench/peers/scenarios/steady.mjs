@@ -89,7 +89,7 @@ async function arrive(entry, { rate, seconds }, seed) {
 
   const before = await takeSample(entry);
   await entry.nodes.at(-1).ask('enqueueAt', times);
-  // The runner asks rarely, because the CPU time for answering would be charged to the system.
+  // The runner polls rarely, because the CPU time for the replies would count against the measured system.
   for (const start = now(); now() - start < STALL_MS;) {
     await sleep(TAIL_MS);
     const after = await takeSample(entry);

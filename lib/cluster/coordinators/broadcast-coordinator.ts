@@ -1,6 +1,7 @@
 /**
  * The base class of the PostgreSQL, memory and broker coordinators, which apps can extend too. It handles everything
- * that does not depend on the transport: listeners, validation and log lines. `Publisher` batches and retries.
+ * that does not depend on the transport: listeners, validation and log lines. The class `Publisher` batches the
+ * messages and retries failed sends.
  */
 import { randomBytes } from 'node:crypto';
 import { defined } from '../../support/collections/defined.js';
@@ -32,7 +33,7 @@ export interface BroadcastOptions {
   /**
    * The minimum time between two calls of `broadcast`, in milliseconds.
    *
-   * @defaultValue none up to 500 messages per second, and up to `20` under heavier load
+   * @defaultValue `0` for up to 500 messages per second. Under heavier load, the time grows to at most `20`.
    */
   readonly intervalMs?: number;
 }

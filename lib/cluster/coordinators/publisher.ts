@@ -19,7 +19,7 @@ export interface PublisherParts {
 
 /** Up to this many messages per second, each message is sent without waiting for others. */
 const UNBATCHED_PER_SECOND = 500;
-/** Above that rate, the interval between two sends grows by one millisecond for each further step of this size. */
+/** Above `UNBATCHED_PER_SECOND`, the interval between sends grows by 1 ms each time the rate rises by this much. */
 const RATE_STEP = 75;
 const MAX_INTERVAL_MS = 20;
 /** The rate of messages is averaged over about this period. */

@@ -63,7 +63,7 @@ export interface UncheckedTransaction extends StoreTransaction {
 
 /** The `identityColumns` that `enlist` has read for a transaction. */
 const identities = new WeakMap<StoreTransaction, Row>();
-/** The identity that Ratchet's own connections had at the last check. */
+/** The database identity (see `identityColumns`) that Ratchet's own connections reported at the last check. */
 const ownIdentities = new WeakMap<PostgresSession, unknown>();
 
 export async function enlist(

@@ -60,7 +60,10 @@ export class PostgresSession {
   readonly recentWrites = new RecentWrites();
   /** A listener that is called for each acknowledged heartbeat. It must not throw. */
   onBeat: ((beat: AcknowledgedBeat) => void) | undefined;
-  /** Builds the wakeup that the insert of a job can send. It is only set while the app uses LISTEN and NOTIFY. */
+  /**
+   * Builds the wakeup that the insert of a job can send. This function is only set while the app uses LISTEN and
+   * NOTIFY.
+   */
   wakeupOf: ((job: NewJob) => [channel: string, nodeId: string, message: string] | undefined) | undefined;
   readonly #statements = new Map<MakeStatement, Statement>();
   #generation = '0';

@@ -66,7 +66,7 @@ describe('Publisher', () => {
     expect(bench.sent).toHaveLength(3);
   });
 
-  it('sends each of 300 messages a second at once', async () => {
+  it('sends each message immediately at a rate of 300 messages a second', async () => {
     bench = new Bench({});
     for (let count = 1; count <= 300; count += 1) {
       await bench.add('a');
@@ -76,7 +76,7 @@ describe('Publisher', () => {
     }
   });
 
-  it('sends once in 20 ms during a flood of messages, and at once again afterwards', async () => {
+  it('sends every 20 ms during a flood of messages, and immediately again after the flood', async () => {
     bench = new Bench({});
     for (let ms = 0; ms < 400; ms += 1) {
       if (ms === 200) bench.sent.length = 0;

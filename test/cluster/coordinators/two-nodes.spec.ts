@@ -192,7 +192,7 @@ describe('a steady stream of jobs from another process to three nodes', () => {
     expect(claims / ENQUEUES).toBeLessThan(2);
   });
 
-  it('goes on without a poll while two of the nodes hang', async () => {
+  it('keeps running without a poll while two of the nodes hang', async () => {
     const { nodes, run } = await cluster();
     const holds = nodes
       .slice(1)

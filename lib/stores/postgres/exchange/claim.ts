@@ -11,7 +11,7 @@ import { STATUS } from '../job-codes.js';
 
 /**
  * The number of extra index entries that a claim reads in each index range. This lets the claim get past jobs that this
- * node has no handler for, and past rows that later claims have locked.
+ * node has no handler for, and past locked rows that `IS_TAKEN` does not recognize.
  */
 export const READ_AHEAD = 300;
 
@@ -25,10 +25,10 @@ const FIRST_ID = `'00000000-0000-0000-0000-000000000000'::uuid`;
 const CHOSEN = 'j.ctid as place, case when j.payload is null then j.id end as apart';
 
 /**
- * True if a transaction that the statement's snapshot does not see has locked or changed the row `j`. Such a row is
- * nearly always in another node's claim, and a claim must get past thousands of those. `skip locked` alone would ask
- * the lock manager about each row. If the other claim has committed meanwhile, `skip locked` would even lock the running
- * job, and so delay the job's outcome.
+ * SQL condition: the row `j` was locked or changed by a transaction that the statement's snapshot does not see. Such a
+ * row is nearly always in another node's claim, and a claim may have to get past thousands of these rows. `skip locked`
+ * alone would ask the lock manager about each row. If the other claim has committed meanwhile, `skip locked` would even
+ * lock the running job, and so delay the job's outcome.
  *
  * `age` counts back from the claim's own transaction id. A row of a later transaction is left to `skip locked`.
  */

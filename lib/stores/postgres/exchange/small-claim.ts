@@ -3,7 +3,8 @@
  * Starting the full statement of claim.ts costs the server far more than claiming one job does.
  *
  * The small claim takes either all due jobs or none, so it needs no claim order. It leaves out suspects (jobs that were
- * running in repeated crashes) and the next due time. Other wakeups announce those, and lead to a full claim.
+ * running in repeated crashes) and the next due time. Suspects and delayed jobs are announced by wakeups without a
+ * ticket, which lead to a full claim.
  */
 import { type ExchangeRequest, FEW_JOBS } from '../../../store/exchange.js';
 import { CHECKED_GENERATION, nextClaimSeq, requireGeneration } from '../failover/generation.js';
@@ -13,8 +14,9 @@ import { nextAdmissionIn } from './claim.js';
 import { claimedJob, claimedJobs, largePayload } from './claimed-job.js';
 
 /**
- * Returns true if a request can try the small claim. That claim reads the index from its start and without a limit, so
- * there must be no dead entries to skip (`floors`), and no jobs that this node cannot run (`readAll`).
+ * Returns true if a request can try the small claim. That claim reads the index from its start, however many entries it
+ * has to skip. So the request must have no scan cursors (`floors`), which skip dead entries. And the lane must have no
+ * jobs that this node cannot run (`readAll`).
  */
 export function allowsSmallClaim(request: ExchangeRequest): boolean {
   const { expectsFew, want, readAll, floors, only, settle, progress, check } = request;
@@ -25,8 +27,8 @@ export function allowsSmallClaim(request: ExchangeRequest): boolean {
 }
 
 /**
- * Returns the statement, with the named parameters of exchange.ts. It returns no row if the full claim must decide:
- * when more jobs are due than it may take, or when the bucket is not active or its lane is paused.
+ * Returns the statement, with the named parameters of exchange.ts. The statement returns no row if the full claim must
+ * decide: when more jobs are due than the small claim may take, or when the bucket is not active or its lane is paused.
  *
  * @param yields - If true, the statement claims nothing when a job with limits may be able to start.
  */

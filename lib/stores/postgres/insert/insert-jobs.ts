@@ -50,8 +50,8 @@ export interface InsertVariant {
   readonly dated?: 'alone' | 'inside' | undefined;
   /**
    * True if the caller has already checked for disabled priorities. Otherwise the statement checks: if any job has a
-   * disabled priority, the statement inserts nothing and returns the rejected jobs. Jobs with keys must be checked by
-   * the caller, because a duplicate is not rejected.
+   * disabled priority, the statement inserts nothing and returns the rejected jobs. The caller must check jobs with
+   * keys, because a duplicate of an existing job must not be rejected for its priority.
    */
   readonly checked: boolean;
   /**

@@ -1,6 +1,6 @@
 /**
  * Inserts a single job with one call of a SQL function from migration 16, whose plans the server caches. `JobInserter`
- * tries this first, and `transactions/` uses it to mark a transaction and insert its first job in one round trip.
+ * tries this file first, and `transactions/` uses it to mark a transaction and insert its first job in one round trip.
  *
  * The functions handle all common cases, including keys that are taken. In a rare case they write nothing, and the
  * result here is `undefined`. The caller must then use the general statements of insert-jobs.ts.
@@ -35,7 +35,10 @@ const markAndInsert: MakeStatement = (schema) => ({
        pg_backend_pid()::text as pid`,
 });
 
-/** True if the SQL functions can insert the job. Jobs of a batch and buffered jobs need further statements. */
+/**
+ * True if the SQL functions can insert the job. Jobs of a batch and jobs with `durability: 'buffered'` need further
+ * statements.
+ */
 export function isInsertableAlone({ batch, isBuffered }: NewJob): boolean {
   return !batch && !isBuffered;
 }
@@ -67,8 +70,9 @@ export async function insertOne(
 export interface FirstInsert {
   readonly job: NewJob;
   /**
-   * The transaction to mark. The statement's last parameter is null. If `query` knows whether the caller's transaction
-   * is open when the server receives the statement, it must send `true` or `false` instead.
+   * The transaction to mark. The statement's last parameter says whether the transaction is open when the server
+   * receives the statement. That parameter is passed to `query` as null. If `query` knows the answer, it must send
+   * `true` or `false` instead.
    */
   readonly transaction: StoreTransaction;
   /** The marks of unfinished calls. If the transaction has one of these marks, the job is not inserted. */
@@ -87,8 +91,8 @@ export interface FirstInsertResult {
 }
 
 /**
- * Sends the statement before it returns, like `JobStore.enlist`. Returns `undefined`, and sends nothing, if the job
- * needs another statement before its insert.
+ * Marks the transaction and inserts the job. Like `JobStore.enlist`, the function sends its statement before it
+ * returns. Returns `undefined`, and sends nothing, if the job needs another statement before its insert.
  */
 export type InsertFirst = (request: FirstInsert) => Promise<FirstInsertResult> | undefined;
 

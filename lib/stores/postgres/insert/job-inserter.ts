@@ -52,8 +52,8 @@ const CHUNK_BYTES = 8_000_000;
 
 /**
  * Inserts new jobs into the live table. A single job usually needs one statement (insert-one.ts), and so do several
- * jobs without an idempotency key or business key. Several jobs with keys need a transaction.
- * A rejected job is reported in the returned rows, because an SQL error would abort the caller's transaction.
+ * jobs without an idempotency key or business key. Several jobs with keys need a transaction. A rejected job is
+ * reported in the returned rows, because an SQL error would abort the caller's transaction.
  */
 export class JobInserter {
   readonly #origin: ClockOrigin;

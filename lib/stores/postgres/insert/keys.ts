@@ -18,9 +18,9 @@ export const selectParentClaimsHeld: MakeStatement = (schema) => ({
 });
 
 /**
- * Reserves idempotency keys, and returns the ids of the jobs whose key was free or had expired. `$1` is the clock offset, and `$2` the
- * jobs from `insertRows`. If the caller's transaction has already ended, the statement writes nothing and returns one
- * row without an id.
+ * Reserves idempotency keys, and returns the ids of the jobs whose key was free or had expired. `$1` is the clock
+ * offset, and `$2` the jobs from `insertRows`. If the caller's transaction has already ended, the statement writes
+ * nothing and returns one row without an id.
  */
 export const claimIdempotencyKeys = markable('$3', claimKeysText);
 

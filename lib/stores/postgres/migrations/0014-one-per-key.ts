@@ -1,8 +1,9 @@
 /**
- * The shortcut of the SQL function `admit` (0014-admission.ts) for ordered limits of one job per key. Each key then has
- * one queue, whose first job may start whenever its permit is free, so no permits need to be shared out. The shortcut must
- * claim exactly the jobs that the general search would claim. If it meets any other case, it claims nothing and leaves
- * the admission to that search. The SQL must not change once it is released. See 0014-candidates.ts for its terms.
+ * The shortcut of the SQL function `admit` (0014-admission.ts) for ordered limits of one job per key. Such a limit has
+ * one queue for each key. The first job of a queue may start whenever its permit is free, so no two queues compete for
+ * a permit. The shortcut must claim exactly the jobs that the general search would claim. If a job or limit is of
+ * another kind, the shortcut claims nothing and leaves the admission to that search. The SQL must not change once it is
+ * released. See 0014-candidates.ts for the terms in the SQL.
  */
 import { nextClaimSeq } from '../failover/generation.js';
 import { placeOf, standsInLine } from './0010-limits.js';

@@ -3,7 +3,8 @@
  * jobs decide which job starts first. And a handler that keeps running after a timeout or cancel can still count
  * against its limits.
  *
- * The migration adds two tables, adds and replaces functions, and rewrites no rows. Its SQL must not change once it is released.
+ * The migration adds two tables, adds and replaces functions, and rewrites no rows. Its SQL must not change once it is
+ * released.
  */
 import { ADMISSION } from './0014-admission.js';
 import { NEXT_ADMISSION } from './0014-next-admission.js';

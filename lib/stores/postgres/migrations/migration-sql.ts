@@ -62,7 +62,8 @@ export function migrationSql(schema = 'ratchet', fromVersion = 0): string {
 /**
  * Maps one thing that each migration creates to the number of that migration. These landmarks reveal the schema's
  * version even if the table `migration` was emptied. A landmark is a column of a table or index, or a function if the
- * migration creates no column. Such a migration must be safe to run twice, because dropping the tables leaves functions.
+ * migration creates no column. A migration without a column must be safe to run twice, because its functions remain
+ * when the tables are dropped.
  */
 export const LANDMARKS: Readonly<Record<string, number>> = {
   'job.claim_seq': 1,

@@ -156,9 +156,10 @@ ${unserved(schema, '$3', '$4')}${inside ? '\n union all select null, null where 
 }
 
 /**
- * The fast path for writes that pass `isFirstSuccess`, as most writes do. Jobs wait for this statement after every
- * step, and it is cheaper than the one of `writeText`. `$1` is the clock offset, `$2` the sorted job ids, and `$3`
- * the claim numbers. `$4` has an array for each job, with the fields that `writeFirstSuccesses` lists.
+ * The fast path for writes that pass `isFirstSuccess`, as most writes do. This statement is cheaper than the statement
+ * of `writeText`, which matters because jobs wait for it after every step. `$1` is the clock offset, `$2` the sorted
+ * job ids, and `$3` the claim numbers. `$4` has an array for each job, with the fields that `writeFirstSuccesses`
+ * lists.
  */
 const writeSuccesses: MakeStatement = (schema) => ({
   name: 'ratchet-write-steps-succeeded',

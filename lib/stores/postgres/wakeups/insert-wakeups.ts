@@ -2,9 +2,9 @@
  * Lets the insert of a single job send the job's wakeup too, which saves a round trip before the job can start.
  * ../insert/insert-one.ts calls this outside the app's transactions. The wakeup must never make an insert fail.
  *
- * PostgreSQL commits notifying transactions one at a time, and an insert waits for the disk during its commit. So only
- * one insert of the database notifies at a time, chosen by an advisory lock that nobody waits for. The other inserts
- * commit in parallel, and their wakeups are sent afterwards.
+ * PostgreSQL commits notifying transactions one at a time, and an insert waits for the disk during its commit. So in
+ * each database, only one insert notifies at a time: the insert that gets an advisory lock. No insert waits for that
+ * lock. The other inserts commit in parallel, and their wakeups are sent afterwards.
  */
 import { isDueAtOnce, type NewJob } from '../../../store/new-job.js';
 import { StoreError } from '../../../store/store-fault.js';
@@ -12,14 +12,14 @@ import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';
 
 /**
- * The SQLSTATEs with which the wakeup can fail: the notification queue is full, the role may not notify, the server does
- * not support notifications (two codes), or its encoding cannot store the node id.
+ * The SQLSTATEs with which the wakeup can fail: the notification queue is full, the role may not notify, the server
+ * does not support notifications (two codes), or its encoding cannot store the node id.
  */
 const NOTIFY_ERRORS = new Set(['54000', '42501', '0A000', '42883', '22P05']);
 
 /**
- * Returns a statement that calls the function `insert_job` and notifies. `$4` is the channel, `$5` the id of the sending
- * node, and `$6` the message. The column `announced` is null if the wakeup must still be sent.
+ * Returns a statement that calls the function `insert_job` and notifies. `$4` is the channel, `$5` the id of the
+ * sending node, and `$6` the message. The column `announced` is null if the wakeup must still be sent.
  */
 export function withWakeup(schema: string, callInsert: string): string {
   return `select result,

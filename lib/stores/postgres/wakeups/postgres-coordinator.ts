@@ -82,7 +82,7 @@ export class PostgresCoordinator extends BroadcastCoordinator {
     await (this.#options.worker
       ? this.#session.service(notifyOthers, parameters)
       : this.#session.app(notifyOthers, parameters));
-    // An insert turns its wakeups off if one of them fails. Notifications evidently work again.
+    // Inserts stop sending wakeups after a failed notification. This notification has worked, so let them send again.
     this.#session.wakeupOf = this.#wakeupOf;
   }
 

@@ -49,7 +49,7 @@ export function describeAdmissionCheck({ it: itOnFirstNode, expect }: Cases): vo
   for (const isKeyed of [false, true]) {
     const kind = isKeyed ? 'with keys' : 'without keys';
 
-    it(`a backlog under a full limit ${kind} stops claims only once a permit is free`, async (scene) => {
+    it(`a claim ignores the backlog of a full limit ${kind}, but takes nothing once a permit is free`, async (scene) => {
       const limited = await Limited.declare(scene, { concurrency: 1, isKeyed });
       await limited.insert(2, 'a');
       const running = await limited.admitOne();
@@ -60,7 +60,7 @@ export function describeAdmissionCheck({ it: itOnFirstNode, expect }: Cases): vo
       expect(await claim(scene)).toEqual(YIELDS);
     });
 
-    it(`a backlog under a used-up rate ${kind} stops claims only once the rate allows a start`, async (scene) => {
+    it(`a claim ignores the backlog of a used-up rate ${kind}, but takes nothing once the rate allows a start`, async (scene) => {
       const limited = await Limited.declare(scene, { rateLimit: { max: 1, durationMs: HOUR_MS }, isKeyed });
       await limited.insert(2, 'a');
       await limited.admitOne();
@@ -70,7 +70,7 @@ export function describeAdmissionCheck({ it: itOnFirstNode, expect }: Cases): vo
     });
   }
 
-  it('a claim follows a limit that is raised, paused or put on hold at run time', async (scene) => {
+  it('a claim notices that a limit is raised, paused or put on hold at run time', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
     await limited.insert(2);
     await limited.admitOne();
