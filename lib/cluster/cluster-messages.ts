@@ -4,6 +4,7 @@
  */
 import { describeError } from '../errors/describe-error.js';
 import type { PriorityRank } from '../jobs/priority.js';
+import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { inOwnContext } from '../support/timing/clock.js';
@@ -54,9 +55,11 @@ export class ClusterMessages {
 
   /** Sends a wakeup like {@link ClusterMessages.newWork}, but only to other nodes. */
   newWorkElsewhere(lane: string, priority: PriorityRank, hint: WakeupHint = {}): void {
+    // A coordinator that does not know tickets could merge two wakeups wrongly, so it gets none.
+    const sent = this.coordinator.announceAvailability ? hint : defined({ ...hint, ticket: undefined });
     inOwnContext(() => {
       this.#callCoordinator('notifyNewWork', () =>
-        this.coordinator.notifyNewWork(priority, this.source, lane, hint),
+        this.coordinator.notifyNewWork(priority, this.source, lane, sent),
       );
     });
   }

@@ -100,7 +100,7 @@ export class WakeupOrder {
    * Notes the announcement of another node. If that node has left the order, returns the new wait for the latest
    * wakeup of the lane. Otherwise returns `undefined`.
    */
-  heard({ lane, group, source, hasFreeSlots }: Availability): number | undefined {
+  noteAvailability({ lane, group, source, hasFreeSlots }: Availability): number | undefined {
     const state = this.#lanes.get(lane);
     if (state?.group !== group || source === this.messages.source) return undefined;
     const nowMs = this.clock.monotonicMs();

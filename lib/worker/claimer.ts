@@ -80,7 +80,7 @@ export class Claimer extends Loop {
         this.wake(wakeup, wakeup.lane, wakeupOrder.woken(wakeup));
         if (this.parts.limits.isActive && wakeup.ticket === undefined) this.#wakeForLimits(wakeup);
       }),
-      messages.onAvailability((availability) => this.#heard(availability)),
+      messages.onAvailability((availability) => this.#noteAvailability(availability)),
       messages.onCatchUp(() => this.wake({ behind: true })),
       messages.onSignal((signal) => {
         if (signal.kind === 'cancel') this.cancel(signal.jobId, signal.claimSeq);
@@ -146,8 +146,8 @@ export class Claimer extends Loop {
    * Notes whether another node has free slots. If that node has none, a claim that this node has postponed may have to
    * be sent sooner.
    */
-  #heard(availability: Availability): void {
-    const stepInMs = this.parts.wakeupOrder.heard(availability);
+  #noteAvailability(availability: Availability): void {
+    const stepInMs = this.parts.wakeupOrder.noteAvailability(availability);
     if (stepInMs === undefined) return;
     for (const { ref, poll } of this.buckets) {
       if (ref.lane === availability.lane && poll.isPostponed)
@@ -368,11 +368,12 @@ export class Claimer extends Loop {
       );
     };
     return laneBuckets.find(
-      ({ ref, isFallback, hasRequestInFlight: isAsking, reconcileReason: unsure, freeSlots }) =>
+      ({ ref, isFallback, hasRequestInFlight: isAsking, reconcileReason: unsure, freeSlots, poll }) =>
         !isAsking &&
         !unsure &&
         !isFallback &&
-        Math.min(freeSlots, MAX_JOBS_PER_CLAIM) >= jobs.length &&
+        // A bucket that may have to step in for another node keeps a slot free for the older job.
+        Math.min(freeSlots - Number(poll.isPostponed), MAX_JOBS_PER_CLAIM) >= jobs.length &&
         jobs.every(
           (job) => job.lane === ref.lane && job.priority === (ref.priority ?? job.priority) && runsNow(job),
         ),

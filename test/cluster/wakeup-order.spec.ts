@@ -22,7 +22,7 @@ class Cluster {
     const announce = (announced: Omit<Availability, 'source'>): void => {
       this.announcements.push({ ...announced, source });
       for (const [id, other] of this.nodes) {
-        const waitMs = this.isLost(source, id) ? undefined : other.heard({ ...announced, source });
+        const waitMs = this.isLost(source, id) ? undefined : other.noteAvailability({ ...announced, source });
         if (waitMs !== undefined) this.reordered.set(id, waitMs);
       }
     };

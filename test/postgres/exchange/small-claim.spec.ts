@@ -79,6 +79,14 @@ describe('a small claim', () => {
     expect((await claim()).ids).toHaveLength(FEW_JOBS + 1);
   });
 
+  it('locks no job that it leaves to a full claim, so that other nodes can take those jobs', async () => {
+    await insertJobs(database, [{ id: uuid(1) }, { id: uuid(2) }]);
+    expect((await claim({ want: 1 })).ids).toEqual([uuid(1)]);
+    // A row keeps the id of the last transaction that locked it.
+    const rows = await database.query('select xmax::text from ratchet.job where id = $1', [uuid(2)]);
+    expect(rows).toEqual([{ xmax: '0' }]);
+  });
+
   it.each([
     [{ paused: true }, `insert into ratchet.lane (name, paused_at) values ('default', now())`],
     [{ completing: true }, `update ratchet.bucket set status = 'completing'`],

@@ -30,6 +30,8 @@ export function allowsSmallClaim(request: ExchangeRequest): boolean {
  * Returns the statement, with the named parameters of exchange.ts. The statement returns no row if the full claim must
  * decide: when more jobs are due than the small claim may take, or when the bucket is not active or its lane is paused.
  *
+ * The due jobs are counted without a lock. Otherwise, other nodes would skip jobs that this statement then does not take.
+ *
  * @param yields - If true, the statement claims nothing when a job with limits may be able to start.
  */
 export function smallClaim(schema: string, now: string, yields: boolean): string {
@@ -40,7 +42,7 @@ export function smallClaim(schema: string, now: string, yields: boolean): string
                  select j.ctid from ${schema}.job j
                   where j.status = ${STATUS.pending} and j.crashes < 2 and j.lane = @lane::text and j.priority = t.p
                     and j.scheduled_at <= ${now} and ${runnable('j', '@handlers', '@versions')}
-                  order by j.lane, j.priority, j.scheduled_at, j.id limit ${FEW_JOBS + 1} for update skip locked) d)
+                  order by j.lane, j.priority, j.scheduled_at, j.id limit ${FEW_JOBS + 1}) d)
          ${yields ? 'end' : ''} as places
     from ${schema}.bucket b ${yields ? `cross join (select ${nextAdmissionIn(schema)} as admission_in offset 0) a` : ''}
    where b.id = @bucket::uuid and b.epoch = @epoch::int and b.status = 'active'
@@ -51,7 +53,10 @@ claimed as (
   update ${schema}.job j
      set status = ${STATUS.running}, claim_seq = ${nextClaimSeq('j.claim_seq', CHECKED_GENERATION)}, bucket = @bucket::uuid,
          begun_at = ${now}, executions = j.executions + 1
-   where j.ctid = any ((select places from due where cardinality(places) <= ${max})::tid[])
+   where j.ctid = any (array(
+           select j.ctid from ${schema}.job j
+            where j.ctid = any ((select places from due where cardinality(places) <= ${max})::tid[])
+              and j.status is not distinct from ${STATUS.pending} for update skip locked))
   returning ${claimedJob(largePayload(schema))} as job
 )
 select 'active' as status, (select ${claimedJobs('job', now)} from claimed) as jobs${yields ? ', admission_in' : ''}

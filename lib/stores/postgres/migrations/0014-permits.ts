@@ -7,7 +7,6 @@
  * released.
  */
 import { ADMISSION } from './0014-admission.js';
-import { NEXT_ADMISSION } from './0014-next-admission.js';
 import { carryGrants, type Migration } from './migration.js';
 
 const TABLES = `
@@ -51,5 +50,5 @@ export const permits: Migration = {
   version: 14,
   name: 'permits',
   oldestNode: 3,
-  sql: `${TABLES}${ADMISSION}${NEXT_ADMISSION}`,
+  sql: `${TABLES}${ADMISSION}`,
 };

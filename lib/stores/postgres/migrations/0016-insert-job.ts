@@ -3,17 +3,20 @@
  * function's statements in each session, even behind a pooler and for clients that cannot prepare statements. The
  * migration rewrites no rows. Its SQL must not change once it is released.
  *
- * The functions name no attribute of a job. They copy each field of the JSON to the column of the same name, so a new
+ * The migration also adds the function of 0016-next-admission.ts.
+ *
+ * The two insert functions name no attribute of a job. They copy each field of the JSON to the column of the same name, so a new
  * column that may be null needs no change here.
  */
 import { STATUS } from '../job-codes.js';
+import { NEXT_ADMISSION } from './0016-next-admission.js';
 import type { Migration } from './migration.js';
 
 export const insertJob: Migration = {
   version: 16,
   name: 'insert job',
   oldestNode: 3,
-  sql: `
+  sql: `${NEXT_ADMISSION}
 -- Inserts one job. Returns one of these strings:
 --   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job>]
 --   existing <id of the job that has the key>

@@ -1,5 +1,5 @@
 /**
- * Defines the SQL function `next_admission_in` of migration 14. A claim of jobs without limits calls this function
+ * Defines the SQL function `next_admission_in` of migration 16. A claim of jobs without limits calls this function
  * (exchange/claim.ts), so that a node needs no separate admission while none of its jobs with limits can start. The
  * function only reads, and takes no lock. The function must return 0 whenever `admit` could claim a job. An unnecessary
  * 0 only costs time. The SQL must not change once it is released. See 0014-candidates.ts for the terms in the SQL.
