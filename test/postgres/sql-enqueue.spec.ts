@@ -74,6 +74,10 @@ const NOT_DURATIONS = [
   '-5s',
   '5s,',
   '5:30',
+  '5-10',
+  '@5',
+  '@ 5 secs',
+  'P5',
   '1e3s',
   '5300w',
   true,
@@ -142,7 +146,7 @@ const VALUES: Record<keyof EnqueueItemOptions | 'version', [valid: unknown[], in
     ],
   ],
   limitKey: [
-    [42, -0.5, ...longest(JOB_LIMITS.keyLength)],
+    [42, -0.5, 1e20, 1e-6, 0, ...longest(JOB_LIMITS.keyLength)],
     ['', 'x'.repeat(JOB_LIMITS.keyLength + 1), true, {}],
   ],
   businessKey: [longest(JOB_LIMITS.keyLength), tooLong(JOB_LIMITS.keyLength)],
@@ -328,6 +332,7 @@ describe('the SQL function enqueue', () => {
       expect(await delayMs(`interval '2 days'`)).toBe('172800000');
       expect(await delayMs(`interval '1 day -1.5 seconds'`)).toBe('86398500');
       expect(await delayMs(`interval '4 years'`)).toBe(String(1_461 * 86_400_000));
+      await expect(delayMs(`'@5'`)).rejects.toMatchObject({ code: '22023' });
       await expect(delayMs(`interval '-5 minutes'`)).rejects.toMatchObject({ code: '22023' });
     }
     const runAt = `'job', null, json_build_object('runAt', timestamptz '2031-01-01 00:00Z')`;
@@ -363,6 +368,8 @@ describe('the SQL function enqueue', () => {
       ],
       [withOptions('{"runAt":"2031-02-31T00:00:00Z"}'), '22023', /runAt must be/],
       [withOptions('{"businessKey":7}'), '22023', /the number 7\. Cast the number to text/],
+      [withOptions('{"limitKey":1e21}'), '22023', /limitKey must be .* Cast the number to text/],
+      [withOptions('{"limitKey":-1e-7}'), '22023', /limitKey must be .* Cast the number to text/],
       [withOptions('{"durability":"buffered"}'), '22023', /durability cannot be used in SQL/],
       [withOptions('{"transaction":true}'), '22023', /transaction cannot be used in SQL/],
       [withOptions('[]'), '22023', /options must be a JSON object, but it is \[\]/],

@@ -132,10 +132,12 @@ const WHITE_SPACE = String.raw`E'[\\s\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029
 const DURATION_PART = '([0-9]*[.]?[0-9]+) ?([a-z]+)';
 
 /**
- * Matches what PostgreSQL prints for an interval, in every `IntervalStyle`. Other strings must not be cast to `interval`,
- * because PostgreSQL would guess: it reads `'5'` as seconds, and `'1M'` as a minute.
+ * The SQL for a pattern that matches what PostgreSQL prints for an interval. Other strings must not be cast to `interval`,
+ * because PostgreSQL would guess: it reads `'5'` as seconds, and `'1M'` as a minute. A form that is easy to misread, such as
+ * `'5-10'` for 5 years and 10 months, matches only under the `IntervalStyle` that prints it.
  */
-const INTERVAL = '[0-9]:[0-9]{2}:[0-9]{2}|^P|^@|[0-9] ?(mon|year)|^[0-9]+-[0-9]+$';
+const INTERVAL = `('[0-9]:[0-9]{2}:[0-9]{2}|^P.*[YMWDHS]$|[0-9] ?(mon|year)' || case current_setting('IntervalStyle')
+      when 'sql_standard' then '|^[0-9]+-[0-9]+$' when 'postgres_verbose' then '|^@ (0$|[0-9.]+ [a-z])' else '' end)`;
 
 const TIME_WITH_ZONE =
   '^[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}(:[0-9]{2}([.][0-9]+)?)? ?(Z|[+-][0-9]{2}(:?[0-9]{2}){0,2})$';
@@ -157,7 +159,7 @@ begin
     string := btrim(regexp_replace((given #>> '{}') collate "C", ${WHITE_SPACE}, ' ', 'g'));
     if string = '0' then
       ms := 0;
-    elsif string ~* '${INTERVAL}' then
+    elsif string ~* ${INTERVAL} then
       begin
         -- Months and years follow the calendar from today. The sum is taken in UTC, so that a day always has 24 hours.
         ms := 1000 * extract(epoch from (now() at time zone 'UTC') + string::interval - (now() at time zone 'UTC'));

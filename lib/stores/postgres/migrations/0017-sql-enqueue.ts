@@ -28,6 +28,9 @@ const option = (key: string): string => field('options', key);
 /** Returns the first three arguments of a function that reads an option. */
 const named = (key: string): string => `job_name, '${key}', ${option(key)}`;
 
+/** Matches a number that JavaScript prints without an exponent. Other numbers would give another limit key there. */
+const PLAIN_NUMBER = 'strict $ ? (@ == 0 || (@.abs() >= 0.000001 && @.abs() < 1e21))';
+
 const READ_OPTIONS = `
     if ${option('transaction')} is not null or ${option('durability')} <> '"saved"' then
       perform _enqueue_fail(job_name, format('%s cannot be used in SQL, where a job is always saved in the current transaction. Leave it out.',
@@ -41,7 +44,7 @@ const READ_OPTIONS = `
     new_job.priority := array_position(${PRIORITIES}, _enqueue_choice(${named('priority')}, ${PRIORITIES})) - 1;
     new_job.tags := _enqueue_tags(job_name, ${option('tags')});
     new_job.timeout_ms := _enqueue_duration(${named('timeout')}, 1);
-    new_job.limit_key := _enqueue_text(job_name, 'limitKey', case when jsonb_typeof(options -> 'limitKey') = 'number'
+    new_job.limit_key := _enqueue_text(job_name, 'limitKey', case when (options -> 'limitKey') @? '${PLAIN_NUMBER}'
       then to_jsonb(trim_scale((options -> 'limitKey')::numeric)::text) else ${option('limitKey')} end, ${KEY_LENGTH});
 
     delay_ms := _enqueue_duration(${named('delay')});
