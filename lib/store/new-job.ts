@@ -84,6 +84,8 @@ export type Inserted =
       readonly outcome: 'created';
       readonly id: string;
       readonly replaced?: string;
+      /** Set if the replaced job had limits, so another job may be able to start now. */
+      readonly replacedLimited?: true;
       readonly announced?: true;
     }
   /** An existing job is returned instead, because of the same idempotency key or because of `onConflict: 'return'`. */

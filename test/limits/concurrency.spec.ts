@@ -1,7 +1,10 @@
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import { defineJob, defineLimit, RatchetBuckets, RatchetLimits, UnrecoverableError } from 'nestjs-ratchet';
+import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
+import { LIMITS_LANE } from '../../lib/store/limit-store.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { itWithTransactions } from '../support/test-store.js';
+import { until } from '../support/until.js';
 import { allEnded, byKey, Witness, type Work, work } from './support.js';
 
 const apps = new HandlerApps();
@@ -80,6 +83,39 @@ describe('a cluster-wide concurrency limit', () => {
     expect(seen.started).toEqual(['a0', 'a1', 'a2']);
     expect(seen.most['a']).toBe(1);
   });
+
+  it.each(['enqueue', 'enqueueMany'])(
+    'starts the next job of a key without a poll when %s replaces the first job with a delayed job',
+    async (method) => {
+      const Call = defineJob<Work>('call', { concurrency: ONE_A_KEY, backoff: LATE });
+      const Free = defineJob<Work>('free');
+      const seen = new Witness();
+      const poll = { burst: '1m', min: '1m', max: '1m' } as const;
+      const { app, scheduler } = await apps.boot({ call: [Call, seen.handler(failOnce('a0'))] }, { poll });
+      const first = await scheduler.enqueue(Call, { key: 'a', no: 0 }, { businessKey: 'b' });
+      await scheduler.enqueue(Call, { key: 'a', no: 1 });
+      await until(async () => (await scheduler.get(first.id))?.failures === 1);
+      await (await scheduler.enqueue(Call, { key: 'b', no: 0 })).result();
+      // A node checks its limits once a second anyway, so only the wakeup shows that the job did not wait for that.
+      const newWork = jest.spyOn(app.get(ClusterMessages, { strict: false }), 'newWork');
+      const options = { businessKey: 'b', onConflict: 'replace', delay: '1h' } as const;
+      const payload = { key: 'a', no: 2 };
+      const replace = () =>
+        method === 'enqueue'
+          ? scheduler.enqueue(Free, payload, options)
+          : scheduler.enqueueMany(Free, [
+              { payload, options },
+              { payload, options: { delay: '1h' } },
+            ]);
+      const wakeups = () => newWork.mock.calls.filter(([lane]) => lane === LIMITS_LANE).length;
+      await replace();
+      expect(wakeups()).toBe(1);
+      // The job that is replaced now has no limits.
+      await replace();
+      expect(wakeups()).toBe(1);
+      await seen.starts('a1');
+    },
+  );
 
   it('adds a delayed job to its key queue only when the job is due', async () => {
     const Charge = defineJob<Work>('charge', { concurrency: ONE_A_KEY });

@@ -8,11 +8,12 @@ import { types } from 'node:util';
 import { type ClusterMessages, forOneNode } from '../../cluster/cluster-messages.js';
 import { defined } from '../../support/collections/defined.js';
 import { Outstanding } from '../../support/collections/renewed-map.js';
-import { priorityOf } from '../../jobs/priority.js';
+import { priorityOf, rankOf } from '../../jobs/priority.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { FEW_JOBS } from '../../store/exchange.js';
+import { LIMITS_LANE } from '../../store/limit-store.js';
 import { allOrNothing, type Inserted, isDueAtOnce, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
@@ -349,6 +350,9 @@ export class Intake {
     const isAnnounced = inserted.every((result) => 'announced' in result);
     const messages = isAnnounced ? this.#messages.local : this.#messages;
     wakeLanes(messages, unclaimedJobs(jobs, inserted), sinceInsertMs);
+    // A replaced job may have been the first job of an ordered key, and the next job can be in any lane.
+    if (inserted.some((result) => 'replacedLimited' in result))
+      this.#messages.newWork(LIMITS_LANE, rankOf('normal'));
     emitEnqueued(this.#events, jobs, inserted);
   }
 

@@ -39,7 +39,13 @@ function checkBusinessKey(job: NewJob, holders: Map<string, string>, known: Know
   const running = stored?.state.status === 'running' || stored?.state.undo !== undefined;
   if (holder === undefined || (stored && onConflict === 'replace' && !running)) {
     holders.set(businessKey, id);
-    return { outcome: 'created', id, ...(stored && { replaced: stored.id }) };
+    if (!stored) return { outcome: 'created', id };
+    return {
+      outcome: 'created',
+      id,
+      replaced: stored.id,
+      ...(stored.state.limits && { replacedLimited: true }),
+    };
   }
   return onConflict === 'return' ? { outcome: 'existing', id: holder } : { outcome: 'held', holder, running };
 }

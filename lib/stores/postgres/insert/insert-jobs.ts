@@ -136,10 +136,11 @@ function insertText(schema: string, variant: InsertVariant): string {
   ];
   return `
 with ${parts.join(',\n')}
-select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replaced, null as refused
+select c.id::text as id, ${kind === 'replace' ? 'h.id::text' : 'null'} as replaced, null as refused,
+       ${kind === 'replace' ? '(h.line is not null)::text' : 'null'} as limited
   from ${runs ? '(select id from created limit 1)' : 'created'} c ${kind === 'replace' ? 'left join holders h on h.successor = c.id' : ''}${
-    checked ? '' : "\n union all select r.id::text, null, 'true' from refused r"
-  }${inside ? '\n union all select null, null, null where not exists (select from clock)' : ''}`;
+    checked ? '' : "\n union all select r.id::text, null, 'true', null from refused r"
+  }${inside ? '\n union all select null, null, null, null where not exists (select from clock)' : ''}`;
 }
 
 /**

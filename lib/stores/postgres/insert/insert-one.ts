@@ -122,8 +122,17 @@ function encode(session: PostgresSession, job: NewJob): string {
   return insertRow(job, 0, more);
 }
 
-function decode({ id }: NewJob, [outcome, first = '', second]: readonly string[]): Inserted | undefined {
-  if (outcome === 'created') return second ? { outcome, id, replaced: second } : { outcome, id };
+/** Returns the result for a job that was created, possibly in place of the job `replaced`. */
+export function created(id: string, replaced: string | null | undefined, hadLimits: boolean): Inserted {
+  if (!replaced) return { outcome: 'created', id };
+  return { outcome: 'created', id, replaced, ...(hadLimits && { replacedLimited: true }) };
+}
+
+function decode(
+  { id }: NewJob,
+  [outcome, first = '', second, third]: readonly string[],
+): Inserted | undefined {
+  if (outcome === 'created') return created(id, second, third === 'limited');
   if (outcome === 'existing') return { outcome, id: first };
   return outcome === 'held' ? { outcome, holder: first, running: second === 'true' } : undefined;
 }

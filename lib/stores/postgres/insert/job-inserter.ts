@@ -26,7 +26,7 @@ import {
   selectRefused,
   SENT_AT,
 } from './insert-jobs.js';
-import { insertOne, isInsertableAlone } from './insert-one.js';
+import { created, insertOne, isInsertableAlone } from './insert-one.js';
 import {
   alignCreation,
   claimIdempotencyKeys,
@@ -239,10 +239,6 @@ function contended(kind: 'business' | 'idempotency', key: string | undefined): S
       `${showValue(key, 200)}. Try again.`,
     undefined,
   );
-}
-
-function created(id: string, replaced: string | null | undefined): Inserted {
-  return replaced ? { outcome: 'created', id, replaced } : { outcome: 'created', id };
 }
 
 function isRefused(row: Row): boolean {
@@ -459,7 +455,7 @@ class KeyedGroup {
       const rows = await this.inserter.send('replace', this.#replaceable, this.transaction, false, true);
       for (const row of rows) {
         const id = row['id'] as string;
-        this.#results.set(id, created(id, row['replaced'] as string | null));
+        this.#results.set(id, created(id, row['replaced'] as string | null, row['limited'] === 'true'));
       }
     }
     const rest = this.jobs.filter((job) => job.businessKey === undefined && !this.#results.has(job.id));

@@ -18,7 +18,7 @@ export const insertJob: Migration = {
   oldestNode: 3,
   sql: `${NEXT_ADMISSION}
 -- Inserts one job. Returns one of these strings:
---   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job>]
+--   created <id of the transaction or savepoint, as in xmin> [<id of the replaced job> [limited, if that job had limits]]
 --   existing <id of the job that has the key>
 --   held <id of the job that has the business key> <whether that job is running>
 -- In the rare cases that this function leaves to its caller, such as a disabled priority, it writes nothing and returns null.
@@ -103,7 +103,7 @@ begin
     if given ? 'line' then insert into line_change (line, name) values (new_job.line, new_job.name); end if;
     if given ? 'large' then insert into job_payload (job_id, payload) values (new_job.id, given -> 'payload'); end if;
   end if;
-  return concat_ws(' ', 'created', writer, replaced.id);
+  return concat_ws(' ', 'created', writer, replaced.id, case when replaced.line is not null then 'limited' end);
 end
 $ratchet$;
 
