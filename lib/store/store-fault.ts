@@ -108,6 +108,11 @@ export function isLockTimeout(error: unknown): boolean {
   return faultKindOf(error) === 'unavailable' && faultReasonOf(error) === 'locked';
 }
 
+/** True if the server has lost a prepared statement. The request can be retried, but it had no conflict. */
+export function isStatementMissing(error: unknown): boolean {
+  return faultKindOf(error) === 'rolled_back' && (error as StoreError).sourceCode === '26000';
+}
+
 /**
  * True if a write failed because the server is a standby, the server is set to read-only, or the transaction is READ
  * ONLY.

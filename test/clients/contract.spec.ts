@@ -21,6 +21,7 @@ import {
 } from 'nestjs-ratchet';
 import { manualRatchet, RatchetTester, RatchetTestingModule } from 'nestjs-ratchet/testing';
 import pg from 'pg';
+import postgres from 'postgres';
 import { z } from 'zod';
 import { PostgresSession } from '../../lib/stores/postgres/session.js';
 import { ClusterMessages } from '../../lib/cluster/cluster-messages.js';
@@ -471,10 +472,53 @@ describe("a caller's transaction", () => {
       },
     );
 
+    it('names the cause when a DO block has deallocated the statement, and accepts the next job', async () => {
+      const connection = await database.connect();
+      await preparedAfterEnqueues(connection);
+      await connection.query(`do 'begin execute ''deallocate all''; end'; begin`);
+      await expect(later(connection, 4)).rejects.toThrow(/^STORE_FAULT: .*does not exist.*DEALLOCATE/);
+      await connection.query('rollback');
+      expect(await preparedAfterEnqueues(connection)).toBe(0);
+    });
+
+    it("has no prepared statement if Ratchet's own connections have detected a pooler", async () => {
+      const connection = await database.connect();
+      // Each new connection of Ratchet's pool gets a made-up process id.
+      const pools: { connect(): Promise<object> } = pg.Pool.prototype;
+      const connect = Reflect.get(pools, 'connect');
+      const spy = jest.spyOn(pools, 'connect').mockImplementation(async function (this: object) {
+        return Object.assign(await connect.call(this), { processID: 1 });
+      });
+      const shared = scheduler;
+      try {
+        const imports = [RatchetModule.forRoot({ connection: database.url, worker: false })];
+        scheduler = (await apps.boot({ imports })).get(JobScheduler);
+        expect(await preparedAfterEnqueues(connection)).toBe(0);
+      } finally {
+        scheduler = shared;
+        spy.mockRestore();
+      }
+    });
+
     it('has no prepared statement if its process id is made up, as behind a pooler', async () => {
       const connection = Object.assign(await database.connect(), { processID: 1 });
       expect(await preparedAfterEnqueues(connection)).toBe(0);
     });
+  });
+
+  it('does not let a later statement of postgres.js overtake an enqueue that is not awaited', async () => {
+    const sql = postgres(database.url, { max: 1 });
+    try {
+      await sql.begin((tx) => later(tx, 1));
+      await sql.begin(async (tx) => {
+        await tx`insert into note values ('written')`;
+        await tx`savepoint a`;
+        await Promise.allSettled([later(tx, 2), tx`rollback to a`.execute()]);
+      });
+      expect(await waiting()).toEqual([1]);
+    } finally {
+      await sql.end();
+    }
   });
 
   it('does not let a single job overtake an earlier call through the same executor', async () => {

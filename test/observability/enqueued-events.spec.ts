@@ -110,6 +110,30 @@ describe.each(TYPEORM_VERSIONS)('job.enqueued with TypeORM $version', ({ make })
     expect(ids()).toEqual(kept);
   });
 
+  it.each(['select 1 / 0', 'rollback'])(
+    "is not emitted when TypeORM's commit saves nothing, after %s",
+    async (statement) => {
+      const job = await source.transaction(async (transaction) => {
+        const job = await app.scheduler.enqueue(Note, { n: 1 }, { transaction });
+        await transaction.query(statement).catch(() => undefined);
+        return job;
+      });
+      expect(ids()).toEqual([]);
+      await expect(job.result()).rejects.toMatchObject({ code: 'JOB_NOT_FOUND' });
+    },
+  );
+
+  it('is emitted only for the committed part of a TypeORM transaction that raw SQL has split', async () => {
+    const kept = await source.transaction(async (transaction) => {
+      const id = await enqueue(1, { transaction });
+      await transaction.query('commit and chain');
+      await enqueue(2, { transaction });
+      await transaction.query('rollback');
+      return id;
+    });
+    expect(ids()).toEqual([kept]);
+  });
+
   it('includes the parent id of a child job', async () => {
     const parent = await enqueue(1);
     await app.database.query(

@@ -8,7 +8,7 @@ import { performance } from 'node:perf_hooks';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import type { JobRecords } from '../../store/job-records.js';
-import { faultKindOf, isLockTimeout, StoreError } from '../../store/store-fault.js';
+import { faultKindOf, isLockTimeout, isStatementMissing, StoreError } from '../../store/store-fault.js';
 import { inTime, realTime, sleep } from '../../support/timing/clock.js';
 import { spread } from '../../support/timing/retry.js';
 
@@ -207,7 +207,7 @@ function recognizeOwnJob(id: string, answer: Inserted | undefined): Inserted {
  */
 export function enqueueError(error: unknown, ids: readonly string[]): unknown {
   const kind = faultKindOf(error);
-  if (kind === 'rolled_back' || isLockTimeout(error)) {
+  if ((kind === 'rolled_back' && !isStatementMissing(error)) || isLockTimeout(error)) {
     return new EnqueueConflictError({ cause: error });
   }
   return kind === 'unknown' && ids.length > 0 ? new EnqueueInDoubtError(ids, { cause: error }) : error;

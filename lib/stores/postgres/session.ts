@@ -86,6 +86,11 @@ export class PostgresSession {
     return this.#generation;
   }
 
+  /** True once any connection of this store has detected a pooler. */
+  get isPooled(): boolean {
+    return this.engine.pooled || this.client.isPooled === true;
+  }
+
   enterGeneration(generation: string): void {
     this.#generation = generation;
     this.#statements.clear();

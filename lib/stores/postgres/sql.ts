@@ -58,6 +58,8 @@ export interface TransactionOptions {
  * JSON. A failed statement rejects with the driver's error. A failure to connect rejects with a `StoreError`.
  */
 export interface SqlClient {
+  /** True once any of the client's connections has detected a pooler. */
+  readonly isPooled?: boolean;
   query(statement: Statement, parameters?: readonly unknown[]): Promise<Row[]>;
   /** Runs `work` in a transaction on one connection. Commits if `work` resolves, and rolls back if it rejects. */
   transaction<T>(

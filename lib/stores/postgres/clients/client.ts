@@ -56,11 +56,11 @@ export interface ClientTransaction {
    */
   readonly needsSeparateMark?: boolean;
   /**
-   * @param isFirstInsert - True for the statement that marks the transaction and inserts a job. Its last parameter is
+   * @param firstInsert - Only set for the statement that marks the transaction and inserts a job. Its last parameter is
    * null. An adapter that knows whether the connection is in a transaction when the statement is sent replaces that
    * parameter with the answer. The statement returns the server's process id in the column `pid`.
    */
-  query(text: string, parameters: (string | null)[], isFirstInsert?: boolean): Promise<ClientRows>;
+  query(text: string, parameters: (string | null)[], firstInsert?: FirstInsertOptions): Promise<ClientRows>;
   /**
    * Calls `listener` once when the transaction ends, by a commit or a rollback. Returns a function that stops
    * listening. Only set for clients that report the end. Call it directly after the reply to a statement in the
@@ -77,6 +77,11 @@ export interface ClientTransaction {
    * transaction that Ratchet began and is about to roll back.
    */
   readonly discardNow?: () => Promise<unknown>;
+}
+
+export interface FirstInsertOptions {
+  /** True if Ratchet's own connections have detected a pooler. The statement must not be prepared then. */
+  readonly isPooled: boolean;
 }
 
 /**

@@ -36,11 +36,11 @@ export const knex: Client = {
     return {
       key: client,
       database: client.config,
-      async query(text, parameters, isFirstInsert) {
+      async query(text, parameters, firstInsert) {
         // The client of a transaction always returns the same connection, and that connection needs no release.
         connection ??= await client.acquireConnection();
         if (isCompleted()) throw TransactionNotActiveError.ended();
-        return queryOn(connection, text, parameters, isFirstInsert);
+        return queryOn(connection, text, parameters, firstInsert);
       },
       onEnd: (listener) => whenEnded(connection, listener),
       discardOnRelease() {

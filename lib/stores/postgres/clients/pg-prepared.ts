@@ -5,7 +5,7 @@
  */
 import { hash } from 'node:crypto';
 import type { EventEmitter } from 'node:events';
-import type { ClientRows } from './client.js';
+import type { ClientRows, FirstInsertOptions } from './client.js';
 
 /** The members of a pg client that sending a statement needs. */
 export interface PgQueries {
@@ -34,9 +34,11 @@ export async function queryPrepared(
   client: PgQueries,
   text: string,
   values: readonly unknown[],
+  { isPooled }: FirstInsertOptions,
 ): Promise<ClientRows> {
   const { connection } = client;
-  if (!connection) return (await client.query(text, values)).rows;
+  // The store's own check counts too, because a pooler that passes on a real process id can pass the check below.
+  if (!connection || isPooled) return (await client.query(text, values)).rows;
   // If the client is busy, a DISCARD ALL may be waiting in its queue.
   const isNamed = mayPrepare.get(connection) && client.readyForQuery && !client.pipeline;
   try {

@@ -9,6 +9,7 @@ import {
   type Client,
   type ClientRows,
   type ClientTransaction,
+  type FirstInsertOptions,
   type HandlerTransactionOptions,
   type HandlerTransactionSource,
   poolSizeOf,
@@ -50,7 +51,7 @@ export function pgTransaction(client: PgClient): ClientTransaction {
   return {
     key,
     database: key,
-    query: (text, parameters, isFirstInsert) => queryOn(client, text, parameters, isFirstInsert),
+    query: (text, parameters, firstInsert) => queryOn(client, text, parameters, firstInsert),
     onEnd: (listener) => whenEnded(client, listener),
     discardOnRelease: () => discardOnRelease(client),
   };
@@ -61,12 +62,12 @@ export async function queryOn(
   client: PgClient,
   text: string,
   parameters: readonly unknown[],
-  isFirstInsert = false,
+  firstInsert?: FirstInsertOptions,
 ): Promise<ClientRows> {
-  if (!isFirstInsert) return (await client.query(text, parameters)).rows;
+  if (!firstInsert) return (await client.query(text, parameters)).rows;
   // pg calls `toPostgres` when it sends the statement, which may be after other statements in its queue.
   const isOpen = client.getTransactionStatus ? { toPostgres: () => isInTransaction(client) } : null;
-  return queryPrepared(client, text, parameters.with(-1, isOpen));
+  return queryPrepared(client, text, parameters.with(-1, isOpen), firstInsert);
 }
 
 /**
@@ -92,24 +93,28 @@ export function discardOnRelease(client: object): boolean {
 /**
  * Implements `ClientTransaction.onEnd` for a pg client. The server answers each statement with a tag. The tag is COMMIT
  * only after a successful commit, and ROLLBACK after a failed transaction and after a rollback to a savepoint.
+ * The listener's `isCommitted` is true if the transaction has committed, even if a part of it was rolled back.
  */
-export function whenEnded(client: PgClient | undefined, listener: (isWhole: boolean) => void): () => void {
+export function whenEnded(
+  client: PgClient | undefined,
+  listener: (isWhole: boolean, isCommitted: boolean) => void,
+): () => void {
   const connection = client?.connection;
   // In a pipeline, the replies to later statements may already have passed, so a COMMIT may be that of a later
   // transaction.
   let isWhole = !client?.pipeline;
   const stop = (): void => void connection?.off('commandComplete', onTag).off('readyForQuery', onStatus);
-  const end = (): void => {
+  const end = (isCommitted: boolean): void => {
     stop();
-    listener(isWhole);
+    listener(isWhole, isCommitted);
   };
   const onTag = ({ text }: { text: string }): void => {
-    if (text === 'COMMIT') end();
+    if (text === 'COMMIT') end(true);
     else if (text === 'ROLLBACK' || text === 'PREPARE TRANSACTION') isWhole = false;
   };
   const onStatus = ({ status }: { status: string }): void => {
     if (status !== IN_TRANSACTION) isWhole = false;
-    if (status === IDLE) end();
+    if (status === IDLE) end(false);
   };
   connection?.on('commandComplete', onTag).on('readyForQuery', onStatus);
   return stop;

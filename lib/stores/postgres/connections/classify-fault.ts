@@ -72,6 +72,11 @@ const FIXES: readonly (readonly [RegExp, string])[] = [
   ],
   [/^22P05$/, 'Remove the character, or use a database with the encoding UTF8.'],
   [/^25P02$/, 'An earlier statement of this transaction has failed. Look for that error, and roll back.'],
+  [
+    /^26000$/,
+    "Ratchet's prepared statement was removed, either by DEALLOCATE in a function or DO block, or by a pooler. " +
+      'Try again. If you use a transaction, roll it back and run the whole transaction again.',
+  ],
   [/^25006$/, 'Ratchet must write, so it needs the primary server and a transaction that is not READ ONLY.'],
   [
     /^(3F000|42P01|42703|42883)$/,

@@ -3,7 +3,7 @@
  * arrays, JSON, numbers and errors differently, but all treat strings alike. So every parameter is sent as text and
  * cast by the server, and every error is converted to the form that pg uses.
  */
-import type { ClientTransaction } from '../clients/client.js';
+import type { ClientTransaction, FirstInsertOptions } from '../clients/client.js';
 import { at } from '../../../support/input/shapes.js';
 import { describeError } from '../../../errors/describe-error.js';
 import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
@@ -36,11 +36,11 @@ export async function sendThrough(
   transaction: ClientTransaction,
   text: string,
   parameters: readonly unknown[],
-  isFirstInsert?: boolean,
+  firstInsert?: FirstInsertOptions,
 ): Promise<Row[]> {
   const statement = asTextStatement(text, parameters);
   try {
-    return await transaction.query(statement.text, statement.values, isFirstInsert);
+    return await transaction.query(statement.text, statement.values, firstInsert);
   } catch (thrown) {
     const error = driverErrorOf(thrown);
     throw TRANSACTION_ENDED.test(`${error.code ?? ''} ${error.message}`)

@@ -25,6 +25,7 @@ const CONNECT_TIMEOUT_MS = 10_000;
 
 /** A `SqlClient` on the app's own TypeORM DataSource (0.3 or 1.x). Closing the client does not close the DataSource. */
 export class DataSourceSqlClient implements SqlClient {
+  isPooled = false;
   #closed = false;
 
   /**
@@ -77,7 +78,11 @@ export class DataSourceSqlClient implements SqlClient {
 
   async #use<T>(work: (connection: BorrowedRunner) => Promise<T>, statement?: Statement): Promise<T> {
     if (this.#closed) throw new StoreClosedError();
-    const borrow = (): Promise<BorrowedRunner> => borrowRunner(this.dataSource, this.connectTimeoutMs);
+    const borrow = async (): Promise<BorrowedRunner> => {
+      const borrowed = await borrowRunner(this.dataSource, this.connectTimeoutMs);
+      this.isPooled ||= borrowed.session.pooled;
+      return borrowed;
+    };
     return onPrimary(this.load()?.size ?? DEFAULT_POOL_SIZE, borrow, work, statement);
   }
 }

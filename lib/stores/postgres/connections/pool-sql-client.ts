@@ -30,6 +30,7 @@ const CLOSE_TIMEOUT_MS = 2_000;
  * also takes a limited time.
  */
 export class PoolSqlClient implements SqlClient {
+  isPooled = false;
   #pool: Promise<pg.Pool> | undefined;
   /** The open connections, each with the time at which it was opened. */
   readonly #open = new Map<pg.PoolClient, number>();
@@ -110,6 +111,7 @@ export class PoolSqlClient implements SqlClient {
   async #inspectSession(client: pg.PoolClient): Promise<ServerSession> {
     const session = await guarded(client, CONNECT_TIMEOUT_MS, meetSession(client)).catch(throwConnectError);
     this.#sessions.set(client, session);
+    this.isPooled ||= session.pooled;
     return session;
   }
 

@@ -3,6 +3,7 @@
  * `callers-transactions.ts` uses this to wake workers after a commit, and to keep `JoinedTransactions` informed. The
  * subscriber must never make a transaction of the app fail.
  */
+import { type PgClient, whenEnded } from '../clients/pg.js';
 import {
   dataSourceOf,
   type DataSourceShape,
@@ -32,6 +33,10 @@ export interface TransactionBoundaries {
   beforeQuery(runner: object, text: unknown): void;
 }
 
+interface Outcome {
+  isRolledBack: boolean;
+}
+
 /**
  * Reports when a TypeORM transaction of the app has been committed.
  *
@@ -42,9 +47,13 @@ export interface TransactionBoundaries {
  * - A rollback to a savepoint keeps all listeners, including those that were added after the savepoint. An unnecessary
  *   wakeup only costs one poll of an empty queue.
  * - A failed commit is followed by a rollback, which drops the listeners.
+ * - TypeORM also reports a commit after a raw ROLLBACK, and when the server has answered the COMMIT of an aborted
+ *   transaction with a rollback. The pg client inside the runner shows what has really happened.
  */
 export class AfterCommit {
   readonly #listeners = new WeakMap<object, CommitListener[]>();
+  /** For each runner, the outcome of the transaction that is open on the server. */
+  readonly #outcomes = new WeakMap<object, Outcome>();
   #watched: WeakRef<DataSourceShape>[] = [];
 
   readonly #subscriber: SubscriberShape = {
@@ -64,9 +73,13 @@ export class AfterCommit {
    */
   listen(runner: QueryRunnerShape, listener: CommitListener): void {
     this.watch(runner);
+    const outcome = this.#outcomes.get(runner) ?? this.#observe(runner);
+    const unlessRolledBack = (): void => {
+      if (!outcome.isRolledBack) listener();
+    };
     const listeners = this.#listeners.get(runner);
-    if (listeners) listeners.push(listener);
-    else this.#listeners.set(runner, [listener]);
+    if (listeners) listeners.push(unlessRolledBack);
+    else this.#listeners.set(runner, [unlessRolledBack]);
   }
 
   /**
@@ -96,6 +109,16 @@ export class AfterCommit {
       if (index >= 0) subscribers?.splice(index, 1);
     }
     this.#watched = [];
+  }
+
+  #observe(runner: QueryRunnerShape): Outcome {
+    const outcome = { isRolledBack: false };
+    this.#outcomes.set(runner, outcome);
+    whenEnded(runner.databaseConnection as PgClient | undefined, (_isWhole, isCommitted) => {
+      outcome.isRolledBack = !isCommitted;
+      this.#outcomes.delete(runner);
+    });
+    return outcome;
   }
 
   #ended(runner: object, committed: boolean): void {

@@ -56,7 +56,8 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       store.insert === PostgresJobStore.prototype.insert
         ? (store as PostgresJobStore).insertFirst(request)
         : undefined;
-    this.#clients = new ClientCalls(store, this.watch, insertFirst);
+    const isPooled = (): boolean => store instanceof PostgresJobStore && store.session.isPooled;
+    this.#clients = new ClientCalls(store, this.watch, insertFirst, isPooled);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction), insertFirst);
     this.#afterCommit = new AfterCommit(this.#joined);
     this.#enlistment = new Enlistment({

@@ -60,6 +60,7 @@ export class ClientCalls {
     private readonly store: JobStore,
     private readonly watch: CommitWatch,
     private readonly insertFirst: InsertFirst,
+    private readonly isPooled: () => boolean,
   ) {}
 
   /** @param job - A job that may be inserted by the statement that sets the mark. */
@@ -163,7 +164,7 @@ export class ClientCalls {
       expectedId: opened.scope && this.#idOfScope.get(opened.scope),
       transaction: {
         ...transaction,
-        query: (text, parameters) => sendThrough(opened, text, parameters, true),
+        query: (text, parameters) => sendThrough(opened, text, parameters, { isPooled: this.isPooled() }),
       },
     });
   }
