@@ -10,6 +10,9 @@ import { TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
 import type { Inserted, NewJob } from '../../../store/new-job.js';
 import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { isInside } from '../callers-transaction.js';
+import { PLAIN_ATTRIBUTES } from '../../../jobs/job-attributes.js';
+import { columnOf } from '../job-columns.js';
+import { INSERTED_COLUMNS } from '../migrations/0016-insert-job.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
@@ -35,12 +38,17 @@ const markAndInsert: MakeStatement = (schema) => ({
        pg_backend_pid()::text as pid`,
 });
 
+/** The attributes that were added after the SQL functions were released. */
+const LATER_ATTRIBUTES = PLAIN_ATTRIBUTES.filter(
+  (name) => !INSERTED_COLUMNS.split(/,\s+/).includes(columnOf(name)),
+);
+
 /**
  * True if the SQL functions can insert the job. Jobs of a batch and jobs with `durability: 'buffered'` need further
  * statements.
  */
-export function isInsertableAlone({ batch, isBuffered }: NewJob): boolean {
-  return !batch && !isBuffered;
+export function isInsertableAlone(job: NewJob): boolean {
+  return !job.batch && !job.isBuffered && LATER_ATTRIBUTES.every((name) => job[name] === undefined);
 }
 
 /** @throws TransactionNotActiveError if the transaction has a `mark`, and has already ended. */

@@ -4,13 +4,24 @@
  * migration rewrites no rows. Its SQL must not change once it is released.
  *
  * The migration also adds the function of 0016-next-admission.ts.
- *
- * The two insert functions name no attribute of a job. They copy each field of the JSON to the column of the same name, so a new
- * column that may be null needs no change here.
  */
 import { STATUS } from '../job-codes.js';
 import { NEXT_ADMISSION } from './0016-next-admission.js';
 import type { Migration } from './migration.js';
+
+/**
+ * The columns that `insert_job` fills. The function must name them, so that a column which is added later gets its
+ * default. A job with a later attribute is inserted without this function.
+ */
+export const INSERTED_COLUMNS = `id, name, version, lane, priority, status, scheduled_at, created_at, payload, max_retries, backoff,
+      timeout_ms, business_key, idempotency_key, tags, metadata, parent_id, trace, line, line_order, turns, rate_turns, limit_key`;
+
+/** The columns that the history keeps for a replaced job. */
+const KEPT = `id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, business_key, tags, metadata,
+          parent_id, claim_seq, executions, failures, crashes, progress`;
+
+const INSERT = `insert into job (${INSERTED_COLUMNS})
+    values (${INSERTED_COLUMNS.replaceAll(/\w+/g, 'new_job.$&')})`;
 
 export const insertJob: Migration = {
   version: 16,
@@ -28,8 +39,7 @@ export const insertJob: Migration = {
 create or replace function $schema$.insert_job(given jsonb, offset_ms float8, sent_at_ms float8, is_alone boolean)
   returns text language plpgsql set search_path = $schema$, pg_temp set enable_seqscan = off as $ratchet$
 declare
-  new_job job := jsonb_populate_record(null::job, given ||
-    '{"status":${STATUS.pending},"claim_seq":0,"executions":0,"failures":0,"crashes":0,"pause_requested":false}');
+  new_job job := jsonb_populate_record(null::job, given || '{"status":${STATUS.pending}}');
   inserted_at timestamptz := clock_timestamp() + offset_ms * interval '1 millisecond';
   replaced job;
   holder_id uuid;
@@ -44,7 +54,7 @@ begin
   -- Most jobs need nothing but the insert. Each expression that is skipped saves time, because PL/pgSQL sets up its
   -- expressions again in each transaction.
   if not given ?| '{parent_seq,key,business_key,line,large}' then
-    insert into job values (new_job.*) returning xmin into writer;
+    ${INSERT} returning xmin into writer;
     return 'created ' || writer::text;
   end if;
 
@@ -72,18 +82,17 @@ begin
     if given ? 'large' then new_job.payload := null; end if;
   end if;
   if new_job.business_key is null then
-    insert into job values (new_job.*) returning xmin into writer;
+    ${INSERT} returning xmin into writer;
   else
     if given ->> 'on_conflict' = 'replace' then
       delete from job j where j.business_key = new_job.business_key and j.status <> ${STATUS.running} and j.undo is null
       returning j.* into replaced;
       if found then
-        insert into job_history
-        select * from jsonb_populate_record(null::job_history, to_jsonb(replaced) || jsonb_build_object(
-          'outcome', 'canceled', 'begun_at', null, 'ended_at', inserted_at, 'error', 'superseded by ' || new_job.id::text));
+        insert into job_history (${KEPT}, outcome, ended_at, error)
+        values (${KEPT.replaceAll(/\w+/g, 'replaced.$&')}, 'canceled', inserted_at, 'superseded by ' || new_job.id::text);
       end if;
     end if;
-    insert into job values (new_job.*) on conflict (business_key) where business_key is not null do nothing
+    ${INSERT} on conflict (business_key) where business_key is not null do nothing
     returning xmin into writer;
     if not found then
       select j.id, j.status = ${STATUS.running} or j.undo is not null into holder_id, is_running
