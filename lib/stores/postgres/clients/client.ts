@@ -64,7 +64,7 @@ export interface ClientTransaction {
   /**
    * Calls `listener` once when the transaction ends, by a commit or a rollback. Returns a function that stops
    * listening. Only set for clients that report the end. Call it directly after the reply to a statement in the
-   * transaction. `isWhole` is true if all that was written since that reply is certainly committed.
+   * transaction. `isWhole` is true if the transaction has committed, and nothing was rolled back after that reply.
    */
   readonly onEnd?: (listener: (isWhole: boolean) => void) => () => void;
   /**

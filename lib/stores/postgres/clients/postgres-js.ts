@@ -37,7 +37,8 @@ export function sqlTransaction(sql: Sql): ClientTransaction {
       // Without the types, postgres.js would ask the server for them, which takes another round trip.
       const values = isVersion3 ? parameters : parameters.map((value) => sql.typed(value, TEXT_TYPE));
       // A statement of postgres.js starts when its `then` is called, which `await` does only in a later microtask. A
-      // statement that the app starts in the meantime, such as a rollback to a savepoint, would overtake this statement.
+      // statement that the app starts in the meantime, such as a rollback to a savepoint, would overtake this
+      // statement.
       return sql.unsafe(text, values).then((rows) => [...rows]);
     },
     // This timeout ends the session between two statements. If a running statement were cut off instead, postgres.js 3

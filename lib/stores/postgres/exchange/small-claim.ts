@@ -30,7 +30,8 @@ export function allowsSmallClaim(request: ExchangeRequest): boolean {
  * Returns the statement, with the named parameters of exchange.ts. The statement returns no row if the full claim must
  * decide: when more jobs are due than the small claim may take, or when the bucket is not active or its lane is paused.
  *
- * The due jobs are counted without a lock. Otherwise, other nodes would skip jobs that this statement then does not take.
+ * The due jobs are counted without a lock. Otherwise, other nodes would skip jobs that this statement then does not
+ * take.
  *
  * @param yields - If true, the statement claims nothing when a job with limits may be able to start.
  */

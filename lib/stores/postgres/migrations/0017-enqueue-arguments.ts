@@ -1,9 +1,10 @@
 /**
- * The part of migration 17 that validates the arguments of the SQL function `enqueue`. Each function here is the SQL form
- * of a rule in jobs/ or support/input/. The bounds are copies, because this SQL must not change once it is released.
+ * The part of migration 17 that validates the arguments of the SQL function `enqueue`. Each function here is the SQL
+ * form of a rule in jobs/ or support/input/. The bounds are copies, because this SQL must not change once it is
+ * released.
  *
- * A function that reads a value takes the job's name and the value's path, which are only used in error messages. Such a
- * function is strict, so it returns null for an absent value. A backslash appears only in an `E'…'` string, because
+ * A function that reads a value takes the job's name and the value's path, which are only used in error messages. Such
+ * a function is strict, so it returns null for an absent value. A backslash appears only in an `E'…'` string, because
  * PostgreSQL parses a function's body with the caller's `standard_conforming_strings`.
  */
 
@@ -132,9 +133,9 @@ const WHITE_SPACE = String.raw`E'[\\s\\u00a0\\u1680\\u2000-\\u200a\\u2028\\u2029
 const DURATION_PART = '([0-9]*[.]?[0-9]+) ?([a-z]+)';
 
 /**
- * The SQL for a pattern that matches what PostgreSQL prints for an interval. Other strings must not be cast to `interval`,
- * because PostgreSQL would guess: it reads `'5'` as seconds, and `'1M'` as a minute. A form that is easy to misread, such as
- * `'5-10'` for 5 years and 10 months, matches only under the `IntervalStyle` that prints it.
+ * The SQL for a pattern that matches what PostgreSQL prints for an interval. Other strings must not be cast to
+ * `interval`, because PostgreSQL would guess: it reads `'5'` as seconds, and `'1M'` as a minute. A form that is easy to
+ * misread, such as `'5-10'` for 5 years and 10 months, matches only under the `IntervalStyle` that prints it.
  */
 const INTERVAL = `('[0-9]:[0-9]{2}:[0-9]{2}|^P.*[YMWDHS]$|[0-9] ?(mon|year)' || case current_setting('IntervalStyle')
       when 'sql_standard' then '|^[0-9]+-[0-9]+$' when 'postgres_verbose' then '|^@ (0$|[0-9.]+ [a-z])' else '' end)`;

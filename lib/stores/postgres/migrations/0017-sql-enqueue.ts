@@ -1,7 +1,8 @@
 /**
  * Migration 17 adds the SQL function `enqueue`, for triggers and for programs in other languages. The function must do
- * what `enqueueNamed` does in a process without the job's definition, and test/postgres/sql-enqueue.spec.ts compares the
- * two. The migration changes no table. Its SQL must not change once it is released, so it imports no shared constants.
+ * what `enqueueNamed` does in a process without the job's definition, and test/postgres/sql-enqueue.spec.ts compares
+ * the two. The migration changes no table. Its SQL must not change once it is released, so it imports no shared
+ * constants.
  */
 import { ARGUMENT_FUNCTIONS, field, IN_SCHEMA } from './0017-enqueue-arguments.js';
 import type { Migration } from './migration.js';
@@ -16,8 +17,8 @@ const DEFAULT_EXPIRY_MS = 86_400_000;
 const PRIORITIES = `'{lowest,low,normal,high,critical}'::text[]`;
 
 /**
- * The number of attempts to take a business key. Another attempt is needed only when other transactions take and free the
- * key between two statements. The number is high, because the error would also fail the write that fired a trigger.
+ * The number of attempts to take a business key. Another attempt is needed only when other transactions take and free
+ * the key between two statements. The number is high, because the error would also fail the write that fired a trigger.
  */
 const KEY_TRIES = 100;
 
@@ -203,10 +204,10 @@ const INSERT_WITH_BUSINESS_KEY = `
 /**
  * The message has the format of cluster/coordinators/coordinator-message.ts, and the channel is that of `channelOf`.
  *
- * The message has no part that is specific to the job, so PostgreSQL merges the messages of a transaction. For that reason,
- * the ticket of a job that is due comes from the transaction's id. The message has no due
- * time, because the time of the commit is unknown here: the woken nodes get the next due time from their claims. For the
- * same reason, the message always says that the job may be `behind` the position that claims have reached.
+ * The message has no part that is specific to the job, so PostgreSQL merges the messages of a transaction. For that
+ * reason, the ticket of a job that is due comes from the transaction's id. The message has no due time, because the
+ * time of the commit is unknown here: the woken nodes get the next due time from their claims. For the same reason, the
+ * message always says that the job may be `behind` the position that claims have reached.
  */
 const WAKE = `
 create or replace function $schema$._enqueue_wake(lane text, priority smallint, is_due boolean) returns void language plpgsql ${IN_SCHEMA} as $ratchet$
@@ -229,8 +230,8 @@ $ratchet$;
 `;
 
 /**
- * No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential scans
- * are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
+ * No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential
+ * scans are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
  */
 const ENQUEUE_JOB = `
 create or replace function $schema$._enqueue_job(job_name text, job_payload jsonb, options jsonb) returns uuid
@@ -279,8 +280,9 @@ $ratchet$;
 `;
 
 /**
- * Returns one overload of the public function. PostgreSQL has no implicit cast from `json` to `jsonb`, so each type needs
- * an overload. An untyped literal or parameter would fit both, so a third overload takes `text`, which PostgreSQL prefers.
+ * Returns one overload of the public function. PostgreSQL has no implicit cast from `json` to `jsonb`, so each type
+ * needs an overload. An untyped literal or parameter would fit both, so a third overload takes `text`, which PostgreSQL
+ * prefers.
  *
  * The name gets the default collation, because a function passes the collation of its arguments on to its variables. A
  * case-insensitive collation of the caller's column would make the pattern matches fail.
