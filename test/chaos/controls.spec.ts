@@ -32,7 +32,7 @@ const ALL_AHEAD: Mutation = { file: 'exchange/claim.ts', from: 'j.executions > 0
 /** The claim relies on the lock before it, and takes its bucket for active. */
 const TRUSTING: Mutation = {
   file: 'exchange/claim.ts',
-  from: `exists (select from bucket_row where status = 'active' and not paused)`,
+  from: /exists \(select from bucket_row where status = 'active' and not paused\$\{[^}]*\}\)/g,
   to: 'true',
 };
 /** Whoever takes back the jobs of a dead process charges for all of them. */

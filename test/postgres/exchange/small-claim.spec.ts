@@ -4,6 +4,7 @@ import { type BucketRef } from '../../../lib/store/membership.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob } from '../../support/store.js';
+import { until } from '../../support/until.js';
 import { insertJobs, openBucket, uuid, wholeRequest } from '../exchange-fixture.js';
 
 let database: TestDatabase;
@@ -95,6 +96,17 @@ describe('a small claim', () => {
     await insertJobs(database, [{ id: uuid(1) }]);
     await database.query(change);
     expect(await claim()).toMatchObject({ ...expected, ids: [] });
+  });
+
+  it('waits for a takeover of its bucket that is in progress, and then takes nothing', async () => {
+    await insertJobs(database, [{ id: uuid(1) }]);
+    const rescuer = await database.connect();
+    await rescuer.query('begin; update ratchet.bucket set epoch = 2');
+    const claiming = claim();
+    const waiting = `select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`;
+    await until(async () => (await database.query(waiting)).length > 0);
+    await rescuer.query('commit');
+    expect(await claiming).toMatchObject({ owned: false, ids: [] });
   });
 
   it('takes nothing after a crash of the database that the node has not checked', async () => {
