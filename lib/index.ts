@@ -252,6 +252,7 @@ export {
   NoCoordinator,
   type Wakeup,
   type WakeupHint,
+  type Availability,
 } from './store/cluster-coordinator.js';
 export { BroadcastCoordinator, type BroadcastOptions } from './cluster/coordinators/broadcast-coordinator.js';
 export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';

@@ -33,6 +33,7 @@ export {
   type JobSignal,
   type Wakeup,
   type WakeupHint,
+  type Availability,
 } from './cluster-coordinator.js';
 export type {
   ClaimedJob,
