@@ -63,6 +63,8 @@ describe('CommitWatch', () => {
         watch.add('1', told);
         await pass(500);
         for (const text of statements) await client.query(text).catch(() => undefined);
+        // pg rejects a statement before the server has reported the new transaction status. The next reply comes after it.
+        await client.query('select 1');
         await settled();
         expect([told.mock.calls, asked.length, clock.pending]).toEqual([[[committed]], polls, 0]);
         expect(listeners()).toEqual(before);
