@@ -30,7 +30,7 @@ const REJOIN_AFTER_MS = 1_000;
  */
 const MAX_PEERS = 1_000;
 
-/** What this node knows about one lane that it serves. */
+/** The wakeups and announcements of one lane that this node serves. */
 interface LaneState {
   readonly group: string;
   /** The other nodes of the group that have free slots, by node id. */
