@@ -203,6 +203,11 @@ export class Outbox {
     return isFull ? 0 : Math.max(0, MAX_UNRECORDED - this.#size);
   }
 
+  /** The outcomes for the next batch, or none if the outbox also holds retries or progress, which must not wait. */
+  get onlyFresh(): readonly Outcome[] {
+    return this.#fresh.length === this.#size && this.#progress.size === 0 ? this.#fresh : [];
+  }
+
   claims(): ClaimRef[] {
     const batches = [...this.#separate, ...this.#sent].flatMap(({ outcomes }) => outcomes);
     return [

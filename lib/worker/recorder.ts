@@ -13,6 +13,7 @@ import { describeError } from '../errors/describe-error.js';
 import type { ExchangeAnswer, Settlement } from '../store/exchange.js';
 import { faultKindOf, isServerFault, mayBeOneRow } from '../store/store-fault.js';
 import type { Repair } from '../store/store-upkeep.js';
+import { Alarm, type Clock, realTime } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import type { WorkerBucket } from './bucket.js';
 import { outcomeOf } from './execution/outcome.js';
@@ -22,6 +23,7 @@ import type { NodeCounters } from './node/node-counters.js';
 import { type Batch, type Outcome, PARKED_MS } from './outbox.js';
 import { type ParentWaker, emitLost, emitSettled } from './running.js';
 import type { OrphanedClaims } from './orphaned-claims.js';
+import { Suspects } from './slots.js';
 import type { NodeBasics } from './node-basics.js';
 
 /**
@@ -40,6 +42,17 @@ const SLOW_EXCHANGE_MS = 100;
  */
 const STUCK = 'recording of an outcome';
 
+/** A success waits for further outcomes for at most this long. */
+const MAX_DELAY_MS = 40;
+/** A success waits for at most this many times as long as its handler ran, so that very short jobs are not held up. */
+const DELAY_BY_DURATION = 2;
+/** A shorter delay would rarely collect another outcome, and is not worth a timer. */
+const MIN_DELAY_MS = 10;
+/** Outcomes are delayed only if the previous request was sent within this time. Rarer outcomes would wait in vain. */
+const FREQUENT_WITHIN_MS = 50;
+/** With this many outcomes, a request costs little for each of them, and is sent at once. */
+const ENOUGH_OUTCOMES = 20;
+
 export interface RecorderParts extends Pick<
   NodeBasics,
   'clock' | 'events' | 'debug' | 'faults' | 'messages'
@@ -56,8 +69,7 @@ export interface RecorderParts extends Pick<
 
 /**
  * Each time this loop runs, every bucket sends the outcomes that it has collected since the last time, and these
- * requests run concurrently. There is no batching timer: batches grow with the load, and a single outcome is sent at
- * once.
+ * requests run concurrently. So batches grow with the load. An outcome is sent at once, unless `OutcomeDelay` holds it.
  */
 export class Recorder extends Loop {
   /**
@@ -65,6 +77,7 @@ export class Recorder extends Loop {
    * sends nothing more until it is done.
    */
   readonly #busyOutsideRounds = new Set<WorkerBucket>();
+  readonly #delays = new WeakMap<WorkerBucket, OutcomeDelay>();
 
   constructor(
     private readonly parts: RecorderParts,
@@ -79,13 +92,24 @@ export class Recorder extends Loop {
     let restMs = Infinity;
     for (const bucket of this.buckets) {
       if (this.#busyOutsideRounds.has(bucket)) continue;
+      const { outbox, state } = bucket;
+      const delay = this.#delayOf(bucket);
+      if (state === 'serving' && delay.holds(outbox.onlyFresh)) continue;
       const waitMs = bucket.recordFailures.waitMs(nowMs);
-      const batch = waitMs > 0 ? undefined : bucket.outbox.take(nowMs);
-      if (!batch) restMs = Math.min(restMs, waitMs || bucket.outbox.dueAtMs() - nowMs);
+      const batch = waitMs > 0 ? undefined : outbox.take(nowMs);
+      if (batch) delay.sent();
+      if (!batch) restMs = Math.min(restMs, waitMs || outbox.dueAtMs() - nowMs);
       else if (mayTakeLong(bucket, batch)) void this.#recordOutsideRounds(bucket, batch);
       else writes.push(this.#record(bucket, batch));
     }
     return writes.length > 0 ? Promise.all(writes) : restMs;
+  }
+
+  #delayOf(bucket: WorkerBucket): OutcomeDelay {
+    // The delay follows real time, because an app that replaces the `Clock` does not expect outcomes to need a timer.
+    const delay = this.#delays.get(bucket) ?? new OutcomeDelay(realTime, this.poke);
+    this.#delays.set(bucket, delay);
+    return delay;
   }
 
   /**
@@ -344,6 +368,59 @@ export class Recorder extends Loop {
       `the attempt to mark it as failed. Fix the trigger or constraint that raises this error: ${message}`;
     faults.failed(STUCK, new Error(line), PARKED_MS, ref.id);
   }
+}
+
+/**
+ * Lets a bucket collect successes for a moment, so that one request records several of them. In a steady stream of
+ * jobs, each outcome would otherwise need a round trip and a commit of its own. A crash repeats the jobs whose outcomes
+ * are not recorded yet, so the delay must stay short.
+ */
+export class OutcomeDelay {
+  readonly #alarm: Alarm;
+  #sentAtMs = -Infinity;
+  #isOver = false;
+
+  /** @param onOver - Called when the collected outcomes must be sent. */
+  constructor(
+    private readonly clock: Clock,
+    private readonly onOver: () => void,
+  ) {
+    this.#alarm = new Alarm(clock);
+  }
+
+  /** Returns true if these outcomes should wait for further outcomes. `onOver` is then called in time. */
+  holds(outcomes: readonly Outcome[]): boolean {
+    if (this.#isOver || outcomes.length === 0 || outcomes.length >= ENOUGH_OUTCOMES) return false;
+    if (!this.#alarm.isSet && this.clock.monotonicMs() - this.#sentAtMs > FREQUENT_WITHIN_MS) return false;
+    const delayMs = Math.min(...outcomes.map(allowedDelayMs));
+    if (delayMs < MIN_DELAY_MS) return false;
+    this.#alarm.setIfSooner(delayMs, this.#ring);
+    return true;
+  }
+
+  /** Notes that a request is being sent. */
+  sent(): void {
+    this.#alarm.clear();
+    this.#isOver = false;
+    this.#sentAtMs = this.clock.monotonicMs();
+  }
+
+  readonly #ring = (): void => {
+    this.#isOver = true;
+    this.onOver();
+  };
+}
+
+/**
+ * Returns how long an outcome may wait. An outcome does not wait if something else is likely to wait for it: a caller
+ * for the result, a parent job, or the next job of a limit.
+ */
+function allowedDelayMs({ job, settlement, tookMs = 0, commit, skips }: Outcome): number {
+  const isPlainSuccess = settlement.outcome === 'succeeded' && settlement.result === undefined;
+  const isAwaited = job.parentId !== undefined || job.turns !== undefined || Suspects.is(job);
+  if (!isPlainSuccess || isAwaited || commit !== 'none' || skips > 0) return 0;
+  // Whole milliseconds keep the number of Node's timer lists small.
+  return Math.min(MAX_DELAY_MS, Math.floor(DELAY_BY_DURATION * tookMs));
 }
 
 /**
