@@ -27,6 +27,8 @@ export interface JobMeter {
   stepEnded(job: MeasuredJob, failed: boolean): void;
   /** Counts a wakeup that this node received. */
   woken(): void;
+  /** Counts a claim that found jobs which this node had first left to another node. */
+  steppedIn?(): void;
 }
 
 export interface TracedJob extends MeasuredJob {

@@ -72,6 +72,7 @@ type Bounds = Pick<MetricsSettings, 'maxLanes' | 'maxNames'>;
 export class EngineMeter implements JobMeter {
   readonly instruments = makeInstruments();
   readonly #wakeups = this.instruments.wakeups.of();
+  readonly #stepIns = this.instruments.stepIns.of();
   readonly #lanes = new Map<string, LaneSeries>();
   readonly #limits = new Set<string>();
   readonly #admitted = { lanes: 0, names: 0, limits: 0 };
@@ -127,6 +128,10 @@ export class EngineMeter implements JobMeter {
 
   woken(): void {
     this.#wakeups.value += 1;
+  }
+
+  steppedIn(): void {
+    this.#stepIns.value += 1;
   }
 
   showNode(node: RatchetSnapshot): void {

@@ -170,6 +170,10 @@ export function makeInstruments() {
         'Number of wakeups (notifications of new work) that this node received, ' +
         'from itself or from other processes.',
     }),
+    stepIns: new Counter({
+      name: 'ratchet.wakeups.taken_over',
+      help: 'Number of times that this node took new jobs because the node chosen for them was slow, full or gone.',
+    }),
     coordinator: new Gauge({
       name: 'ratchet.coordinator.connected',
       help: '1 if the coordinator is connected and can deliver wakeups from other nodes, otherwise 0.',

@@ -216,9 +216,10 @@ export class Claimer extends Loop {
    * without limits that should run earlier. The second request fills those slots.
    */
   async #claim(bucket: WorkerBucket, want: number, maxAhead: number): Promise<void> {
-    const { suspects, limits, clock, queue } = this.parts;
+    const { suspects, limits, clock, queue, events } = this.parts;
     const { poll, cursors, buffer } = bucket;
     const { generation, ...from } = cursors.inUse();
+    const isSteppingIn = poll.isSteppingIn(clock.monotonicMs());
     const expectsFew = poll.beginPoll(clock.monotonicMs());
     // A few jobs fit into the free slots, and a claim for the buffer would start the buffer's timer needlessly.
     const wantAhead = expectsFew && want > FEW_JOBS ? 0 : maxAhead;
@@ -228,6 +229,7 @@ export class Claimer extends Loop {
     const noteResult = (count: number, isCutOff: boolean, nextDueInMs: number | undefined): void => {
       const how = count === want + wantAhead ? 'full' : isCutOff ? 'cut_off' : 'short';
       buffer.claimed(how, count);
+      if (isSteppingIn && count > 0) events.meter?.steppedIn?.();
       poll.polled(clock.monotonicMs(), {
         count,
         more: how !== 'short' || nextDueInMs === 0,

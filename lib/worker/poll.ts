@@ -196,6 +196,11 @@ export class Poll {
     return this.#postponed !== undefined;
   }
 
+  /** True if the time that the bucket has left to another node is over, so that its next claim is a step-in. */
+  isSteppingIn(nowMs: number): boolean {
+    return this.#postponed !== undefined && this.#postponed.atMs <= nowMs;
+  }
+
   /**
    * Notes a wakeup after which another node should claim first. This bucket claims after `delayMs`, and that claim
    * replaces the next poll. A later call moves the claim again, but by at most `MAX_POSTPONE_MS` in total.

@@ -1,4 +1,4 @@
-import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { afterAll, afterEach, beforeAll, describe, expect, it, jest } from '@jest/globals';
 import { Injectable, Logger } from '@nestjs/common';
 import { type TestingModule } from '@nestjs/testing';
 import {
@@ -205,6 +205,23 @@ describe('a steady stream of jobs from another process to three nodes', () => {
     }
     // Each of the other nodes may have had one claim in flight before it hung.
     expect(ranOnFirst).toBeGreaterThanOrEqual(6);
+  });
+
+  it('shows in the metrics that a node has taken over a job from a node that hangs', async () => {
+    const { nodes, run } = await cluster();
+    const holds = nodes
+      .slice(1)
+      .map((node) => holdAt(node.get(DebugPoints, { strict: false }), 'claim.sending'));
+    const steppedIn = jest.fn();
+    const ignore = (): void => {};
+    const others = { enqueued: ignore, started: ignore, settled: ignore, stepEnded: ignore, woken: ignore };
+    eventsOf(nodes[0]!).meter = { ...others, steppedIn };
+    try {
+      for (let n = 0; n < ENQUEUES && steppedIn.mock.calls.length === 0; n += 1) await run();
+    } finally {
+      for (const { goOn } of holds) goOn();
+    }
+    expect(steppedIn).toHaveBeenCalled();
   });
 
   it('fills the slots of all nodes without a poll', async () => {
