@@ -55,18 +55,19 @@ export function timedDrains({
   seconds,
   workloadOf = () => ({}),
   minBacklogOf = (entry) => 3000 * entry.nodes.length,
-  warmUpSecondsOf = () => seconds,
+  warmUpJobsPerProcess,
 }) {
-  async function drainAndResize(entry, nextSeconds) {
-    const figures = await drain(entry, entry.backlog ?? minBacklogOf(entry), { workload: workloadOf(entry) });
-    entry.backlog = Math.max(minBacklogOf(entry), Math.ceil((figures.rate * nextSeconds) / 100) * 100);
+  async function drainAndResize(entry, jobs = entry.backlog) {
+    const figures = await drain(entry, jobs, { workload: workloadOf(entry) });
+    entry.backlog = Math.max(minBacklogOf(entry), Math.ceil((figures.rate * seconds) / 100) * 100);
     return figures;
   }
   return {
     async warmUp(entry) {
-      await drainAndResize(entry, warmUpSecondsOf(entry));
-      await drainAndResize(entry, seconds);
+      const jobs = warmUpJobsPerProcess && warmUpJobsPerProcess * entry.nodes.length;
+      await drainAndResize(entry, jobs ?? minBacklogOf(entry));
+      if (!jobs) await drainAndResize(entry);
     },
-    round: (entry) => drainAndResize(entry, seconds),
+    round: (entry) => drainAndResize(entry),
   };
 }

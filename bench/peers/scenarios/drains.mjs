@@ -6,15 +6,19 @@ const MILLION = 1_000_000;
 const PG_BOSS = ['pgboss-fetch', 'pgboss-worker'];
 const BATCHING = ['graphile-batched', 'graphile-2000', 'pgboss-fetch'];
 
+/**
+ * Until a process has run about this many jobs, V8 is still compiling, and a job costs the process up to four times the
+ * usual CPU time. Eight processes need eight times as many jobs as a single process to get past that.
+ */
+const JOBS_UNTIL_COMPILED = 30_000;
+
 export const MANY_PROCESSES = {
   processes8: {
     title: '8 processes on one backlog, all together',
     // BullMQ is left out, because it reaches only a fraction of these rates and takes long to fill.
     entries: ['ratchet', 'ratchet/alone', ...BATCHING],
     processes: (variant) => (variant === 'alone' ? 1 : 8),
-    // Each of eight processes sees only an eighth of the jobs, and has to compile the same code as a single process.
-    // With a warm-up of the usual length, they would still be compiling during the rounds.
-    ...timedDrains({ seconds: 4, warmUpSecondsOf: ({ nodes }) => (nodes.length > 1 ? 12 : 4) }),
+    ...timedDrains({ seconds: 6, warmUpJobsPerProcess: JOBS_UNTIL_COMPILED }),
     goals: [
       { figure: 'rate', atLeast: 0.9, of: ['ratchet/alone'] },
       { figure: 'rate', atLeast: 1, of: BATCHING },

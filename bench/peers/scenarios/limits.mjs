@@ -12,8 +12,10 @@ export const LIMITS = {
   'beside-limit': {
     title: 'drain jobs without limits on a node that also has a handler with a limit',
     entries: ['ratchet', 'ratchet/no-limit'],
+    // The expected difference is smaller than the noise of a round, so this scenario needs more rounds.
+    rounds: 9,
     ...timedDrains({
-      seconds: 2,
+      seconds: 1.5,
       workloadOf: ({ variant }) => ({ hasLimitedHandler: variant !== 'no-limit' }),
     }),
     goals: [{ figure: 'rate', atLeast: 0.95, of: ['ratchet/no-limit'] }],

@@ -7,7 +7,8 @@ import { cpuPerJob, expectCount, takeSample } from './rounds.mjs';
 const PEERS = ['graphile-default', 'pgboss-fetch', 'dbos-queue'];
 const CONNECTIONS = 8;
 const ROUND_MS = 1000;
-const WARM_UP_MS = 2000;
+/** The rate of every system rises for several seconds, while V8 compiles its code. */
+const WARM_UP_MS = 7000;
 /** New connections load their catalogs and cache their plans during this time, which is not measured. */
 const LEAD_IN_MS = 300;
 
