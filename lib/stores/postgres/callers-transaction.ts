@@ -93,6 +93,9 @@ export function isInside(mark: string): string {
   return `coalesce(${mark}::text = any (string_to_array(current_setting('${SETTING}', true), ' ')), false)`;
 }
 
+/** Returns the marks of the current transaction in the column `marks`, separated by spaces. */
+export const SELECT_MARKS = `select current_setting('${SETTING}', true) as marks`;
+
 /**
  * Builds two forms of a statement. The plain form always takes effect. The `marked` form only takes effect inside the
  * transaction that `mark` identifies. `text` receives the SQL condition to include: `true` for the plain form, and

@@ -94,10 +94,13 @@ export function discardOnRelease(client: object): boolean {
  * Implements `ClientTransaction.onEnd` for a pg client. The server answers each statement with a tag. The tag is COMMIT
  * only after a successful commit, and ROLLBACK after a failed transaction and after a rollback to a savepoint.
  * The listener's `isCommitted` is true if the transaction has committed, even if a part of it was rolled back.
+ *
+ * @param onRollback - Called for each ROLLBACK tag, whether or not the transaction stays open.
  */
 export function whenEnded(
   client: PgClient | undefined,
   listener: (isWhole: boolean, isCommitted: boolean) => void,
+  onRollback?: () => void,
 ): () => void {
   const connection = client?.connection;
   // In a pipeline, the replies to later statements may already have passed, so a COMMIT may be that of a later
@@ -111,6 +114,7 @@ export function whenEnded(
   const onTag = ({ text }: { text: string }): void => {
     if (text === 'COMMIT') end(true);
     else if (text === 'ROLLBACK' || text === 'PREPARE TRANSACTION') isWhole = false;
+    if (text === 'ROLLBACK') onRollback?.();
   };
   const onStatus = ({ status }: { status: string }): void => {
     if (status !== IN_TRANSACTION) isWhole = false;

@@ -1,8 +1,10 @@
 /**
  * Listens to the transaction events of TypeORM, by adding a subscriber to the app's DataSource.
  * `callers-transactions.ts` uses this to wake workers after a commit, and to keep `JoinedTransactions` informed. The
- * subscriber must never make a transaction of the app fail.
+ * subscriber must never make a healthy transaction of the app fail.
  */
+import { describeError } from '../../../errors/describe-error.js';
+import { SELECT_MARKS } from '../callers-transaction.js';
 import { type PgClient, whenEnded } from '../clients/pg.js';
 import {
   dataSourceOf,
@@ -35,7 +37,16 @@ export interface TransactionBoundaries {
 
 interface Outcome {
   isRolledBack: boolean;
+  /** True while TypeORM itself is rolling back. `JoinedTransactions` learns of such a rollback without a query. */
+  isTypeOrmRollingBack: boolean;
+  /** True if raw SQL has rolled back a part of the transaction since `marks` was last checked. */
+  hasRawRollback: boolean;
+  /** The marks that were passed to `listen`, except those that a raw rollback is known to have removed. */
+  readonly marks: Set<string>;
 }
+
+/** The SQLSTATE for a statement in a transaction that an earlier error has aborted. */
+const IN_FAILED_TRANSACTION = '25P02';
 
 /**
  * Reports when a TypeORM transaction of the app has been committed.
@@ -44,8 +55,9 @@ interface Outcome {
  * runners that were passed to {@link AfterCommit.listen} are reported, and TypeORM does not wait for the listeners.
  *
  * - TypeORM reports a released savepoint as a commit while the transaction is still active. That event is ignored.
- * - A rollback to a savepoint keeps all listeners, including those that were added after the savepoint. An unnecessary
- *   wakeup only costs one poll of an empty queue.
+ * - When TypeORM rolls back to a savepoint, all listeners are kept, including those that were added after the savepoint.
+ * - TypeORM does not report a raw `ROLLBACK TO SAVEPOINT`, but the pg client shows it. One query before the commit then
+ *   finds the marks (see `joined-transactions.ts`) that the rollback has removed, and their listeners are not called.
  * - A failed commit is followed by a rollback, which drops the listeners.
  * - TypeORM also reports a commit after a raw ROLLBACK, and when the server has answered the COMMIT of an aborted
  *   transaction with a rollback. The pg client inside the runner shows what has really happened.
@@ -58,8 +70,8 @@ export class AfterCommit {
 
   readonly #subscriber: SubscriberShape = {
     beforeTransactionStart: ({ queryRunner }) => this.boundaries?.beforeStart(queryRunner),
-    beforeTransactionCommit: ({ queryRunner }) => this.boundaries?.beforeCommit(queryRunner),
-    beforeTransactionRollback: ({ queryRunner }) => this.boundaries?.beforeRollback(queryRunner),
+    beforeTransactionCommit: ({ queryRunner }) => this.#beforeCommit(queryRunner),
+    beforeTransactionRollback: ({ queryRunner }) => this.#beforeRollback(queryRunner),
     afterTransactionCommit: ({ queryRunner }) => this.#ended(queryRunner, true),
     afterTransactionRollback: ({ queryRunner }) => this.#ended(queryRunner, false),
     beforeQuery: ({ queryRunner, query }) => this.boundaries?.beforeQuery(queryRunner, query),
@@ -70,12 +82,15 @@ export class AfterCommit {
   /**
    * Calls `listener` after the current transaction of `runner` has committed. After a rollback, `listener` is never
    * called.
+   *
+   * @param mark - A mark that is set in the transaction. If a raw rollback removes the mark, `listener` is not called.
    */
-  listen(runner: QueryRunnerShape, listener: CommitListener): void {
+  listen(runner: QueryRunnerShape, listener: CommitListener, mark?: string): void {
     this.watch(runner);
     const outcome = this.#outcomes.get(runner) ?? this.#observe(runner);
+    if (mark !== undefined) outcome.marks.add(mark);
     const unlessRolledBack = (): void => {
-      if (!outcome.isRolledBack) listener();
+      if (!outcome.isRolledBack && (mark === undefined || outcome.marks.has(mark))) listener();
     };
     const listeners = this.#listeners.get(runner);
     if (listeners) listeners.push(unlessRolledBack);
@@ -112,17 +127,43 @@ export class AfterCommit {
   }
 
   #observe(runner: QueryRunnerShape): Outcome {
-    const outcome = { isRolledBack: false };
+    const outcome: Outcome = {
+      isRolledBack: false,
+      isTypeOrmRollingBack: false,
+      hasRawRollback: false,
+      marks: new Set(),
+    };
     this.#outcomes.set(runner, outcome);
-    whenEnded(runner.databaseConnection as PgClient | undefined, (_isWhole, isCommitted) => {
-      outcome.isRolledBack = !isCommitted;
-      this.#outcomes.delete(runner);
-    });
+    whenEnded(
+      runner.databaseConnection as PgClient | undefined,
+      (_isWhole, isCommitted) => {
+        outcome.isRolledBack = !isCommitted;
+        this.#outcomes.delete(runner);
+      },
+      () => {
+        if (!outcome.isTypeOrmRollingBack) outcome.hasRawRollback = true;
+      },
+    );
     return outcome;
+  }
+
+  #beforeCommit(runner: object): Promise<void> | undefined {
+    const enqueues = this.boundaries?.beforeCommit(runner);
+    const outcome = this.#outcomes.get(runner);
+    if (!outcome?.hasRawRollback || outcome.marks.size === 0) return enqueues;
+    return Promise.resolve(enqueues).then(() => dropRemovedMarks(runner as QueryRunnerShape, outcome));
+  }
+
+  #beforeRollback(runner: object): void {
+    const outcome = this.#outcomes.get(runner);
+    if (outcome) outcome.isTypeOrmRollingBack = true;
+    this.boundaries?.beforeRollback(runner);
   }
 
   #ended(runner: object, committed: boolean): void {
     this.boundaries?.afterEnd(runner);
+    const outcome = this.#outcomes.get(runner);
+    if (outcome) outcome.isTypeOrmRollingBack = false;
     const listeners = this.#listeners.get(runner);
     if (!listeners || ('isTransactionActive' in runner && runner.isTransactionActive)) return;
     this.#listeners.delete(runner);
@@ -134,5 +175,20 @@ export class AfterCommit {
         // A failing listener must not make the committed transaction reject.
       }
     }
+  }
+}
+
+/** Asks the database which marks the transaction still has, and removes the others from `outcome`. */
+async function dropRemovedMarks(runner: QueryRunnerShape, outcome: Outcome): Promise<void> {
+  const asked = [...outcome.marks];
+  try {
+    const { records } = await runner.query(SELECT_MARKS, [], true);
+    const kept = new Set((records?.[0]?.['marks'] as string | null | undefined)?.split(' '));
+    for (const mark of asked) if (!kept.has(mark)) outcome.marks.delete(mark);
+    outcome.hasRawRollback = false;
+  } catch (error) {
+    // Any other error means that this query has aborted the transaction. The commit must then reject, because the
+    // COMMIT would roll back and still look like a success.
+    if (describeError(error).code !== IN_FAILED_TRANSACTION) throw error;
   }
 }

@@ -32,10 +32,12 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
   readonly forHandlers: AppTransactions<StoreTransaction> | undefined;
   readonly faultIn = faultIn;
   readonly #clients: ClientCalls;
-  /** The next three fields are only used for TypeORM transactions. */
+  /** The next four fields are only used for TypeORM transactions. */
   readonly #enlistment: Enlistment;
   readonly #joined: JoinedTransactions;
   readonly #afterCommit: AfterCommit;
+  /** False for an app's own `JobStore`, which may keep the marks of a transaction where Ratchet cannot read them. */
+  readonly #canReadMarks: boolean;
 
   /** @param handlerTransactions - The value of the module option with the same name. */
   constructor(
@@ -60,6 +62,7 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
     this.#clients = new ClientCalls(store, this.watch, insertFirst, isPooled);
     this.#joined = new JoinedTransactions((transaction) => store.enlist(transaction), insertFirst);
     this.#afterCommit = new AfterCommit(this.#joined);
+    this.#canReadMarks = store.enlist === PostgresJobStore.prototype.enlist;
     this.#enlistment = new Enlistment({
       dataSource,
       reaches: (transaction) => store.reachedBy(transaction),
@@ -110,9 +113,13 @@ export class CallersTransactions implements Transactions<StoreTransaction> {
       },
       inserted: () => joined.resultFor(job),
       afterCommit: (listener) =>
-        this.#afterCommit.listen(joined.runner, () => {
-          if (!joined.isUndone) listener();
-        }),
+        this.#afterCommit.listen(
+          joined.runner,
+          () => {
+            if (!joined.isUndone) listener();
+          },
+          this.#canReadMarks ? joined.mark : undefined,
+        ),
       doubt: () => this.#joined.doubt(joined),
     };
   }
