@@ -119,23 +119,30 @@ export function describeValue(value: unknown): string {
   if (value === '') return 'an empty string';
   if (typeof value === 'number' || typeof value === 'bigint')
     return `the ${typeof value} ${showValue(value)}`;
-  const shown = showWithoutPasswords(value);
+  const shown = showWithoutSecrets(value);
   if (typeof value !== 'string') return shown;
   return `the string ${shown}${shown.endsWith('…') ? ` (${value.length} characters)` : ''}`;
 }
 
-/** Matches the value of a property such as `password` in the output of `inspect`, even if the output was cut off. */
-const PASSWORD_PROPERTY = /(password'?: )(?:(['"`])(?:\\.|(?!\2).)*\2?|\d+)/gi;
+/** Matches the end of a property name whose value may be a secret, such as `password`, `clientSecret` or `api_key`. */
+const SECRET_NAME = String.raw`(?:passw(?:or)?d|passphrase|(?<![a-z])pass|pwd|secret|token|key|credential|authorization)s?`;
+/** Matches a string in the output of `inspect`. The closing quote is missing if the output was cut off. */
+const QUOTED = ["'", '"', '`'].map((quote) => String.raw`${quote}(?:\\.|[^\\${quote}])*${quote}?`).join('|');
+/** Matches a secret property in the output of `inspect`. Its value is a string, number, Buffer, array or object. */
+const SECRET_PROPERTY = new RegExp(
+  String.raw`(${SECRET_NAME}'?: )(?:${QUOTED}|\d+|<Buffer[^>]*>?|[[{] (?:${QUOTED}|.)*?(?: [\]}]|$))`,
+  'gis',
+);
 /** Matches the password in a connection string of the form `host=db password=secret`. */
 const PASSWORD_KEYWORD = /((?<![?&])password=)(?:'[^']*'?|[^\s"]+)/gi;
 
 /**
- * Formats a rejected value. Connection settings are easily passed to the wrong option, so passwords are hidden. They are
+ * Formats a rejected value. Connection settings are easily passed to the wrong option, so secrets are hidden. They are
  * hidden before the text is shortened, because a URL that is cut off before its `@` cannot be recognized.
  */
-function showWithoutPasswords(value: unknown): string {
+function showWithoutSecrets(value: unknown): string {
   const text = withoutUrlCredentials(showValue(value, 2_000))
-    .replace(PASSWORD_PROPERTY, `$1${REDACTED}`)
+    .replace(SECRET_PROPERTY, `$1${REDACTED}`)
     .replace(PASSWORD_KEYWORD, `$1${REDACTED}`);
   const shown = escapeControls(text);
   return shown.length > MAX_SHOWN_LENGTH ? `${shown.slice(0, MAX_SHOWN_LENGTH)}…` : shown;
@@ -156,7 +163,7 @@ export function wrongValue(value: unknown, allowed: string): string {
   if (allowed.startsWith('is ')) return withFullStop(allowed);
   if (/^(cannot|must|needs|has) /.test(allowed)) {
     const isSimple = ['string', 'number', 'boolean'].includes(typeof value);
-    return withFullStop(isSimple ? `${showWithoutPasswords(value)} ${allowed}` : allowed);
+    return withFullStop(isSimple ? `${showWithoutSecrets(value)} ${allowed}` : allowed);
   }
   const hintAt = allowed.search(/\. [A-Z]/);
   const [expected, hint] = hintAt < 0 ? [allowed, ''] : [allowed.slice(0, hintAt), allowed.slice(hintAt)];
@@ -179,7 +186,9 @@ export function asSentence(clause: string): string {
 /**
  * Returns the candidate that is most similar to a misspelled word, or `undefined` if no candidate is similar enough.
  */
-export function nearest(word: string, candidates: readonly string[]): string | undefined {
+export function nearest(word: unknown, candidates: readonly string[]): string | undefined {
+  // The word is often an argument that was just rejected, so it can have any type.
+  if (typeof word !== 'string') return undefined;
   const limit = Math.max(1, Math.floor(word.length / 3));
   let best: { candidate: string; distance: number } | undefined;
   for (const candidate of candidates) {

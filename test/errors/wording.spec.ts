@@ -27,6 +27,27 @@ describe('the message for a rejected value', () => {
     expect(wrongValue(value, 'a number')).toContain('[redacted]');
   });
 
+  it.each([
+    [{ secret: 'hunter2' }, '{ secret: [redacted] }'],
+    [{ token: 12345, port: 1 }, '{ token: [redacted], port: 1 }'],
+    [
+      { ssl: { key: 'a\nhunter2', passphrase: 'hunter2' } },
+      '{ ssl: { key: [redacted], passphrase: [redacted] } }',
+    ],
+    [
+      { clientSecret: 'hunter2', 'x-api-key': 'hunter2' },
+      "{ clientSecret: [redacted], 'x-api-key': [redacted] }",
+    ],
+    [{ user: 'ann', pass: 'hunter2', bypass: 'a' }, "{ user: 'ann', pass: [redacted], bypass: 'a' }"],
+    [{ key: Buffer.from('hunter2'), port: 1 }, '{ key: [redacted], port: 1 }'],
+    [{ tokens: ['a ]', 'hunter2'], port: 1 }, '{ tokens: [redacted], port: 1 }'],
+    [{ credentials: { id: 'hunter2' }, port: 1 }, '{ credentials: [redacted], port: 1 }'],
+    [{ secret: 'hunter2'.repeat(1_000) }, '{ secret: [redacted]'],
+    [{ token: undefined, keyPrefix: 'a' }, "{ token: undefined, keyPrefix: 'a' }"],
+  ])('hides the secrets in an object, and shows its other values (case %#)', (value, shown) => {
+    expect(wrongValue(value, 'a number')).toBe(`must be a number, but it is ${shown}.`);
+  });
+
   it('shows the control characters of an unknown key as escapes', () => {
     expect(() => defineJob('mail', { 'a\n\u202eb': 1 } as object)).toThrow(
       'a\\u000a\\u202eb is not a known key.',
