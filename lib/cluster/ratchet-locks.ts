@@ -6,6 +6,7 @@ import type { FactoryProvider, Type } from '@nestjs/common';
 import { FencingUnsupportedError, InvalidLockArgumentError } from '../errors/lock-errors.js';
 import { accept, type InputRefusal, type InputRule, readInput } from '../support/input/reader.js';
 import { type FencedLeases, LockStore } from '../store/lock-store.js';
+import { requirePart } from '../store/missing-part.js';
 
 /** The result of {@link RatchetLocks.acquire}: whether the lock was acquired and, if so, its fencing token. */
 export type LockAcquisition = { acquired: true; fencingToken: number } | { acquired: false };
@@ -35,8 +36,13 @@ export interface LocksRegistry {
 export class RatchetLocks {
   readonly #leases: FencedLeases;
 
-  /** @throws FencingUnsupportedError if your app has a custom `lockStore` that does not implement `fencedLeases`. */
+  /**
+   * @throws FencingUnsupportedError if your app has a custom `lockStore` that does not implement `fencedLeases`.
+   * @throws TestingNeedsDatabaseError if your app uses `RatchetTestingModule`.
+   */
   constructor(store: LockStore, storage?: LocksRegistry) {
+    // The methods of a placeholder store return rejected promises, and nothing awaits `fencedLeases()`.
+    requirePart(store, 'fencedLeases');
     if (!store.fencedLeases) throw new FencingUnsupportedError(store.constructor.name);
     this.#leases = store.fencedLeases();
     storage?.registerSource(this);

@@ -251,7 +251,8 @@ export abstract class JobContext<out P = unknown> {
    * if (response.status === 429) await ctx.limit('stripe').hold('30s');
    */
   limit(limit: string | LimitDefinition): JobLimit {
-    throw new LimitNotFoundError(typeof limit === 'string' ? limit : limit.name, [], this.name);
+    const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
+    throw new LimitNotFoundError(name, [], this.name);
   }
   /**
    * Enqueues a child job, which records this job as its parent. The child is created only if this execution still owns

@@ -34,8 +34,8 @@ export function unlessMissing<Part extends object>(part: Part | undefined): Part
   return part && !missingParts.has(part) ? part : undefined;
 }
 
-/** Throws the placeholder's error synchronously if `part` is a placeholder. */
-export function requirePart(part: object): void {
+/** Throws the placeholder's error synchronously if `part` is a placeholder. The error may name `method`. */
+export function requirePart(part: object, method = ''): void {
   const errorFor = missingParts.get(part);
-  if (errorFor) throw errorFor('');
+  if (errorFor) throw errorFor(method);
 }

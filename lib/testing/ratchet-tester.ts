@@ -3,7 +3,7 @@
  * go through one mutex, so they never overlap. Handlers run outside that mutex.
  */
 import { defined } from '../support/collections/defined.js';
-import { accept, type InputRefusal, readInput } from '../support/input/reader.js';
+import { accept, type InputRefusal, isDate, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { jobInfo } from '../client/job-info.js';
@@ -241,9 +241,10 @@ export class RatchetTester {
   /**
    * Moves the clock forward to a date, with the same effects as {@link RatchetTester.advance}.
    *
-   * @throws InvalidTravelError if the date has already passed.
+   * @throws InvalidTravelError if `date` is not a Date, or has already passed.
    */
   async travelTo(date: Date): Promise<void> {
+    if (!isDate(date)) throw new InvalidTravelError('travelTo', date, 'a Date');
     const ms = await this.#parts.source.until(date);
     if (!(ms >= 0)) {
       const now = await this.now();

@@ -13,6 +13,7 @@ import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { DefaultNodeIdentity, NodeIdentityProvider } from '../cluster/node-identity.js';
 import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-coordinator.js';
+import { InvalidOptionError } from '../errors/boot-errors.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import { guardModuleGraph } from '../nest/boot-checks.js';
@@ -49,7 +50,7 @@ import { missingPart } from '../store/missing-part.js';
 import { StatisticsStore } from '../store/statistics-store.js';
 import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
-import { accept, isDate } from '../support/input/reader.js';
+import { accept, isDate, isPlainObject } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import { Clock } from '../support/timing/clock.js';
 import { AppBoot } from '../worker/node/app-boot.js';
@@ -116,6 +117,7 @@ export class RatchetTestingModule {
    */
   static forRoot(options?: RatchetTestingOptions): DynamicModule;
   static forRoot(options: TestingOptionsInput = {}): DynamicModule {
+    requireObject(options);
     return {
       module: RatchetTestingModule,
       global: readExtras({ isGlobal: options.isGlobal }).isGlobal,
@@ -124,6 +126,13 @@ export class RatchetTestingModule {
       exports: [...CORE_EXPORTS, RatchetTester],
     };
   }
+}
+
+/** Checks that the options are an object. The error does not show the value, which could be a URL with a password. */
+function requireObject(options: unknown): void {
+  if (isPlainObject(options)) return;
+  const problem = 'must be an object, or be left out.';
+  throw new InvalidOptionError([{ option: 'options', problem }], undefined, 'RatchetTestingModule');
 }
 
 /** The options of `RatchetModule` that need a database. The testing module rejects them. */

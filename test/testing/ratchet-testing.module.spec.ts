@@ -6,13 +6,14 @@ import { Test, type TestingModule } from '@nestjs/testing';
 import {
   defineJob,
   Job,
-  type JobContext,
+  JobContext,
   JobScheduler,
   JobStore,
   LockStore,
   type PayloadOf,
   RatchetBuckets,
   RatchetLimits,
+  RatchetLocks,
   RatchetModule,
   RatchetRuntime,
   Recurring,
@@ -131,6 +132,51 @@ describe('RatchetTestingModule', () => {
       code: 'TESTING_NEEDS_DATABASE',
       message: expect.stringContaining('manualRatchet('),
     });
+  });
+
+  it('explains that RatchetLocks cannot be created without a database', async () => {
+    const app = await compile();
+    expect(() => new RatchetLocks(app.get(LockStore))).toThrow(
+      'TESTING_NEEDS_DATABASE: LockStore.fencedLeases needs a database',
+    );
+  });
+
+  it.each([null, 'postgres://ann:hunter2@host/shop'])('rejects %j as its options', (options) => {
+    expect(() => RatchetTestingModule.forRoot(options as never)).toThrow(
+      /^INVALID_OPTION[^]*options must be an object, or be left out\.$/,
+    );
+  });
+
+  it.each([-1, undefined, '2037-01-01'])('rejects %j as the date of travelTo', async (date) => {
+    const tester = RatchetTester.of(await compile());
+    await expect(tester.travelTo(date as never)).rejects.toThrow(
+      'TESTING_INVALID_TRAVEL: travelTo must be a Date, but it is',
+    );
+  });
+
+  it.each([-1, undefined])('rejects %j as the schedule id of fire', async (id) => {
+    const app = await compile();
+    await app.get(RecurringScheduler).create({ id: 'hourly', job: Slow, every: '1h' });
+    await expect(RatchetTester.of(app).fire(id as never)).rejects.toMatchObject({
+      code: 'RECURRING_SCHEDULE_NOT_FOUND',
+    });
+  });
+
+  it.each([undefined, null])('rejects %j as the name in ctx.limit', async (name) => {
+    const app = await compile();
+    const thrown: unknown[] = [];
+    app.get(Script).act = (ctx) => {
+      for (const context of [ctx, JobContext.prototype]) {
+        try {
+          context.limit.call(ctx, name as never);
+        } catch (error) {
+          thrown.push(error);
+        }
+      }
+    };
+    await app.get(JobScheduler).enqueue(Greet, { name: 'Ana' });
+    await RatchetTester.of(app).runNext();
+    expect(thrown).toMatchObject([{ code: 'LIMIT_NOT_FOUND' }, { code: 'LIMIT_NOT_FOUND' }]);
   });
 
   it.each(['dataSource', 'connection', 'transaction', 'jobStore', 'bucketStore', 'clock'])(
