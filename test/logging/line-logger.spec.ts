@@ -1,7 +1,12 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import { Logger } from '@nestjs/common';
+import { RatchetAbort } from '../../lib/errors/execution-errors.js';
 import { guardedLogger, loggerOf } from '../../lib/support/logging/line-logger.js';
-import { redactedMessage } from '../../lib/support/logging/redact-error.js';
+import {
+  redactedHeadline,
+  redactedMessage,
+  redactErrorText,
+} from '../../lib/support/logging/redact-error.js';
 
 describe('a guarded logger', () => {
   afterEach(() => void Logger.overrideLogger(false));
@@ -59,6 +64,13 @@ describe('the lines that Ratchet logs', () => {
   ])('redact the secret in the error %j, although it is in the position of a name', (line) => {
     const error = new Error(line.replace('§', 'hunter2'));
     expect(logged(`(${redactedMessage(error)}); ours`)[0]).toBe(`(${line.replace('§', '[redacted]')}); ours`);
+  });
+
+  it('keep the job name of an abort, although the name looks like a secret', () => {
+    const error = new RatchetAbort('timeout', 'password:reset', '0193b2f1-08aa-7c03-8e41-27d100000000');
+    expect(redactedMessage(error)).toBe(error.message);
+    expect(redactedHeadline(error)).toBe(`AbortError: ${error.message}`);
+    expect(redactErrorText(error.stack!)).toContain(error.message);
   });
 
   it('keep each stack frame on its own line, and join a multi-line error message', () => {

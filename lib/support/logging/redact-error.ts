@@ -25,7 +25,8 @@ const OWN_BEGINNINGS = [
   String.raw`(?:JobFailedError: JOB_FAILED|JobCanceledError: JOB_CANCELED): [^\n]{1,250}?: job [\da-f-]{36} `,
   ...[
     'JobTimeoutError: JOB_TIMEOUT',
-    'RatchetAbort: JOB_ABORTED',
+    // The `name` of a `RatchetAbort` is `AbortError`.
+    'AbortError: JOB_ABORTED',
     'PayloadInvalidError: PAYLOAD_INVALID',
     'PayloadNotJsonError: PAYLOAD_NOT_JSON',
     'PayloadTooLargeError: PAYLOAD_TOO_LARGE',
