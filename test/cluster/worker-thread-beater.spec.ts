@@ -399,6 +399,18 @@ describe('WorkerThreadBeater, when loading the connection settings hangs', () =>
     expect(calls).toBe(1);
     await subject.beater.stop();
   });
+
+  it('reports a failure to connect, because no heartbeat was sent', async () => {
+    const subject = await Subject.create({ settings: () => new Promise(() => {}) });
+    subject.beater.update(subject.state({ graceMs: 300 }));
+    const heard = await subject.next(failed);
+    await subject.beater.stop();
+    expect(heard).toMatchObject({
+      error: {
+        message: expect.stringMatching(/cannot be reached: .* did not receive the connection settings/),
+      },
+    });
+  });
 });
 
 describe('PostgresJobStore.beatProgram', () => {

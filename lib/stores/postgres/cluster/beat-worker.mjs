@@ -198,7 +198,10 @@ async function freshSettings(limitMs) {
     parentPort.postMessage({ type: 'settings?' });
   });
   onSettings = undefined;
-  if (!settings) throw new Error('the heartbeat thread did not receive the connection settings in time');
+  if (!settings) {
+    const error = new Error('the heartbeat thread did not receive the connection settings in time');
+    throw Object.assign(error, { sent: false });
+  }
 }
 
 function drop(used) {
