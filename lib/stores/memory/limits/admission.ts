@@ -210,6 +210,7 @@ class CandidateSearch {
         if (jobs.length > 0)
           maxQueues = Math.min(
             maxQueues,
+            this.#maxJobs(permits),
             ...permits.map(({ capacity, isShared }) => (isShared ? capacity : Infinity)),
           );
       }
@@ -267,7 +268,7 @@ class CandidateSearch {
     const first = this.declared(turns[0]?.limit ?? '');
     const isStrict = isOrdered && first && data.limits.numbersOf(first).concurrency === 1;
     const count = Math.min(
-      this.#max,
+      this.#maxJobs(permits),
       Math.floor((3 * this.#max) / rank) + 1,
       ...permits.map(({ capacity }) => capacity),
     );
@@ -292,6 +293,18 @@ class CandidateSearch {
       if (isStrict || found.length === count) break;
     }
     return found;
+  }
+
+  /**
+   * Returns how many jobs that need these permits are worth reading. If such jobs cannot wait in the node's buffer, one
+   * job more than there are free slots is enough to show that a job waits for a slot. PostgreSQL stops at the same
+   * number (`OPEN_NAMES` in 0014-candidates.ts). The stores must agree on it, because every job that is read competes
+   * for a slot with the jobs without limits.
+   */
+  #maxJobs(permits: readonly Permit[]): number {
+    return permits.some(({ needsSlot }) => needsSlot)
+      ? Math.min(this.#max, this.request.want + 1)
+      : this.#max;
   }
 
   #permitsOf({ state }: MemoryJob): Permit[] {
