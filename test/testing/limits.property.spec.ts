@@ -97,6 +97,9 @@ async function play(kit: Kit, { shared, jobs, priorityBoost, steps }: Of<typeof 
   const names = [...new Set(definitions.flatMap((one) => one.limits ?? []).map(({ name }) => name))];
   const ids: string[] = [];
   const running: Staying[] = [];
+  // `RatchetLimits.hold` rejects a key for a shared limit that has no keys.
+  const canHoldKey = (name: string): boolean =>
+    name !== Shared.name || Object.values(shared).some((rule) => rule.key !== undefined);
 
   const end = ({ end: how, ms, index }: Of<typeof step>, context: JobContext): unknown =>
     ({
@@ -146,7 +149,8 @@ async function play(kit: Kit, { shared, jobs, priorityBoost, steps }: Of<typeof 
         return `${one.job} ${String(await (one.job === 'reschedule' ? scheduler.reschedule(id, { delay: ms }) : scheduler[one.job](id).catch(notFailed)))}`;
       case 'limit':
         if (name === undefined) return undefined;
-        if (one.limit === 'hold') return limits.hold(name, ms, { key: delay ? undefined : given });
+        if (one.limit === 'hold')
+          return limits.hold(name, ms, { key: delay || !canHoldKey(name) ? undefined : given });
         if (one.limit === 'concurrency') return limits.set(name, { concurrency: ms / MINUTE_MS });
         if (one.limit === 'unblock') return limits.unblock(name, delay ? undefined : given);
         if (one.limit !== 'rate') return limits[one.limit](name);
