@@ -3,6 +3,7 @@
  * which wait under a concurrency limit, a limit by key, an ordered key or a rate limit.
  */
 import type { ClaimedJob } from '../../../../store/exchange.js';
+import type { NewJob } from '../../../../store/new-job.js';
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, HOUR_MS, idsOf, isAbout, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
 import { suspendAtWait, openWait, PAID, paid } from '../steps/helpers.js';
@@ -193,6 +194,35 @@ export function describeConcurrency({ it, itWith, expect }: Cases): void {
       expect((await shared.admit({ want: 1, wantAhead: 5 })).claimed).toMatchObject([{ begun: true }]);
     },
   );
+
+  it('insert reports replacedLimited only if the replaced job had limits', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1 });
+    // A store may insert a single job in another way than several jobs, so both are checked.
+    for (const businessKeys of [['alone'], ['first', 'second']]) {
+      const replace = (overrides: Partial<NewJob> = {}) =>
+        scene.jobs.insert(
+          businessKeys.map((businessKey) =>
+            scene.node.job({ businessKey, onConflict: 'replace', ...overrides }),
+          ),
+        );
+      const withLimits = { limits: limited.turns() };
+      const results = [
+        await replace(withLimits),
+        await replace(),
+        await replace(),
+        await replace(withLimits),
+      ];
+      const flags = results.map((inserted) =>
+        inserted.map((one) => one.outcome === 'created' && [one.replaced !== undefined, one.replacedLimited]),
+      );
+      expect(flags).toEqual([
+        businessKeys.map(() => [false, undefined]),
+        businessKeys.map(() => [true, true]),
+        businessKeys.map(() => [true, undefined]),
+        businessKeys.map(() => [true, undefined]),
+      ]);
+    }
+  });
 
   it('a job that is released with limits counts no execution, and can then be claimed only by admit', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1 });
