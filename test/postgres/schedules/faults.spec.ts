@@ -1,5 +1,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Logger } from '@nestjs/common';
+import { RECURRENCE_KEYS } from '../../../lib/jobs/recurrence.js';
 import { StoreError, type StoreFaultKind } from '../../../lib/store/store-fault.js';
 import { ScheduleFixture } from './schedule-fixture.js';
 
@@ -203,6 +204,29 @@ describe('error handling in the schedule store', () => {
     expect((await fixture.row('a')).liveJobs).toBe(1);
     expect(await fixture.schedules.sweep(0)).toEqual([]);
     expect((await fixture.row('a')).liveJobs).toBe(0);
+  });
+
+  it('cancels a job in the next sweep if the job was locked while its schedule was removed', async () => {
+    const [a, b] = await fixture.written('a', 'b');
+    await fixture.schedules.fire([fixture.firing(a!), fixture.firing(b!)]);
+    await fixture.query(`update ratchet.schedule set origin = 'annotation'`);
+    await fixture.schedules.sweep(0);
+    fixture.store.travel(1_000);
+    const liveJobs = async () => [(await fixture.row('a')).liveJobs, (await fixture.row('b')).liveJobs];
+    const holder = await fixture.database.connect();
+    await holder.query('begin');
+    await holder.query(`select from ratchet.job where metadata ->> $1 = 'a' for update`, [
+      RECURRENCE_KEYS.schedule,
+    ]);
+    const removed = await fixture.schedules.sweep(0).finally(() => holder.query('rollback'));
+    expect(removed.toSorted()).toEqual(['a', 'b']);
+    expect(await liveJobs()).toEqual([1, 0]);
+    expect(await fixture.schedules.sweep(0)).toEqual([]);
+    expect(await liveJobs()).toEqual([0, 0]);
+    // Only a schedule whose removal is complete is deleted.
+    fixture.store.travel(2_000);
+    await fixture.schedules.forget(0);
+    expect(await fixture.query('select from ratchet.schedule')).toHaveLength(0);
   });
 
   it('does not remove a schedule whose node registers at the same time', async () => {

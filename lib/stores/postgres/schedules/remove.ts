@@ -71,14 +71,18 @@ union all select null, null, count(*)::text from candidates`;
 interface CanceledJobs {
   readonly jobs: readonly { readonly id: string; readonly schedule: string }[];
   readonly complete: boolean;
+  /** True if a selected job was not canceled, because the job was locked or had changed since it was selected. */
+  readonly hasSkippedJobs: boolean;
 }
 
 function decodeCanceledJobs(rows: readonly Row[]): CanceledJobs {
   const end = rows.find((row) => row['id'] === null);
   const jobs = rows.filter((row) => row !== end);
+  const selected = Number(end?.['candidates']);
   return {
     jobs: jobs.map((row) => ({ id: row['id'] as string, schedule: row['schedule'] as string })),
-    complete: Number(end?.['candidates']) < CANCEL_CHUNK,
+    complete: selected < CANCEL_CHUNK,
+    hasSkippedJobs: jobs.length < selected,
   };
 }
 
@@ -243,16 +247,19 @@ export class ScheduleRemoval {
   }
 
   /**
-   * Cancels the jobs of removed schedules, and then completes the removal. If a whole chunk of jobs is locked by other
-   * sessions, this method stops, and the next call of `sweep` cancels the remaining jobs.
+   * Cancels the jobs of removed schedules, and then completes the removal. A session that has locked a job may roll
+   * back, so the removal is not complete while a job is skipped. If all selected jobs are locked, this method stops,
+   * and the next call of `sweep` cancels the remaining jobs.
    */
   async #complete(ids: readonly string[]): Promise<void> {
     const { session } = this;
     const cancelSome = async (): Promise<CanceledJobs> =>
       decodeCanceledJobs(await session.service(cancelJobsOfRemoved, [session.offsetMs, ids]));
     for (;;) {
-      const { jobs, complete } = await session.withPartitions(() => retryOnRollback(cancelSome));
-      if (complete) break;
+      const { jobs, complete, hasSkippedJobs } = await session.withPartitions(() =>
+        retryOnRollback(cancelSome),
+      );
+      if (complete && !hasSkippedJobs) break;
       if (jobs.length === 0) return;
     }
     await session.service(completeRemoval, [session.offsetMs, ids]);
