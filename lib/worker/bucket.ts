@@ -61,7 +61,7 @@ export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faul
   readonly runnable: readonly HandlerFilter[];
   readonly slots: NodeSlots;
   readonly limits: NodeLimits;
-  readonly claimer: Pick<Loop, 'poke'>;
+  readonly claimer: Pick<Loop, 'poke' | 'pokeIn'>;
   readonly recorder: Pick<Loop, 'poke'>;
   readonly running: RunningParts;
   readonly cursors: StreamCursorsParts;
@@ -343,10 +343,11 @@ export class WorkerBucket {
     if (behind) this.cursors.behind();
     // A wakeup with a ticket never announces a job that waits for a permit, so no admission is needed.
     if (dueInMs <= 0 && ticket === undefined) this.admissionDueAtMs = -Infinity;
-    if (dueInMs > 0) this.poll.dueIn(this.parts.clock.monotonicMs(), dueInMs);
-    else if (stepInMs > 0) this.poll.postpone(this.parts.clock.monotonicMs(), stepInMs);
-    else this.poll.wake(ticket !== undefined);
-    this.parts.claimer.poke();
+    const { clock, claimer } = this.parts;
+    if (dueInMs > 0) this.poll.dueIn(clock.monotonicMs(), dueInMs);
+    else if (stepInMs <= 0) this.poll.wake(ticket !== undefined);
+    else return claimer.pokeIn(this.poll.postpone(clock.monotonicMs(), stepInMs));
+    claimer.poke();
   }
 
   /**

@@ -204,11 +204,13 @@ export class Poll {
   /**
    * Notes a wakeup after which another node should claim first. This bucket claims after `delayMs`, and that claim
    * replaces the next poll. A later call moves the claim again, but by at most `MAX_POSTPONE_MS` in total.
+   * Returns the milliseconds until the claim.
    */
-  postpone(nowMs: number, delayMs: number): void {
+  postpone(nowMs: number, delayMs: number): number {
     const latestMs = this.#postponed?.latestMs ?? nowMs + this.#maxPostponeMs;
     this.#postponed = { atMs: Math.min(nowMs + delayMs, latestMs), latestMs };
     this.#pace.noteActivity();
+    return this.#postponed.atMs - nowMs;
   }
 
   /** Notes that a job becomes due in `delayMs` milliseconds. */

@@ -53,6 +53,13 @@ describe('Loop', () => {
     expect(await loop.roundsAfter(1)).toBe(3);
   });
 
+  it('runs a round at the earliest time that pokeIn was given, and not before', async () => {
+    const loop = new ScriptedLoop();
+    for (const ms of [200, 100, 400]) loop.pokeIn(ms);
+    expect(await loop.roundsAfter(99)).toBe(0);
+    expect(await loop.roundsAfter(1)).toBe(1);
+  });
+
   it('runs one round at a time, and runs another after a round that did work', async () => {
     let end!: () => void;
     const loop = new ScriptedLoop([

@@ -47,6 +47,11 @@ export abstract class Loop {
     setImmediate(() => void inOwnContext(() => this.#run()));
   };
 
+  /** Wakes the loop after `ms` at the latest. This costs less than `poke` if it happens often. */
+  pokeIn(ms: number): void {
+    if (this.#state === 'resting') this.#alarm.setIfSooner(ms, this.poke);
+  }
+
   stop(): void {
     this.#state = 'stopped';
     this.#alarm.clear();
