@@ -8,8 +8,11 @@ import { median, now, quantile, seededRandom, sum } from '../numbers.mjs';
 import { askAll, checkAndClear, cpuPerJob, expectCount, handledIn, STALL_MS, takeSample } from './rounds.mjs';
 
 const WORKLOAD = { slots: 20, handlerMs: 20, mostlyIdle: true };
-/** At 20 jobs a second, the code would stay uncompiled for minutes. So every system first gets this burst. */
-const WARM_UP = { rate: 500, seconds: 10 };
+/**
+ * At 20 jobs a second, the code would stay uncompiled for minutes. So every system first gets this burst. On two cores,
+ * pg-boss with eight workers cannot sustain a higher rate.
+ */
+const WARM_UP = { rate: 300, seconds: 12 };
 /** Each round starts new workers. These jobs are not measured. They open connections and prepare statements. */
 const LEAD_IN = { rate: 200, seconds: 0.5 };
 /** The time after the last arrival in which outcomes are recorded. graphile-worker's tuned mode takes up to 250 ms. */
