@@ -11,11 +11,13 @@ import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { isOrdered, SENT_AT } from './insert-jobs.js';
 
-/**
- * The number of queries that measure the database's clock. Each result is too high by the query's travel time to the
- * server, so the smallest result is the most accurate.
- */
-const PROBES = 4;
+const MIN_PROBES = 4;
+const MAX_PROBES = 24;
+/** A measurement is complete when this many probes agree with the best probe, including that probe itself. */
+const AGREEING_PROBES = 3;
+/** Two probes agree if they differ by at most this time, plus `TOLERANCE_SHARE` of the fastest round trip. */
+const TOLERANCE_MS = 0.05;
+const TOLERANCE_SHARE = 0.05;
 /**
  * A measurement expires after this time, because clocks drift or are adjusted, and a failover switches to the clock of
  * another server.
@@ -36,6 +38,13 @@ const selectOrigin: MakeStatement = () => ({
   text: `select (extract(epoch from statement_timestamp()) * 1000 - $1::numeric)::text as origin`,
 });
 
+/** The result of one query of the database's clock. */
+interface Probe {
+  /** This value is too high by the query's travel time to the server, so the smallest value is the most accurate. */
+  readonly originMs: number;
+  readonly roundTripMs: number;
+}
+
 export class ClockOrigin {
   #originMs = 0;
   #measuredAtMs = Number.NEGATIVE_INFINITY;
@@ -49,9 +58,9 @@ export class ClockOrigin {
    */
   async refresh(): Promise<void> {
     if (performance.now() - this.#measuredAtMs < MAX_AGE_MS) return;
-    const origins: number[] = [];
-    while (origins.length < PROBES) origins.push(await this.#probe());
-    this.#originMs = Math.min(...origins);
+    const probes: Probe[] = [];
+    while (needsAnotherProbe(probes)) probes.push(await this.#probe());
+    this.#originMs = bestOriginMs(probes);
     this.#measuredAtMs = performance.now();
   }
 
@@ -72,10 +81,11 @@ export class ClockOrigin {
     return originMs;
   }
 
-  async #probe(): Promise<number> {
+  async #probe(): Promise<Probe> {
+    const startedAtMs = performance.now();
     try {
       const [row] = await this.session.app(selectOrigin, [SENT_AT]);
-      return Number(row?.['origin']);
+      return { originMs: Number(row?.['origin']), roundTripMs: performance.now() - startedAtMs };
     } catch (error) {
       if (faultKindOf(error) !== 'unknown') throw error;
       // Report a lost reply as `unavailable` instead of `unknown`. No job has been sent yet, so it is certain that
@@ -84,4 +94,20 @@ export class ClockOrigin {
       throw new StoreError('unavailable', message, sourceCode, { cause: error });
     }
   }
+}
+
+/**
+ * A busy machine can delay several probes in a row by milliseconds. A signal that is not delayed would then seem older
+ * than a job that was enqueued just before it. Such delays scatter, so probes that agree were probably not delayed.
+ */
+function needsAnotherProbe(probes: readonly Probe[]): boolean {
+  if (probes.length < MIN_PROBES) return true;
+  const fastestMs = Math.min(...probes.map(({ roundTripMs }) => roundTripMs));
+  const maxOriginMs = bestOriginMs(probes) + TOLERANCE_MS + TOLERANCE_SHARE * fastestMs;
+  const agreeing = probes.filter(({ originMs }) => originMs <= maxOriginMs);
+  return agreeing.length < AGREEING_PROBES && probes.length < MAX_PROBES;
+}
+
+function bestOriginMs(probes: readonly Probe[]): number {
+  return Math.min(...probes.map(({ originMs }) => originMs));
 }
