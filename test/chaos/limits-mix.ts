@@ -34,6 +34,8 @@ interface Account extends Enqueued {
 export interface LimitsMixOptions {
   readonly seed: number;
   readonly nodes: number;
+  /** The shortest time that a handler takes. @defaultValue `0` */
+  readonly minJobMs?: number;
 }
 
 /** Jobs under all kinds of limits, enqueued, rolled back and canceled, on nodes that are killed and frozen. */
@@ -150,7 +152,7 @@ export class LimitsMix {
         n: this.#jobs.size,
         customer: `customer-${no}`,
         tenant: random.one(TENANTS),
-        ms: random.integer(0, random.next() < 0.2 ? 200 : 30),
+        ms: (this.#options.minJobMs ?? 0) + random.integer(0, random.next() < 0.2 ? 200 : 30),
         first: luck < 0.05 ? ('failure' as const) : luck < 0.08 ? ('snooze' as const) : undefined,
       };
       const account: Account = { definition, payload, fate: 'enqueued', at: machineMs() };

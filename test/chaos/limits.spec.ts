@@ -32,10 +32,19 @@ async function patch(name: string, from: RegExp, to: string): Promise<void> {
   await chaos.database.query(text.replace(from, to));
 }
 
-/** Between their count and their commit, so that two of them meet without luck. Harmless under the lock. */
+/**
+ * Makes each admission pause once between counting the permits and committing, so that the admissions of two nodes
+ * overlap. The pause is harmless while admissions take their lock.
+ */
 async function slowAdmissions(): Promise<void> {
   await chaos.database.query(`
-    create function side_linger() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return null; end';
+    create function side_linger() returns trigger language plpgsql as $$
+    begin
+      if current_setting('side.has_paused', true) is distinct from 'yes' then
+        perform set_config('side.has_paused', 'yes', true), pg_sleep(0.15);
+      end if;
+      return null;
+    end $$;
     create trigger side_linger after update of status on ratchet.job
       for each row when (old.status = 3 and new.status = 1) execute function side_linger()`);
 }
@@ -54,6 +63,8 @@ async function slowAdmissions(): Promise<void> {
   {
     flaw: 'takes no lock',
     rules: [RULES.concurrency],
+    // The jobs of the first admission must still run when the second admission has ended its pause.
+    minJobMs: 600,
     harm: async () => {
       await patch('lock_admissions', /perform pg_advisory_xact_lock.*;/, '');
       await slowAdmissions();
@@ -61,9 +72,10 @@ async function slowAdmissions(): Promise<void> {
   },
 ])(
   'negative control: the limits checker detects an admission that $flaw',
-  async ({ rules, harm }) => {
+  async ({ rules, harm, minJobMs = 0 }) => {
     await harm();
-    expect(await new LimitsMix(chaos, { seed, nodes }).runUntilBroken(rules, 60_000)).toEqual(rules);
+    const mix = new LimitsMix(chaos, { seed, nodes, minJobMs });
+    expect(await mix.runUntilBroken(rules, 60_000)).toEqual(rules);
   },
   120_000,
 );
