@@ -1,7 +1,7 @@
 /**
  * Installs the packed tarball into the apps of test/fixtures (each with the versions of its own lock file), compiles them
  * against its typings, and runs them on a real database: as they are, bundled, and under jest and vitest.
- * Needs the registry. It makes a build of its own and never reads `dist`, so the package check can run at the same time.
+ * Needs the registry. It makes a build of its own and never reads `dist`.
  */
 import { existsSync } from 'node:fs';
 import { chmod, cp, mkdtemp, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
