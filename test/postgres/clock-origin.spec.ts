@@ -38,6 +38,10 @@ describe("measuring the database's clock for buffered jobs", () => {
   });
 
   it('uses the best of 24 probes if they never agree', async () => {
-    expect(await measure((probe) => (probe === 5 ? 0.1 : 2 + probe))).toEqual({ errorMs: 0.1, probes: 24 });
+    expect(await measure((probe) => (probe === 1 ? 0.1 : 0.5))).toEqual({ errorMs: 0.1, probes: 24 });
+  });
+
+  it('stops after 50 ms if the probes to a distant database do not agree', async () => {
+    expect(await measure((probe) => 2 + probe)).toEqual({ errorMs: 2, probes: 6 });
   });
 });

@@ -13,6 +13,8 @@ import { isOrdered, SENT_AT } from './insert-jobs.js';
 
 const MIN_PROBES = 4;
 const MAX_PROBES = 24;
+/** Buffered jobs wait for the measurement. So probes beyond `MIN_PROBES` are only sent within this time. */
+const MAX_MEASURING_MS = 50;
 /** A measurement is complete when this many probes agree with the best probe, including that probe itself. */
 const AGREEING_PROBES = 3;
 /** Two probes agree if they differ by at most this time, plus `TOLERANCE_SHARE` of the fastest round trip. */
@@ -97,11 +99,13 @@ export class ClockOrigin {
 }
 
 /**
- * A busy machine can delay several probes in a row by milliseconds. A signal that is not delayed would then seem older
- * than a job that was enqueued just before it. Such delays scatter, so probes that agree were probably not delayed.
+ * A busy machine can delay several probes in a row by milliseconds. The origin would then be too high, and a job would
+ * seem newer than a signal that was sent just after it. Delays differ from probe to probe, so probes that agree were
+ * probably not delayed.
  */
 function needsAnotherProbe(probes: readonly Probe[]): boolean {
   if (probes.length < MIN_PROBES) return true;
+  if (probes.reduce((sum, { roundTripMs }) => sum + roundTripMs, 0) >= MAX_MEASURING_MS) return false;
   const fastestMs = Math.min(...probes.map(({ roundTripMs }) => roundTripMs));
   const maxOriginMs = bestOriginMs(probes) + TOLERANCE_MS + TOLERANCE_SHARE * fastestMs;
   const agreeing = probes.filter(({ originMs }) => originMs <= maxOriginMs);
