@@ -128,9 +128,11 @@ export function describeValue(value: unknown): string {
 const SECRET_NAME = String.raw`(?:passw(?:or)?d|passphrase|(?<![a-z])pass|pwd|secret|token|key|credential|authorization)s?`;
 /** Matches a string in the output of `inspect`. The closing quote is missing if the output was cut off. */
 const QUOTED = ["'", '"', '`'].map((quote) => String.raw`${quote}(?:\\.|[^\\${quote}])*${quote}?`).join('|');
+/** Matches the name that `inspect` prints before an object that is not plain, such as `Map(1) `. */
+const TYPE_NAME = String.raw`(?:[\w$]+(?:\(\d+\))? )?(?:\[[\w$ :]+\] )?`;
 /** Matches a secret property in the output of `inspect`. Its value is a string, number, Buffer, array or object. */
 const SECRET_PROPERTY = new RegExp(
-  String.raw`(${SECRET_NAME}'?: )(?:${QUOTED}|\d+|<Buffer[^>]*>?|[[{] (?:${QUOTED}|.)*?(?: [\]}]|$))`,
+  String.raw`(${SECRET_NAME}'?: )(?:${QUOTED}|\d+|<Buffer[^>]*>?|${TYPE_NAME}[[{] (?:${QUOTED}|.)*?(?: [\]}]|$))`,
   'gis',
 );
 /** Matches the password in a connection string of the form `host=db password=secret`. */

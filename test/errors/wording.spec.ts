@@ -2,6 +2,10 @@ import { describe, expect, it } from '@jest/globals';
 import { unknownKey, wrongValue } from '../../lib/errors/wording.js';
 import { defineJob } from '../../lib/index.js';
 
+class Login {
+  readonly value = 'hunter2';
+}
+
 describe('the message for a rejected value', () => {
   it.each([
     [42, 'a string', 'must be a string, but it is the number 42.'],
@@ -42,6 +46,10 @@ describe('the message for a rejected value', () => {
     [{ key: Buffer.from('hunter2'), port: 1 }, '{ key: [redacted], port: 1 }'],
     [{ tokens: ['a ]', 'hunter2'], port: 1 }, '{ tokens: [redacted], port: 1 }'],
     [{ credentials: { id: 'hunter2' }, port: 1 }, '{ credentials: [redacted], port: 1 }'],
+    [{ credentials: new Login(), port: 1 }, '{ credentials: [redacted], port: 1 }'],
+    [{ secrets: new Map([['a', 'hunter2']]), port: 1 }, '{ secrets: [redacted], port: 1 }'],
+    [{ secrets: Object.setPrototypeOf({ a: 'hunter2' }, null) as object }, '{ secrets: [redacted] }'],
+    [{ key: Uint8Array.of(1, 2), port: 1 }, '{ key: [redacted], port: 1 }'],
     [{ secret: 'hunter2'.repeat(1_000) }, '{ secret: [redacted]'],
     [{ token: undefined, keyPrefix: 'a' }, "{ token: undefined, keyPrefix: 'a' }"],
   ])('hides the secrets in an object, and shows its other values (case %#)', (value, shown) => {
