@@ -41,7 +41,8 @@ export class RatchetLocks {
    * @throws TestingNeedsDatabaseError if your app uses `RatchetTestingModule`.
    */
   constructor(store: LockStore, storage?: LocksRegistry) {
-    // The methods of a placeholder store return rejected promises, and nothing awaits `fencedLeases()`.
+    // The testing module supplies a placeholder store. Its error is thrown here, because calling `fencedLeases()` on
+    // the placeholder would cause an unhandled rejection.
     requirePart(store, 'fencedLeases');
     if (!store.fencedLeases) throw new FencingUnsupportedError(store.constructor.name);
     this.#leases = store.fencedLeases();

@@ -203,7 +203,10 @@ export class Outbox {
     return isFull ? 0 : Math.max(0, MAX_UNRECORDED - this.#size);
   }
 
-  /** The outcomes for the next batch, or none if the outbox also holds retries or progress, which must not wait. */
+  /**
+   * The new outcomes, if the outbox holds nothing else. Otherwise the list is empty, because retries and progress
+   * reports must not be delayed.
+   */
   get onlyFresh(): readonly Outcome[] {
     return this.#fresh.length === this.#size && this.#progress.size === 0 ? this.#fresh : [];
   }

@@ -196,7 +196,7 @@ export class Poll {
     return this.#postponed !== undefined;
   }
 
-  /** True if the time that the bucket has left to another node is over, so that its next claim is a step-in. */
+  /** True if the bucket has waited its full time for another node to claim, and now claims in that node's place. */
   isSteppingIn(nowMs: number): boolean {
     return this.#postponed !== undefined && this.#postponed.atMs <= nowMs;
   }

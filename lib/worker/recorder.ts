@@ -412,8 +412,9 @@ export class OutcomeDelay {
 }
 
 /**
- * Returns how long an outcome may wait. An outcome does not wait if something else is likely to wait for it: a caller
- * for the result, a parent job, or the next job of a limit.
+ * Returns how long an outcome may wait. An outcome does not wait if it has a result value, which a caller probably
+ * awaits, or if a parent job or the next job of a limit depends on it. So `result()` can be delayed only for a handler
+ * that returns nothing.
  */
 function allowedDelayMs({ job, settlement, tookMs = 0, commit, skips }: Outcome): number {
   const isPlainSuccess = settlement.outcome === 'succeeded' && settlement.result === undefined;

@@ -55,7 +55,8 @@ const IN_FAILED_TRANSACTION = '25P02';
  * runners that were passed to {@link AfterCommit.listen} are reported, and TypeORM does not wait for the listeners.
  *
  * - TypeORM reports a released savepoint as a commit while the transaction is still active. That event is ignored.
- * - When TypeORM rolls back to a savepoint, all listeners are kept, including those that were added after the savepoint.
+ * - When TypeORM rolls back to a savepoint, all listeners are kept. Each listener must check
+ *   `JoinedTransaction.isUndone` itself.
  * - TypeORM does not report a raw `ROLLBACK TO SAVEPOINT`, but the pg client shows it. One query before the commit then
  *   finds the marks (see `joined-transactions.ts`) that the rollback has removed, and their listeners are not called.
  * - A failed commit is followed by a rollback, which drops the listeners.
@@ -187,8 +188,9 @@ async function dropRemovedMarks(runner: QueryRunnerShape, outcome: Outcome): Pro
     for (const mark of asked) if (!kept.has(mark)) outcome.marks.delete(mark);
     outcome.hasRawRollback = false;
   } catch (error) {
-    // Any other error means that this query has aborted the transaction. The commit must then reject, because the
-    // COMMIT would roll back and still look like a success.
+    // If the transaction was already aborted, the COMMIT rolls back and no listener is called. Any other error means
+    // that this query has aborted the transaction. The commit must then reject, because the COMMIT would roll back and
+    // still look like a success.
     if (describeError(error).code !== IN_FAILED_TRANSACTION) throw error;
   }
 }
