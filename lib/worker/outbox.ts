@@ -66,7 +66,39 @@ export type JobFacts = Pick<
   | 'metadata'
   | 'turns'
   | 'parentId'
+  | 'businessKey'
 >;
+
+function factsOf(job: JobFacts): JobFacts {
+  const {
+    id,
+    name,
+    lane,
+    claimSeq,
+    executions,
+    failures,
+    crashes,
+    begun,
+    metadata,
+    turns,
+    parentId,
+    businessKey,
+  } = job;
+  return {
+    id,
+    name,
+    lane,
+    claimSeq,
+    executions,
+    failures,
+    crashes,
+    begun,
+    metadata,
+    turns,
+    parentId,
+    businessKey,
+  };
+}
 
 export interface Outcome {
   readonly job: JobFacts;
@@ -222,13 +254,8 @@ export class Outbox {
     ].map(({ job }) => job);
   }
 
-  add(
-    { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns, parentId }: JobFacts,
-    settlement: Settlement,
-    beganMs?: number,
-    tookMs?: number,
-  ): Outcome {
-    const job = { id, name, lane, claimSeq, executions, failures, crashes, begun, metadata, turns, parentId };
+  add(claimed: JobFacts, settlement: Settlement, beganMs?: number, tookMs?: number): Outcome {
+    const job = factsOf(claimed);
     const { result = '', error = '', progress = '' } = settlement;
     const bytes = result.length + error.length + progress.length;
     const outcome: Outcome = {
@@ -249,7 +276,7 @@ export class Outbox {
     if (Suspects.is(job)) this.#suspects += 1;
     this.#bytes += bytes;
     // Drop the job's unsent progress report, because the outcome carries the latest progress.
-    if (this.#progress.size > 0) this.#progress.delete(id);
+    if (this.#progress.size > 0) this.#progress.delete(job.id);
     return outcome;
   }
 

@@ -413,12 +413,12 @@ export class OutcomeDelay {
 
 /**
  * Returns how long an outcome may wait. An outcome does not wait if it has a result value, which a caller probably
- * awaits, or if a parent job or the next job of a limit depends on it. So `result()` can be delayed only for a handler
- * that returns nothing.
+ * awaits, or if a parent job or the next job of a limit depends on it. A job with a business key does not wait either,
+ * because an enqueue with that key would be rejected or merged into the finished job.
  */
 function allowedDelayMs({ job, settlement, tookMs = 0, commit, skips }: Outcome): number {
   const isPlainSuccess = settlement.outcome === 'succeeded' && settlement.result === undefined;
-  const isAwaited = job.parentId !== undefined || job.turns !== undefined || Suspects.is(job);
+  const isAwaited = (job.parentId ?? job.turns ?? job.businessKey) !== undefined || Suspects.is(job);
   if (!isPlainSuccess || isAwaited || commit !== 'none' || skips > 0) return 0;
   // Whole milliseconds keep the number of Node's timer lists small.
   return Math.min(MAX_DELAY_MS, Math.floor(DELAY_BY_DURATION * tookMs));
