@@ -381,6 +381,11 @@ describe('the SQL function enqueue', () => {
         /the number 9007199254740993, which JavaScript would round.*string/,
       ],
       [`'job', '"\\u0000"'`, '22P05', /Remove that character/],
+      [
+        `'job', repeat('[', 200000) || repeat(']', 200000)`,
+        '54000',
+        /^PAYLOAD_NOT_JSON: .*deeper than 1000 levels/,
+      ],
       [`'job', '-1e999'`, '22003', /JavaScript would round/],
       [withOptions('{"metadata":[9007199254740993]}'), '22003', /metadata contains/],
       [

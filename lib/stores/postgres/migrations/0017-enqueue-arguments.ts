@@ -246,6 +246,8 @@ exception when data_exception then
   perform _enqueue_fail(job, concat_ws(' ', path || ' is not valid JSON.', left(nullif(reason, ''), 200),
     case when sqlstate = '22P05' then 'Remove that character, because the database cannot store it.'
          else 'Build the value with jsonb_build_object() or to_jsonb().' end), code, sqlstate);
+when statement_too_complex then
+  perform _enqueue_fail(job, path || ' is nested deeper than ${MAX_DEPTH} levels. Flatten it.', code, 'program_limit_exceeded');
 end
 $ratchet$;
 
