@@ -22,9 +22,10 @@ export class ReadOnlyConnections {
   warnCannotDiscard(clientName: string): void {
     if (!this.#warnings.allows(clientName)) return;
     this.#logger.warn(
-      `A connection of your ${clientName} is read-only, and Ratchet cannot remove it from its pool. If the primary ` +
-        'has changed, writes on that connection fail until the pool closes it. Restart the app now. For the future, ' +
-        'limit the lifetime of connections with maxLifetimeSeconds in a pg Pool, or with max_lifetime in postgres.js.',
+      `A connection of your ${clientName} is read-only, and Ratchet cannot remove it from its pool. That is ` +
+        'harmless if your code began a READ ONLY transaction. If instead the primary has changed, restart the app, ' +
+        'because writes on that connection fail until the pool closes it. For the future, limit the lifetime of ' +
+        'connections with maxLifetimeSeconds in a pg Pool, or with max_lifetime in postgres.js.',
     );
   }
 }
