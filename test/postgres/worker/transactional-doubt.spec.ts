@@ -99,7 +99,9 @@ describe("a handler's COMMIT whose reply is lost", () => {
       const before = await silent.promise;
       await until(() => network.ended > before);
       network.restore();
-      expect(await ended(id)).toMatchObject({ status: 'succeeded', failures: 1 });
+      // After the timeout, the node checks whether the server is reachable. If `restore` cuts that check, the node sees
+      // an outage and uses no retry. So the number of failures can be 0 or 1.
+      expect(await ended(id)).toMatchObject({ status: 'succeeded', executions: 2 });
       expect(await fixture.notes()).toEqual(['execution 2']);
     },
   );
