@@ -70,33 +70,19 @@ export type JobFacts = Pick<
 >;
 
 function factsOf(job: JobFacts): JobFacts {
-  const {
-    id,
-    name,
-    lane,
-    claimSeq,
-    executions,
-    failures,
-    crashes,
-    begun,
-    metadata,
-    turns,
-    parentId,
-    businessKey,
-  } = job;
   return {
-    id,
-    name,
-    lane,
-    claimSeq,
-    executions,
-    failures,
-    crashes,
-    begun,
-    metadata,
-    turns,
-    parentId,
-    businessKey,
+    id: job.id,
+    name: job.name,
+    lane: job.lane,
+    claimSeq: job.claimSeq,
+    executions: job.executions,
+    failures: job.failures,
+    crashes: job.crashes,
+    begun: job.begun,
+    metadata: job.metadata,
+    turns: job.turns,
+    parentId: job.parentId,
+    businessKey: job.businessKey,
   };
 }
 
