@@ -22,6 +22,7 @@ import {
 import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
+import type { FeatureGate } from '../jobs/features.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
@@ -47,6 +48,10 @@ export interface JobMakerOptions {
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
   /** True if the store does not support limits. Enqueuing a job with limits then throws. */
   readonly refusesLimits?: boolean;
+  /** The module option `context.capture`. */
+  readonly captureContext?: (() => unknown) | undefined;
+  /** Undefined if the store cannot have nodes of an older release. */
+  readonly features?: FeatureGate | undefined;
 }
 
 /** The fields of a new job that come from the enqueue options and the definition. */

@@ -6,6 +6,7 @@ import type { AnyTransaction } from './transaction-types.js';
 import type { BatchCounts, BatchResult } from './batches.js';
 import type { ChildEnqueueOptions, JobHandle } from './enqueue-options.js';
 import type { JobContext, JobDefinition } from './job-definition.js';
+import type { JobExtras } from './job-extras.js';
 import type { AnnotatedSchedule } from './recurrence.js';
 import type { TransactionSettings } from './transactional.js';
 import type { Turn } from './turns.js';
@@ -77,6 +78,8 @@ export interface ParentClaim {
    * another transaction.
    */
   readonly transaction?: unknown;
+  /** The values that are stored with the parent job. Children inherit the parent's context and tags from them. */
+  readonly extras?: JobExtras | undefined;
 }
 
 /**

@@ -57,6 +57,13 @@ export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Pay
    */
   timeout?: Duration | undefined;
   /**
+   * How long after its first due time a job may still start. The age is checked before each attempt, and a job that is
+   * too old fails with the code `JOB_EXPIRED`. A job that has recorded a step no longer expires.
+   *
+   * @defaultValue none: jobs never expire
+   */
+  expiresIn?: Duration | undefined;
+  /**
    * With `'drop'`, a job that succeeds is deleted with its result, instead of being kept in the history.
    *
    * @defaultValue `'keep'`
@@ -130,6 +137,8 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly maxRetries: number | undefined;
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
+  /** How long after its first due time a job may still start. Undefined if the jobs never expire. */
+  readonly expiresInMs?: number | undefined;
   readonly history: 'keep' | 'drop';
   /** Whether the lines of `ctx.logger` are stored with the job. If undefined, the module option `keepLogs` applies. */
   readonly keepLogs?: boolean | undefined;
@@ -383,6 +392,19 @@ export abstract class JobContext<out P = unknown> {
    */
   defer(cleanup: () => unknown): void {
     throw new StepsUnsupportedError('ctx.defer', NEEDS_RATCHET_CONTEXT);
+  }
+  /**
+   * Cancels this job from inside its handler, for an expected end such as a declined card. The compensations of the
+   * completed steps run, and the job ends as `canceled` with `reason`. The job is not retried, does not go to the dead
+   * letter, and calls no failure handler.
+   *
+   * The call throws to stop the handler. The job is canceled even if the handler catches that error.
+   *
+   * @example
+   * if (charge.declined) ctx.cancel('The card was declined.');
+   */
+  cancel(reason: string): never {
+    throw new StepsUnsupportedError('ctx.cancel', NEEDS_RATCHET_CONTEXT);
   }
   /* eslint-enable @typescript-eslint/no-unused-vars */
 }

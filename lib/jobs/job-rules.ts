@@ -31,6 +31,7 @@ export const JOB_RULES = {
   maxRetries: accept.integer(0, JOB_LIMITS.maxRetries),
   backoff: readBackoff,
   timeout: accept.positiveDuration,
+  expiresIn: accept.positiveDuration,
   key: accept.text(JOB_LIMITS.keyLength),
   tag: accept.text(JOB_LIMITS.tagLength),
   tags: readTags,

@@ -19,6 +19,7 @@ import { permits } from './0014-permits.js';
 import { generations } from './0015-generations.js';
 import { insertJob } from './0016-insert-job.js';
 import { sqlEnqueue } from './0017-sql-enqueue.js';
+import { jobOptions } from './0018-job-options.js';
 import type { Migration } from './migration.js';
 
 /** All migrations, in order. A new migration also needs an entry in `LANDMARKS` in migration-sql.ts. */
@@ -40,6 +41,7 @@ export const MIGRATIONS: readonly Migration[] = [
   generations,
   insertJob,
   sqlEnqueue,
+  jobOptions,
 ];
 
 /** The schema version that this release needs, which is the number of its last migration. */

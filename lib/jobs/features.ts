@@ -1,0 +1,32 @@
+/**
+ * Names the features that nodes of an older release would handle wrongly, and reserves a job for the nodes that know
+ * its features. The client reserves jobs while an older node may still run. See "Rolling deploys" in
+ * docs/architecture.md.
+ */
+import type { JobTurns, Turn } from './turns.js';
+
+/** Every node of this release registers with these features. The names are stored, so they must never change. */
+export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates'] as const;
+
+export type Feature = (typeof FEATURES)[number];
+
+/** Tells the client whether the cluster can still have nodes that do not know a feature. */
+export interface FeatureGate {
+  /**
+   * True if every node knows the feature, and nodes that do not know it can no longer register. Once true, the answer
+   * never changes. The call does not wait for the database. A false answer starts the activation in the background.
+   */
+  isActive(feature: Feature): boolean;
+}
+
+/**
+ * A reserved job needs a permit of the limit with this name, whose key is a feature. The limit has no numbers, and only
+ * nodes that know the feature get the permit.
+ */
+export const FEATURE_LIMIT = '#feature';
+
+/** Adds the permits that reserve a job for the nodes that know all of the features. */
+export function reserveFor(features: readonly Feature[], limits: JobTurns | undefined): JobTurns {
+  const permits = features.map((key): Turn => ({ limit: FEATURE_LIMIT, key, rateKey: key }));
+  return { turns: [...(limits?.turns ?? []), ...permits], order: limits?.order ?? 'none' };
+}

@@ -1,0 +1,46 @@
+/**
+ * Stores a few values of Ratchet with a job, under a reserved key of the job's metadata. Every store and every older
+ * release already copies the metadata, also to the dead letter and to the job of a failure handler, so these values
+ * cannot get lost. Code that gives metadata to the app must remove the key with `ownMetadata`.
+ */
+
+export const EXTRAS_KEY = 'ratchet:extras';
+
+export interface JobExtras {
+  /** The value that the module option `context.capture` returned when the job was enqueued. */
+  readonly context?: unknown;
+  /** The `expiresIn` of the enqueue call. Without it, the job's definition applies. */
+  readonly expiresInMs?: number;
+  /** The tags that the job passes on to its children. */
+  readonly inheritedTags?: readonly string[];
+}
+
+/** `metadata` holds the app's metadata if that is not an object with keys, to which the reserved key could be added. */
+type StoredExtras = JobExtras & { readonly metadata?: unknown };
+
+/**
+ * Adds extras to the app's metadata. Both arguments and the result are JSON text.
+ *
+ * @param extras - An object with at least one key.
+ */
+export function withExtras(metadata: string | undefined, extras: string): string {
+  if (metadata === undefined) return `{"${EXTRAS_KEY}":${extras}}`;
+  return metadata.startsWith('{"')
+    ? `{"${EXTRAS_KEY}":${extras},${metadata.slice(1)}`
+    : `{"${EXTRAS_KEY}":{"metadata":${metadata},${extras.slice(1)}}`;
+}
+
+/** Reads the extras from a job's stored metadata. Returns undefined if the job has none. */
+export function extrasOf(metadata: unknown): JobExtras | undefined {
+  if (typeof metadata !== 'object' || metadata === null) return undefined;
+  const extras = (metadata as Record<string, unknown>)[EXTRAS_KEY];
+  return typeof extras === 'object' && extras !== null ? extras : undefined;
+}
+
+/** Returns the metadata that the app enqueued the job with. */
+export function ownMetadata(metadata: unknown): unknown {
+  const extras: StoredExtras | undefined = extrasOf(metadata);
+  if (!extras) return metadata;
+  const others = Object.entries(metadata as object).filter(([key]) => key !== EXTRAS_KEY);
+  return others.length > 0 ? Object.fromEntries(others) : extras.metadata;
+}

@@ -1,0 +1,15 @@
+/** Assembles migration 18 from its parts. Each part is one topic, and explains its own tables and functions. */
+import { DEBOUNCE } from './0018-debounce.js';
+import { DISCARD } from './0018-discard.js';
+import { EXECUTIONS } from './0018-executions.js';
+import { FEATURES } from './0018-features.js';
+import { KEY_LIMITS } from './0018-key-limits.js';
+import { SCHEDULE_DATES } from './0018-schedule-dates.js';
+import type { Migration } from './migration.js';
+
+export const jobOptions: Migration = {
+  version: 18,
+  name: 'job options',
+  oldestNode: 3,
+  sql: [FEATURES, KEY_LIMITS, SCHEDULE_DATES, EXECUTIONS, DEBOUNCE, DISCARD].join(''),
+};
