@@ -8,6 +8,7 @@ import type { HandlerTransactionSource } from '../stores/postgres/clients/client
 import type { Duration } from '../support/input/values.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import type { Backoff } from '../jobs/backoff.js';
+import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
 import type { WithRetry } from '../jobs/retry-option.js';
 import type { JobPriority } from '../jobs/priority.js';
 import type { Store } from '../store/store.js';
@@ -66,7 +67,7 @@ export type RatchetDatabase =
     };
 
 /** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
-export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
+export interface RatchetSettings<Ambient = DefaultAmbient, Saved = unknown> extends WithRetry {
   /**
    * The role of this process. Every process can enqueue jobs.
    *
@@ -466,25 +467,42 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   transaction?: (() => Ambient | undefined) | undefined;
   /**
    * The database client that opens the transactions of transactional handlers: `fromPrisma(prisma)`, `fromDrizzle(db)`,
-   * `fromKysely(db)`, `fromKnex(knex)`, `fromMikroOrm(orm)` or `fromPg(pool)`. Without this option, those handlers use
-   * the transactions of `dataSource`.
+   * `fromKysely(db)`, `fromKnex(knex)`, `fromMikroOrm(orm)`, `fromSequelize(sequelize)` or `fromPg(pool)`. Without this
+   * option, those handlers use the transactions of `dataSource`.
    */
   handlerTransactions?: HandlerTransactionSource | undefined;
+  /**
+   * Carries values such as the tenant and the request id from the code that enqueues a job to the job's handler. The
+   * values also reach child jobs, compensations and failure handlers.
+   *
+   * @example
+   * context: {
+   *   capture: () => tenants.getStore(),
+   *   run: (tenant, ctx, next) => tenants.run(tenant, next),
+   * }
+   */
+  context?: JobContextHooks<Saved> | undefined;
+  /**
+   * Called with the original error of each failed attempt of a job, a step or a compensation, for example to report the
+   * error to Sentry. The hook runs in the job's async context, and cannot change the outcome of the job.
+   */
+  onError?: JobErrorHook | undefined;
 }
 
 /**
  * The options that `RatchetModule.forRoot` takes, and that the factory of `forRootAsync` returns. Invalid options fail
  * the boot with `INVALID_OPTION`. The error lists every invalid option, its value, and the allowed values.
  */
-export type RatchetOptions<Ambient = DefaultAmbient> = RatchetSettings<Ambient> & RatchetDatabase;
+export type RatchetOptions<Ambient = DefaultAmbient, Saved = unknown> = RatchetSettings<Ambient, Saved> &
+  RatchetDatabase;
 
 /**
  * {@link RatchetOptions} as they may come from environment variables. Each number, boolean and duration may also be a
  * string, such as `'20'`, `'false'` or `'5 min'`. An empty or invalid string fails the boot with `INVALID_OPTION`.
  */
-export type RatchetOptionsInput<Ambient = DefaultAmbient> = WithStrings<
-  RatchetOptions<Ambient>,
-  'store' | 'dataSource' | 'extra' | 'handlerTransactions'
+export type RatchetOptionsInput<Ambient = DefaultAmbient, Saved = unknown> = WithStrings<
+  RatchetOptions<Ambient, Saved>,
+  'store' | 'dataSource' | 'extra' | 'handlerTransactions' | 'context'
 >;
 
 /**

@@ -2,6 +2,7 @@
  * Validates the options of `RatchetModule` and fills in the defaults. The core module, the test kit and the command
  * line call `resolveOptions`. Each option is read in one place, which states the key, the default and the bounds.
  */
+import { types } from 'node:util';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
@@ -12,6 +13,7 @@ import { OptionSection } from '../support/input/option-section.js';
 import { accept, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
+import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
@@ -126,6 +128,10 @@ const readTransaction = accept.when(
   (value): value is () => unknown => typeof value === 'function',
   'a function that returns the current transaction',
 );
+const readOnError = accept.when(
+  (value): value is JobErrorHook => typeof value === 'function',
+  'a function such as (error, ctx) => report(error)',
+);
 
 function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
@@ -219,9 +225,39 @@ function readEngine(
     permitGraceMs: reader.duration('permitGrace', DEFAULTS.permitGrace, 0, '1d'),
     shutdownSignals: reader.flag('shutdownSignals', DEFAULTS.shutdownSignals),
     keepLogs: reader.flag('keepLogs', DEFAULTS.keepLogs),
+    context: readContext(reader),
+    onError: reader.get('onError', readOnError),
     limits: reader.section('limits', readLimits),
     retention: reader.section('retention', readRetention),
   };
+}
+
+const CONTEXT_FUNCTIONS = {
+  capture: 'a function that returns the value to store with a job, such as () => storage.getStore()',
+  run: 'a function that restores the stored value, such as (saved, ctx, next) => storage.run(saved, next)',
+};
+
+/** Reads the option `context`, which is a plain object or a service of the app with the same two methods. */
+function readContext(reader: OptionSection): JobContextHooks | undefined {
+  const given = reader.peek('context');
+  if (given === undefined) return undefined;
+  if (!isPlainObject(given)) {
+    reader.wrong('context', 'an object with the functions capture and run');
+    return undefined;
+  }
+  // Only a literal is checked for unknown keys, because a service has other members too.
+  if (at(given, 'constructor', 'name') === 'Object')
+    reader.section('context', (section) => Object.keys(CONTEXT_FUNCTIONS).map((key) => section.peek(key)));
+  const wrong = Object.entries(CONTEXT_FUNCTIONS).filter(([key]) => !hasMethods(given, key));
+  for (const [key, allowed] of wrong) reader.refuse(`context.${key}`, wrongValue(at(given, key), allowed));
+  if (wrong.length > 0) return undefined;
+  const hooks = given as unknown as JobContextHooks;
+  if (types.isAsyncFunction(at(hooks, 'capture')))
+    reader.refuse(
+      'context.capture',
+      'must return its value directly, but it is an async function. Remove async.',
+    );
+  return { capture: () => hooks.capture(), run: (saved, ctx, next) => hooks.run(saved, ctx, next) };
 }
 
 function readPoll(poll: OptionSection): WorkerSettings['poll'] {
@@ -342,7 +378,7 @@ function readHandlerTransactions(reader: OptionSection): HandlerTransactionSourc
   reader.refuse(
     'handlerTransactions',
     'must be a wrapped database client. Wrap your client with fromPrisma, fromDrizzle, fromKysely, fromKnex, ' +
-      'fromMikroOrm or fromPg from nestjs-ratchet.',
+      'fromMikroOrm, fromSequelize or fromPg from nestjs-ratchet.',
   );
   return undefined;
 }

@@ -3,6 +3,7 @@
  * options. The types live here so that lower layers can use them without importing lib/nest.
  */
 import type { ResolvedBackoff } from '../jobs/backoff.js';
+import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
 import type { JobPriority } from '../jobs/priority.js';
 
 /** The module options that the worker needs, with defaults filled in and durations in milliseconds. */
@@ -54,6 +55,9 @@ export interface WorkerSettings {
   };
   /** Whether log lines are stored for jobs whose definition does not set `keepLogs`. */
   readonly keepLogs?: boolean;
+  /** The module option `context`. Its functions are bound, so they can be passed on alone. */
+  readonly context?: JobContextHooks | undefined;
+  readonly onError?: JobErrorHook | undefined;
   readonly limits: {
     readonly payloadBytes: number;
     readonly resultBytes: number;

@@ -26,7 +26,7 @@ import type { Step } from '../steps/step.js';
 
 export type ExecutionSettings = Pick<
   WorkerSettings,
-  'maxRetries' | 'backoff' | 'timeoutMs' | 'limits' | 'keepLogs' | 'permitGraceMs'
+  'maxRetries' | 'backoff' | 'timeoutMs' | 'limits' | 'keepLogs' | 'permitGraceMs' | 'context' | 'onError'
 >;
 
 /**

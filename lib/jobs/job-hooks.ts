@@ -1,0 +1,47 @@
+/**
+ * Declares the functions of the app that Ratchet calls around jobs: the module options `context` and `onError`.
+ * `client/job-maker.ts` calls `capture`, and `worker/execution/hooks.ts` calls the others.
+ */
+import type { JobContext } from './job-definition.js';
+import type { Recorded } from './recorded.js';
+import type { DeclaredTransaction, DefaultAmbient } from './transaction-types.js';
+
+/**
+ * The module option `context`. It carries values such as the tenant, the user and the request id from the code that
+ * enqueues a job to the job's handler.
+ *
+ * @typeParam Saved - The value that `capture` returns.
+ */
+export interface JobContextHooks<Saved = unknown> {
+  /**
+   * Called synchronously when a job is enqueued, in the caller's async context. Returns the JSON value to store with
+   * the job, or `undefined` to store nothing.
+   */
+  capture(): Saved | undefined;
+  /**
+   * Called around each execution of a handler, and again around each transactional step. Restore `saved`, call `next`
+   * once, and return its promise. If `run` throws, or ends without calling `next`, the attempt fails.
+   *
+   * @param saved - The value of `capture` after a round trip through JSON. `undefined` if nothing was stored with the
+   * job, as for the jobs of `@Recurring`.
+   * @param next - Runs the handler, including its guards and interceptors.
+   */
+  run(saved: Recorded<Saved> | undefined, ctx: HookContext, next: () => Promise<unknown>): unknown;
+}
+
+/** The context of the job, as `context.run` receives it. */
+export type HookContext = JobContext & {
+  /** The transaction of a transactional handler or step. `undefined` if there is none. */
+  readonly transaction: DeclaredTransaction<DefaultAmbient> | undefined;
+};
+
+/** The module option `onError`. The hook is not awaited, and its own errors are only logged. */
+export type JobErrorHook = (error: Error, ctx: JobContext, attempt: FailedAttempt) => unknown;
+
+/** Describes the attempt whose error `onError` receives. */
+export interface FailedAttempt {
+  /** False if this was the last attempt of the job, or of the step. */
+  readonly willRetry: boolean;
+  /** The name of the step that failed, or whose compensation failed. `undefined` if the job itself failed. */
+  readonly step: string | undefined;
+}
