@@ -15,7 +15,7 @@ import {
 } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
+import { isInternalLimit, LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import {
@@ -208,7 +208,9 @@ export class RatchetLimits {
   async #names(): Promise<readonly string[]> {
     const { store, handlers } = this.#parts;
     const names = await store.names();
-    const undeclared = declaredLimits(handlers?.all() ?? []).filter(({ name }) => !names.includes(name));
+    const undeclared = declaredLimits(handlers?.all() ?? []).filter(
+      ({ name }) => !names.includes(name) && !isInternalLimit(name),
+    );
     if (undeclared.length > 0) await store.declare(undeclared);
     return [...names, ...undeclared.map(({ name }) => name)];
   }

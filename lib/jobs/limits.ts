@@ -13,7 +13,8 @@ import {
   textFault,
 } from '../support/input/reader.js';
 import { type Duration, DURATION_FORMS } from '../support/input/values.js';
-import { JOB_LIMITS } from './job-rules.js';
+import { FEATURE_LIMIT } from './features.js';
+import { DEBOUNCE_SUFFIX, JOB_LIMITS } from './job-rules.js';
 
 /**
  * Returns the key by which a limit groups its jobs, such as a customer id. The limit applies to each key separately.
@@ -95,6 +96,14 @@ export interface LimitDefinition<Payload = unknown> {
   readonly rateLimit:
     | { readonly max: number; readonly durationMs: number; readonly key: LimitKey<Payload> | undefined }
     | undefined;
+}
+
+/**
+ * True if Ratchet uses the limit for its own purposes. Such a limit is not listed, and users can neither define nor
+ * change it.
+ */
+export function isInternalLimit(name: string): boolean {
+  return name === FEATURE_LIMIT || name.endsWith(DEBOUNCE_SUFFIX);
 }
 
 const MAX_LIMITS = 10;
@@ -191,6 +200,10 @@ export function areSameLimit(first: LimitDefinition, other: LimitDefinition): bo
  */
 function readName(input: Input): string {
   const name = accept.text(JOB_LIMITS.nameLength)(input);
+  if (isInternalLimit(name))
+    input.refuse(
+      `cannot be "${FEATURE_LIMIT}" or end in "${DEBOUNCE_SUFFIX}", because Ratchet uses such limits itself.`,
+    );
   return name.includes('\t') ? input.refuse('cannot contain a tab character.') : name;
 }
 

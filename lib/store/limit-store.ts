@@ -47,7 +47,11 @@ export interface AdmissionRequest {
   readonly want: number;
   readonly wantAhead: number;
   readonly handlers: readonly HandlerFilter[];
-  /** The limits that the handlers declare. A limit that is not in this list does not hold any job back. */
+  /**
+   * The limits that the handlers declare. A limit that is not in this list does not hold any job back, with two
+   * exceptions. A limit whose name ends in `#debounce` always has a concurrency of 1. And a permit of the limit
+   * `#feature` goes only to a node that has registered with the permit's key among its features.
+   */
   readonly limits: readonly DeclaredLimit[];
   /**
    * True if jobs with limits may fill all free slots. Otherwise the store leaves slots free for jobs without limits
@@ -157,7 +161,8 @@ export abstract class LimitStore {
   abstract releasePermits(claims: readonly ClaimRef[]): Promise<boolean>;
   /**
    * Stores the limits that a node's code declares, and deletes limits that no node has declared for a long time. The
-   * stored limits are only for display, because each `admit` call uses the limits in its own request.
+   * stored limits are only for display, because each `admit` call uses the limits in its own request. The
+   * hidden limits of debounced jobs are not stored.
    */
   abstract declare(limits: readonly DeclaredLimit[]): Promise<void>;
   /** Returns the job names from `names` for which at least one job is waiting for a limit. */

@@ -2,6 +2,7 @@
  * Computes the `waitingFor` field of a job: the limit, signal, timer or child jobs that it is waiting for. The
  * PostgreSQL store and the memory store read the data and pass it to this file, which does no I/O.
  */
+import { FEATURE_LIMIT } from '../jobs/features.js';
 import type { LimitOrder } from '../jobs/limits.js';
 import { holdKeyOf, type Turn } from '../jobs/turns.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';
@@ -63,7 +64,8 @@ export interface WaitingFacts {
  * that end when other jobs finish.
  */
 export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
-  const { turns, order, ahead, headDueAt, blockedBy } = facts;
+  const { order, ahead, headDueAt, blockedBy } = facts;
+  const turns = facts.turns.filter(({ limit }) => limit !== FEATURE_LIMIT);
   const [first] = turns;
   if (!first) return undefined;
   const paused = turns.find((turn) => turn.paused);

@@ -5,6 +5,7 @@
  */
 import { counted } from '../../errors/wording.js';
 import { isoText } from '../../jobs/json-writer.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import type { WaitingForLimit } from '../../store/job-control.js';
 import type { JobFacts, JobsFacts } from '../../store/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
@@ -66,6 +67,12 @@ function describeCause(
     behind.length > 0
       ? ` The job is behind ${behind.length === 1 ? 'job' : 'jobs'} ${behind.join(', ')}.`
       : '';
+  if (limit.endsWith(DEBOUNCE_SUFFIX) && (cause === 'order' || cause === 'concurrency')) {
+    return {
+      sentence: `The job is waiting, because jobs with the same debounce key run one at a time.${others}`,
+      fix: `Wait, or run ${command('explain', first)} to check the earlier job.`,
+    };
+  }
   switch (cause) {
     case 'paused':
       return {

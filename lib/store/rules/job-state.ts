@@ -3,6 +3,7 @@
  * function from one state to the next. The memory store reads the state, calls a rule, and writes the result if the job
  * is still unchanged. PostgreSQL has the same rules in SQL, and `test/store/rules/` checks that the two agree.
  */
+import { FEATURE_LIMIT } from '../../jobs/features.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
 import type { JobTurns } from '../../jobs/turns.js';
 import type { ExecutionView } from '../job-control.js';
@@ -113,7 +114,9 @@ export function isAtWait(job: JobState, now: Date): boolean {
  */
 export function statusAt(job: JobState, now: Date): JobStatus {
   if (job.status !== 'pending') return job.status;
-  return isAtWait(job, now) || (job.limits && job.scheduledAt <= now) ? 'waiting' : 'pending';
+  // A job that is only reserved for the nodes that know a feature has no limit that users could see.
+  const hasLimits = job.limits !== undefined && job.limits.turns[0]?.limit !== FEATURE_LIMIT;
+  return isAtWait(job, now) || (hasLimits && job.scheduledAt <= now) ? 'waiting' : 'pending';
 }
 
 export function dueAt({ runAt, delayMs }: { runAt?: Date | undefined; delayMs: number }, now: Date): Date {

@@ -8,6 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { uuidv7 } from 'uuidv7';
+import { FEATURE_LIMIT } from '../../../jobs/features.js';
 import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
 import {
@@ -75,7 +76,14 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
 
   const own = (bucket.contender ??= {
     request,
-    kind: JSON.stringify([ref.lane, ref.priority, handlers, limits, priorityBoostMs]),
+    kind: JSON.stringify([
+      ref.lane,
+      ref.priority,
+      handlers,
+      limits,
+      featuresOf(data, request),
+      priorityBoostMs,
+    ]),
     slots: 0,
   });
   const search = new CandidateSearch(data, request, now);
@@ -142,7 +150,7 @@ function rivalsOf(data: MemoryData, own: Contender, now: Date): QueuedCandidate[
       continue;
     const request = { ...rival.request, want: rival.slots, wantAhead: 0, suspect: true, alone: false };
     for (const { job } of new CandidateSearch(data, request, now).choose(() => []).chosen)
-      if (!canRunJob(own.request, job.job)) found.set(job.id, { ...job, rival });
+      if (!canRunJob(data, own.request, job.job)) found.set(job.id, { ...job, rival });
   }
   return [...found.values()];
 }
@@ -196,7 +204,12 @@ class CandidateSearch {
       const found: QueuedCandidate[][] = [];
       const toPark: [ListedQueue, Permit][] = [];
       let maxQueues = this.#max;
+      let hasSkipped = false;
       for (const listed of stream.ready) {
+        if (isReservedForOthers(this.data, this.request, listed.head)) {
+          hasSkipped = true;
+          continue;
+        }
         if (listed.atMs > nowMs) this.nextMs = Math.min(this.nextMs, listed.atMs);
         if (listed.atMs > nowMs || found.length >= maxQueues) break;
         this.hasDueQueues = true;
@@ -215,9 +228,9 @@ class CandidateSearch {
           );
       }
       for (const [listed, permit] of toPark) stream.put(listed, permit);
-      // A queue that was woken because one limit has room may be blocked by another limit. Search again, so that the
-      // next waiting queue can use the first limit's free permit.
-      if (hasUnparked && toPark.length > 0) continue;
+      // A queue that was woken because one limit has room may be blocked by another limit, or reserved for other
+      // nodes. Search again, so that the next waiting queue can use the first limit's free permit.
+      if (hasUnparked && (toPark.length > 0 || (hasSkipped && found.length === 0))) continue;
       const timed = stream.gates.from(({ atMs }) => atMs > nowMs).next().value;
       this.nextMs = Math.min(
         this.nextMs,
@@ -265,8 +278,9 @@ class CandidateSearch {
     const { data, request, now } = this;
     const { turns = [], order } = head.state.limits ?? {};
     const isOrdered = order !== 'none';
-    const first = this.declared(turns[0]?.limit ?? '');
-    const isStrict = isOrdered && first && data.limits.numbersOf(first).concurrency === 1;
+    const [first] = turns;
+    const isStrict =
+      isOrdered && first && data.limits.numbersAt(first, this.declared(first.limit))?.concurrency === 1;
     const count = Math.min(
       this.#maxJobs(permits),
       Math.floor((3 * this.#max) / rank) + 1,
@@ -283,7 +297,7 @@ class CandidateSearch {
       const isLikeHead = !isOrdered || job === head || isDeepStrictEqual(state.limits?.turns, turns);
       const mayStart =
         state.status === 'pending' && state.scheduledAt <= now && (request.suspect || !isSuspect(state));
-      if (mayStart && isLikeHead && canRunJob(request, job)) {
+      if (mayStart && isLikeHead && canRunJob(data, request, job)) {
         const due = dueJobOf(job);
         const since = laterPosition(due, queue.served);
         const first =
@@ -322,11 +336,23 @@ function isServed({ bucket, handlers }: AdmissionRequest, work: QueueStream['wor
   );
 }
 
-function canRunJob(
-  request: AdmissionRequest,
-  { job: { name, version, priority }, state: { lane } }: MemoryJob,
-): boolean {
-  return isServed(request, { name, version, priority, lane });
+function canRunJob(data: MemoryData, request: AdmissionRequest, job: MemoryJob): boolean {
+  const { name, version, priority } = job.job;
+  return (
+    isServed(request, { name, version, priority, lane: job.state.lane }) &&
+    !isReservedForOthers(data, request, job)
+  );
+}
+
+/** True if the job is reserved for the nodes that know a feature, and the requesting node is not one of them. */
+function isReservedForOthers(data: MemoryData, request: AdmissionRequest, { state }: MemoryJob): boolean {
+  return !!state.limits?.turns.some(
+    ({ limit, key }) => limit === FEATURE_LIMIT && !featuresOf(data, request).includes(key),
+  );
+}
+
+function featuresOf({ cluster }: MemoryData, { bucket }: AdmissionRequest): readonly string[] {
+  return cluster.node(bucket.node)?.registration.features ?? [];
 }
 
 function dueJobOf({ id, priority, state: { scheduledAt, executions } }: MemoryJob): DueJob {

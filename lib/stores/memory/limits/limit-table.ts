@@ -3,6 +3,7 @@
  * pauses (holds), its recent job starts, and the jobs that have its permits. `admission.ts`, `MemoryLimits` and the
  * statistics read this table.
  */
+import { DEBOUNCE_SUFFIX } from '../../../jobs/job-rules.js';
 import { holdKeyOf, type Turn } from '../../../jobs/turns.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import type { WaitingForLimit } from '../../../store/job-control.js';
@@ -77,6 +78,15 @@ export class LimitTable {
   }
 
   /**
+   * Returns the concurrency and rate that apply to one permit, or undefined if its limit is not declared. The limit of a
+   * debounced job needs no declaration.
+   */
+  numbersAt({ limit }: Turn, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
+    if (limit.endsWith(DEBOUNCE_SUFFIX)) return { concurrency: 1 };
+    return declared && this.numbersOf(declared);
+  }
+
+  /**
    * True if the limit allows only one job at a time. A limit that no node has declared counts as strict, because an
    * ordered job is always enqueued with a concurrency of 1.
    */
@@ -85,12 +95,13 @@ export class LimitTable {
     return !declared || this.numbersOf(declared).concurrency === 1;
   }
 
-  /** Lists the permits that a job needs from one limit. A limit that is not declared requires no permits. */
+  /** Lists the permits that a job needs from one limit. A limit that has no numbers requires no permits. */
   permits(turn: Turn, declared: DeclaredLimit | undefined, now: Date): Permit[] {
-    if (!declared) return [];
+    const numbers = this.numbersAt(turn, declared);
+    if (!numbers) return [];
     const { limit, key, rateKey } = turn;
     const keyState = {
-      ...this.numbersOf(declared),
+      ...numbers,
       isPaused: this.byName.get(limit)?.pausedAt !== undefined,
       running: (this.#holders.get(limitKeyId(limit, key))?.size ?? 0) + this.#keptOf(turn, now).length,
       starts: this.starts.get(limitKeyId(limit, rateKey))?.list ?? [],
@@ -170,7 +181,8 @@ export class LimitTable {
       blockedBy: limits.order === 'held' ? blockerOf(queue)?.id : undefined,
       turns: limits.turns.map((turn) => {
         const limit = this.byName.get(turn.limit);
-        if (!limit) return turn;
+        const numbers = this.numbersAt(turn, limit?.declared);
+        if (!numbers) return turn;
         const kept = this.#keptOf(turn, now).sort(
           (one, other) => one.until.getTime() - other.until.getTime(),
         );
@@ -178,9 +190,9 @@ export class LimitTable {
         const holders = [...(this.#holders.get(limitKeyId(turn.limit, turn.key)) ?? []), ...keptBy].sort();
         return {
           ...turn,
-          ...this.numbersOf(limit.declared),
+          ...numbers,
           ...this.timesOf(turn, now),
-          paused: limit.pausedAt !== undefined,
+          paused: limit?.pausedAt !== undefined,
           running: holders.length,
           holders,
           keptBy,

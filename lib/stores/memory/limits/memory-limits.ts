@@ -3,6 +3,7 @@
  * lists and changes limits here. All counts are exact.
  */
 import { isDeepStrictEqual } from 'node:util';
+import { isInternalLimit } from '../../../jobs/limits.js';
 import type { Turn } from '../../../jobs/turns.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import {
@@ -61,6 +62,7 @@ export class MemoryLimits extends LimitStore {
       );
       let hasChanged = false;
       for (const declared of deepCopy(limits)) {
+        if (isInternalLimit(declared.name)) continue;
         const known = byName.get(declared.name);
         const others = known?.jobNames.filter((name) => served.includes(name)) ?? [];
         const jobNames = [...new Set([...others, ...declared.jobs.map(({ name }) => name)])].sort();

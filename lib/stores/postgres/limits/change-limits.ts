@@ -6,6 +6,7 @@
  * makes the next claim check again all jobs that were postponed because a limit had no free permit.
  */
 import { jsonText } from '../../../jobs/json-writer.js';
+import { isInternalLimit } from '../../../jobs/limits.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import type { DeclaredLimit, LimitChange } from '../../../store/limit-store.js';
 import { holdsLine } from '../migrations/0010-limits.js';
@@ -71,10 +72,12 @@ export async function declareLimits(
   session: PostgresSession,
   limits: readonly DeclaredLimit[],
 ): Promise<void> {
-  const stored = limits.map(({ jobs, ...limit }) => ({
-    ...limit,
-    jobs: jobs.map(({ name }) => name).sort(),
-  }));
+  const stored = limits
+    .filter(({ name }) => !isInternalLimit(name))
+    .map(({ jobs, ...limit }) => ({
+      ...limit,
+      jobs: jobs.map(({ name }) => name).sort(),
+    }));
   await session.app(upsertLimits, [session.offsetMs, jsonText(stored)]);
 }
 

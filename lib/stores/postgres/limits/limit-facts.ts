@@ -5,6 +5,7 @@
  */
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
 import { keptPermits } from '../migrations/0014-candidates.js';
+import { isForDebounce } from '../migrations/0014-permit-rules.js';
 import { STATUS } from '../job-codes.js';
 
 export const limitOfTurn = (turn: string): string => `split_part(${turn}, E'\\t', 1)`;
@@ -14,6 +15,10 @@ export const limitOfTurn = (turn: string): string => `split_part(${turn}, E'\\t'
  * after it.
  */
 export const sharedTurn = (name: string): string => `(${name} || E'\\t')`;
+
+/** Returns SQL for a number that was set for the key of the permit `turn`, or null. */
+export const ofKey = (schema: string, turn: string, column: 'concurrency' | 'rate_max' | 'rate_ms'): string =>
+  `(select own.${column} from ${schema}.limit_key own where own.turn = ${turn})`;
 
 /**
  * Returns SQL for the effective concurrency of the row `r` of `limit_rule`. A value that was set at run time overrides
@@ -25,6 +30,10 @@ export const rateMaxOf = (r: string): string =>
   `coalesce(${r}.rate_max, (${r}.declared #>> '{rateLimit,max}')::int)`;
 export const rateMsOf = (r: string): string =>
   `coalesce(${r}.rate_ms, (${r}.declared #>> '{rateLimit,durationMs}')::float8)`;
+
+/** Returns SQL for the effective concurrency of the permit `turn`, whose limit has the row `r` of `limit_rule`. */
+export const concurrencyOfKey = (schema: string, r: string, turn: string): string =>
+  `case when ${isForDebounce(turn)} then 1 else coalesce(${ofKey(schema, turn, 'concurrency')}, ${concurrencyOf(r)}) end`;
 
 /**
  * Returns SQL for the name under which a job's limit key is put on hold. That is the name of the job's permit for the
@@ -53,8 +62,9 @@ export function freeTimes(
   max: string = rateMaxOf(r),
 ): string {
   const held = heldUntil(schema, holdTurnOf(turn, rateTurn), now);
+  const rate = `coalesce(${ofKey(schema, rateTurn, 'rate_max')}, ${max}), coalesce(${ofKey(schema, rateTurn, 'rate_ms')}, ${rateMsOf(r)})`;
   return `${held} as "heldUntil",
-  greatest(${held}, (select free_at from ${schema}.rate_room(${rateTurn}, ${max}, ${rateMsOf(r)}, ${now}))) as "nextFreeAt"`;
+  greatest(${held}, (select free_at from ${schema}.rate_room(${rateTurn}, ${rate}, ${now}))) as "nextFreeAt"`;
 }
 
 /**

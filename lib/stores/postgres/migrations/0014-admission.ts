@@ -17,7 +17,6 @@ import {
   HELD_KEYS,
   heldByFailure,
   IS_OPEN,
-  limitOf,
   OPEN_NAMES,
   READ_LIMITS,
   SHARED_VARIABLES,
@@ -25,6 +24,14 @@ import {
   WOKEN_STREAM_OFFSET,
 } from './0014-candidates.js';
 import { ONE_PER_KEY } from './0014-one-per-key.js';
+import {
+  featuresOf,
+  isForDebounce,
+  keptSpanAt,
+  PERMIT_FUNCTIONS,
+  rateAt,
+  rateRoomAt,
+} from './0014-permit-rules.js';
 import { NO_RIVALS, RANK_AGAINST_RIVALS, REGISTER, UPDATE_CONTENDER, WOULD_ADMIT } from './0014-rivals.js';
 
 /**
@@ -56,7 +63,7 @@ const LOOK_AT_LINES = `
 -- line_rows: the ctids of the rows of the queues, if the caller knows them.
 -- not_before: for each queue, the time until which admissions skip it. The value "clock" moves the queue to the back.
 -- strict_limits: the limits whose concurrency is 1. In an ordered queue of any other limit, later jobs may overtake a
---   first job that is not due yet.
+--   first job that is not due yet. The concurrency of a single key takes precedence.
 create or replace function $schema$.look_at_lines(ids uuid[], line_rows tid[], not_before timestamptz[], strict_limits text[], clock timestamptz)
 returns void language plpgsql as $ratchet$
 begin
@@ -65,8 +72,9 @@ begin
            ${streamOf('h.name', 'h.lane', `h.priority + case when h.resumed_after is null then 0 else ${WOKEN_STREAM_OFFSET} end`)} as stream,
            h.resumed_after, h.id, h.head_row, h.name, h.version, h.lane, h.priority, h.turns, h.rate_turns, h.line_order > 0 as ordered, h.scheduled_at,
            case when l.not_before = clock then clock end as served_at,
-           greatest(l.not_before, case when h.line_order = 0 or split_part(h.turns[1], E'\\t', 1) = any (strict_limits)
-                                       then h.scheduled_at else least(h.scheduled_at, h.place) end) as due_at
+           greatest(l.not_before, case when h.line_order = 0 or h.scheduled_at <= h.place or ${isForDebounce('h.turns[1]')}
+                                         or coalesce((key_numbers(h.turns[1])).concurrency = 1, split_part(h.turns[1], E'\\t', 1) = any (strict_limits))
+                                       then h.scheduled_at else h.place end) as due_at
       from unnest(ids, line_rows, not_before) as l (id, line_row, not_before)
       left join lateral (
         select * from (
@@ -114,9 +122,9 @@ const choose = (hasRivals: boolean): string => `
     started as (
       insert into limit_start (turn, last_no, starts, at, keep_until, bucket)
       select t.turn, t.starts + coalesce((select s.last_no from limit_start s where s.turn = t.turn order by s.turn desc, s.last_no desc limit 1), 0),
-             t.starts, clock, clock + kept_spans[${limitOf('t.turn')}] * interval '1 millisecond' + ${UNCONFIRMED_START_TIME}, bucket_id
+             t.starts, clock, clock + ${keptSpanAt('t.turn')} * interval '1 millisecond' + ${UNCONFIRMED_START_TIME}, bucket_id
         from (select turn, count(*) as starts from (select unnest(c.rate_turns) as turn from claimed c where has_rates) c group by turn) t
-       where rates[${limitOf('t.turn')}] is not null
+       where ${rateAt('t.turn')} is not null
       returning 1
     ),
     looks as materialized (
@@ -151,7 +159,7 @@ const SPENT_RATES = `
          select l.turns, l.rate_turns from line l where ${IS_OPEN} order by l.stream, l.due_at limit ${SPENT_RATE_SAMPLE_SIZE}
        ) l cross join unnest(coalesce(l.rate_turns, l.turns)) as turn
        group by turn having count(*) > 1
-    ) t cross join lateral rate_room(t.turn, rates[${limitOf('t.turn')}], spans[${limitOf('t.turn')}], clock) r
+    ) t cross join lateral ${rateRoomAt('t.turn')} r
      where r.room = 0;`;
 
 const ADMIT = `
@@ -197,8 +205,8 @@ begin
   clock := clock_timestamp() + offset_ms * interval '1 millisecond';
   -- Share-lock the bucket like every other claim, so that a node that takes the bucket away waits for this admission.
   select b.lane, case when b.status = 'active' and exists (select from lane l where l.name = b.lane and l.paused_at is not null)
-                      then 'paused' else b.status end
-    into lane_name, bucket_status
+                      then 'paused' else b.status end, ${featuresOf('b')}
+    into lane_name, bucket_status, features
     from bucket b where b.id = bucket_id and b.epoch = bucket_epoch and b.status in ('active', 'completing') for share of b;
 
   -- The node has called the handlers for the previous admission of this bucket by now. Those starts count against their
@@ -284,4 +292,4 @@ end
 $ratchet$;
 `;
 
-export const ADMISSION = `${LOOK_AT_LINES}${WOULD_ADMIT}${ADMIT}`;
+export const ADMISSION = `${PERMIT_FUNCTIONS}${LOOK_AT_LINES}${WOULD_ADMIT}${ADMIT}`;

@@ -15,6 +15,7 @@ import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, STEPS_MARK } from '../../../jobs/s
 import { isInHashedRange } from '../version-marks.js';
 import { holdsLine, placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
+import { concurrencyAt, knowsFeaturesOf, limitOf, rateAt, rateRoomAt } from './0014-permit-rules.js';
 
 /**
  * Selects the limit permits (as rows `k`) of handlers that are still running after a timeout or cancel. A permit counts
@@ -37,10 +38,6 @@ export const payloadBytes = (j: string): string => `coalesce((
 /** SQL for a job's effective priority, which rises while the job waits. The formula must match `claimOrder`. */
 export const levelOf = (priority: string, dueAt: string): string =>
   `${priority} + case when boost_ms = 0 then 0 else least(floor(date_part('epoch', clock - ${dueAt}) * 1000 / boost_ms), ${MAX_BOOSTS})::int end`;
-
-/** SQL for the position of a permit's limit in `limit_names`. Null if the node does not declare that limit. */
-export const limitOf = (turn: string): string =>
-  `array_position(limit_names, split_part(${turn}, E'\\t', 1))`;
 
 /**
  * Queues of jobs that wait for a limit are indexed by job name, lane and priority. If a queue's first job is resuming,
@@ -95,7 +92,7 @@ export const firstKeyQueues = (when: string): string => `
       from unnest(handlers, versions) as h (name, version) cross join unnest(streams) as p
      cross join lateral (
        select l.due_at from line l
-        where ${isOfStream('h.name')} and ${fitsVersion('l.version', 'h.version')} and ${when}
+        where ${isOfStream('h.name')} and ${fitsVersion('l.version', 'h.version')} and ${knowsFeaturesOf('l')} and ${when}
         order by l.stream, l.due_at limit 1
      ) l
      group by h.name, h.version`;
@@ -142,9 +139,9 @@ export const HELD_KEYS = `
 
 /**
  * SQL condition: the queue of waiting jobs `l` is due, and needs no permit that is known to be used up. The queue must
- * also belong to `n`, one of the job names that may start now.
+ * also belong to `n`, one of the job names that may start now, and must not be reserved for other nodes.
  */
-export const IS_OPEN = `${isOfStream('n.name')} and l.due_at <= clock and ${fitsVersion('l.version', 'n.version')}
+export const IS_OPEN = `${isOfStream('n.name')} and l.due_at <= clock and ${fitsVersion('l.version', 'n.version')} and ${knowsFeaturesOf('l')}
               and not full_turns ?| l.turns and not (has_rates and spent_rates ?| coalesce(l.rate_turns, l.turns))`;
 
 /**
@@ -176,7 +173,7 @@ const FAIR_AT = `coalesce(${FIRST_AT}, greatest(c.scheduled_at, f.served_at))`;
  * Selects a row `(sort, turn, room)` for each permit that the candidate `c` needs. `sort` is 0 for a concurrency limit
  * and 1 for a rate limit. `room` is the number of free permits, or null if unlimited.
  */
-export const FREE_PERMITS = `select 0 as sort, t as turn, numbers[${limitOf('t')}] - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
+export const FREE_PERMITS = `select 0 as sort, t as turn, ${concurrencyAt('t')} - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
             union all
             select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates`;
 
@@ -205,7 +202,7 @@ export const findCandidates = (lock: string): string => `
       select l.* from unnest(open_names, open_versions, open_most) as n (name, version, most) cross join unnest(streams) as p
        cross join lateral (
          select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.served_at, l.since, l.priority,
-                l.ordered and split_part(l.turns[1], E'\\t', 1) = any (strict_limits) as is_strict, n.most, ${GOES_FIRST} as goes_first
+                l.ordered and ${concurrencyAt('l.turns[1]')} is not distinct from 1 as is_strict, n.most, ${GOES_FIRST} as goes_first
            from line l
           where ${IS_OPEN}
           order by l.stream, l.due_at, l.head limit case when among is null then n.most end
@@ -240,15 +237,15 @@ export const findCandidates = (lock: string): string => `
     rated as materialized (
       select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
         from (select distinct unnest(coalesce(f.rate_turns, f.turns)) as turn from fronts f where has_rates) t
-       cross join lateral rate_room(t.turn, rates[${limitOf('t.turn')}], spans[${limitOf('t.turn')}], clock) r
+       cross join lateral ${rateRoomAt('t.turn')} r
     ),
     needs as materialized (
       -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
       -- claimed ahead (needs_slot) if it has a rate limit, or a concurrency limit without a key.
       select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
              ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
-             case when paused[t.no] then 0 else numbers[t.no] - coalesce((running ->> t.turn)::int, 0) end as room,
-             rates[t.no] is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\\t') as needs_slot
+             case when paused[t.no] then 0 else ${concurrencyAt('t.turn', 't.no')} - coalesce((running ->> t.turn)::int, 0) end as room,
+             ${rateAt('t.rate_turn', 't.no')} is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\\t') as needs_slot
         from (select t.*, ${limitOf('t.turn')} as no
                 from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
                        where not (select is_simple from kind)) t offset 0) t
@@ -348,6 +345,9 @@ export const SHARED_VARIABLES = `
   paused boolean[];
   strict_limits text[];
   has_rates boolean;
+  -- True if a key of one of these limits has its own numbers.
+  has_key_numbers boolean := false;
+  features text[];
   -- Both are keyed by permit. "running" counts the holders where permits are still free, and "full_turns" lists the
   -- permits that are used up.
   running jsonb;
@@ -367,20 +367,28 @@ export const FIND_PENDING = `
     (select j.scheduled_at from job j where j.status = 0 and j.crashes >= 2 and j.lane = lane_name order by j.lane, j.scheduled_at limit 1)
   ) j;`;
 
+/** SQL that is true if a key of the limit has a row `k` in `limit_key` that meets the condition, and null otherwise. */
+const anyKeyOf = (name: string, condition: string): string =>
+  `(select true from limit_key k where k.turn > ${name} || E'\\t' and k.turn < ${name} || E'\\n' and ${condition} order by k.turn limit 1)`;
+
 export const READ_LIMITS = `
   select array_agg(n.name order by n.no), array_agg(n.concurrency order by n.no), array_agg(n.rate order by n.no),
          array_agg(n.span order by n.no), array_agg(greatest(n.span, n.ms) order by n.no),
          array_agg(n.is_paused order by n.no), array_agg(n.name) filter (where n.concurrency = 1),
-         count(n.rate) > 0 or exists (select from limit_hold h where h.until > clock)
-    into limit_names, numbers, rates, spans, kept_spans, paused, strict_limits, has_rates
+         count(n.rate) > 0 or exists (select from limit_hold h where h.until > clock), bool_or(n.has_key_numbers) is true
+    into limit_names, numbers, rates, spans, kept_spans, paused, strict_limits, has_rates, has_key_numbers
     from (
       select d.no, d.name, coalesce(r.concurrency, d.concurrency) as concurrency, coalesce(r.rate_max, d.max) as rate,
-             coalesce(r.rate_ms, d.ms) as span, d.ms, r.paused_at is not null as is_paused
+             coalesce(r.rate_ms, d.ms) as span, d.ms, r.paused_at is not null as is_paused, r.has_key_numbers
         from rows from (jsonb_to_recordset(limits -> 'rules') as (name text, concurrency int, max int, ms float8))
              with ordinality as d (name, concurrency, max, ms, no)
         left join limit_rule r on r.name = d.name
     ) n;
-  strict_limits := coalesce(strict_limits, '{}');`;
+  strict_limits := coalesce(strict_limits, '{}');
+  if has_key_numbers then
+    select coalesce(bool_or(${anyKeyOf('n.name', 'true')}), false), has_rates or bool_or(${anyKeyOf('n.name', 'k.rate_max is not null')}) is true
+      into has_key_numbers, has_rates from unnest(limit_names) as n (name);
+  end if;`;
 
 /** Selects one row `(turn)` for each permit that a running job or handler holds. */
 export const PERMITS_IN_USE = `
@@ -392,5 +400,5 @@ export const COUNT_PERMITS = `
   select coalesce(jsonb_object_agg(t.turn, t.jobs) filter (where t.jobs < t.most), '{}'),
          coalesce(jsonb_object(array_agg(t.turn) filter (where t.jobs >= t.most), array_agg(''::text) filter (where t.jobs >= t.most)), '{}')
     into running, full_turns
-    from (select turn, count(*) as jobs, numbers[${limitOf('turn')}] as most
+    from (select turn, count(*) as jobs, ${concurrencyAt('turn')} as most
             from (${PERMITS_IN_USE}) j group by 1 offset 0) t;`;

@@ -16,10 +16,14 @@ import {
   payloadBytes,
   strictHead,
 } from './0014-candidates.js';
+import { concurrencyAt, rateAt } from './0014-permit-rules.js';
 
 /** The columns that are equal in a job and in the row of its key queue, as long as that job is first in the queue. */
 const likeness = (row: string): string =>
   `(${row}.name, ${row}.version, ${row}.lane, ${row}.priority, ${row}.turns, ${row}.rate_turns)`;
+
+/** SQL condition: the key of the queue `l` has no numbers of its own that would need the general search. */
+const HAS_USUAL_NUMBERS = `(${concurrencyAt('l.turns[1]')} = 1 and ${rateAt('coalesce(l.rate_turns[1], l.turns[1])')} is null)`;
 
 const CLAIM_HEADS = `
       with heads as materialized (
@@ -32,7 +36,8 @@ const CLAIM_HEADS = `
                select l.id, l.ctid as line_row, l.head, l.head_row, l.turns, l.rate_turns, l.since,
                       ${levelOf('l.priority', 'l.since')} as level, right(l.turns[1], 1) <> E'\\t' as has_key,
                       -- Unordered jobs of one key can wait in several queues, which would all need the same permit.
-                      l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null as is_strict
+                      l.ordered and cardinality(l.turns) = 1 and l.turns[1] ^@ any (simple_prefixes) and l.resumed_after is null
+                        and (not has_key_numbers or ${HAS_USUAL_NUMBERS}) as is_strict
                  from line l where ${IS_OPEN} order by l.stream, l.due_at, l.head limit n.most
              ) l
              order by l.level desc, l.since, l.head limit want

@@ -1,10 +1,13 @@
 /**
- * Migration 14 makes two changes to limits. When several buckets compete for one limit, the priority and age of their
- * jobs decide which job starts first. And a handler that keeps running after a timeout or cancel can still count
- * against its limits.
+ * Migration 14 changes how jobs with limits are claimed:
  *
- * The migration adds two tables, adds and replaces functions, and rewrites no rows. Its SQL must not change once it is
- * released.
+ * - When several buckets compete for one limit, the priority and age of their jobs decide which job starts first.
+ * - A handler that keeps running after a timeout or cancel can still count against its limits.
+ * - A key of a limit can have its own numbers.
+ * - A job can be reserved for the nodes that know a feature.
+ *
+ * The migration adds tables and columns, adds and replaces functions, and rewrites no rows. Its SQL must not change once
+ * it is released.
  */
 import { ADMISSION } from './0014-admission.js';
 import { carryGrants, type Migration } from './migration.js';
@@ -34,6 +37,7 @@ create table $schema$.contender (
   job_versions integer[] not null,
   declared jsonb not null,
   declared_names text[] not null,
+  features text[],
   aging_ms float8 not null,
   -- The number of free slots that the bucket had after its last admission.
   slots integer not null,
@@ -43,7 +47,23 @@ create table $schema$.contender (
   reserved_until timestamptz
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
 
-${carryGrants(['kept_permit', 'contender'])}
+-- The numbers that were set for one key of a limit. Each takes precedence over the same number of the whole limit.
+create table $schema$.limit_key (
+  turn text collate "C" primary key,
+  concurrency integer check (concurrency > 0),
+  rate_max integer check (rate_max > 0),
+  rate_ms float8 check (rate_ms > 0),
+  constraint limit_key_whole_rate check ((rate_max is null) = (rate_ms is null))
+);
+create index limit_key_rate on $schema$.limit_key (turn) where rate_max is not null;
+
+${carryGrants(['kept_permit', 'contender', 'limit_key'])}
+
+-- True once a key of the limit has had its own numbers. Admissions read "limit_key" only for such limits.
+alter table $schema$.limit_rule add column has_key_numbers boolean not null default false;
+
+-- The features that the node knows. Null for a node of an older release.
+alter table $schema$.node add column features text[];
 `;
 
 export const permits: Migration = {

@@ -19,6 +19,7 @@ import {
   FREE_PERMITS,
   SHARED_VARIABLES,
 } from './0014-candidates.js';
+import { knowsFeaturesOf } from './0014-permit-rules.js';
 
 /**
  * When buckets compete for a limit, their next jobs are ranked to decide which bucket gets a permit. Buckets that can
@@ -77,7 +78,7 @@ export const RANK_AGAINST_RIVALS = `
                id uuid, priority smallint, scheduled_at timestamptz, since timestamptz, fair_at timestamptz, fair_level int,
                goes_first boolean, turns text[], rate_turns text[], name text, version int, lane text)
             -- Ignore jobs that this bucket can run itself. There is no reason to leave a permit for such a job.
-            where (j.lane = lane_name and j.priority = any (priorities) and ${canRun('j')}) is not true order by j.id, r.kind)
+            where (j.lane = lane_name and j.priority = any (priorities) and ${canRun('j')} and ${knowsFeaturesOf('j')}) is not true order by j.id, r.kind)
         ) c window same as (partition by c.priority)
     ),
     ranks as materialized (
@@ -121,6 +122,7 @@ declare
   next_at timestamptz;
   pending_at timestamptz;
 begin
+  features := rival.features;
   select min(l.due_at) into next_at from (${firstKeyQueues('true')}) l;
   if next_at is null then return null; end if;
   if next_at > clock then return '[]'; end if;
@@ -146,9 +148,9 @@ export const REGISTER = `
      and (select n.grace_ms > 0 from bucket b join node n on n.id = b.node_id where b.id = bucket_id) then
     delete from contender c where c.bucket = any (array(
       select o.bucket from contender o where (select true from bucket b where b.id = o.bucket) is null order by o.bucket));
-    insert into contender as c (bucket, kind, lane, ranks, job_names, job_versions, declared, declared_names, aging_ms, slots)
-    values (bucket_id, hashtextextended(row(lane_name, priorities, handlers, versions, limits, boost_ms)::text, 0),
-            lane_name, priorities, handlers, versions, limits, limit_names, boost_ms, 0)
+    insert into contender as c (bucket, kind, lane, ranks, job_names, job_versions, declared, declared_names, features, aging_ms, slots)
+    values (bucket_id, hashtextextended(row(lane_name, priorities, handlers, versions, limits, features, boost_ms)::text, 0),
+            lane_name, priorities, handlers, versions, limits, limit_names, features, boost_ms, 0)
     returning c.* into own;
   end if;
   has_rivals := own.bucket is not null and (select true from (${ACTIVE_RIVALS}) c limit 1) is true;`;

@@ -7,6 +7,7 @@
  * The function does not reuse the statements of `admit`, because starting them costs more than the claim itself.
  */
 import { canRun, PERMITS_IN_USE } from './0014-candidates.js';
+import { featuresOf, isForDebounce, knowsFeaturesOf } from './0014-permit-rules.js';
 import { ACTIVE_RIVALS } from './0014-rivals.js';
 
 /**
@@ -16,14 +17,15 @@ import { ACTIVE_RIVALS } from './0014-rivals.js';
 const APPLY_RULE = `
       limit_name := rule ->> 'name';
       shared_turn := limit_name || E'\\t';
-      select r.concurrency, r.rate_max, r.rate_ms, r.paused_at into override from limit_rule r where r.name = limit_name;
+      select r.concurrency, r.rate_max, r.rate_ms, r.paused_at, r.has_key_numbers into override from limit_rule r where r.name = limit_name;
       continue streams when override.paused_at is not null;
 
       most := coalesce(override.concurrency, (rule ->> 'concurrency')::int);
-      if most is not null and limit_name <> all (counted_limits) then
+      if (most is not null or override.has_key_numbers) and limit_name <> all (counted_limits) then
         counted_limits := counted_limits || limit_name;
         select full_turns || coalesce(jsonb_object_agg(t.turn, true), '{}') into full_turns
-          from (select turn from (${PERMITS_IN_USE}) p where starts_with(turn, shared_turn) group by turn having count(*) >= most) t;
+          from (select turn from (${PERMITS_IN_USE}) p where starts_with(turn, shared_turn) group by turn
+                having count(*) >= coalesce(case when override.has_key_numbers then (key_numbers(turn)).concurrency end, most)) t;
       end if;
       continue streams when (use -> 'shared')::boolean and full_turns ? shared_turn;
 
@@ -51,11 +53,13 @@ declare
   queue record;
   own contender;
   limit_names text[];
+  features text[];
   use jsonb;
   rule jsonb;
   override record;
   limit_name text;
   shared_turn text;
+  first_turn text;
   most integer;
   counted_limits text[] := '{}';
   full_turns jsonb := '{}';
@@ -80,6 +84,8 @@ begin
     if own.bucket is null then
       select c.* into own from contender c where c.bucket = bucket_id;
       limit_names := own.declared_names;
+      features := own.features;
+      if own.bucket is null then select ${featuresOf('b')} into features from bucket b where b.id = bucket_id; end if;
       -- Only an admission answers an offer, keeps slots reserved, and tells rivals the number of free slots.
       if own.slots = 0 or own.offered_at is not null or own.reserved_until > clock then return 0; end if;
       if own.slots <> greatest(free, 1) then
@@ -95,8 +101,17 @@ begin
 ${APPLY_RULE}
     end loop;
 
-    select l.due_at into free_at from line l
-     where l.stream = last_stream and ${canRun('l')} and (l.due_at > clock or not full_turns ?| l.turns) order by l.stream, l.due_at limit 1;
+    loop
+      select l.due_at, l.turns[1] into free_at, first_turn from line l
+       where l.stream = last_stream and ${canRun('l')} and ${knowsFeaturesOf('l')} and (l.due_at > clock or not full_turns ?| l.turns)
+       order by l.stream, l.due_at limit 1;
+      -- The limit of a debounced job applies even if the node does not declare it.
+      limit_name := split_part(first_turn, E'\\t', 1);
+      exit when (free_at <= clock and ${isForDebounce('first_turn')} and limit_name <> all (counted_limits)) is not true;
+      counted_limits := counted_limits || limit_name;
+      select full_turns || coalesce(jsonb_object_agg(turn, true), '{}') into full_turns
+        from (${PERMITS_IN_USE}) p where starts_with(turn, limit_name || E'\\t');
+    end loop;
     if free_at <= clock then return 0; end if;
     next_at := least(next_at, free_at);
   end loop;

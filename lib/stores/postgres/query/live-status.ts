@@ -3,12 +3,13 @@
  * fragments. The shown status differs from the stored status in two cases:
  *
  * - A job with limits is stored as waiting as soon as it is enqueued, so that ordinary claims skip it. The job is shown
- *   as `pending` until it is due.
+ *   as `pending` until it is due. A job that is only reserved for the nodes that know a feature stays `pending`.
  * - A suspended job, such as one that sleeps, is stored like a job that is due later. The job is shown as `waiting`
  *   until its signal arrives, its child jobs finish or its timer expires.
  */
 import { LIVE_STATUSES } from '../../../jobs/job-status.js';
 import { STATUS } from '../job-codes.js';
+import { isForFeature } from '../migrations/0014-permit-rules.js';
 
 /**
  * Returns SQL for the store's time at the start of the statement. `offset` is the placeholder of the clock offset.
@@ -25,21 +26,21 @@ export const isAtWait = (j: string, now: string): string =>
   `(${j}.waits is true and ${j}.status in (${STATUS.pending}, ${STATUS.waiting}) and ${j}.scheduled_at > ${now})`;
 
 /**
- * Returns an SQL condition that is true if the job `j` has limits but is not due yet, so no limit is delaying it. Use
- * this for a job that is stored as waiting. The condition is never null.
+ * Returns an SQL condition that is true if no limit is delaying the job `j`, because the job is not due yet or is only
+ * reserved. Use this for a job that is stored as waiting. The condition is never null.
  */
-const isNotDueYet = (j: string, now: string): string =>
-  `(${j}.line is not null and ${j}.scheduled_at > ${now})`;
+const isFreeOfLimits = (j: string, now: string): string =>
+  `(${j}.line is not null and (${j}.scheduled_at > ${now} or ${isForFeature(`${j}.turns[1]`)} is true))`;
 
 /** Returns an SQL condition that is true if the live job `j` waits for a limit. */
 export const isWaiting = (j: string, now: string): string =>
-  `(${j}.status = ${STATUS.waiting} and not ${isNotDueYet(j, now)})`;
+  `(${j}.status = ${STATUS.waiting} and not ${isFreeOfLimits(j, now)})`;
 
 const NAMES = `(array[${LIVE_STATUSES.map((status) => `'${status}'`).join(', ')}])`;
 
 /** Returns SQL for the status that users see for the live job `j`, as a string. */
 export const liveStatus = (j: string, now: string): string =>
-  `case when ${isAtWait(j, now)} then 'waiting' when ${j}.status = ${STATUS.waiting} and ${isNotDueYet(j, now)} then 'pending'
+  `case when ${isAtWait(j, now)} then 'waiting' when ${j}.status = ${STATUS.waiting} and ${isFreeOfLimits(j, now)} then 'pending'
         else ${NAMES}[${j}.status + 1] end`;
 
 /**

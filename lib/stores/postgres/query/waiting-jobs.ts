@@ -16,7 +16,7 @@ import {
 import { NEVER_DUE } from '../exchange/settle.js';
 import {
   blockerOf,
-  concurrencyOf,
+  concurrencyOfKey,
   freeTimes,
   frontOf,
   limitOfTurn,
@@ -25,6 +25,7 @@ import {
 } from '../limits/limit-facts.js';
 import { decodeTurns, LINE_ORDERS } from '../limits/stored-turns.js';
 import { placeOf } from '../migrations/0010-limits.js';
+import { isForDebounce } from '../migrations/0014-permit-rules.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { askedAt, isAtWait } from './live-status.js';
 import { LINE_ORDER } from '../job-codes.js';
@@ -51,9 +52,10 @@ select json_strip_nulls(to_json(f))::text as facts from (
   select a.id, a.line_order, a.turns, a.rate_turns, front.*,
          case when a.line_order = ${LINE_ORDER.held} then ${blockerOf(schema, 'a.line')} end as "blockedBy",
          (select json_agg((select to_jsonb(s) || coalesce((select turns from held) -> t.turn, '{}') from (
-                    select ${concurrencyOf('r')} as concurrency, r.paused_at is not null as paused,
+                    select ${concurrencyOfKey(schema, 'r', 't.turn')} as concurrency, r.paused_at is not null as paused,
                            ${freeTimes(schema, 'r', ['t.turn', 't.rate_turn'], NOW)}
-                      from ${schema}.limit_rule r where r.name = ${limitOfTurn('t.turn')}) s) order by t.no)
+                      from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfTurn('t.turn')}
+                     where r.name is not null or ${isForDebounce('t.turn')}) s) order by t.no)
             from unnest(a.turns, coalesce(a.rate_turns, a.turns)) with ordinality as t (turn, rate_turn, no)) as limits
     from asked a cross join lateral (
       select coalesce(array_agg(q.id order by q.place, q.id), '{}') as ahead,

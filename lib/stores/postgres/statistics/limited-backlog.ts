@@ -17,11 +17,13 @@ import {
   heldUntil,
   holdTurnOf,
   limitOfTurn,
+  ofKey,
   rateMaxOf,
   rateMsOf,
   turnHolders,
 } from '../limits/limit-facts.js';
 import { placeOf, standsInLine } from '../migrations/0010-limits.js';
+import { isForDebounce } from '../migrations/0014-permit-rules.js';
 import { askedAt } from '../query/live-status.js';
 import type { RunQuery, PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
@@ -117,6 +119,10 @@ const selectFronts: MakeStatement = (schema) => {
   const nextKeyQueue = (which: string): string => `
     select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j where ${standsInLine('j')} and ${which}
      order by j.line, ${placeOf('j')}, j.id limit 1`;
+  const ownNumber = (turn: string, column: Parameters<typeof ofKey>[2]): string =>
+    `case when ${ruleOf(turn, 'hasKeyNumbers', 'boolean')} then ${ofKey(schema, turn, column)} end`;
+  const concurrency = (turn: string): string =>
+    `coalesce(${ownNumber(turn, 'concurrency')}, ${ruleOf(turn, 'concurrency')}, case when ${isForDebounce(turn)} then 1 end)`;
   const isStopped = `exists (
     select from unnest(q.turns, q.rate_turns) as t (turn, rate_turn)
      where ${ruleOf('t.turn', 'paused', 'boolean')}
@@ -125,7 +131,8 @@ const selectFronts: MakeStatement = (schema) => {
     text: `
 with recursive rules as materialized (
   select $5::jsonb || coalesce(jsonb_object_agg(r.name, jsonb_build_object(
-           'concurrency', ${concurrencyOf('r')}, 'max', ${rateMaxOf('r')}, 'ms', ${rateMsOf('r')}, 'paused', r.paused_at is not null)), '{}') as by_name,
+           'concurrency', ${concurrencyOf('r')}, 'max', ${rateMaxOf('r')}, 'ms', ${rateMsOf('r')}, 'paused', r.paused_at is not null,
+           'hasKeyNumbers', r.has_key_numbers)), '{}') as by_name,
          exists (select from ${schema}.limit_hold h where h.until > ${NOW}) as has_holds
     from ${schema}.limit_rule r
 ),
@@ -137,7 +144,7 @@ sample as (
 lines as materialized (
   -- An ordered job whose limit nobody has declared was enqueued under a limit of 1.
   select line, sum(old) as oldest_jobs, max(line_order) = ${LINE_ORDER.held} as may_be_blocked,
-         bool_or(line_order > ${LINE_ORDER.none} and coalesce(${ruleOf('turn', 'concurrency')}, 1) = 1) as is_strict
+         bool_or(line_order > ${LINE_ORDER.none} and coalesce(${concurrency('u.turn')}, 1) = 1) as is_strict
     from (select j.*, 1 as old from json_to_recordset($2::json) as s (lane text, priority smallint) cross join lateral (
             select j.line, j.line_order, j.turns[1] as turn from ${schema}.job j
              where ${WAITING} and j.lane = s.lane and j.priority = s.priority and j.scheduled_at <= ${NOW}
@@ -165,14 +172,14 @@ fronts as materialized (
        where q.status = ${STATUS.waiting} and q.scheduled_at <= ${NOW} group by 1, 2, 3, 4, 5) q
 ),
 free (permit, jobs) as (
-  select 'c' || turn, ${ruleOf('turn', 'concurrency')} - sum(taken)
+  select 'c' || turn, ${concurrency('t.turn')} - sum(taken)
     from (select unnest(turns) collate "C" as turn, 0 as taken from fronts where ready > 0
           union all select unnest(j.turns), 1 from (${turnHolders(schema, NOW)}) j) t
    group by turn having min(taken) = 0
   union all
   select 'r' || turn, case when (select true from ${schema}.limit_start s where s.turn = t.turn order by s.turn, s.last_no limit 1)
-                           then (select room from ${schema}.rate_room(turn, max, ${ruleOf('turn', 'ms', 'float8')}, ${NOW})) else max end
-    from (select turn, ${ruleOf('turn', 'max')} as max
+                           then (select room from ${schema}.rate_room(turn, max, coalesce(${ownNumber('t.turn', 'rate_ms')}, ${ruleOf('turn', 'ms', 'float8')}), ${NOW})) else max end
+    from (select turn, coalesce(${ownNumber('t.turn', 'rate_max')}, ${ruleOf('turn', 'max')}) as max
             from (select distinct unnest(rate_turns) collate "C" as turn from fronts where ready > 0) t offset 0) t
    where max is not null
 )
