@@ -23,7 +23,7 @@ export type {
 export type { EmbeddedDatabaseOptions, RatchetConnectionOptions } from './stores/postgres/options.js';
 export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
-export type { AnyTransaction, TransactionHandles } from './jobs/transaction-types.js';
+export type { AnyTransaction, RatchetTypes, TransactionHandles } from './jobs/transaction-types.js';
 export type {
   HandlerTransactionOptions,
   HandlerTransactionSource,
@@ -34,6 +34,7 @@ export { fromKysely } from './stores/postgres/clients/kysely.js';
 export { fromMikroOrm } from './stores/postgres/clients/mikro-orm.js';
 export { fromPg } from './stores/postgres/clients/pg.js';
 export { fromPrisma, type PrismaTransactionOptions } from './stores/postgres/clients/prisma.js';
+export { fromSequelize } from './stores/postgres/clients/sequelize.js';
 export { type Redact, type RedactContext, redactSecrets } from './support/logging/redact-secrets.js';
 
 export { Job, OnJobFailure } from './nest/handlers/job.decorator.js';
@@ -49,6 +50,16 @@ export {
   type RecurringPayloadOptions,
 } from './nest/handlers/recurring.decorator.js';
 export type { Backoff, ResolvedBackoff } from './jobs/backoff.js';
+export {
+  ChunkContext,
+  type ChunkDecorator,
+  type ChunkItem,
+  type ChunkKey,
+  type ChunkOptions,
+} from './jobs/chunks.js';
+export type { DebounceOptions, DebounceTimes } from './jobs/debounce.js';
+export type { FailedAttempt, HookContext, JobContextHooks, JobErrorHook } from './jobs/job-hooks.js';
+export type { JobTags } from './jobs/job-tags.js';
 export type { RetryOptions } from './jobs/retry-option.js';
 export { defineJob } from './jobs/define-job.js';
 export {

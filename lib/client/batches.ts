@@ -33,6 +33,7 @@ import type { NewBatch, StepStore } from '../store/step-store.js';
 import type { WaitGraph } from '../store/wait-graph.js';
 import { realTime, sleep } from '../support/timing/clock.js';
 import { refuseHeldQueues } from './held-queues.js';
+import { inherit, type JobOrigin } from './job-completer.js';
 import { type JobMaker, submitTraced } from './job-maker.js';
 import type { Waker } from './waker.js';
 
@@ -56,6 +57,7 @@ const SHARED_OPTIONS = [
   'backoff',
   'retry',
   'timeout',
+  'expiresIn',
   'metadata',
   'limitKey',
 ];
@@ -76,6 +78,7 @@ interface BatchRequest extends Pick<NewBatch, 'maxFailures' | 'failsFast'> {
   readonly definition: JobDefinition;
   readonly payloads: BatchPayloads<unknown>;
   readonly options: object;
+  readonly origin?: JobOrigin | undefined;
   readonly transaction: unknown;
 }
 
@@ -93,7 +96,8 @@ export class Batches implements ChildBatches {
    */
   async enqueue(definition: JobDefinition, payloads: unknown, options: unknown): Promise<BatchHandle> {
     const given = readBatchRequest('enqueueBatch', definition, payloads, options, ['transaction']);
-    const request = { ...given, transaction: this.parts.intake.pin(given.transaction) ?? given.transaction };
+    const transaction = this.parts.intake.pin(given.transaction) ?? given.transaction;
+    const request = { ...given, transaction, origin: this.parts.maker.originOf(definition) };
     const id = newBatchId();
     try {
       await this.#send(id, request, undefined, () => false);
@@ -111,14 +115,18 @@ export class Batches implements ChildBatches {
     options: unknown,
   ): ReturnType<ChildBatches['prepare']> {
     const request = readBatchRequest(call, definition, payloads, options, []);
+    // The context is captured now, because the returned function may be called outside the handler's async context.
+    const captured = this.parts.maker.originOf(definition);
     return (id, parent, isOver) =>
-      this.#send(id, request, parent, isOver).catch((error: unknown) => {
-        // Throw the underlying database error, so that the parent job treats it like any other database outage. The
-        // parent's next execution reads how many jobs were saved, and continues from there.
-        throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
-          ? error.cause
-          : error;
-      });
+      this.#send(id, { ...request, origin: inherit(captured, parent.extras) }, parent, isOver).catch(
+        (error: unknown) => {
+          // Throw the underlying database error, so that the parent job treats it like any other database outage. The
+          // parent's next execution reads how many jobs were saved, and continues from there.
+          throw error instanceof EnqueueInDoubtError || error instanceof EnqueueConflictError
+            ? error.cause
+            : error;
+        },
+      );
   }
 
   async stop(id: string): Promise<boolean> {
@@ -224,6 +232,7 @@ export class Batches implements ChildBatches {
     const made = await maker.makeMany(request.definition, items, request.options, {
       first: from,
       calledAtMs: request.calledAtMs,
+      origin: request.origin,
       idOf: (index) => childId(id, index),
     });
     if (parent) await refuseHeldQueues(this.parts.waitGraph, parent, made, request.call);
@@ -357,6 +366,11 @@ function readBatchRequest(
     };
   };
   const failurePolicy = readStepInput(call, 'options', given, read);
+  if ((definition as Partial<JobDefinition> | undefined)?.debounce) {
+    const allowed =
+      'cannot be debounced, because a batch needs one job for each payload. Use enqueueMany, or ctx.enqueue.';
+    throw new InvalidStepError(call, 'definition', definition.name, allowed);
+  }
   const all = (given ?? {}) as Record<string, unknown>;
   return {
     call,

@@ -41,7 +41,7 @@ export class SchedulerChildIntake extends ChildIntake {
     requireSaved(definition, options);
     const transaction = transactionOf(definition, options) ?? parent.transaction;
     const validating = andThen(
-      this.maker.make(id, definition, payload, options, ['transaction', 'durability']),
+      this.maker.make(id, definition, payload, options, ['transaction', 'durability'], parent.extras),
       (job): NewJob => ({ ...job, parent: { id: parentId, claimSeq } }),
     );
     const inserted = await submitOneTraced(this.events, validating, (job) =>

@@ -10,7 +10,6 @@ import { uuidv7 } from 'uuidv7';
 import { defined } from '../support/collections/defined.js';
 import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
-import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import {
   accept,
   type Input,
@@ -19,43 +18,38 @@ import {
   readInput,
   type RulesFor,
 } from '../support/input/reader.js';
-import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
+import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import { makeDefinition } from '../jobs/define-job.js';
 import type { EnqueueItemOptions, EnqueueManyItem } from '../jobs/enqueue-options.js';
-import type { FeatureGate } from '../jobs/features.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
+import type { JobExtras } from '../jobs/job-extras.js';
 import { JOB_RULES } from '../jobs/job-rules.js';
-import {
-  decodePayloadNow,
-  encodeMetadata,
-  encodePayload,
-  encodePayloadNow,
-  payloadText,
-} from '../jobs/payload-codec.js';
+import type { AllTags } from '../jobs/job-tags.js';
+import { encodeMetadata, encodePayload, encodePayloadNow, payloadText } from '../jobs/payload-codec.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { readLimitKey } from '../jobs/limits.js';
-import { hasKeyFunction, takesLimitKey, turnsOf } from '../jobs/turns.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { NewJob } from '../store/new-job.js';
+import {
+  type DraftJob,
+  extrasText,
+  JobCompleter,
+  type JobCompleterOptions,
+  type JobOrigin,
+} from './job-completer.js';
 
-export interface JobMakerOptions {
+export interface JobMakerOptions extends JobCompleterOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
   /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
-  /** True if the store does not support limits. Enqueuing a job with limits then throws. */
-  readonly refusesLimits?: boolean;
-  /** The module option `context.capture`. */
-  readonly captureContext?: (() => unknown) | undefined;
-  /** Undefined if the store cannot have nodes of an older release. */
-  readonly features?: FeatureGate | undefined;
 }
 
 /** The fields of a new job that come from the enqueue options and the definition. */
-type EnqueueSettings = Omit<NewJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
+type EnqueueSettings = Omit<DraftJob, 'id' | 'name' | 'version' | 'payload' | 'parent'>;
 type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 
 /**
@@ -70,6 +64,7 @@ const ENQUEUE_RULES = {
   backoff: JOB_RULES.backoff,
   retry: readRetry,
   timeout: JOB_RULES.timeout,
+  expiresIn: JOB_RULES.expiresIn,
   metadata: accept.anything,
   businessKey: JOB_RULES.key,
   onConflict: accept.oneOf(['reject', 'return', 'replace']),
@@ -97,13 +92,18 @@ export class JobMaker {
    */
   readonly #placeholders = new WeakSet<JobDefinition>();
 
-  constructor(private readonly options: JobMakerOptions) {}
+  readonly #completer: JobCompleter;
+
+  constructor(private readonly options: JobMakerOptions) {
+    this.#completer = new JobCompleter(options);
+  }
 
   /**
    * Builds a single job. The result is a promise only if the schema is asynchronous or an argument is invalid, so that
    * the job can usually be sent into a transaction in the same tick. This method never throws, but rejects the promise.
    *
    * @param allow - Further option keys to accept. The caller reads these options separately.
+   * @param parent - For a child job, the extras of its parent.
    */
   make(
     id: string,
@@ -111,15 +111,17 @@ export class JobMaker {
     payload: unknown,
     options: unknown,
     allow: readonly string[],
+    parent?: JobExtras,
   ): MaybePromise<NewJob> {
     const calledAtMs = performance.now();
     try {
       this.#requireDefinition(definition);
       const { name, version } = definition;
       const settings = this.#settings(definition, options, allow);
+      const origin = this.options.captureContext || parent ? this.originOf(definition, parent) : undefined;
       const build = (text: string): MaybePromise<NewJob> => {
         const job = { id, name, version, payload: text, calledAtMs, ...settings };
-        return isLimited(definition, job) ? this.#withPermits(definition, job) : job;
+        return isComplete(definition, job, origin) ? job : this.#complete(definition, job, origin);
       };
       const encoding = encodePayloadNow(definition, payload, this.options.payloadBytes);
       return typeof encoding === 'string' ? build(encoding) : encoding.then(build);
@@ -138,6 +140,24 @@ export class JobMaker {
     return await encodePayload(definition, payload, this.options.payloadBytes);
   }
 
+  /** Captures what a job takes over from its caller and its parent. See `JobCompleter.originOf`. */
+  originOf(definition: JobDefinition, parent?: JobExtras): JobOrigin | undefined {
+    return this.#completer.originOf(nameOf(definition), parent);
+  }
+
+  /**
+   * Captures the caller's context for the jobs of a schedule. Call this before the first `await`. Returns `JobExtras` as
+   * JSON text, or undefined if there is no context.
+   */
+  scheduleExtras(definition: JobDefinition): string | undefined {
+    return extrasText(this.originOf(definition)?.context, {});
+  }
+
+  /** Returns the tags for the jobs of a schedule: the given tags, and those of the definition. */
+  tagsOf(definition: JobDefinition, payloadJson: string, given: readonly string[]): Promise<AllTags> {
+    return this.#completer.tagsOf(definition, payloadJson, given);
+  }
+
   /**
    * Builds the jobs of `enqueueMany`, or one chunk of a batch.
    *
@@ -147,11 +167,17 @@ export class JobMaker {
     definition: JobDefinition,
     items: readonly EnqueueManyItem<unknown>[],
     shared: object | undefined,
-    batch?: { readonly first: number; readonly calledAtMs: number; idOf(index: number): string },
+    batch?: {
+      readonly first: number;
+      readonly calledAtMs: number;
+      readonly origin: JobOrigin | undefined;
+      idOf(index: number): string;
+    },
   ): Promise<NewJob[]> {
     const calledAtMs = batch?.calledAtMs ?? performance.now();
     this.#requireDefinition(definition);
     const { name, version } = definition;
+    const origin = batch ? batch.origin : this.originOf(definition);
     const given = itemsOf(name, items);
     const { payloadBytes } = this.options;
     const common = this.#settings(definition, shared, ['transaction', 'durability']);
@@ -173,7 +199,7 @@ export class JobMaker {
         ? await encodePayload(definition, item.payload, payloadBytes, root)
         : payloadText(definition, item.payload, payloadBytes, root);
       const job = { id, name, version, payload, calledAtMs, ...settings };
-      jobs.push(isLimited(definition, job) ? await this.#withPermits(definition, job) : job);
+      jobs.push(isComplete(definition, job, origin) ? job : await this.#complete(definition, job, origin));
       if (index % JOBS_PER_TICK === JOBS_PER_TICK - 1) await new Promise(setImmediate);
     }
     return jobs;
@@ -201,22 +227,8 @@ export class JobMaker {
     }
   }
 
-  /**
-   * Adds the permits that the job needs (`turns`). The payload is decoded first, so that the key functions of the
-   * limits see the same value as the handler.
-   */
-  #withPermits(definition: JobDefinition, job: NewJob): MaybePromise<NewJob> {
-    const { name, limitKey } = job;
-    if (this.options.refusesLimits) throw new LimitsUnsupportedError(name);
-    if (this.#placeholders.has(definition)) return job;
-    if (limitKey !== undefined && !takesLimitKey(definition)) {
-      const allowed =
-        'cannot be used for this job. The job needs its own concurrency or rateLimit, or a limit with a key function.';
-      throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, allowed);
-    }
-    const needsPayload = limitKey === undefined && hasKeyFunction(definition);
-    const decoding = needsPayload ? decodePayloadNow(definition, JSON.parse(job.payload)) : undefined;
-    return andThen(decoding, (payload) => ({ ...job, limits: turnsOf(definition, payload, limitKey) }));
+  #complete(definition: JobDefinition, job: DraftJob, origin: JobOrigin | undefined): MaybePromise<NewJob> {
+    return this.#completer.complete(definition, job, origin, !this.#placeholders.has(definition));
   }
 
   #requireDefinition(definition: unknown): asserts definition is JobDefinition {
@@ -247,20 +259,22 @@ export class JobMaker {
     const prefix = path ? `${path}.` : '';
     const read = (input: Input): EnqueueSettings => {
       const given = input.fields(ENQUEUE_RULES, { also: allow });
-      const { delay, timeout, retry, metadata, idempotencyKey, ...sameName } = given;
+      const { delay, timeout, expiresIn, retry, metadata, idempotencyKey, ...sameName } = given;
       if (given.runAt && delay !== undefined)
         input.at('runAt').refuse('cannot be combined with delay. Pass only one of them.');
       if (given.onConflict && !given.businessKey) input.at('onConflict').refuse('needs a businessKey.');
+      if (definition.debounce) refuseForDebounce(input, given);
       // `Object.assign` is faster than a spread here, because V8 is slow to add keys to an object that a spread has
       // cloned.
       const settings: Mutable<EnqueueSettings> = Object.assign({}, defaults, sameName, retry);
       if (delay) settings.delayMs = delay;
       if (timeout) settings.timeoutMs = timeout;
+      if (expiresIn) settings.expiresInMs = expiresIn;
       if (metadata !== undefined)
         settings.metadata = encodeMetadata(definition.name, metadata, `${prefix}metadata`);
       if (idempotencyKey) {
-        const { key, expiresIn = this.options.idempotencyExpiryMs } = idempotencyKey;
-        settings.idempotencyKey = { key, expiresInMs: expiresIn };
+        const { key, expiresIn: expiresInMs = this.options.idempotencyExpiryMs } = idempotencyKey;
+        settings.idempotencyKey = { key, expiresInMs };
       }
       return settings;
     };
@@ -281,8 +295,30 @@ export class JobMaker {
   }
 }
 
-function isLimited({ limits }: JobDefinition, { limitKey }: NewJob): boolean {
-  return limits !== undefined || limitKey !== undefined;
+/** True if the job needs nothing from `JobCompleter`. */
+function isComplete(definition: JobDefinition, job: DraftJob, origin: JobOrigin | undefined): boolean {
+  return !(
+    origin ??
+    definition.limits ??
+    definition.tags ??
+    definition.expiresInMs ??
+    job.limitKey ??
+    job.expiresInMs
+  );
+}
+
+/** Rejects the options that would contradict the merging of a debounced definition's calls. */
+function refuseForDebounce(input: Input, given: Partial<Record<keyof typeof ENQUEUE_RULES, unknown>>): void {
+  if (given.businessKey !== undefined)
+    input
+      .at('businessKey')
+      .refuse('cannot be combined with debounce, which has its own key. Remove businessKey.');
+  for (const option of ['delay', 'runAt'] as const) {
+    if (given[option] !== undefined)
+      input
+        .at(option)
+        .refuse(`cannot be combined with debounce, which decides when the job is due. Remove ${option}.`);
+  }
 }
 
 function enqueueRefusal(jobName: string): InputRefusal {
@@ -405,16 +441,20 @@ export function requireSaved(definition: JobDefinition, options: unknown): void 
 }
 
 /**
- * Rejects buffered jobs that have a business key or an idempotency key. Only the database knows whether a key is taken,
- * and a buffered call does not wait for the database.
+ * Rejects buffered jobs that have a business key, an idempotency key or a `debounce` key. Only the database knows
+ * whether a key is taken, and a buffered call does not wait for the database.
  *
  * @throws InvalidEnqueueOptionError for the first job that has a key.
  */
 export function requireKeyless(jobs: readonly NewJob[]): readonly NewJob[] {
-  for (const [index, { name, businessKey, idempotencyKey }] of jobs.entries()) {
-    const key = businessKey === undefined ? idempotencyKey && 'idempotencyKey' : 'businessKey';
+  for (const [index, { name, businessKey, idempotencyKey, debounce }] of jobs.entries()) {
+    const key = debounce
+      ? 'debounce'
+      : businessKey === undefined
+        ? idempotencyKey && 'idempotencyKey'
+        : 'businessKey';
     if (!key) continue;
-    const where = jobs.length > 1 ? `${key} of items[${index}]` : key;
+    const where = jobs.length > 1 && !debounce ? `${key} of items[${index}]` : key;
     throw new InvalidEnqueueOptionError(
       name,
       'durability',

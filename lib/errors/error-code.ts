@@ -34,13 +34,17 @@ export type RatchetErrorCode =
         typeof subpath
     >
   // The classes with the following codes are declared outside the files imported above.
+  | 'CONTEXT_RUN_FAILED'
   | 'EXECUTION_ENDED'
+  | 'INVALID_CHUNK_KEY'
+  | 'JOB_EXPIRED'
   | 'LAZY_VALUE'
+  | 'NEEDS_CHUNK_ITEM'
   | 'STEPS_TOO_LARGE'
   | 'STORE_FAULT'
   | 'STORE_UNSUPPORTED'
   | 'WAIT_IN_TRANSACTION'
-  | `TESTING_${'ENDLESS_DRAIN' | 'INVALID_TRAVEL' | 'NEEDS_DATABASE' | 'NO_TESTER' | 'NOTHING_DUE'}`;
+  | `TESTING_${'ENDLESS_DRAIN' | 'INVALID_TRAVEL' | 'NEEDS_DATABASE' | 'NO_TESTER' | 'NOT_SUPPLIED' | 'NOTHING_DUE'}`;
 
 type CodesIn<Exports> = {
   [Name in keyof Exports]: Exports[Name] extends { readonly prototype: infer Instance }

@@ -6,9 +6,12 @@ import type { StandardSchemaV1 } from '@standard-schema/spec';
 import { InvalidJobDefinitionError } from '../errors/handler-errors.js';
 import { accept, type Input, type InputRefusal, readInput, type RulesFor } from '../support/input/reader.js';
 import { DURATION_FORMS } from '../support/input/values.js';
+import { debounceLimit, readDebounce } from './debounce.js';
 import { isResultType, type JobDefinition, type JobPolicyWithSchema } from './job-definition.js';
 import { JOB_LIMITS, JOB_RULES } from './job-rules.js';
+import { readJobTags } from './job-tags.js';
 import type { IfJson } from './json-payload.js';
+import { jsonText } from './json-writer.js';
 import {
   areSameLimit,
   LIMIT_POLICY_RULES,
@@ -33,6 +36,8 @@ const POLICY_RULES = {
   retry: readRetry,
   timeout: accept.durationIn(1, Infinity, `a positive duration of at most 100 years (${DURATION_FORMS})`),
   expiresIn: JOB_RULES.expiresIn,
+  debounce: readDebounce,
+  tags: readJobTags,
   history: accept.nullOr(accept.oneOf(['keep', 'drop'], "'keep' or 'drop'")),
   keepLogs: accept.flag,
   ...LIMIT_POLICY_RULES,
@@ -90,6 +95,13 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
         .refuse('needs a version above 1. Version 1 has no older payloads, so upcast would never be called.');
     }
     const limits = limitsOf(input, limitOf(name, policy), policy.limits ?? []);
+    const { debounce, tags } = policy;
+    if (debounce && limits.some(({ concurrency }) => concurrency?.order === 'held')) {
+      input
+        .at('debounce')
+        .refuse("cannot be combined with a limit that has onFailure: 'hold'. Remove one of the two options.");
+    }
+    if (debounce) limits.unshift(debounceLimit(name, debounce.key) as LimitDefinition);
     return Object.freeze({
       name,
       version,
@@ -99,6 +111,10 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       backoff: backoff && Object.freeze(backoff),
       timeoutMs: policy.timeout,
       ...(policy.expiresIn !== undefined && { expiresInMs: policy.expiresIn }),
+      ...(debounce && {
+        debounce: Object.freeze({ periodMs: debounce.periodMs, maxWaitMs: debounce.maxWaitMs }),
+      }),
+      ...(tags && { tags }),
       history: policy.history ?? 'keep',
       keepLogs: policy.keepLogs,
       ...(limits.length > 0 && { limits: Object.freeze(limits) }),
@@ -175,6 +191,11 @@ export function differingKey(first: JobDefinition, other: JobDefinition): keyof 
   ] as const;
   const key = keys.find((candidate) => first[candidate] !== other[candidate]);
   if (key) return key;
+  if (jsonText(first.debounce ?? null) !== jsonText(other.debounce ?? null)) return 'debounce';
+  // Two functions cannot be compared, so they count as equal, like the key functions of limits.
+  const tagsText = ({ tags = [] }: JobDefinition): string =>
+    typeof tags === 'function' ? '' : jsonText(tags);
+  if (tagsText(first) !== tagsText(other)) return 'tags';
   const [limits, others] = [first.limits ?? [], other.limits ?? []];
   const hasTwin = (limit: LimitDefinition): boolean =>
     others.some((twin) => twin.name === limit.name && areSameLimit(twin, limit));

@@ -58,6 +58,12 @@ export interface EnqueueOverrides extends PlainAttributes, WithRetry {
    * The longest time that one execution may run. @defaultValue the definition's `timeout` at the time of the execution
    */
   timeout?: Duration | undefined;
+  /**
+   * How long after its first due time the job may still start. A job that is too old fails with the code `JOB_EXPIRED`.
+   *
+   * @defaultValue the definition's `expiresIn` at the time of each attempt
+   */
+  expiresIn?: Duration | undefined;
   /** JSON that is stored with the job, at most 16 kB. The handler reads it from `ctx.metadata`. */
   metadata?: unknown;
   /**
@@ -204,8 +210,8 @@ export interface JobHandle<Result = unknown> {
   /** The id of the job, a UUIDv7. If `created` is false, this is the id of the existing job. */
   readonly id: string;
   /**
-   * False if no new job was created. That happens if the idempotency key was already used, or if another job holds the
-   * business key and `onConflict` is `'return'`.
+   * False if no new job was created. That happens if the idempotency key was already used, if another job holds the
+   * business key and `onConflict` is `'return'`, or if a debounced call was merged into a waiting job.
    */
   readonly created: boolean;
   /**

@@ -4,13 +4,20 @@
  */
 import type { LoggerService } from '@nestjs/common';
 import type { StandardSchemaV1 } from '@standard-schema/spec';
-import type { AnyTransaction, EntityManager } from './transaction-types.js';
+import type {
+  AnyTransaction,
+  DeclaredTransaction,
+  EntityManager,
+  TransactionField,
+} from './transaction-types.js';
 import { LimitNotFoundError } from '../errors/limit-errors.js';
 import { StepsUnsupportedError } from '../errors/step-errors.js';
 import type { Duration } from '../support/input/values.js';
 import type { Backoff, ResolvedBackoff } from './backoff.js';
 import type { BatchOptions, BatchPayloads, BatchResult } from './batches.js';
+import type { DebounceOptions, DebounceTimes } from './debounce.js';
 import type { ChildEnqueueOptions, EnqueueArgs, JobHandle } from './enqueue-options.js';
+import type { JobTags } from './job-tags.js';
 import type { Observed } from './lazy-values.js';
 import type { JobLimit, LimitDefinition, LimitPolicy } from './limits.js';
 import type { JobPriority } from './priority.js';
@@ -63,6 +70,22 @@ export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Pay
    * @defaultValue none: jobs never expire
    */
   expiresIn?: Duration | undefined;
+  /**
+   * Merges the calls of `enqueue` that have the same key into one job, which runs with the last payload. The jobs of a
+   * key never run at the same time. While one runs, further calls are merged into the next job.
+   *
+   * @example
+   * defineJob<{ id: string }>('document.index', { debounce: { key: ({ id }) => id, period: '30s', maxWait: '5m' } });
+   */
+  debounce?: DebounceOptions<Payload> | undefined;
+  /**
+   * Tags for every job of this definition, or a function that derives them from the payload. They are added to the
+   * `tags` of the call. The job passes them on to its children, and to their children.
+   *
+   * @example
+   * defineJob<{ tenant: string }>('report.build', { tags: ({ tenant }) => [`tenant:${tenant}`] });
+   */
+  tags?: JobTags<Payload> | undefined;
   /**
    * With `'drop'`, a job that succeeds is deleted with its result, instead of being kept in the history.
    *
@@ -139,6 +162,9 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly timeoutMs: number | undefined;
   /** How long after its first due time a job may still start. Undefined if the jobs never expire. */
   readonly expiresInMs?: number | undefined;
+  /** Undefined if the jobs are not debounced. */
+  readonly debounce?: DebounceTimes | undefined;
+  readonly tags?: JobTags | undefined;
   readonly history: 'keep' | 'drop';
   /** Whether the lines of `ctx.logger` are stored with the job. If undefined, the module option `keepLogs` applies. */
   readonly keepLogs?: boolean | undefined;
@@ -293,7 +319,7 @@ export abstract class JobContext<out P = unknown> {
    *   compensate: ({ id }) => payments.refund(id),
    * });
    */
-  step<Result, Transaction = EntityManager>(
+  step<Result, Transaction = DeclaredTransaction>(
     name: string,
     run: (
       step: TransactionalStepContext<Transaction>,
@@ -422,6 +448,7 @@ function noSteps(method: string): Promise<never> {
  *
  * @typeParam P - The payload that the handler receives.
  */
+// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging -- see the interface below
 export abstract class TransactionalJobContext<out P = unknown> extends JobContext<P> {
   /**
    * The `EntityManager` of the transaction that also commits the job's outcome. The manager is valid until the handler
@@ -429,22 +456,23 @@ export abstract class TransactionalJobContext<out P = unknown> extends JobContex
    * `manager.transaction(…)` for a nested transaction.
    */
   abstract readonly manager: EntityManager;
-  /**
-   * The handler's transaction. This is the same object as `manager`, unless the module option `handlerTransactions`
-   * selects another database client. Use {@link JobTransactionContext} to give it a type.
-   */
-  // This field is optional, so that apps' existing contexts without the field still compile.
-  declare readonly transaction?: unknown;
 }
+
+// This interface adds the field `transaction`, because a class cannot make a field optional on a condition.
+// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging, @typescript-eslint/no-empty-object-type, @typescript-eslint/no-unused-vars
+export interface TransactionalJobContext<out P = unknown> extends TransactionField {}
 
 /**
  * The context of a transactional handler for any database client. For TypeORM, see {@link TransactionalJobContext}.
  *
  * @typeParam Transaction - The transaction type of the client in the module option `handlerTransactions`. Ratchet does
- * not check that the two match.
+ * not check that the two match. The default is the type that the app has declared in `RatchetTypes`.
  * @typeParam P - The payload that the handler receives.
  */
-export abstract class JobTransactionContext<out Transaction, out P = unknown> extends JobContext<P> {
+export abstract class JobTransactionContext<
+  out Transaction = DeclaredTransaction,
+  out P = unknown,
+> extends JobContext<P> {
   /**
    * The transaction that also commits the job's outcome. The transaction is valid until the handler ends, so await
    * every query. Do not commit or roll back yourself, because Ratchet ends the transaction.
@@ -495,9 +523,9 @@ export function isResultType(value: unknown): boolean {
 export type ContextFor<T, P> = [T] extends [Transactional] ? TransactionalJobContext<P> : JobContext<P>;
 
 /**
- * The context type against which the compiler checks a `@Job` handler. Its `transaction` has the type `never`, so that
- * the handler can declare any transaction type.
+ * The context type against which the compiler checks a `@Job` handler. Unless the app has declared its transaction type,
+ * `transaction` has the type `never`, so that the handler can declare any transaction type.
  */
 export type OfferedContext<T, P> = [T] extends [Transactional]
-  ? ContextFor<T, P> & { readonly transaction: never }
+  ? ContextFor<T, P> & { readonly transaction: DeclaredTransaction<never> }
   : JobContext<P>;

@@ -24,6 +24,9 @@ export const JOB_LIMITS = Object.freeze({
   version: 2_147_483_647,
 });
 
+/** The hidden limit of a debounced definition has the name of the job, followed by this suffix. */
+export const DEBOUNCE_SUFFIX = '#debounce';
+
 /** The validation rules for the settings that definitions, enqueue options, schedules and filters share. */
 export const JOB_RULES = {
   lane: accept.text(JOB_LIMITS.laneLength),

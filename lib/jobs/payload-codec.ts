@@ -15,6 +15,7 @@ import {
 } from '../errors/enqueue-errors.js';
 import { andThen, isThenable, type MaybePromise } from '../support/timing/maybe-promise.js';
 import type { JobDefinition } from './job-definition.js';
+import { EXTRAS_KEY } from './job-extras.js';
 import { JOB_LIMITS } from './job-rules.js';
 import { JsonFault, JsonTooLarge, JsonWriter, pathText } from './json-writer.js';
 import { RECURRENCE_KEYS } from './recurrence.js';
@@ -205,8 +206,17 @@ function toIssue({ message, path = [] }: StandardSchemaV1.Issue, root: string): 
  * @throws InvalidEnqueueOptionError if the metadata is not JSON, is too large, or has a reserved key.
  */
 export function encodeMetadata(jobName: string, value: unknown, option = 'metadata'): string | undefined {
-  if (value === undefined) return undefined;
   requireUnreserved(jobName, value, option);
+  return encodeOptionValue(jobName, value, option);
+}
+
+/**
+ * Returns the JSON of a small value that is stored with a job, such as its metadata or its context.
+ *
+ * @throws InvalidEnqueueOptionError if the value is not JSON, or is too large.
+ */
+export function encodeOptionValue(jobName: string, value: unknown, option: string): string | undefined {
+  if (value === undefined) return undefined;
   try {
     return new JsonWriter('strict', option, JOB_LIMITS.metadataBytes).write(value);
   } catch (error) {
@@ -229,6 +239,10 @@ export function encodeMetadata(jobName: string, value: unknown, option = 'metada
  */
 function requireUnreserved(jobName: string, value: unknown, option: string): void {
   if (typeof value !== 'object' || value === null) return;
+  if (Object.hasOwn(value, EXTRAS_KEY)) {
+    const allowed = 'cannot be set, because Ratchet reserves this key. Choose another key.';
+    throw new InvalidEnqueueOptionError(jobName, `${option}["${EXTRAS_KEY}"]`, value, allowed);
+  }
   const reserved = Object.values(RECURRENCE_KEYS).find((key) => Object.hasOwn(value, key));
   if (reserved === undefined) return;
   throw new InvalidEnqueueOptionError(

@@ -6,6 +6,7 @@
 import { describeError } from '../errors/describe-error.js';
 import { InvalidLimitKeyError } from '../errors/limit-errors.js';
 import type { JobDefinition } from './job-definition.js';
+import { DEBOUNCE_SUFFIX } from './job-rules.js';
 import { ALLOWED_KEYS, keyText, type LimitDefinition, type LimitKey, type LimitOrder } from './limits.js';
 import { decodePayload } from './payload-codec.js';
 
@@ -51,9 +52,18 @@ export function holdKeyOf({ key, rateKey }: Pick<Turn, 'key' | 'rateKey'>): stri
   return rateKey || key;
 }
 
-/** True if any limit of the definition computes a key from the payload. */
-export function hasKeyFunction({ limits = [] }: JobDefinition): boolean {
-  return limits.some(({ concurrency, rateLimit }) => concurrency?.key ?? rateLimit?.key);
+/** True if any limit that the app gave to the definition computes a key from the payload. */
+function hasKeyFunction({ limits = [] }: JobDefinition): boolean {
+  return limits.some((limit) => !isForDebounce(limit) && (limit.concurrency?.key ?? limit.rateLimit?.key));
+}
+
+/** True if `turnsOf` will call a key function, and so needs the decoded payload. */
+export function needsPayloadForTurns(definition: JobDefinition, limitKey: string | undefined): boolean {
+  return definition.debounce !== undefined || (limitKey === undefined && hasKeyFunction(definition));
+}
+
+function isForDebounce({ name }: LimitDefinition): boolean {
+  return name.endsWith(DEBOUNCE_SUFFIX);
 }
 
 /**
@@ -80,8 +90,10 @@ export function turnsOf(
   const ownKey = limitKey === undefined || hasKeyFunction(definition) ? '' : limitKey;
   const turns = limits.map((limit): Turn => {
     const [by, rateBy] = keyFunctionsOf(limit);
+    // A `limitKey` must not replace the key of `debounce`, or calls with different keys would be merged.
+    const givenKey = isForDebounce(limit) ? undefined : limitKey;
     const keyBy = (keyOf: LimitKey<unknown> | undefined): string =>
-      keyOf ? (limitKey ?? callKey(name, limit.name, keyOf, payload)) : limit.name === name ? ownKey : '';
+      keyOf ? (givenKey ?? callKey(name, limit.name, keyOf, payload)) : limit.name === name ? ownKey : '';
     const key = keyBy(by);
     return { limit: limit.name, key, rateKey: rateBy === by ? key : keyBy(rateBy) };
   });
@@ -96,7 +108,7 @@ export async function turnsOfStored(
   definition: JobDefinition,
   { payload, version, limitKey }: { payload: unknown; version: number; limitKey?: string | undefined },
 ): Promise<JobTurns | undefined> {
-  const needsPayload = limitKey === undefined && hasKeyFunction(definition);
+  const needsPayload = needsPayloadForTurns(definition, limitKey);
   return turnsOf(
     definition,
     needsPayload ? await decodePayload(definition, payload, version) : undefined,

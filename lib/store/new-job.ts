@@ -1,5 +1,6 @@
 /** Declares the input and the result of `JobRecords.insert`. `client/` builds a `NewJob` for each enqueue. */
 import type { ResolvedBackoff } from '../jobs/backoff.js';
+import type { DebounceTimes } from '../jobs/debounce.js';
 import type { PlainAttributes } from '../jobs/job-attributes.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type { JobTurns } from '../jobs/turns.js';
@@ -46,6 +47,13 @@ export interface NewJob extends Readonly<PlainAttributes> {
    */
   readonly limitKey?: string;
   /**
+   * Set if the job is debounced. Its key is the first permit in `limits`. If the last job in the queue of that permit has
+   * never started, the store merges this job into that job instead of inserting it: the stored job keeps its id, creation
+   * time and parent, takes over everything else, and is due as `dueAfterMerge` says. Only sent to stores with the feature
+   * `limits`.
+   */
+  readonly debounce?: DebounceTimes;
+  /**
    * The job's batch, and its position in that batch. All jobs of one insert are consecutive jobs of the same batch. The
    * insert is rejected with the outcome `fenced` if these positions are taken, or if the batch accepts no more jobs.
    * Only sent to stores with the feature `steps`.
@@ -77,6 +85,12 @@ export function isDueAtOnce({ delayMs, runAt, limits }: NewJob): boolean {
   return delayMs === 0 && !runAt && !limits;
 }
 
+/** Returns the string that all jobs of one `debounce` key share, or undefined if the job is not debounced. */
+export function debounceKeyOf({ debounce, limits }: Pick<NewJob, 'debounce' | 'limits'>): string | undefined {
+  const permit = debounce && limits?.turns[0];
+  return permit && `${permit.limit}\t${permit.key}`;
+}
+
 /** The result of inserting one {@link NewJob}. */
 export type Inserted =
   /** `announced` is set if the store has already sent the job's wakeup to the other nodes. */
@@ -88,8 +102,11 @@ export type Inserted =
       readonly replacedLimited?: true;
       readonly announced?: true;
     }
-  /** An existing job is returned instead, because of the same idempotency key or because of `onConflict: 'return'`. */
-  | { readonly outcome: 'existing'; readonly id: string }
+  /**
+   * An existing job is returned instead, because of the same idempotency key, `onConflict: 'return'` or `debounce`.
+   * `mergedDueInMs` is set if a debounced job was merged into the existing job, and says when that job is now due.
+   */
+  | { readonly outcome: 'existing'; readonly id: string; readonly mergedDueInMs?: number }
   /** A live job holds the business key. If `running` is true, even `onConflict: 'replace'` cannot replace that job. */
   | { readonly outcome: 'held'; readonly holder?: string; readonly running: boolean }
   /** The parent's claim is no longer held. */

@@ -54,6 +54,7 @@ describe('PostgresJobStore.insert', () => {
           | 'id'
           | 'payload'
           | 'businessKey'
+          | 'debounce'
           | 'onConflict'
           | 'idempotencyKey'
           | 'limits'

@@ -84,8 +84,11 @@ const NOT_DURATIONS = [
   {},
 ];
 
-/** The valid and the invalid values of each option. A new option does not compile until it is here. */
-const VALUES: Record<keyof EnqueueItemOptions | 'version', [valid: unknown[], invalid: unknown[]]> = {
+/** The valid and the invalid values of each option. A new option does not compile until it is here. SQL has no `expiresIn`. */
+const VALUES: Record<
+  Exclude<keyof EnqueueItemOptions, 'expiresIn'> | 'version',
+  [valid: unknown[], invalid: unknown[]]
+> = {
   delay: [[0, '0', ...DURATIONS], NOT_DURATIONS],
   timeout: [DURATIONS, [0, 0.4, '0', '0s', ...NOT_DURATIONS]],
   runAt: [

@@ -176,11 +176,11 @@ function delayAfter(
 }
 
 /**
- * True if a committed insert always creates this job. With an idempotency key or `onConflict: 'return'`, the store may
- * return an existing job instead.
+ * True if a committed insert always creates this job. With an idempotency key, `onConflict: 'return'` or `debounce`,
+ * the store may return an existing job instead.
  */
-function isAlwaysCreated({ idempotencyKey, onConflict }: NewJob): boolean {
-  return idempotencyKey === undefined && onConflict !== 'return';
+function isAlwaysCreated({ idempotencyKey, onConflict, debounce }: NewJob): boolean {
+  return idempotencyKey === undefined && onConflict !== 'return' && !debounce;
 }
 
 function hasIdempotencyKey({ idempotencyKey }: NewJob): boolean {

@@ -14,7 +14,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { JobEnqueuedEvent } from '../../events/ratchet-event-map.js';
 import { FEW_JOBS } from '../../store/exchange.js';
 import { LIMITS_LANE } from '../../store/limit-store.js';
-import { allOrNothing, type Inserted, isDueAtOnce, type NewJob } from '../../store/new-job.js';
+import { allOrNothing, debounceKeyOf, type Inserted, isDueAtOnce, type NewJob } from '../../store/new-job.js';
 import { realTime, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/job-records.js';
@@ -350,6 +350,7 @@ export class Intake {
     const isAnnounced = inserted.every((result) => 'announced' in result);
     const messages = isAnnounced ? this.#messages.local : this.#messages;
     wakeLanes(messages, unclaimedJobs(jobs, inserted), sinceInsertMs);
+    if (jobs[0]?.debounce) wakeLanes(this.#messages, mergedJobs(jobs, inserted), sinceInsertMs);
     // A replaced job may have been the first job of an ordered key, and the next job can be in any lane.
     if (inserted.some((result) => 'replacedLimited' in result))
       this.#messages.newWork(LIMITS_LANE, rankOf('normal'));
@@ -365,7 +366,9 @@ export class Intake {
 
 function keysOf(jobs: readonly NewJob[]): string[] {
   const keys = new Set<string>();
-  for (const { businessKey, idempotencyKey } of jobs) {
+  for (const job of jobs) {
+    const { businessKey, idempotencyKey } = job;
+    if (job.debounce) keys.add(`d${debounceKeyOf(job)}`);
     if (businessKey !== undefined) keys.add(`b${businessKey}`);
     if (idempotencyKey) keys.add(`i${idempotencyKey.key}`);
   }
@@ -375,6 +378,18 @@ function keysOf(jobs: readonly NewJob[]): string[] {
 /** Returns the jobs that were created and still need a claim. Jobs that were inserted as claimed are excluded. */
 function unclaimedJobs(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
   return jobs.filter((_, index) => inserted[index]?.outcome === 'created' && !('claimed' in inserted[index]));
+}
+
+/**
+ * Returns the debounced jobs that were merged into a waiting job, each with that job's new delay. The waiting job needs
+ * another wakeup, because a node skips it while the merge has it locked.
+ */
+function mergedJobs(jobs: readonly NewJob[], inserted: readonly Inserted[]): NewJob[] {
+  return jobs.flatMap((job, index) => {
+    const result = inserted[index];
+    const delayMs = result?.outcome === 'existing' ? result.mergedDueInMs : undefined;
+    return delayMs === undefined ? [] : [{ ...job, delayMs }];
+  });
 }
 
 /**

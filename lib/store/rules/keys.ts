@@ -1,8 +1,8 @@
 /**
- * Decides how idempotency keys and business keys affect the insert of new jobs. The memory store calls these rules, and
+ * Decides how idempotency keys, business keys and `debounce` keys affect the insert of new jobs. The memory store calls these rules, and
  * PostgreSQL has the same rules in SQL.
  */
-import type { Inserted, NewJob } from '../new-job.js';
+import { debounceKeyOf, type Inserted, type NewJob } from '../new-job.js';
 import { ended, type JobState } from './job-state.js';
 
 /** Looks up the keys that are already stored before the insert. */
@@ -11,6 +11,8 @@ export interface KnownKeys {
   holderOf(businessKey: string): { readonly id: string; readonly state: JobState } | undefined;
   /** Returns the id of the job that has an idempotency key, unless the key has expired. */
   ownerOf(idempotencyKey: string): string | undefined;
+  /** Returns the live job that was enqueued last with this `debounce` key. */
+  lastDebounced?(key: string): { readonly id: string; readonly state: JobState } | undefined;
 }
 
 /**
@@ -20,14 +22,29 @@ export interface KnownKeys {
 export function checkKeys(jobs: readonly NewJob[], known: KnownKeys): Inserted[] {
   const holders = new Map<string, string>();
   const owners = new Map<string, string>();
+  const debounced = new Map<string, string>();
   return jobs.map((job) => {
     const key = job.idempotencyKey?.key;
     const owner = key === undefined ? undefined : (owners.get(key) ?? known.ownerOf(key));
     if (owner !== undefined) return { outcome: 'existing', id: owner };
-    const inserted = checkBusinessKey(job, holders, known);
+    const inserted = job.debounce
+      ? checkDebounceKey(job, debounced, known)
+      : checkBusinessKey(job, holders, known);
     if (key !== undefined && 'id' in inserted) owners.set(key, inserted.id);
     return inserted;
   });
+}
+
+/** The result has a `mergedDueInMs` of 0 if the job must be merged. The store replaces that value when it merges. */
+function checkDebounceKey(job: NewJob, targets: Map<string, string>, known: KnownKeys): Inserted {
+  const key = debounceKeyOf(job) ?? '';
+  const last = known.lastDebounced?.(key);
+  const hasStarted = !last || last.state.status === 'running' || last.state.executions > 0;
+  const id = targets.get(key) ?? (hasStarted ? undefined : last.id);
+  targets.set(key, id ?? job.id);
+  return id === undefined
+    ? { outcome: 'created', id: job.id }
+    : { outcome: 'existing', id, mergedDueInMs: 0 };
 }
 
 function checkBusinessKey(job: NewJob, holders: Map<string, string>, known: KnownKeys): Inserted {

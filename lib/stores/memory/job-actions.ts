@@ -3,6 +3,7 @@
  * `MemorySchedules` are the callers. The functions must stay synchronous, so that several calls can form one atomic
  * request.
  */
+import { dueAfterMerge } from '../../jobs/debounce.js';
 import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
@@ -12,7 +13,13 @@ import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
 import { markSupersededBatches } from './steps/workflows.js';
 
-export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date): readonly Inserted[] {
+/** @param isDryRun - Only returns the results, and stores nothing. */
+export function insertJobs(
+  data: MemoryData,
+  given: readonly NewJob[],
+  now: Date,
+  isDryRun = false,
+): readonly Inserted[] {
   const { jobs, cluster } = data;
   if (given.some(({ parent }) => parent && !jobs.held(parent)) || !data.batches.accepts(given))
     return given.map(() => ({ outcome: 'fenced' }));
@@ -20,9 +27,17 @@ export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date
     const known = jobs.idempotencyKeys.get(key);
     return known && known.expiresAtMs > now.getTime() ? known.id : undefined;
   };
-  const results = checkKeys(given, { holderOf: (key) => jobs.holderOf(key), ownerOf });
+  const results = checkKeys(given, {
+    holderOf: (key) => jobs.holderOf(key),
+    ownerOf,
+    lastDebounced: (key) => jobs.lastDebounced(key),
+  });
   const rejections = given.map(({ lane, priority }, index): Inserted => {
-    const nodes = results[index]?.outcome === 'created' ? cluster.disabledBy(lane, priority) : [];
+    const result = results[index];
+    const nodes =
+      result?.outcome === 'created' || (result && 'mergedDueInMs' in result)
+        ? cluster.disabledBy(lane, priority)
+        : [];
     return nodes.length > 0 ? { outcome: 'disabled', nodes } : { outcome: 'left_out' };
   });
   if (rejections.some(({ outcome }) => outcome === 'disabled')) return rejections;
@@ -30,6 +45,7 @@ export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date
   const repeated = given.find(({ id }, index) => results[index]?.outcome === 'created' && jobs.get(id));
   if (repeated)
     throw new StoreError('bad_row', `A job with the id ${repeated.id} already exists.`, undefined);
+  if (isDryRun) return results;
 
   for (const [index, job] of given.entries()) {
     const result = results[index];
@@ -37,12 +53,25 @@ export function insertJobs(data: MemoryData, given: readonly NewJob[], now: Date
     if (!result || !('id' in result)) continue;
     if (key && ownerOf(key.key) === undefined)
       jobs.idempotencyKeys.set(key.key, { id: result.id, expiresAtMs: now.getTime() + key.expiresInMs });
+    if ('mergedDueInMs' in result) results[index] = merge(data, result.id, job, now);
     if (result.outcome !== 'created') continue;
     const replaced = result.replaced && jobs.get(result.replaced);
     if (replaced) jobs.apply(replaced, { state: afterReplacement(replaced.state, job.id, now) });
     jobs.add(job, now);
   }
   return results;
+}
+
+/** Merges a debounced job into the waiting job with this id. A stored job cannot change, so it is added anew. */
+function merge({ jobs }: MemoryData, id: string, given: NewJob, now: Date): Inserted {
+  const waiting = jobs.get(id);
+  if (!waiting || !given.debounce) throw new TypeError(`The job ${given.id} cannot be merged into ${id}.`);
+  const { createdAt, calledAtMs, state } = waiting;
+  const runAt = dueAfterMerge(given.debounce, createdAt, now);
+  jobs.delete(waiting);
+  const merged = jobs.add({ ...given, id, runAt, calledAtMs, parent: waiting.job.parent }, createdAt);
+  jobs.update(merged, { status: state.status, claimSeq: state.claimSeq });
+  return { outcome: 'existing', id, mergedDueInMs: Math.max(0, runAt.getTime() - now.getTime()) };
 }
 
 /**

@@ -9,7 +9,7 @@ import { uuidv7 } from 'uuidv7';
 import type { PriorityRank } from '../../jobs/priority.js';
 import type { ClaimedJob, ClaimRef } from '../../store/exchange.js';
 import type { BucketRef } from '../../store/membership.js';
-import type { NewJob } from '../../store/new-job.js';
+import { debounceKeyOf, type NewJob } from '../../store/new-job.js';
 import { afterClaim, claimedJobOf, compareDue, compareIds, isSuspect } from '../../store/rules/claims.js';
 import { failureJobOf } from '../../store/rules/failure-job.js';
 import { isHeld, type JobChange, type JobState } from '../../store/rules/job-state.js';
@@ -59,6 +59,7 @@ export class JobTable {
   readonly idempotencyKeys = new Map<string, { readonly id: string; readonly expiresAtMs: number }>();
   readonly #byId = new Map<string, MemoryJob>();
   readonly #byBusinessKey = new Map<string, MemoryJob>();
+  readonly #byDebounceKey = new Map<string, MemoryJob>();
   readonly #byBucket = new Map<string, Map<string, MemoryJob>>();
   readonly #byLane = new Map<string, Map<string, Stream>>();
   readonly #watchers: JobWatcher[] = [];
@@ -80,6 +81,11 @@ export class JobTable {
   /** Returns the live job that holds a business key. */
   holderOf(businessKey: string): MemoryJob | undefined {
     return this.#byBusinessKey.get(businessKey);
+  }
+
+  /** Returns the job that was enqueued last with this `debounce` key, if that job is live. */
+  lastDebounced(key: string): MemoryJob | undefined {
+    return this.#byDebounceKey.get(key);
   }
 
   runningIn(bucketId: string): MemoryJob[] {
@@ -105,6 +111,8 @@ export class JobTable {
     const job = new MemoryJob(deepCopy(given), now);
     this.#byId.set(job.id, job);
     this.all.add(job);
+    const debounceKey = debounceKeyOf(given);
+    if (debounceKey !== undefined) this.#byDebounceKey.set(debounceKey, job);
     this.#addToLive(job);
     this.#enqueue(job);
     for (const watcher of this.#watchers) watcher(job, undefined, { state: job.state });
@@ -155,6 +163,8 @@ export class JobTable {
 
   #removeFromLive(job: MemoryJob): void {
     this.live.delete(job);
+    const debounceKey = debounceKeyOf(job.job) ?? '';
+    if (this.#byDebounceKey.get(debounceKey) === job) this.#byDebounceKey.delete(debounceKey);
     if (job.job.businessKey !== undefined) this.#byBusinessKey.delete(job.job.businessKey);
   }
 

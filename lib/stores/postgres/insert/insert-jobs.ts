@@ -286,8 +286,8 @@ export function insertRuns(jobs: readonly NewJob[], traces: boolean): string {
 }
 
 /**
- * Returns true if two jobs can share one row of `insertRuns`. Objects are compared by identity, because the jobs of one
- * call share them. Every field that `fieldsOf` writes for the whole row must be compared here, except for the trace and
+ * Returns true if two jobs can share one row of `insertRuns`. A backoff is compared by identity, because the jobs of one
+ * call share it. Every field that `fieldsOf` writes for the whole row must be compared here, except for the trace and
  * the time of the call.
  */
 function areAlike(a: NewJob, b: NewJob): boolean {
@@ -304,7 +304,8 @@ function areAlike(a: NewJob, b: NewJob): boolean {
     a.metadata === b.metadata &&
     a.parent?.id === b.parent?.id &&
     a.batch?.id === b.batch?.id &&
-    (a.tags === b.tags || a.tags.length + b.tags.length === 0)
+    (a.tags === b.tags ||
+      (a.tags.length === b.tags.length && a.tags.every((tag, index) => tag === b.tags[index])))
   );
 }
 
@@ -337,6 +338,7 @@ function fieldsOf(job: NewJob, payload: string, called: number | null): string {
   if (job.metadata !== undefined) row += `,"metadata":${job.metadata}`;
   if (job.trace !== undefined) row += `,"trace":${text(job.trace)}`;
   if (job.limits) row += `,${turnFields(job, job.limits)}`;
+  if (job.debounce?.maxWaitMs !== undefined) row += `,"max_wait_ms":${String(job.debounce.maxWaitMs)}`;
   if (job.limitKey !== undefined) row += `,"limit_key":${text(job.limitKey)}`;
   // A job in a batch always gets a `parent_id`: if it has no parent job, the batch's id is used. This tells the node to
   // check whether the batch is finished when the job ends.

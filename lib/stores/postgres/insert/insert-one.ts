@@ -20,18 +20,28 @@ import { insertRow, SENT_AT } from './insert-jobs.js';
 
 const callInsert = (schema: string, isAlone: boolean): string =>
   `${schema}.insert_job($1::jsonb, $2::float8, $3::float8, ${String(isAlone)})`;
+const callMerge = (schema: string, isAlone: boolean): string =>
+  `coalesce(${schema}.merge_job($1::jsonb, $2::float8), ${callInsert(schema, isAlone)})`;
 
-const insertAlone: MakeStatement = (schema) => ({
-  name: 'ratchet-insert-one',
-  text: `select ${callInsert(schema, true)} as result`,
-});
+/** Returns the statements that make a call alone, in a transaction, and in a transaction that has a mark. */
+function statementsFor(
+  name: string,
+  call: typeof callInsert,
+): Record<'alone' | 'inside' | 'ifMarked', MakeStatement> {
+  return {
+    alone: (schema) => ({ name, text: `select ${call(schema, true)} as result` }),
+    inside: (schema) => ({ text: `select ${call(schema, false)} as result` }),
+    ifMarked: (schema) => ({
+      text: `select case when ${isInside('$4')} then ${call(schema, false)} else 'ended' end as result`,
+    }),
+  };
+}
+
+const INSERT = statementsFor('ratchet-insert-one', callInsert);
+const MERGE_OR_INSERT = statementsFor('ratchet-merge-one', callMerge);
 const insertAndWake: MakeStatement = (schema) => ({
   name: 'ratchet-insert-one-and-wake',
   text: withWakeup(schema, callInsert(schema, true)),
-});
-const insertInside: MakeStatement = (schema) => ({ text: `select ${callInsert(schema, false)} as result` });
-const insertIfMarked: MakeStatement = (schema) => ({
-  text: `select case when ${isInside('$4')} then ${callInsert(schema, false)} else 'ended' end as result`,
 });
 const markAndInsert: MakeStatement = (schema) => ({
   text: `select ${schema}.mark_and_insert_job($1::jsonb, $2::float8, $3, $4, $5, $6, $7, $8::boolean) as result,
@@ -45,9 +55,10 @@ const LATER_ATTRIBUTES = PLAIN_ATTRIBUTES.filter(
 
 /**
  * True if the SQL functions can insert the job. Jobs of a batch and jobs with `durability: 'buffered'` need further
- * statements.
+ * statements. So does a debounced job whose parent or idempotency key must be checked before the merge.
  */
 export function isInsertableAlone(job: NewJob): boolean {
+  if (job.debounce && (job.parent ?? job.idempotencyKey)) return false;
   return !job.batch && !job.isBuffered && LATER_ATTRIBUTES.every((name) => job[name] === undefined);
 }
 
@@ -60,12 +71,13 @@ export async function insertOne(
   // `SENT_AT` only works with `pg`, and a transaction may use another client. A transaction does not wait for a
   // connection, so the current time is the send time there.
   const parameters = [encode(session, job), session.offsetMs, transaction ? performance.now() : SENT_AT];
+  const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
   const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
   const [row] =
     woken ??
     (await (transaction?.mark === undefined
-      ? session.app(transaction ? insertInside : insertAlone, parameters, transaction)
-      : session.app(insertIfMarked, [...parameters, transaction.mark], transaction)));
+      ? session.app(transaction ? inside : alone, parameters, transaction)
+      : session.app(ifMarked, [...parameters, transaction.mark], transaction)));
   const result = row?.['result'] as string | null;
   if (result === 'ended') throw TransactionNotActiveError.ended();
   const inserted = decode(job, result?.split(' ') ?? []);
@@ -110,7 +122,7 @@ export function insertFirst(
   { job, transaction, busyMarks = [], expectedId }: FirstInsert,
 ): Promise<FirstInsertResult> | undefined {
   // After a test has moved the clock, a partition of the history may have to be created first.
-  if (!isInsertableAlone(job) || session.offsetMs !== 0) return undefined;
+  if (!isInsertableAlone(job) || job.debounce || session.offsetMs !== 0) return undefined;
   const json = encode(session, job);
   if (!session.encoding.certainlyHolds(json)) return undefined;
   const spentMarks = transaction.unheard?.spentMarks ?? ['', ''];
@@ -141,7 +153,7 @@ function decode(
   [outcome, first = '', second, third]: readonly string[],
 ): Inserted | undefined {
   if (outcome === 'created') return created(id, second, third === 'limited');
-  if (outcome === 'existing') return { outcome, id: first };
+  if (outcome === 'existing') return { outcome, id: first, ...(second && { mergedDueInMs: Number(second) }) };
   return outcome === 'held' ? { outcome, holder: first, running: second === 'true' } : undefined;
 }
 

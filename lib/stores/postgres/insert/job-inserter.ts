@@ -14,6 +14,7 @@ import type { PostgresSession } from '../session.js';
 import type { Row } from '../sql.js';
 import { reserveBatchPositions } from '../steps/batches.js';
 import { ClockOrigin } from './clock-origin.js';
+import { mergeJobs } from './debounce.js';
 import {
   insertJobs,
   type InsertKind,
@@ -250,7 +251,7 @@ function streamOf({ priority, lane }: NewJob): string {
 }
 
 function isKeyed(job: NewJob): boolean {
-  return job.businessKey !== undefined || job.idempotencyKey !== undefined;
+  return job.businessKey !== undefined || job.idempotencyKey !== undefined || job.debounce !== undefined;
 }
 
 function chunks(jobs: readonly NewJob[]): NewJob[][] {
@@ -263,7 +264,7 @@ interface Holder {
 }
 
 /**
- * Inserts the jobs of one enqueue call when they have idempotency keys or business keys. It runs inside a transaction,
+ * Inserts the jobs of one enqueue call when they have idempotency, business or `debounce` keys. It runs inside a transaction,
  * and inserts either all jobs or none. Each instance is used for one call only.
  *
  * No savepoint is needed, because of the order of the statements. Inserts that can be rejected come first, and their
@@ -459,10 +460,19 @@ class KeyedGroup {
       }
     }
     const rest = this.jobs.filter((job) => job.businessKey === undefined && !this.#results.has(job.id));
-    if (rest.length > 0) await this.inserter.sendPlain(rest, this.transaction);
+    const unmerged = rest.some(({ debounce }) => debounce) ? await this.#merge(rest) : rest;
+    if (unmerged.length > 0) await this.inserter.sendPlain(unmerged, this.transaction);
     await this.#pointKeys();
     await this.#restoreOrder();
     this.#resolveRepeats();
+  }
+
+  /** Merges the debounced jobs into the jobs that wait for their keys, and returns the jobs that are left to insert. */
+  async #merge(jobs: readonly NewJob[]): Promise<readonly NewJob[]> {
+    const debounced = jobs.filter(({ debounce }) => debounce);
+    const { results, toInsert } = await mergeJobs(this.session, debounced, this.transaction);
+    for (const [id, result] of results) this.#results.set(id, result);
+    return [...jobs.filter(({ debounce }) => !debounce), ...toInsert];
   }
 
   /**
@@ -470,12 +480,12 @@ class KeyedGroup {
    * inserting them in several statements could otherwise change their order.
    */
   async #restoreOrder(): Promise<void> {
-    const ids = this.jobs.filter(isOrdered).map(({ id }) => id);
+    const ids = this.jobs.filter((job) => isOrdered(job) && !job.debounce).map(({ id }) => id);
     if (ids.length > 1) await this.session.app(alignCreation, [ids], this.transaction);
   }
 
   /**
-   * If a job was not inserted because an existing job has its business key, links its idempotency key to that existing
+   * If a job was not inserted because an existing job has its business or `debounce` key, links its idempotency key to that existing
    * job. A later enqueue with the same idempotency key then gets the existing job's id.
    */
   async #pointKeys(): Promise<void> {

@@ -102,6 +102,9 @@ const READ_METADATA = `
       perform _enqueue_fail(job_name, format(
         'metadata cannot have the key "%s", which is reserved for the jobs of recurring schedules. Remove the key.',
         (select min(k) from unnest(${SCHEDULE_KEYS}) k where new_job.metadata ? k)));
+    end if;
+    if jsonb_typeof(new_job.metadata) = 'object' and new_job.metadata ? 'ratchet:extras' then
+      perform _enqueue_fail(job_name, 'metadata cannot have the key "ratchet:extras", which Ratchet reserves. Choose another key.');
     end if;`;
 
 const READ_SETTINGS = `

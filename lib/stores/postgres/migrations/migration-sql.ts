@@ -104,6 +104,9 @@ const FUNCTIONS = [
   'fence_step_commit()',
   'require_generation(bigint)',
   'enter_generation(bigint)',
+  'has_features(text[], text[])',
+  'key_numbers(text)',
+  'merge_job(jsonb, float8)',
 ];
 
 /**

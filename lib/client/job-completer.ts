@@ -1,0 +1,167 @@
+/**
+ * Adds to a new job what its definition derives from the payload, and what the job carries from its caller: permits,
+ * tags, debouncing, expiry and context. `JobMaker` calls this file only for jobs that need any of that.
+ *
+ * Work stays synchronous unless the payload's schema is asynchronous, so that a job can join a transaction in the tick
+ * of its call.
+ */
+import { types } from 'node:util';
+import { describeError } from '../errors/describe-error.js';
+import { InvalidEnqueueOptionError } from '../errors/enqueue-errors.js';
+import { LimitsUnsupportedError } from '../errors/limit-errors.js';
+import { type Feature, type FeatureGate, reserveFor } from '../jobs/features.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
+import { type JobExtras, withExtras } from '../jobs/job-extras.js';
+import { type AllTags, combineTags, derivedTags } from '../jobs/job-tags.js';
+import { jsonText } from '../jobs/json-writer.js';
+import { decodePayloadNow, encodeOptionValue } from '../jobs/payload-codec.js';
+import { needsPayloadForTurns, takesLimitKey, turnsOf } from '../jobs/turns.js';
+import type { NewJob } from '../store/new-job.js';
+import { andThen, type MaybePromise } from '../support/timing/maybe-promise.js';
+
+export interface JobCompleterOptions {
+  /** True if the store does not support limits. Enqueuing a job with limits then throws. */
+  readonly refusesLimits?: boolean;
+  /** The module option `context.capture`. */
+  readonly captureContext?: (() => unknown) | undefined;
+  /** Undefined if the store cannot have nodes of an older release. */
+  readonly features?: FeatureGate | undefined;
+}
+
+/** A job as the options of its call describe it. */
+export type DraftJob = NewJob & { readonly expiresInMs?: number };
+
+/** What a new job takes over from the code that enqueues it. */
+export interface JobOrigin {
+  /** The captured context, as JSON text. */
+  readonly context: string | undefined;
+  readonly inheritedTags: readonly string[] | undefined;
+}
+
+/** The JSON of a captured context that holds nothing, such as `{ tenant: undefined }` outside a request. */
+const EMPTY_CONTEXTS: readonly (string | undefined)[] = [undefined, 'null', '{}'];
+
+export class JobCompleter {
+  constructor(private readonly options: JobCompleterOptions) {}
+
+  /**
+   * Captures the caller's context. Call this before the first `await` of an enqueue. Returns undefined if the job takes
+   * over nothing.
+   *
+   * @param parent - For a child job, the extras of its parent.
+   * @throws InvalidEnqueueOptionError if `capture` throws, or returns a value that cannot be stored.
+   */
+  originOf(jobName: string, parent?: JobExtras): JobOrigin | undefined {
+    const { captureContext } = this.options;
+    const captured = captureContext && capture(jobName, captureContext);
+    return inherit(
+      captured === undefined ? undefined : { context: captured, inheritedTags: undefined },
+      parent,
+    );
+  }
+
+  /**
+   * Returns the job as the store needs it.
+   *
+   * @param isKnown - False if this process does not have the job's real definition. The node that claims the job then
+   * computes its permits.
+   */
+  complete(
+    definition: JobDefinition,
+    draft: DraftJob,
+    origin: JobOrigin | undefined,
+    isKnown: boolean,
+  ): MaybePromise<NewJob> {
+    const { name, limitKey } = draft;
+    if (this.options.refusesLimits && (definition.limits || limitKey !== undefined))
+      throw new LimitsUnsupportedError(name);
+    if (isKnown && limitKey !== undefined && !takesLimitKey(definition)) {
+      const allowed =
+        'cannot be used for this job. The job needs its own concurrency or rateLimit, or a limit with a key function.';
+      throw new InvalidEnqueueOptionError(name, 'limitKey', limitKey, allowed);
+    }
+    // The payload is decoded first, so that the functions of the definition see the same value as the handler.
+    const needsPayload = typeof definition.tags === 'function' || needsPayloadForTurns(definition, limitKey);
+    const decoding = needsPayload ? decodePayloadNow(definition, JSON.parse(draft.payload)) : undefined;
+    return andThen(decoding, (payload) => this.#build(definition, draft, origin, payload));
+  }
+
+  /** Returns the tags for the jobs of a schedule, which do not pass through `complete`. */
+  async tagsOf(definition: JobDefinition, payloadJson: string, given: readonly string[]): Promise<AllTags> {
+    const { name, tags } = definition;
+    const payload =
+      typeof tags === 'function' ? await decodePayloadNow(definition, JSON.parse(payloadJson)) : undefined;
+    return combineTags(given, derivedTags(name, tags, payload));
+  }
+
+  #build(
+    definition: JobDefinition,
+    draft: DraftJob,
+    origin: JobOrigin | undefined,
+    payload: unknown,
+  ): NewJob {
+    const { debounce } = definition;
+    const { expiresInMs, ...job } = draft;
+    const derived = derivedTags(job.name, definition.tags, payload);
+    const { tags, inheritedTags } = combineTags(job.tags, derived, origin?.inheritedTags);
+    const extras = extrasText(origin?.context, { expiresInMs, inheritedTags });
+
+    const used: Feature[] = [];
+    if (origin?.context !== undefined || inheritedTags) used.push('context');
+    if (debounce) used.push('debounce');
+    if ((expiresInMs ?? definition.expiresInMs) !== undefined) used.push('expiry');
+    const inactive = used.filter((feature) => this.options.features?.isActive(feature) === false);
+    const turns = turnsOf(definition, payload, job.limitKey);
+    const limits = inactive.length > 0 ? reserveFor(inactive, turns) : turns;
+
+    return Object.assign(
+      job,
+      { tags },
+      limits && { limits },
+      extras !== undefined && { metadata: withExtras(job.metadata, extras) },
+      debounce && { debounce, delayMs: debounce.periodMs },
+    );
+  }
+}
+
+/** Adds what a child job inherits from its parent. The parent's context applies only if the caller has no context. */
+export function inherit(
+  captured: JobOrigin | undefined,
+  parent: JobExtras | undefined,
+): JobOrigin | undefined {
+  if (!parent) return captured;
+  const context = captured?.context ?? (parent.context === undefined ? undefined : jsonText(parent.context));
+  return { context, inheritedTags: parent.inheritedTags };
+}
+
+/**
+ * Returns a job's extras as JSON text, or undefined if there are none.
+ *
+ * @param context - JSON text.
+ */
+export function extrasText(
+  context: string | undefined,
+  others: Omit<JobExtras, 'context'>,
+): string | undefined {
+  const fields = [context && `"context":${context}`, jsonText(others).slice(1, -1)].filter(Boolean);
+  return fields.length > 0 ? `{${fields.join()}}` : undefined;
+}
+
+function capture(jobName: string, captureContext: () => unknown): string | undefined {
+  const option = 'context.capture()';
+  let value: unknown;
+  try {
+    value = captureContext();
+  } catch (cause) {
+    const problem =
+      `cannot be stored, because the function threw: ${describeError(cause).message}. ` +
+      'Outside a request, the function must return undefined.';
+    throw new InvalidEnqueueOptionError(jobName, option, captureContext, problem, { cause });
+  }
+  if (types.isPromise(value)) {
+    value.catch(() => undefined);
+    throw new InvalidEnqueueOptionError(jobName, option, value, 'JSON. The function must not be async.');
+  }
+  const text = encodeOptionValue(jobName, value, option);
+  return EMPTY_CONTEXTS.includes(text) ? undefined : text;
+}
