@@ -153,6 +153,14 @@ export interface HungHandlers {
   readonly sinceMs: number;
 }
 
+/** A feature that this process uses, and that some nodes lack. Its jobs run only on the other nodes. */
+export interface WaitingFeature {
+  /** The name of the feature, such as `context`, `debounce` or `expiry`. */
+  readonly feature: string;
+  /** The ids of the nodes that lack the feature. */
+  readonly nodes: readonly string[];
+}
+
 /** The state of Ratchet in this process, as plain values. {@link RatchetMonitor.snapshot} returns it. */
 export interface RatchetSnapshot {
   readonly state: 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';
@@ -178,6 +186,8 @@ export interface RatchetSnapshot {
   readonly blocked?: readonly LaneBlockedEvent[];
   /** The handlers that have ignored a timeout or a cancel for 5 seconds or more. Absent if there are none. */
   readonly hung?: readonly HungHandlers[];
+  /** The features that this process uses, and that older nodes lack. Absent if there are none. */
+  readonly waitingFeatures?: readonly WaitingFeature[];
   /** The state of the heartbeats. Undefined until the node is registered, and always with `worker: false`. */
   readonly heartbeat?: HeartbeatSnapshot;
   /** The lag of the event loop. Undefined until the node is registered, and always with `worker: false`. */

@@ -97,6 +97,12 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
         `${handlers.join(', ')}. They have ignored a timeout or cancel for up to ${Math.round(sinceMs / 1_000)} s.`,
     );
   }
+  for (const { feature, nodes } of snapshot.waitingFeatures ?? []) {
+    found.push(
+      `The feature "${feature}" is in use, but these nodes lack it: ${nodes.join(', ')}. ` +
+        'Its jobs run only on the other nodes. Finish the deploy.',
+    );
+  }
   if (partitions && partitions.daysAhead < MIN_PARTITION_DAYS_AHEAD) {
     found.push(
       `History partitions exist for only ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'}.`,

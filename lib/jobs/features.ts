@@ -14,19 +14,30 @@ export type Feature = (typeof FEATURES)[number];
 export interface FeatureGate {
   /**
    * True if every node knows the feature, and nodes that do not know it can no longer register. Once true, the answer
-   * never changes. The call does not wait for the database. A false answer starts the activation in the background.
+   * never changes. The call does not wait for the database. A false answer starts the activation in the background,
+   * and tells the nodes to expect reserved jobs.
    */
   isActive(feature: Feature): boolean;
 }
 
 /**
  * A reserved job needs a permit of the limit with this name, whose key is a feature. The limit has no numbers, and only
- * nodes that know the feature get the permit.
+ * nodes that know the feature get the permit. The name is also the lane of the wakeup that announces reserved jobs.
  */
 export const FEATURE_LIMIT = '#feature';
 
-/** Adds the permits that reserve a job for the nodes that know all of the features. */
-export function reserveFor(features: readonly Feature[], limits: JobTurns | undefined): JobTurns {
+/** Adds the permits that reserve a job for the nodes that know all of the features. These permits always come last. */
+export function reserveFor(features: readonly string[], limits: JobTurns | undefined): JobTurns {
   const permits = features.map((key): Turn => ({ limit: FEATURE_LIMIT, key, rateKey: key }));
   return { turns: [...(limits?.turns ?? []), ...permits], order: limits?.order ?? 'none' };
+}
+
+/** Returns the features that a job with these permits is reserved for. */
+export function reservedFor(turns: readonly Turn[] = []): string[] {
+  return turns.flatMap(({ limit, key }) => (limit === FEATURE_LIMIT ? key : []));
+}
+
+/** True if a job with these permits has a real limit, and is not only reserved. */
+export function hasRealLimit(turns: readonly Turn[] = []): boolean {
+  return turns.some(({ limit }) => limit !== FEATURE_LIMIT);
 }

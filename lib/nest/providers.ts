@@ -34,6 +34,7 @@ import type { RatchetOptions } from './options.js';
 import { type ResolvedOptions, resolveOptions } from './resolve-options.js';
 import { listedNodes, PortReasonStore } from '../client/reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../client/child-intake.js';
+import { FeatureActivator } from '../client/feature-activator.js';
 import { JobMaker } from '../client/job-maker.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RatchetBuckets } from '../client/ratchet-buckets.js';
@@ -59,7 +60,6 @@ import {
   RATCHET_OPTIONS,
   type RatchetPorts,
   RESOLVED_OPTIONS,
-  STORE,
 } from './ports.js';
 import { acceptsLimits } from './job-store-adapter.js';
 import { providerWithServices, type Services } from './services.js';
@@ -238,15 +238,18 @@ function enqueueProviders(): Provider[] {
       [...INTAKE_SERVICES, 'lanes'],
       (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, logger }),
     ),
-    factoryProvider(
+    providerWithServices(FeatureActivator, FEATURE_SERVICES, featureActivator),
+    providerWithServices(
       JobMaker,
-      [RESOLVED_OPTIONS, HandlerRegistry, STORE],
-      ({ engine, idempotencyExpiryMs }: ResolvedOptions, handlers, store: StoreConnection) =>
+      ['options', 'handlers', 'store', 'features'],
+      ({ options: { engine, idempotencyExpiryMs }, handlers, store, features }) =>
         new JobMaker({
           payloadBytes: engine.limits.payloadBytes,
           idempotencyExpiryMs,
           handlers,
           refusesLimits: !acceptsLimits(store),
+          captureContext: engine.context?.capture,
+          features: features ?? undefined,
         }),
     ),
     providerWithServices(
@@ -295,6 +298,7 @@ function enqueueProviders(): Provider[] {
 
 // Each of the following lists names the dependencies of one service. A function further down builds or configures that
 // service. The test kit reuses the lists and the functions to build its own versions of these services.
+const FEATURE_SERVICES = ['store', 'options', 'handlers', 'messages'] as const;
 export const INTAKE_SERVICES = ['store', 'options', 'messages', 'events'] as const;
 export const RESULT_SERVICES = ['store', 'options', 'clock', 'events', 'messages', 'handlers'] as const;
 export const STEP_SERVICES = ['store', 'intake', 'maker', 'messages', 'events'] as const;
@@ -306,7 +310,26 @@ export const RECURRING_SERVICES = [
   'events',
   'handlers',
   'results',
+  'features',
 ] as const;
+
+/** Returns null if no job needs to be reserved during a deploy, or if the store cannot reserve jobs. */
+function featureActivator({
+  store: { nodes, limits },
+  options,
+  ...rest
+}: Services<typeof FEATURE_SERVICES>): FeatureActivator | null {
+  if (!limits || !nodes.activateFeatures || nodes.isInProcess) return null;
+  return new FeatureActivator({
+    ...rest,
+    activate: nodes.activateFeatures.bind(nodes),
+    settings: options.engine,
+    connectsLazily: options.migrations === 'off',
+    // The activation waits for a real database, so it uses real time instead of the replaceable clock.
+    clock: realTime,
+    logger: loggerOf('RatchetFeatures'),
+  });
+}
 
 export function intakeOptions({
   store,
@@ -326,10 +349,16 @@ export function stepParts(
 }
 
 export function recurringScheduler(
-  { schedules: store, options, ...rest }: Services<typeof RECURRING_SERVICES>,
+  { schedules: store, options, features, ...rest }: Services<typeof RECURRING_SERVICES>,
   transactions?: Transactions,
 ): RecurringScheduler {
-  return new RecurringScheduler({ ...rest, store, timeZone: options.recurringTimeZone, transactions });
+  return new RecurringScheduler({
+    ...rest,
+    store,
+    timeZone: options.recurringTimeZone,
+    transactions,
+    features: features ?? undefined,
+  });
 }
 
 /**

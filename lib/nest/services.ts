@@ -5,6 +5,7 @@
  */
 import type { FactoryProvider } from '@nestjs/common';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
+import { FeatureActivator } from '../client/feature-activator.js';
 import { Intake } from '../client/intake/intake.js';
 import { JobMaker } from '../client/job-maker.js';
 import { JobScheduler } from '../client/job-scheduler.js';
@@ -53,6 +54,8 @@ const TOKENS = {
   debug: DebugPoints,
   boot: AppBoot,
   lanes: LaneWatch,
+  /** The service is `null` if the store cannot have nodes of an older release, and in the test kit. */
+  features: FeatureActivator as Token<FeatureActivator | null>,
   intake: Intake,
   maker: JobMaker,
   children: ChildIntake,

@@ -3,6 +3,7 @@
  * includes this list.
  */
 import type { Provider } from '@nestjs/common';
+import { FeatureActivator } from '../client/feature-activator.js';
 import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { ResolvedOptions } from './resolve-options.js';
@@ -55,6 +56,7 @@ const WORKER_SERVICES = [
   'transactions',
   'logs',
   'steps',
+  'features',
 ] as const;
 
 /** Returns the providers of the worker. Only `RatchetRuntime` starts and stops the parts of the worker. */
@@ -77,12 +79,26 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     ),
     providerWithServices(WORKER_PARTS, WORKER_SERVICES, (injected) => workerParts(injected, ports)),
     factoryProvider(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
-    factoryProvider(RatchetMonitor, [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS], ratchetMonitor),
+    factoryProvider(
+      RatchetMonitor,
+      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator],
+      ratchetMonitor,
+    ),
   ];
 }
 
 function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetPorts): WorkerParts {
-  const { options, store: connection, steps, results, retryPolicy, children, nodeId, ...services } = injected;
+  const {
+    options,
+    store: connection,
+    features,
+    steps,
+    results,
+    retryPolicy,
+    children,
+    nodeId,
+    ...services
+  } = injected;
   const { clock, events, logs, transactions, intake, coordinator, handlers } = services;
   const settings = options.engine;
   // The counters use real time instead of the replaceable clock, because the database uses real time too.
@@ -90,7 +106,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const ownCoordinator = isCreatedByModule(ports.coordinator) ? coordinator : undefined;
   const disconnect = { close: async () => connection.disconnect?.() };
   // These services may still write to the store while closing, so the store is closed after them.
-  const writers = [logs, results, transactions, intake, steps?.waker, tally];
+  const writers = [features ?? undefined, logs, results, transactions, intake, steps?.waker, tally];
   const resources = [...writers, ownCoordinator, connection, disconnect];
   const outages = connection.queue.features?.outages;
   const execution = { settings, handlers, retryPolicy, clock, children, transactions, logs, events };
@@ -99,6 +115,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     settings,
     store: connection,
     tally,
+    features: features ?? undefined,
     waker: steps?.waker,
     version: PACKAGE_VERSION,
     drainsFirst: options.handlerTransactions !== undefined,
@@ -119,10 +136,14 @@ function ratchetMonitor(
   runtime: RatchetRuntime,
   { nodes }: Pick<StoreConnection, 'nodes'>,
   { engine }: ResolvedOptions,
+  features: FeatureActivator | null,
 ): RatchetMonitor {
   const { graceMs } = engine.heartbeat;
   return new RatchetMonitor({
-    snapshot: () => runtime.snapshot(),
+    snapshot: () => ({
+      ...runtime.snapshot(),
+      ...(features?.waiting.length && { waitingFeatures: features.waiting }),
+    }),
     nodes: async () => (await nodes.nodes()).map((node) => nodeInfo(node, graceMs)),
   });
 }

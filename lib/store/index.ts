@@ -59,6 +59,7 @@ export type {
   ControlledJob,
   ControlPlace,
   ControlStep,
+  DiscardStep,
   EndedAnswer,
   EndedJob,
   ExecutionView,
@@ -99,6 +100,7 @@ export type {
   BuriedJob,
   DeadNode,
   DrainedBucket,
+  FeatureState,
   LostReport,
   NodeProfile,
   NodeRef,
@@ -107,6 +109,7 @@ export type {
   Notice,
   RescueReport,
   RescueRequest,
+  Reservations,
 } from './membership.js';
 export type { Login, Migrations } from './migrations.js';
 export { allOrNothing, type Inserted, type NewJob } from './new-job.js';

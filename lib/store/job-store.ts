@@ -5,6 +5,7 @@
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { RowHolder } from '../errors/control-errors.js';
+import type { BatchProgress } from '../jobs/batches.js';
 import type { WorkflowCounts } from '../jobs/job-filter.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import type {
@@ -24,6 +25,7 @@ import type {
   ControlAction,
   ControlPlace,
   ControlStep,
+  DiscardStep,
   EndedAnswer,
   ExecutionView,
   FoundJobs,
@@ -158,6 +160,8 @@ export abstract class JobStore implements JobRecords<StoreTransaction>, JobQueue
   abstract count(query: JobQuery): Promise<number>;
   abstract countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
   countWorkflows?(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
+  discard?(query: JobQuery, place?: ControlPlace): Promise<DiscardStep>;
+  progressOfBatches?(ids: readonly string[]): Promise<readonly BatchProgress[]>;
   abstract control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep>;
   abstract ended(ids: readonly string[], everywhere?: boolean): Promise<EndedAnswer>;
   async watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {

@@ -47,9 +47,33 @@ export interface NodeRegistration {
    * must use this value when it checks this node. If absent, the other node uses its own grace period.
    */
   readonly graceMs?: number;
+  /**
+   * The features that the node supports, and that older nodes would handle wrongly. A store must reject the
+   * registration if an active feature is missing here. See `NodeRegistry.activateFeatures`.
+   */
+  readonly features?: readonly string[];
   /** Details for `explain`. A store may ignore them. */
   readonly profile?: NodeProfile;
 }
+
+/** The state of a feature that older nodes would handle wrongly. */
+export interface FeatureState {
+  readonly name: string;
+  /** True if nodes without the feature can no longer register. */
+  readonly isActive: boolean;
+  /** The sorted ids of the registered nodes that lack the feature. */
+  readonly lackedBy: readonly string[];
+}
+
+/**
+ * Says whether there are reserved jobs, which only nodes with certain features may run.
+ *
+ * - `likely`: such jobs are waiting or running, a feature in use is lacked by some node, or a process has tried to
+ *   activate a feature within the last minute.
+ * - `none`: none of that is the case.
+ * - `unused`: in addition, no process has ever asked for a feature.
+ */
+export type Reservations = 'likely' | 'none' | 'unused';
 
 /** Describes which jobs a node can run, and how many at the same time. */
 export interface NodeProfile {

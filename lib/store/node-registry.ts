@@ -8,12 +8,14 @@ import type {
   BeatRequest,
   BucketRef,
   BucketStatus,
+  FeatureState,
   LostReport,
   NodeRef,
   NodeRegistration,
   NodeView,
   RescueReport,
   RescueRequest,
+  Reservations,
 } from './membership.js';
 import type {
   FallbackNeed,
@@ -48,6 +50,21 @@ export interface NodeRegistry {
    * the jobs that these handlers belonged to.
    */
   forgetFailureHandlers(ageMs: number): Promise<readonly string[]>;
+
+  /**
+   * Activates each of the named features that no registered node lacks. From then on, `registerNode` and `returnNode`
+   * reject nodes without that feature, even if both calls happen at the same time. Returns the state of these features
+   * and of all features that were named in earlier calls, sorted by name. With an empty list, the call only reads.
+   *
+   * Until a feature is active, Ratchet reserves the jobs that use it. Such a job needs a permit of the limit `#feature`
+   * whose key is the feature, and `LimitStore.admit` must give that permit only to nodes with the feature. A store
+   * without this method gets no reserved jobs.
+   */
+  activateFeatures?(names: readonly string[]): Promise<readonly FeatureState[]>;
+  /** Looks for reserved jobs with the given names. A store with `activateFeatures` must have this method too. */
+  reservations?(names: readonly string[]): Promise<Reservations>;
+  /** True if all nodes are in one process, and so have the same release. Ratchet then reserves no jobs. */
+  readonly isInProcess?: boolean;
 
   /**
    * Opens a bucket. A second call with the same `id` returns the same bucket, so the call can be repeated after a lost

@@ -53,6 +53,8 @@ export type Work = Pick<JobView, 'name' | 'version' | 'lane' | 'priority'> & {
    * has been added to the stored version. This field is only set if that may be the case.
    */
   readonly hashedVersion?: number;
+  /** The features that the job is reserved for. Only nodes with all of these features claim the job. */
+  readonly features?: readonly string[];
 };
 
 /** The facts that `explain` needs about one job. */
@@ -132,6 +134,8 @@ export interface NodeFacts {
   readonly handlers: readonly string[];
   readonly disabled?: Readonly<Record<string, readonly PriorityRank[]>>;
   readonly buckets: readonly BucketFacts[];
+  /** The features that the node has registered with. */
+  readonly features?: readonly string[];
   /** `profile`, `vitals` and `vitalsAt` are absent for nodes of earlier releases. */
   readonly profile?: NodeProfile;
   readonly vitals?: NodeVitals | undefined;
@@ -155,6 +159,9 @@ export interface BucketFacts {
   readonly suspects?: number;
 }
 
+/** A feature counts as in use for this long after a process has last tried to activate it. */
+export const FEATURE_WANTED_MS = 5 * 60_000;
+
 /** The facts that `diagnose` needs about nodes. */
 export interface NodesFacts {
   readonly now: Date;
@@ -163,6 +170,8 @@ export interface NodesFacts {
   readonly crashed: readonly (Departure & { readonly draining: boolean })[];
   /** When a node last found that the database had lost commits, if that was within the last hour. */
   readonly lostCommitsAt?: Date;
+  /** The features that are in use but not active, sorted by name. */
+  readonly wantedFeatures?: readonly string[];
   readonly lostBuckets: readonly { readonly id: string; readonly lane: string; readonly node: string }[];
 }
 

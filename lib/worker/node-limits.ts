@@ -6,6 +6,7 @@
  */
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
+import { reservedFor, reserveFor } from '../jobs/features.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { rankOf } from '../jobs/priority.js';
@@ -20,10 +21,12 @@ import {
   LIMITS_LANE,
   type LimitStore,
 } from '../store/limit-store.js';
+import type { NodeRegistry } from '../store/node-registry.js';
 import { Alarm, inOwnContext } from '../support/timing/clock.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
 import type { NodeBasics } from './node-basics.js';
+import { ReservedJobs } from './reserved-jobs.js';
 
 /**
  * When this node frees a permit, it has this long to reuse the permit in its next claim. If the permit is not reused,
@@ -51,6 +54,7 @@ export interface NodeLimitsParts extends Pick<
 > {
   /** The store for limits, or `undefined` if the app's store does not support limits. */
   readonly store: LimitStore | undefined;
+  readonly nodes: Pick<NodeRegistry, 'reservations'>;
   /** The handlers that this node runs. */
   readonly handlers: readonly RegisteredHandler[];
   /** Wakes all buckets of the node, so that they claim again. */
@@ -58,12 +62,10 @@ export interface NodeLimitsParts extends Pick<
 }
 
 export class NodeLimits {
-  /**
-   * True if each claim of this node begins with a request for jobs with limits. Once true, it never becomes false
-   * again.
-   */
+  /** True if each claim of this node also looks for jobs with limits, or for reserved jobs. */
   isActive: boolean;
-  readonly task: PeriodicTask;
+  readonly reserved: ReservedJobs;
+  readonly #task: PeriodicTask;
   readonly #declared: readonly DeclaredLimit[];
   readonly #limited = new Map<string, JobDefinition>();
   /** Counts, by limit and key, the permits that this node has freed and not taken again. */
@@ -76,6 +78,10 @@ export class NodeLimits {
    */
   readonly #toRelease: ClaimRef[] = [];
   readonly #stop = new AbortController();
+  /** The job names whose handlers on this node have no limits. */
+  readonly #unlimitedNames: readonly string[];
+  /** True once this node has a handler with limits, or has found jobs with limits. */
+  #hasLimits: boolean;
   #holdsInFlight = 0;
   #busy = 0;
 
@@ -90,9 +96,16 @@ export class NodeLimits {
       if (definition.limits) this.#limited.set(definition.name, definition);
     }
     this.#declared = declaredLimits(handlers);
-    this.isActive = this.#declared.length > 0;
+    this.#unlimitedNames = handlers.flatMap(({ definition }) => (definition.limits ? [] : definition.name));
+    this.#hasLimits = this.#declared.length > 0;
+    this.isActive = this.#hasLimits;
+    this.reserved = new ReservedJobs({
+      ...parts,
+      names: store ? this.#unlimitedNames : [],
+      onChange: () => this.#updateIsActive(),
+    });
     this.#offer = new Alarm(clock);
-    this.task = new PeriodicTask({
+    this.#task = new PeriodicTask({
       clock,
       everyMs: CHECK_INTERVAL_MS,
       run: async () => {
@@ -101,6 +114,16 @@ export class NodeLimits {
       },
       onError: (error) => void faults.failed('check of limits', error),
     });
+  }
+
+  startChecks(): void {
+    // A node with limits finds reserved jobs anyway.
+    if (!this.#hasLimits) this.reserved.start();
+    this.#task.startNow();
+  }
+
+  async stopChecks(): Promise<void> {
+    await Promise.all([this.reserved.stop(), this.#task.stop()]);
   }
 
   async declare(): Promise<void> {
@@ -179,15 +202,14 @@ export class NodeLimits {
   }
 
   /**
-   * Computes the permits for a job that was claimed without them. Rejects if the payload cannot be decoded or a key
-   * function throws.
+   * Computes the permits for a job that was claimed without them. A reserved job stays reserved. Rejects if the payload
+   * cannot be decoded or a key function throws.
    */
   async permitsFor(job: ClaimedJob): Promise<JobTurns | undefined> {
     const definition = this.#limited.get(job.name);
-    return (
-      definition &&
-      (await turnsOfStored(definition, { ...job, version: payloadVersion(job.version, definition.version) }))
-    );
+    if (!definition) return undefined;
+    const version = payloadVersion(job.version, definition.version);
+    return reserveFor(reservedFor(job.turns), await turnsOfStored(definition, { ...job, version }));
   }
 
   /** Implements `ctx.limit().hold()`: no job with this key starts under the limit for `forMs` milliseconds. */
@@ -209,12 +231,16 @@ export class NodeLimits {
    * node starts to claim jobs with limits too. Otherwise those jobs would wait forever.
    */
   async #checkForUnknownLimits(): Promise<void> {
-    const { store, handlers, logger, wake } = this.parts;
-    const names = handlers.flatMap(({ definition }) => (definition.limits ? [] : [definition.name]));
-    if (!store || names.length === 0) return;
-    for (const name of await store.waitingNames(names)) {
-      this.isActive = true;
-      wake();
+    const { store, logger, wake } = this.parts;
+    if (!store || this.#unlimitedNames.length === 0) return;
+    const names = await store.waitingNames(this.#unlimitedNames);
+    if (names.length === 0) return;
+    await this.reserved.check();
+    // The waiting jobs may only be reserved, which is no reason for a warning.
+    if (this.reserved.areExpected) return wake();
+    this.#hasLimits = true;
+    this.#updateIsActive();
+    for (const name of names) {
       if (!this.#warnedNames.allows(name)) continue;
       logger.warn(
         `Jobs named ${showValue(name)} were enqueued with limits, but their handler on this node has no limits, ` +
@@ -222,6 +248,11 @@ export class NodeLimits {
           'definition that you enqueue. This warning is logged only once.',
       );
     }
+  }
+
+  #updateIsActive(): void {
+    this.isActive = this.#hasLimits || this.reserved.areExpected;
+    if (this.isActive) this.parts.wake();
   }
 
   /** Releases the permits of all claims in `#toRelease`, and retries after errors. Never rejects. */

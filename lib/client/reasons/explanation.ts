@@ -53,9 +53,16 @@ export interface ObstacleData {
   no_handler: LastHandler & { name: string };
   /**
    * No live node has a handler for the job's version. With `lacksSteps`, the version is supported, but the release of
-   * nestjs-ratchet on those nodes cannot continue the job's recorded steps.
+   * nestjs-ratchet on those nodes cannot continue the job's recorded steps. With `lacksFeatures`, that release lacks
+   * the listed features, which the job uses.
    */
-  version_too_new: { name: string; version: number; newestVersion: number; lacksSteps?: true };
+  version_too_new: {
+    name: string;
+    version: number;
+    newestVersion: number;
+    lacksSteps?: true;
+    lacksFeatures?: readonly string[];
+  };
   node_drained: { lane: string; nodes: readonly string[] };
   priority_disabled: { lane: string; priority: JobPriority; nodes: readonly string[] };
   lane_unserved: { lane: string };

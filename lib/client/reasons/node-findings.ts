@@ -16,6 +16,7 @@ import {
   undrain,
   UNBLOCK_EVENT_LOOP,
 } from '../../store/findings/fixes.js';
+import { featureFindings } from './feature-reasons.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
   firstLine,
@@ -38,13 +39,9 @@ const CHECKS: readonly Check[] = [
   checkHost,
 ];
 
-export function* nodeFindings({
-  now,
-  cluster,
-  crashed,
-  lostCommitsAt,
-  lostBuckets,
-}: NodesFacts): Iterable<FindingDraft> {
+export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
+  const { now, cluster, crashed, lostCommitsAt, lostBuckets } = facts;
+  yield* featureFindings(facts);
   for (const node of cluster.nodes) {
     for (const finding of findingsOf(node, now))
       yield { ...finding, data: { node: node.id, ...finding.data } };

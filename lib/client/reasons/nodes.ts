@@ -22,7 +22,9 @@ export interface Candidates {
 export function candidatesFor(work: Work, { nodes }: ClusterFacts): Candidates {
   const live = nodes.filter(({ silent }) => !silent);
   const withHandler = live.filter(({ handlers }) => handlers.includes(work.name));
-  const withVersion = withHandler.filter((node) => canRun(node, work));
+  const withVersion = withHandler.filter(
+    (node) => canRun(node, work) && lackedFeatures(node, work).length === 0,
+  );
   return { live, withHandler, withVersion, claiming: withVersion.filter((node) => serves(node, work)) };
 }
 
@@ -31,6 +33,11 @@ function canRun(node: NodeFacts, { name, version, hasSteps, hashedVersion }: Wor
   if (hasSteps && !node.profile?.steps) return false;
   if (hashedVersion === undefined) return version <= known;
   return (node.profile?.hashedKeys ? payloadVersion(hashedVersion, known) : hashedVersion) <= known;
+}
+
+/** Returns the features that a job is reserved for, and that the node lacks. */
+export function lackedFeatures(node: NodeFacts, { features = [] }: Pick<Work, 'features'>): string[] {
+  return features.filter((feature) => !node.features?.includes(feature));
 }
 
 export const idsOf = (nodes: readonly NodeFacts[]): string[] => nodes.map(({ id }) => id);

@@ -23,6 +23,7 @@ export const FINDING_CODES = [
   'lane_blocked',
   'no_handler',
   'version_too_new',
+  'feature_waiting',
   'lane_unserved',
   'priority_disabled',
   'node_drained',

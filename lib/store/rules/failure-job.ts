@@ -3,6 +3,7 @@
  * in the same write that moves the failed job to the dead letter.
  */
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { extrasOf } from '../../jobs/job-extras.js';
 import type { StoredFailure } from '../../jobs/job-failure.js';
 import { isoText, jsonText } from '../../jobs/json-writer.js';
 import { RECURRENCE_KEYS } from '../../jobs/recurrence.js';
@@ -47,7 +48,7 @@ export function failureJobOf(job: EnqueuedJob, failed: JobState, id: string, lan
     priority: job.priority,
     payload: jsonText(failure),
     delayMs: 0,
-    tags: [],
+    tags: extrasOf(metadata)?.inheritedTags ?? [],
     metadata: isOccurrence ? withoutOccurrence(metadata) : job.metadata,
     trace: job.trace,
     parent: { id: job.id, claimSeq: String(failed.claimSeq) },

@@ -70,6 +70,8 @@ export class ClusterTable {
   readonly failureHandlers = new Map<string, { readonly lane: string; seenAt: Date }>();
   /** The nodes that have left most recently, newest first. */
   departures: (Departure & { handlers: readonly string[]; crashed: boolean; draining: boolean })[] = [];
+  /** The features that some process has asked for, keyed by name. */
+  readonly features = new Map<string, { readonly wantedAt: Date; readonly isActive: boolean }>();
   lastEpoch = 0;
 
   /** Deletes a node and adds it to `departures`. A node that still has buckets counts as crashed. */
@@ -113,6 +115,13 @@ export class ClusterTable {
     const completing = status === 'completing';
     const paused = isActive && this.pausedLanes.has(ref.lane);
     return { owned: isActive || completing, completing, paused, mayClaim: isActive && !paused };
+  }
+
+  /** Returns the sorted ids of the nodes that lack the feature. */
+  nodesLacking(feature: string): string[] {
+    return [...this.nodes.values()]
+      .flatMap(({ id, registration }) => (registration.features?.includes(feature) ? [] : id))
+      .sort();
   }
 
   nodesOf(lane: string): MemoryNode[] {

@@ -6,6 +6,7 @@ import { uuidv7 } from 'uuidv7';
 import { NodeCordonedError } from '../../errors/control-errors.js';
 import { NodeDeposedError } from '../../errors/store-errors.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { reservedFor } from '../../jobs/features.js';
 import { PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
 import type {
   BeatAnswer,
@@ -14,16 +15,19 @@ import type {
   BucketStatus,
   BuriedJob,
   DrainedBucket,
+  FeatureState,
   LostReport,
   NodeRef,
   NodeRegistration,
   NodeView,
   RescueReport,
   RescueRequest,
+  Reservations,
 } from '../../store/membership.js';
 import type { NodeRegistry } from '../../store/node-registry.js';
 import { canRun } from '../../store/rules/claims.js';
 import { afterCrash } from '../../store/rules/crashes.js';
+import { StoreError } from '../../store/store-fault.js';
 import type {
   FallbackNeed,
   FallbackNeedRequest,
@@ -37,7 +41,11 @@ import { ageMs, type ClusterTable, isSameNode, type MemoryBucket, type MemoryNod
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemorySession } from './memory-session.js';
 
+/** Reserved jobs count as likely for this long after an attempt to activate a feature. */
+const RESERVING_MS = 60_000;
+
 export class MemoryNodes implements NodeRegistry {
+  readonly isInProcess = true;
   readonly #cluster: ClusterTable;
   readonly #jobs: JobTable;
 
@@ -111,6 +119,40 @@ export class MemoryNodes implements NodeRegistry {
       }
       for (const name of forgotten) failureHandlers.delete(name);
       return forgotten;
+    });
+  }
+
+  activateFeatures(names: readonly string[]): Promise<readonly FeatureState[]> {
+    return this.session.run((now) => {
+      const cluster = this.#cluster;
+      for (const name of names) {
+        if (cluster.features.get(name)?.isActive) continue;
+        cluster.features.set(name, { wantedAt: now, isActive: cluster.nodesLacking(name).length === 0 });
+      }
+      return [...cluster.features]
+        .map(([name, { isActive }]) => ({ name, isActive, lackedBy: cluster.nodesLacking(name) }))
+        .sort((one, other) => (one.name < other.name ? -1 : 1));
+    });
+  }
+
+  reservations(names: readonly string[]): Promise<Reservations> {
+    return this.session.run((now) => {
+      const { features, buckets } = this.#cluster;
+      const isReserving = [...features].some(
+        ([name, { wantedAt }]) =>
+          ageMs(wantedAt, now) < RESERVING_MS || this.#cluster.nodesLacking(name).length > 0,
+      );
+      const jobs = [
+        ...this.#jobs
+          .lanes()
+          .flatMap((lane) => this.#pendingStreams(lane).flatMap((stream) => [...stream.jobs])),
+        ...[...buckets.keys()].flatMap((id) => this.#jobs.runningIn(id)),
+      ];
+      const hasJobs = jobs.some(
+        ({ job, state }) => names.includes(job.name) && reservedFor(state.limits?.turns).length > 0,
+      );
+      if (isReserving || hasJobs) return 'likely';
+      return features.size > 0 ? 'none' : 'unused';
     });
   }
 
@@ -240,6 +282,17 @@ export class MemoryNodes implements NodeRegistry {
 
   #register(registration: NodeRegistration, now: Date): NodeRef {
     const cluster = this.#cluster;
+    const lacking = [...cluster.features].flatMap(([name, { isActive }]) =>
+      isActive && !registration.features?.includes(name) ? name : [],
+    );
+    if (lacking.length > 0) {
+      throw new StoreError(
+        'fatal',
+        `STORE_FAULT: Node "${registration.id}" may not start, because the app uses features that this node lacks: ` +
+          `${lacking.sort().join(', ')}.`,
+        undefined,
+      );
+    }
     cluster.lastEpoch += 1;
     const ref = { id: registration.id, epoch: String(cluster.lastEpoch) };
     for (const { jobName, lane } of registration.failureHandlers ?? [])

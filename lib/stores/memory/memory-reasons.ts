@@ -2,6 +2,7 @@
  * Reads the state of jobs, nodes and limits from the memory store, for `explain` and `diagnose`. This store has no
  * database schema and no server, so the checks for those never report anything.
  */
+import { reservedFor } from '../../jobs/features.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import type { JobView } from '../../store/job-control.js';
 import type { LimitStore } from '../../store/limit-store.js';
@@ -9,6 +10,7 @@ import type { NodeVitals } from '../../store/node-vitals.js';
 import {
   type ClusterFacts,
   type Examination,
+  FEATURE_WANTED_MS,
   type JobFacts,
   type JobsFacts,
   MAX_COUNTED,
@@ -80,6 +82,11 @@ export class MemoryReasons extends ReasonStore implements Examination {
       crashed: this.#data.cluster.departures
         .filter(({ crashed, seenAt }) => crashed && ageMs(seenAt, now) < RECENTLY_MS)
         .map(({ node, seenAt, draining }) => ({ node, seenAt, draining })),
+      wantedFeatures: [...this.#data.cluster.features]
+        .flatMap(([name, { isActive, wantedAt }]) =>
+          !isActive && ageMs(wantedAt, now) < FEATURE_WANTED_MS ? name : [],
+        )
+        .sort(),
       lostBuckets: this.#data.cluster
         .bucketsWhere((_, { status, statusAt }) => status === 'lost' && ageMs(statusAt, now) > LOST_FOR_MS)
         .map(({ ref: { id, lane, node } }) => ({ id, lane, node: node.id })),
@@ -219,7 +226,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
 
   #nodeFacts(node: MemoryNode, now: Date): NodeFacts {
     const { id, state, drainedAt, heartbeatAt, registration } = node;
-    const { lanes, handlers, disabled, profile, graceMs } = registration;
+    const { lanes, handlers, disabled, features, profile, graceMs } = registration;
     const { vitals } = node.lastHeartbeat ?? {};
     const buckets = this.#data.cluster.bucketsWhere((ref) => isSameNode(ref.node, node));
     return defined({
@@ -230,6 +237,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
       lanes,
       handlers,
       disabled,
+      features,
       profile,
       silent: ageMs(heartbeatAt, now) > (graceMs || this.session.context.graceMs),
       vitals: parsed(vitals?.text) as NodeVitals | undefined,
@@ -243,7 +251,9 @@ export class MemoryReasons extends ReasonStore implements Examination {
   }
 }
 
-function workOf({ job: { name, version, priority }, state: { lane, versionMark } }: MemoryJob): Work {
+function workOf({ job: { name, version, priority }, state: { lane, versionMark, limits } }: MemoryJob): Work {
   const hashedVersion = versionMark === HASHED_KEYS_MARK ? version + versionMark : undefined;
-  return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion });
+  const reserved = reservedFor(limits?.turns);
+  const features = reserved.length > 0 ? reserved : undefined;
+  return defined({ name, version, lane, priority, hasSteps: versionMark > 0, hashedVersion, features });
 }

@@ -5,6 +5,7 @@
 import type { HeartbeatThread } from '../../store/heartbeat-thread.js';
 import type { RowHolder } from '../../errors/control-errors.js';
 import { TravelRefusedError } from '../../errors/store-errors.js';
+import type { BatchProgress } from '../../jobs/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import type { PriorityRank } from '../../jobs/priority.js';
 import type {
@@ -12,18 +13,21 @@ import type {
   BeatRequest,
   BucketRef,
   BucketStatus,
+  FeatureState,
   LostReport,
   NodeRef,
   NodeRegistration,
   NodeView,
   RescueReport,
   RescueRequest,
+  Reservations,
 } from '../../store/membership.js';
 import type {
   Canceled,
   ControlAction,
   ControlPlace,
   ControlStep,
+  DiscardStep,
   EndedAnswer,
   ExecutionView,
   FoundJobs,
@@ -64,10 +68,12 @@ import type { WatchedAnswer, WatchMarks } from '../../store/watched-jobs.js';
 import { enlist, reachedBy, transactionEnds, writerOf } from './callers-transaction.js';
 import { BucketMoves, openBucket } from './cluster/buckets.js';
 import { fallbackNeeded, openFallback, starving } from './cluster/fallback.js';
+import { activateFeatures, reservations } from './cluster/features.js';
 import { beatProgram, sendBeat } from './cluster/heartbeat.js';
 import { findUnservedLanes } from './cluster/lanes.js';
 import { listNodes, registerNode, removeNode, returnNode, setNodeState } from './cluster/nodes.js';
 import { Rescue } from './cluster/rescue.js';
+import { discardStep } from './control/discard.js';
 import { BulkStep, countControllable } from './control/many-jobs.js';
 import { cancel, holderOf, redrive } from './control/one-job.js';
 import { countWorkflows } from './control/workflows.js';
@@ -88,6 +94,7 @@ import { type MigrationMode, Migrator, StartUp, type StartUpOptions } from './mi
 import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
 import { countJobs, findPage } from './query/find-jobs.js';
 import { PostgresSession, type PostgresSessionOptions } from './session.js';
+import { progressOfBatches } from './steps/batches.js';
 
 export interface PostgresJobStoreOptions extends PostgresSessionOptions {
   readonly migrations: MigrationMode;
@@ -155,6 +162,14 @@ export class PostgresJobStore extends JobStore {
 
   override returnNode(node: NodeRegistration): Promise<NodeRef | undefined> {
     return this.#failovers.register(() => returnNode(this.session, node));
+  }
+
+  activateFeatures(names: readonly string[]): Promise<readonly FeatureState[]> {
+    return activateFeatures(this.session, names);
+  }
+
+  reservations(names: readonly string[]): Promise<Reservations> {
+    return reservations(this.session, names);
   }
 
   override watchFailovers(watcher: FailoverWatcher): void {
@@ -318,6 +333,14 @@ export class PostgresJobStore extends JobStore {
 
   override control(action: ControlAction, query: JobQuery, place?: ControlPlace): Promise<ControlStep> {
     return this.session.withPartitions(() => new BulkStep(this.session, action, query, place).run());
+  }
+
+  override discard(query: JobQuery, place?: ControlPlace): Promise<DiscardStep> {
+    return discardStep(this.session, query, place);
+  }
+
+  override progressOfBatches(ids: readonly string[]): Promise<readonly BatchProgress[]> {
+    return progressOfBatches(this.session, ids);
   }
 
   override ended(ids: readonly string[], everywhere = false): Promise<EndedAnswer> {

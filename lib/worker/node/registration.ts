@@ -5,6 +5,7 @@
  */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
+import { FEATURES } from '../../jobs/features.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
 import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
@@ -138,7 +139,7 @@ export class Registration {
   }
 }
 
-/** Returns the data with which a node registers: its lanes, handlers, schedules and capacity. */
+/** Returns the data with which a node registers: its lanes, handlers, schedules, features and capacity. */
 export function describeNode(
   version: string,
   settings: WorkerSettings,
@@ -154,6 +155,7 @@ export function describeNode(
     schedules: schedules.map(({ spec }) => spec.id),
     disabled: disabledPriorities(lanes),
     graceMs: settings.heartbeat.graceMs,
+    features: FEATURES,
     profile: {
       steps: true,
       hashedKeys: true,

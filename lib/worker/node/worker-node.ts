@@ -223,17 +223,8 @@ export class WorkerNode {
    */
   async stopTimers(): Promise<void> {
     const { orphanedClaimWatch, recurring, fallback, blocked, limits, sweep, rescuer } = this.parts;
-    const tasks = [
-      orphanedClaimWatch,
-      this.#maintenance,
-      recurring,
-      fallback,
-      blocked.task,
-      limits.task,
-      sweep,
-      rescuer,
-    ];
-    await Promise.all(tasks.map(async (task) => task?.stop()));
+    const tasks = [orphanedClaimWatch, this.#maintenance, recurring, fallback, blocked.task, sweep, rescuer];
+    await Promise.all([limits.stopChecks(), ...tasks.map(async (task) => task?.stop())]);
   }
 
   async whenIdle(): Promise<void> {
@@ -383,7 +374,7 @@ export class WorkerNode {
     fallback?.startChecks(ref);
     awaitedEnds.start();
     blocked.task.start();
-    limits.task.startNow();
+    limits.startChecks();
     sweep?.startNow();
   }
 

@@ -20,6 +20,7 @@ const upsertNode: MakeStatement = (schema) => ({
        lanes = excluded.lanes, handlers = excluded.handlers, state = 'running', started_at = excluded.started_at,
        heartbeat_at = excluded.heartbeat_at, process = excluded.process, schedules = excluded.schedules, grace_ms = excluded.grace_ms,
        disabled = excluded.disabled, buffers = excluded.buffers, cordoned_at = excluded.cordoned_at,
+       features = excluded.features, features_epoch = excluded.features_epoch,
        profile = excluded.profile, vitals = null, vitals_at = null`,
   ),
 });
@@ -68,10 +69,10 @@ kept_schedules as (
    where id = any ($11::text[]) and orphaned_at is not null and removed_at is null
 )
 insert into ${schema}.node as n (id, epoch, host, pid, version, lanes, handlers, state, started_at, heartbeat_at, process,
-       schedules, grace_ms, disabled, cordoned_at, buffers, profile)
+       schedules, grace_ms, disabled, cordoned_at, buffers, profile, features)
 values ($2, nextval('${schema.replaceAll("'", "''")}.node_epoch'), $3, $4, $5, $6::text[], $7::text[], 'running',
         ${storeClock('$1')}, ${storeClock('$1')}, $10::text, $11::text[], $12::float8, $13::jsonb,
-        case when $14::boolean then ${storeClock('$1')} end, $15::boolean, $16::jsonb)
+        case when $14::boolean then ${storeClock('$1')} end, $15::boolean, $16::jsonb, $17::text[])
 ${onConflict}
 returning epoch::text as epoch`;
 
@@ -96,6 +97,7 @@ function registerParameters(node: NodeRegistration, offsetMs: number): unknown[]
     node.cordoned ?? false,
     node.buffers ?? false,
     node.profile ? jsonText({ ...node.profile, process: node.process }) : null,
+    [...(node.features ?? [])],
   ];
 }
 

@@ -3,6 +3,7 @@
  * deletes the registration of a failure handler that no node has any more.
  */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
+import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { RECURRENCE_KEYS } from '../../../jobs/recurrence.js';
 import type { PostgresSession } from '../session.js';
 import { INLINE_PAYLOAD_BYTES, type MakeStatement, storeClock } from '../sql.js';
@@ -18,11 +19,15 @@ const METADATA = `case when d.metadata ->> '${RECURRENCE_KEYS.schedule}' is null
                 .map((key) => `'${key}'`)
                 .join(', ')}], '{}'::jsonb) end`;
 
+/** SQL for the tags that the failed job passes on, or null if there are none. They are in the metadata of `i`. */
+const PASSED_ON_TAGS = `(select array_agg(t #>> '{}') from jsonb_path_query(i.metadata, '$."${EXTRAS_KEY}".inheritedTags[*]') as t)`;
+
 /**
  * Returns the CTEs that insert a job named `<name>#failed` for each job that moves to the dead letter, if an
  * `@OnJobFailure` handler is registered for that name. The move and the insert are one statement, so a crash cannot
  * lose the handler's job. The node that moves the failed job does not need to have the handler. The new job inherits
- * the metadata and the trace, and has the failed job as its parent.
+ * the metadata, the trace and the tags that are passed on to children, and has the failed job as its parent. If the
+ * failed job is reserved, a trigger of migration 18 reserves the new job too.
  *
  * `source` names a CTE with the columns of `dead_letter`, and `now` is an SQL expression. The result is the CTE
  * `failure_jobs (id, lane, name, priority)`.
@@ -42,9 +47,10 @@ failing as materialized (
     from ${source} d join ${schema}.failure_handler f on f.job_name = d.name
 ),
 failure_jobs as (
-  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, metadata, trace, parent_id)
+  insert into ${schema}.job (id, name, version, lane, priority, scheduled_at, created_at, payload, metadata, trace, parent_id, tags)
   select i.id, i.name || '#failed', 1, i.handler_lane, i.priority, ${now}, ${now},
-         case when octet_length(i.payload::text) <= ${INLINE_PAYLOAD_BYTES} then i.payload end, i.metadata, i.trace, i.failed_id
+         case when octet_length(i.payload::text) <= ${INLINE_PAYLOAD_BYTES} then i.payload end, i.metadata, i.trace, i.failed_id,
+         ${PASSED_ON_TAGS}
     from failing i
   returning id, lane, name, priority
 ),

@@ -3,11 +3,12 @@
  * offset as `$1`, and returns its facts as one JSON string. The cost may grow with the number of nodes and lanes, but
  * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
-import { MAX_COUNTED } from '../../../store/reason-store.js';
+import { FEATURE_WANTED_MS, MAX_COUNTED } from '../../../store/reason-store.js';
 import { NOTES } from '../../../store/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
 import { holdsLine } from '../migrations/0010-limits.js';
+import { RESERVED_PREFIX } from '../migrations/0018-features.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';
@@ -29,6 +30,7 @@ const NOW = '(select now from clock)';
 const RECENTLY = `${NOW} - interval '1 hour'`;
 
 const HASHED_VERSION = `case when ${isInHashedRange('j.version')} then j.version end`;
+const RESERVED_FOR = `(select array_agg(split_part(t, E'\\t', 2)) from unnest(j.turns) as t where starts_with(t, ${RESERVED_PREFIX}))`;
 
 const msSince = (time: string): string => `round(extract(epoch from ${NOW} - ${time}) * 1000)`;
 const jsonObject = (query: string): string => `(select to_json(r) from (${query}) r)`;
@@ -48,7 +50,8 @@ select ${NOW} as now,
                      v.begun_at as "begunAt", v.ended_at as "endedAt", v.executions, v.failures, v.crashes,
                      nullif(v.undoing, false) as undoing,
                      (select true from ${schema}.job j where j.id = v.id and ${hasMark(schema, 'j')}) as "hasSteps",
-                     (select ${HASHED_VERSION} from ${schema}.job j where j.id = v.id) as "hashedVersion"`)} as job,
+                     (select ${HASHED_VERSION} from ${schema}.job j where j.id = v.id) as "hashedVersion",
+                     (select ${RESERVED_FOR} from ${schema}.job j where j.id = v.id) as features`)} as job,
        (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
        case when shown.status = 'pending' and v.executions > 0 then ${jsonObject(`
@@ -107,7 +110,7 @@ select ${jsonArray(`
 export const selectClusterFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
 select ${jsonArray(`
-         select n.id, n.state, n.cordoned_at as "drainedAt", n.heartbeat_at as "heartbeatAt", n.lanes, n.handlers, n.disabled,
+         select n.id, n.state, n.cordoned_at as "drainedAt", n.heartbeat_at as "heartbeatAt", n.lanes, n.handlers, n.disabled, n.features,
                 ${msSince('n.heartbeat_at')} > coalesce(nullif(n.grace_ms, 0), $2::float8) as silent, own.*,
                 ${jsonArray(`
                   select b.lane, b.priority, b.kind, b.status, held.* from ${schema}.bucket b cross join lateral (
@@ -127,8 +130,8 @@ select ${jsonArray(`
 });
 
 /**
- * Selects recent node crashes, the time at which the database recently lost commits, and lost buckets that were not
- * rescued. If a lost bucket has a `drainer_id`, its rescue has failed.
+ * Selects recent node crashes, the time at which the database recently lost commits, the features that are not active
+ * yet, and lost buckets that were not rescued. If a lost bucket has a `drainer_id`, its rescue has failed.
  */
 export const selectNodesFacts: MakeStatement = (schema) => ({
   text: `with ${CLOCK} ${facts(`
@@ -136,6 +139,8 @@ select ${NOW} as now,
        ${jsonArray(`select node_id as node, seen_at as "seenAt", state = 'draining' as draining from ${schema}.departure
                where crashed and seen_at > ${RECENTLY} order by seen_at desc limit ${MAX_COUNTED}`)} as crashed,
        (select lost_commits_at from ${schema}.generation where is_only and lost_commits_at > ${RECENTLY}) as "lostCommitsAt",
+       (select array_agg(name order by name) from ${schema}.feature
+         where activated_at is null and ${msSince('wanted_at')} < ${FEATURE_WANTED_MS}) as "wantedFeatures",
        ${jsonArray(`select id, lane, node_id as node from ${schema}.bucket
                where status = 'lost' and (drainer_id is not null or status_at < ${NOW} - interval '1 minute')
                order by id limit ${MAX_LISTED}`)} as "lostBuckets"`)}`,
@@ -151,7 +156,7 @@ select ${NOW} as now,
  */
 export const selectJobsFacts: MakeStatement = (schema) => {
   const columns = `j.id, j.name, ${withoutMark(schema, 'j')} as version, ${hasMark(schema, 'j')} as "hasSteps",
-            ${HASHED_VERSION} as "hashedVersion", j.lane, j.priority, j.scheduled_at,
+            ${HASHED_VERSION} as "hashedVersion", ${RESERVED_FOR} as features, j.lane, j.priority, j.scheduled_at,
             j.line is not null as limited, ${isAtWait('j', NOW)} as at_wait`;
   const head = (limit: string): string =>
     [`not s.limited and ${PENDING}`, `s.limited and ${WAITING}`]
@@ -189,9 +194,9 @@ sampled as (
 )
 ${facts(`
 select ${NOW} as now, $2::text as schema,
-       ${jsonArray(`select name, version, "hasSteps", "hashedVersion", lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
+       ${jsonArray(`select name, version, "hasSteps", "hashedVersion", features, lane, priority, limited, count(*), min(scheduled_at) as "dueAt",
                      (array_agg(id order by scheduled_at, id))[1] as "exampleId"
-                from sampled where not at_wait group by name, version, "hasSteps", "hashedVersion", lane, priority, limited order by "dueAt"`)} as waiting,
+                from sampled where not at_wait group by name, version, "hasSteps", "hashedVersion", features, lane, priority, limited order by "dueAt"`)} as waiting,
        exists (select from ${schema}.limit_rule where paused_at is not null) as "hasPausedLimit",
        ${jsonArray(`select ${limitOfTurn('d.turn')} as limit, nullif(substr(d.turn, strpos(d.turn, E'\\t') + 1), '') as key,
                      d.id as "jobId", d.ended_at as "failedAt"

@@ -44,6 +44,7 @@ const CHECKS = {
   probe: ({ queue }) => queue.probe !== undefined,
   foreign: ({ queue }) => queue.foreign !== undefined,
   watchFailovers: ({ queue }) => queue.watchFailovers !== undefined,
+  activateFeatures: ({ nodes }) => nodes.activateFeatures !== undefined,
   'testing.prepare': ({ testing }) => testing?.prepare !== undefined,
   'testing.erase': ({ testing }) => testing?.erase !== undefined,
   'testing.keepPermits': ({ testing }) => testing?.keepPermits !== undefined,

@@ -1,0 +1,57 @@
+/**
+ * Explains why jobs wait for newer nodes during a deploy (jobs/features.ts). Called by reasons.ts and node-findings.ts.
+ */
+import { listed, nodesNamed, quoted } from '../../store/findings/words.js';
+import type { NodesFacts, Work } from '../../store/reason-store.js';
+import type { Because, FindingDraft } from './explanation.js';
+import { type Candidates, idsOf, lackedFeatures, versionOn } from './nodes.js';
+
+/** Matches a reserved job if all live nodes with the right handler lack one of the job's features. */
+export function lacksFeatures({
+  job,
+  withHandler,
+  withVersion,
+}: Candidates & { readonly job: Work }): (Because<'version_too_new'> & { fix: string }) | undefined {
+  if (withVersion.length > 0) return undefined;
+  const { name, version } = job;
+  const lacking = withHandler.filter(
+    (node) => versionOn(node, name) >= version && lackedFeatures(node, job).length > 0,
+  );
+  if (lacking.length === 0) return undefined;
+  const features = [...new Set(lacking.flatMap((node) => lackedFeatures(node, job)))];
+  const newestVersion = Math.max(...withHandler.map((node) => versionOn(node, name)));
+  return {
+    reason: 'version_too_new',
+    sentence:
+      `No live node can run job ${quoted(name)}, because the job uses ${featuresNamed(features)}. ` +
+      `That is not supported by the release of nestjs-ratchet on ${nodesNamed(idsOf(lacking))}.`,
+    fix: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
+    name,
+    version,
+    newestVersion: Number.isFinite(newestVersion) ? newestVersion : version,
+    lacksFeatures: features,
+  };
+}
+
+/** Reports the nodes that keep the features in use from becoming active. */
+export function* featureFindings({ cluster, wantedFeatures = [] }: NodesFacts): Iterable<FindingDraft> {
+  const work = { features: wantedFeatures };
+  const lacking = cluster.nodes.filter((node) => lackedFeatures(node, work).length > 0);
+  if (lacking.length === 0) return;
+  const features = [...new Set(lacking.flatMap((node) => lackedFeatures(node, work)))];
+  const nodes = idsOf(lacking);
+  yield {
+    code: 'feature_waiting',
+    severity: 'warning',
+    sentence:
+      `The app uses ${featuresNamed(features)}, which the release of nestjs-ratchet on ${nodesNamed(nodes)} does not support. ` +
+      'The affected jobs run only on newer nodes.',
+    fix:
+      'Finish the deploy, so that the older nodes stop.' +
+      (lacking.some(({ silent }) => silent) ? ' Any live node removes the nodes that have died.' : ''),
+    data: { features, nodes },
+  };
+}
+
+const featuresNamed = (names: readonly string[]): string =>
+  `the ${names.length === 1 ? 'feature' : 'features'} ${listed(names)}`;
