@@ -3,6 +3,7 @@
  * `schedules/`, the client and the stores share these types. The PostgreSQL store writes the same metadata in SQL.
  */
 import type { ResolvedBackoff } from './backoff.js';
+import { withExtras } from './job-extras.js';
 import { isoText, jsonText } from './json-writer.js';
 import type { PriorityRank } from './priority.js';
 
@@ -81,14 +82,22 @@ export function recurrenceOf(metadata: unknown): Recurrence | undefined {
   };
 }
 
-/** Returns the metadata that marks a job as this occurrence, as JSON text. `recurrenceOf` reads it back. */
-export function recurrenceMetadata({ scheduleId, scheduledFor, previous, missed }: Recurrence): string {
-  return jsonText({
+/**
+ * Returns the metadata that marks a job as this occurrence, as JSON text. `recurrenceOf` reads it back.
+ *
+ * @param extras - The extras of the schedule's job template.
+ */
+export function recurrenceMetadata(
+  { scheduleId, scheduledFor, previous, missed }: Recurrence,
+  extras?: string,
+): string {
+  const metadata = jsonText({
     [RECURRENCE_KEYS.schedule]: scheduleId,
     [RECURRENCE_KEYS.scheduledFor]: isoText(scheduledFor),
     ...(previous ? { [RECURRENCE_KEYS.previous]: isoText(previous) } : {}),
     [RECURRENCE_KEYS.missed]: missed,
   });
+  return extras === undefined ? metadata : withExtras(metadata, extras);
 }
 
 /** The job that a schedule creates for each occurrence. */
@@ -104,10 +113,20 @@ export interface JobTemplate {
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
   readonly tags: readonly string[];
+  /** A JSON object that each job gets in its metadata, under the key `ratchet:extras`. It holds the captured context. */
+  readonly extras?: string | undefined;
+  /** The features that a node must know to run the job. Only a store that older releases can use needs them. */
+  readonly features?: readonly string[] | undefined;
+}
+
+/** The period in which a schedule is due. Both ends are included. */
+export interface ScheduleDates {
+  readonly from?: Date | undefined;
+  readonly until?: Date | undefined;
 }
 
 /** The settings of a recurring schedule. */
-export interface ScheduleSpec {
+export interface ScheduleSpec extends ScheduleDates {
   readonly id: string;
   /** The display name of the schedule. */
   readonly name: string;

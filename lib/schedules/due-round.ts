@@ -27,6 +27,7 @@ import {
   type OccurrenceCounter,
   createRefusedCounter,
 } from './schedule-reports.js';
+import { activateFeatures } from './template-extras.js';
 
 /**
  * The duration of the lease for firing schedules. If the node with the lease dies, other nodes wait at most this long.
@@ -89,7 +90,7 @@ export interface RoundResult {
 
 export interface DueRoundParts extends Pick<
   RecurringParts,
-  'store' | 'clock' | 'events' | 'debug' | 'logger' | 'faults'
+  'store' | 'clock' | 'events' | 'debug' | 'logger' | 'faults' | 'features'
 > {
   readonly planner: FiringPlanner;
   readonly report: OccurrenceReport;
@@ -233,6 +234,7 @@ export class DueRound {
     findings: Findings,
     signal: AbortSignal,
   ): Promise<Firing | undefined> {
+    activateFeatures(schedule, this.#parts.features);
     try {
       const times = await this.#counts.times(schedule, now);
       if (times) return this.#parts.planner.plan(schedule, times, now);

@@ -8,10 +8,10 @@ import type { ClaimedJob } from '../store/exchange.js';
 import { Waiters, within } from '../support/timing/clock.js';
 import { faultDelayMs } from '../support/timing/retry.js';
 import { type NodeRun, NodeSchedule } from './node-schedule.js';
-import { jitterOf } from './occurrence-planner.js';
+import { jitterOf, maxJitterMs } from './occurrence-planner.js';
 import { type RecurringParts, ScheduleTimer } from './recurring-parts.js';
 import { occurrencesUntil } from './time/occurrences.js';
-import type { RuleCache } from './time/recurrence-rule.js';
+import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
 
 const WHERE = 'schedules of scope node';
 /**
@@ -172,7 +172,7 @@ export class NodeScopeRunner {
     const { spec } = entry.schedule.annotated;
     if (entry.paused) return;
     const rule = this.#parts.rules.of(spec);
-    entry.anchor ??= now;
+    entry.anchor = anchorFor(rule, spec) ?? entry.anchor ?? now;
     if (!entry.next) entry.next = rule.next(now, entry.anchor);
     if (!entry.next || entry.next > now) return;
     const due = await occurrencesUntil(rule, entry.next, now, entry.anchor, 1);
@@ -183,8 +183,8 @@ export class NodeScopeRunner {
 
   #fire(schedule: NodeSchedule, at: Date, missed: number): void {
     const { clock, nodeId } = this.#parts;
-    const { id, jitterMs } = schedule.annotated.spec;
-    const delayMs = jitterOf(`${id} ${nodeId}`, at, jitterMs);
+    const { spec } = schedule.annotated;
+    const delayMs = jitterOf(`${spec.id} ${nodeId}`, at, maxJitterMs(spec, at));
     if (delayMs === 0) {
       schedule.fire({ at, missed });
       return;
@@ -200,7 +200,9 @@ export class NodeScopeRunner {
     const now = this.#now()?.getTime() ?? 0;
     for (const { next, paused } of this.#entries) if (next && !paused) this.#wake(next.getTime() - now);
     // The wakeup for a resumed schedule may never arrive, so check paused schedules regularly.
-    if (this.#entries.some(({ paused }) => paused)) this.#wake(REFRESH_EVERY_MS);
+    const mayResume = ({ paused, schedule }: Entry): boolean =>
+      paused && now <= (schedule.annotated.spec.until?.getTime() ?? Infinity);
+    if (this.#entries.some(mayResume)) this.#wake(REFRESH_EVERY_MS);
   }
 
   /**

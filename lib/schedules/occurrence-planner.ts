@@ -5,7 +5,7 @@
  */
 
 import { uuidv7 } from 'uuidv7';
-import type { Misfire, Overlap } from '../jobs/recurrence.js';
+import type { Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
 import type { DueSchedule, Firing, MissedRange, PlannedRun } from '../store/schedule-store.js';
 import { occurrencesUntil } from './time/occurrences.js';
 import type { RuleCache } from './time/recurrence-rule.js';
@@ -73,7 +73,7 @@ export function planFiring(
   newJobId: () => string,
   upMs: number,
 ): Firing {
-  const { id, revision, nextAt, misfire, overlap, jitterMs, untold } = schedule;
+  const { id, revision, nextAt, misfire, overlap, untold } = schedule;
   const last = newest.at(-1);
   const attendedMs = Math.min(MISFIRE_AFTER_MS, upMs);
   const onTime = newest.filter((at) => {
@@ -91,7 +91,7 @@ export function planFiring(
   const runs = times.map((at, index) => ({
     at,
     jobId: newJobId(),
-    delayMs: jitterOf(id, at, jitterMs),
+    delayMs: jitterOf(id, at, maxJitterMs(schedule, at)),
     missed: index === 0 ? untold + droppedCount : 0,
     ifBusy: overlap === 'skip' ? (catchesUp ? 'wait' : together) : IF_BUSY[overlap],
   }));
@@ -175,6 +175,11 @@ export class FiringPlanner {
     const first = this.rules.dueAt(schedule, schedule.nextAt);
     return { first, count: 0, newest: [], next: first };
   }
+}
+
+/** Returns the longest jitter for an occurrence. Jitter never delays a job beyond the schedule's `until`. */
+export function maxJitterMs({ jitterMs, until }: ScheduleSpec, at: Date): number {
+  return until ? Math.min(jitterMs, until.getTime() - at.getTime()) : jitterMs;
 }
 
 /**

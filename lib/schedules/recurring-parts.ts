@@ -4,6 +4,7 @@
  */
 
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
+import type { FeatureGate } from '../jobs/features.js';
 import { rankOf } from '../jobs/priority.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { DebugPoints, EngineEvents } from '../events/engine-events.js';
@@ -22,6 +23,8 @@ export interface RecurringParts {
   readonly debug: DebugPoints;
   readonly logger: LineLogger;
   readonly faults: Pick<FaultLog, 'failed' | 'worked'>;
+  /** Undefined if the store cannot have nodes of an older release. */
+  readonly features?: FeatureGate | undefined;
 }
 
 /**

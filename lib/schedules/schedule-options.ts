@@ -3,6 +3,7 @@
  * with all defaults filled in.
  */
 import { InvalidRecurringOptionError } from '../errors/recurring-errors.js';
+import { defined } from '../support/collections/defined.js';
 import {
   accept,
   type Input,
@@ -19,6 +20,7 @@ import { JOB_RULES } from '../jobs/job-rules.js';
 import { type JobPriority, rankOf } from '../jobs/priority.js';
 import type { JobTemplate, Misfire, Overlap, ScheduleSpec } from '../jobs/recurrence.js';
 import { readRetry, type WithRetry } from '../jobs/retry-option.js';
+import { readScheduleDate, resolveDates } from './schedule-dates.js';
 import { everyText, type RecurrenceRule, type StoredRule } from './time/recurrence-rule.js';
 
 /** The options of a recurring schedule, for both `@Recurring` and `RecurringScheduler.create`. */
@@ -35,6 +37,21 @@ export interface ScheduleOptions extends WithRetry {
    * @defaultValue the module option `recurring.timeZone`, which defaults to `'UTC'`
    */
   timeZone?: string | undefined;
+  /**
+   * The earliest time at which the schedule is due, as a `Date` or an ISO 8601 string. A string without a UTC offset is
+   * a local time in `timeZone`, and a date such as `'2027-03-01'` means the start of that day. An interval is first due
+   * at exactly this time, and is counted from it.
+   *
+   * @defaultValue none: the schedule starts when it is created
+   */
+  from?: Date | string | undefined;
+  /**
+   * The latest time at which the schedule is due, in the same forms as `from`. A date such as `'2027-03-31'` includes
+   * that whole day. After its last occurrence, the schedule stays stored and is shown as `ended`.
+   *
+   * @defaultValue none: the schedule never ends
+   */
+  until?: Date | string | undefined;
   /**
    * Set this to `false` to keep the schedule stored without ever running it.
    *
@@ -114,6 +131,8 @@ export const SCHEDULE_RULES = {
   name: accept.text(SCHEDULE_LIMITS.nameLength),
   // Only the type is checked here. `parseRule` checks that the time zone exists when it parses the expression.
   timeZone: accept.when((value) => typeof value === 'string', 'an IANA time zone, such as "Europe/Lisbon"'),
+  from: readScheduleDate,
+  until: readScheduleDate,
   enabled: accept.flag,
   priority: JOB_RULES.priority,
   lane: JOB_RULES.lane,
@@ -231,18 +250,25 @@ export function templateOf(definition: JobDefinition, payload: string): JobTempl
   };
 }
 
-/** Builds a complete schedule from its options, with all defaults filled in. */
+/**
+ * Builds a complete schedule from its options, with all defaults filled in.
+ *
+ * @param owner - The method or call to name in an error, such as `ReportJobs.daily` or `create("digest")`.
+ * @throws InvalidRecurringOptionError if `until` is earlier than `from`.
+ */
 export function scheduleSpecOf(
   identity: ScheduleIdentity,
   rule: StoredRule,
   template: JobTemplate,
   options: ReadScheduleOptions,
+  owner = identity.owner ?? identity.id,
 ): ScheduleSpec {
   const defaults: ScheduleSpec = {
     ...identity,
     name: identity.id,
     expression: rule.expression,
     timeZone: rule.timeZone,
+    ...defined(resolveDates(options, rule.timeZone, scheduleRefusal(owner))),
     template,
     misfire: 'once',
     overlap: 'skip',
@@ -252,7 +278,7 @@ export function scheduleSpecOf(
   return withOptions(defaults, options);
 }
 
-/** Returns a copy of the schedule with the options applied. The expression and the time zone are not changed. */
+/** Returns a copy of the schedule with the options applied. The expression, time zone and dates are not changed. */
 export function withOptions(spec: ScheduleSpec, options: ReadScheduleOptions): ScheduleSpec {
   const { template } = spec;
   const { priority } = options;

@@ -7,11 +7,13 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
 import { counted, showValue } from '../errors/wording.js';
+import type { FeatureGate } from '../jobs/features.js';
 import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedule-store.js';
-import type { RuleCache } from './time/recurrence-rule.js';
+import { activateFeatures, parseExtras, requireSupport } from './template-extras.js';
+import { anchorFor, type RuleCache } from './time/recurrence-rule.js';
 
 /**
  * The maximum number of attempts to register. An attempt only fails if another node wrote the same schedule meanwhile.
@@ -27,6 +29,7 @@ export interface ScheduleRegistrationParts {
   readonly rules: RuleCache;
   readonly events: EngineEvents;
   readonly logger: LineLogger;
+  readonly features?: FeatureGate | undefined;
   /** Retries a database request until it succeeds. `what` names the request in logs. */
   readonly until: <T>(what: string, step: () => Promise<T>) => Promise<T>;
 }
@@ -45,6 +48,7 @@ export class ScheduleRegistration {
   /** @throws ScheduleIdTakenError, ScheduleRegistrationError, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
     if (annotated.length === 0) return;
+    for (const { spec } of annotated) if (spec.scope === 'cluster') requireSupport(this.parts.store, spec);
     let left = annotated;
     for (let tries = 0; left.length > 0; tries += 1) {
       if (tries === MAX_ATTEMPTS)
@@ -54,6 +58,7 @@ export class ScheduleRegistration {
         );
       left = await this.#write(left);
     }
+    for (const { spec } of annotated) activateFeatures(spec, this.parts.features);
     this.#report(annotated.length);
     await this.#warnIfRenamed(annotated);
   }
@@ -157,19 +162,29 @@ export function annotatedWrite(
   now: Date,
   rules: RuleCache,
 ): ScheduleWrite | undefined {
-  if (!row) return { spec, revision: undefined, anchor: now, nextAt: firstAt(spec, now, rules) };
-  const isIntact = row.fault === undefined && row.removedAt === undefined;
+  const isIntact = row !== undefined && row.fault === undefined && row.removedAt === undefined;
   if (isIntact && isDeepStrictEqual(comparable(spec), comparable(row))) return undefined;
-  const { revision, anchor } = row;
+  const revision = row?.revision;
   const timing = ['expression', 'timeZone', 'enabled', 'scope'] as const;
-  if (isIntact && timing.every((key) => spec[key] === row[key]))
-    return { spec, revision, anchor, nextAt: 'keep' };
-  return { spec, revision, anchor: now, nextAt: row.paused ? undefined : firstAt(spec, now, rules) };
+  const hasSameRule = isIntact && timing.every((key) => spec[key] === row[key]);
+  if (hasSameRule && isDeepStrictEqual(datesOf(spec), datesOf(row)))
+    return { spec, revision, anchor: row.anchor, nextAt: 'keep' };
+
+  // An interval that is still waiting for its old `from` has not started, so its anchor is not kept.
+  const isWaiting = row?.from !== undefined && row.from > now && rules.of(spec).everyMs !== undefined;
+  const keptAnchor = hasSameRule && !isWaiting ? row.anchor : undefined;
+  const anchor = (spec.from && anchorFor(rules.of(spec), spec)) ?? keptAnchor ?? now;
+  if (row?.paused || !spec.enabled || spec.scope === 'node')
+    return { spec, revision, anchor, nextAt: undefined };
+  // If only the dates have changed, an overdue occurrence is still fired. `keep` would be wrong here, because the
+  // schedule may reach its old end before this write.
+  const storedAt = anchor.getTime() === keptAnchor?.getTime() ? row?.nextAt : undefined;
+  const after = storedAt && storedAt <= now ? new Date(storedAt.getTime() - 1) : now;
+  return { spec, revision, anchor, nextAt: rules.of(spec).next(after, anchor) };
 }
 
-function firstAt(spec: ScheduleSpec, now: Date, rules: RuleCache): Date | undefined {
-  if (!spec.enabled || spec.scope === 'node') return undefined;
-  return rules.of(spec).next(now, now);
+function datesOf({ from, until }: ScheduleSpec): unknown {
+  return [from?.getTime(), until?.getTime()];
 }
 
 /**
@@ -192,6 +207,8 @@ function comparable(spec: ScheduleSpec): unknown {
   return {
     schedule: [id, name, expression, timeZone, origin, owner, misfire, overlap, jitterMs, scope, enabled],
     businessKey: spec.businessKey,
+    dates: datesOf(spec),
+    extras: [parseExtras(spec.template.extras), spec.template.features],
     template: [jobName, version, lane, priority, JSON.parse(payload), maxRetries, backoff, timeoutMs, tags],
   };
 }

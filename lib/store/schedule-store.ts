@@ -5,7 +5,7 @@
  */
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { PriorityRank } from '../jobs/priority.js';
-import type { ScheduleSpec } from '../jobs/recurrence.js';
+import type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
 import type { StoreTransaction } from './sql-transaction.js';
 import type { NodeRef } from './membership.js';
 
@@ -37,6 +37,16 @@ export const MOST_WAITING = 1_000;
  * `StoreError` of the kind `unknown`. In both cases, the call may be repeated.
  */
 export abstract class ScheduleStore<Tx = StoreTransaction> {
+  /**
+   * Set this to true if the store does all of the following. Otherwise Ratchet rejects the calls that need them.
+   *
+   * - It keeps `from` and `until` of a schedule. A write that changes them skips the waiting occurrences outside the new
+   *   range, except for triggered ones.
+   * - It keeps `extras` and `features` of the job template, and copies `extras` into the metadata of each job.
+   * - It applies {@link TriggerRequest.derived} and {@link ListSchedules.search}.
+   */
+  declare readonly supportsExtendedSchedules?: boolean;
+
   /** Returns the current time of the store's clock, rounded down to whole milliseconds. */
   abstract now(): Promise<Date>;
 
@@ -200,6 +210,8 @@ export interface ListSchedules {
   readonly tag?: string | undefined;
   readonly businessKey?: string | undefined;
   readonly origin?: 'annotation' | 'api' | undefined;
+  /** Lists only schedules whose id, name or job name contains this text, in any case. It has no wildcards. */
+  readonly search?: string | undefined;
   /** If true, schedules that are marked as removed are listed too. */
   readonly removed?: boolean | undefined;
 }
@@ -355,6 +367,8 @@ export interface TriggerRequest {
   readonly ifBusy: 'run' | 'skip' | 'wait' | undefined;
   /** A payload as JSON text, which replaces the schedule's own payload for this occurrence. */
   readonly payload?: string | undefined;
+  /** The tags and extras that were derived from `payload`. They replace those of the schedule for this occurrence. */
+  readonly derived?: Pick<JobTemplate, 'tags' | 'extras'> | undefined;
 }
 
 export type OccurrenceOutcome =

@@ -7,18 +7,19 @@ import { Card, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
 import { Badge, JobLink, Name, Time } from '../parts/values.js';
 import { linkTo, type ViewProps } from '../route.js';
 
-export function Schedules({ query: { after } }: ViewProps) {
+export function Schedules({ query: { after, search } }: ViewProps) {
   return (
     <>
       <Heading title="Schedules" note="Recurring jobs, with their last and next occurrences." />
       <Card>
-        <Loaded from={useAnswer('schedules', { after })}>
+        <ScheduleSearch key={search} shown={search} />
+        <Loaded from={useAnswer('schedules', { after, search })}>
           {(page) => (
             <>
-              <ScheduleTable {...page} />
+              <ScheduleTable {...page} search={search} />
               <Pager
-                first={after && linkTo('schedules')}
-                next={page.after && linkTo('schedules', { after: page.after })}
+                first={after && linkTo('schedules', { search })}
+                next={page.after && linkTo('schedules', { after: page.after, search })}
               />
             </>
           )}
@@ -28,7 +29,29 @@ export function Schedules({ query: { after } }: ViewProps) {
   );
 }
 
-function ScheduleTable({ schedules }: Answer<'schedules'>) {
+function ScheduleSearch({ shown }: { shown: string | undefined }) {
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    const search = new FormData(event.currentTarget as HTMLFormElement).get('search') as string;
+    location.assign(linkTo('schedules', { search }));
+  };
+  return (
+    <form class="filters" role="search" onSubmit={submit}>
+      <label>
+        Id, name or job name
+        <input name="search" type="search" autocomplete="off" defaultValue={shown} />
+      </label>
+      <button>Search</button>
+      {shown !== undefined && (
+        <a class="button" href={linkTo('schedules')}>
+          All schedules
+        </a>
+      )}
+    </form>
+  );
+}
+
+function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: string | undefined }) {
   return (
     <Table
       rows={schedules}
@@ -37,12 +60,18 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
         {
           title: 'Schedule',
           kind: 'main',
-          cell: ({ id, owner, job, liveJobs, fault }) => (
+          cell: ({ id, name, owner, job, liveJobs, fault }) => (
             <>
               <a href={linkTo('schedule', { id })}>
                 <Name text={id} />
               </a>
               <small>
+                {name !== id && (
+                  <>
+                    <bdi>{name}</bdi>
+                    {' · '}
+                  </>
+                )}
                 <bdi>{owner ?? job.name}</bdi>
                 {liveJobs > 0 &&
                   ` · ${liveJobs >= MAX_LIVE_COUNTED ? 'at least ' : ''}${counted(liveJobs, 'live job')}`}
@@ -54,7 +83,7 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
         { title: 'Status', cell: (schedule) => <Badge status={statusOf(schedule)} /> },
         {
           title: 'Timing',
-          cell: ({ expression, timeZone, scope }) => (
+          cell: ({ expression, timeZone, scope, from, until }) => (
             <>
               <span class="mono">
                 <Name text={expression} />
@@ -63,6 +92,16 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
                 {timeZone}
                 {scope === 'node' && ' · on each node'}
               </small>
+              {from && (
+                <small>
+                  from <Time at={from} exact />
+                </small>
+              )}
+              {until && (
+                <small>
+                  until <Time at={until} exact />
+                </small>
+              )}
             </>
           ),
         },
@@ -79,28 +118,36 @@ function ScheduleTable({ schedules }: Answer<'schedules'>) {
         {
           title: 'Actions',
           kind: 'buttons',
-          cell: ({ id, paused, fault, scope }) => (
+          cell: ({ id, paused, fault, scope, ended }) => (
             <>
               {scope !== 'node' && <ActionButton action={{ kind: 'run_schedule', id }} />}
-              <ActionButton action={{ kind: paused || fault ? 'resume_schedule' : 'pause_schedule', id }} />
+              {(paused || !ended) && (
+                <ActionButton action={{ kind: paused || fault ? 'resume_schedule' : 'pause_schedule', id }} />
+              )}
             </>
           ),
         },
       ]}
     >
-      <Empty icon="clock" title="No schedules">
-        Add <code>@Recurring</code> to a method to create a schedule.
-      </Empty>
+      {search === undefined ? (
+        <Empty icon="clock" title="No schedules">
+          Add <code>@Recurring</code> to a method to create a schedule.
+        </Empty>
+      ) : (
+        <Empty icon="clock" title="No schedules match this search" />
+      )}
     </Table>
   );
 }
 
 function statusOf({
+  ended,
   fault,
   paused,
   enabled,
   handlerMissing,
 }: Answer<'schedules'>['schedules'][number]): string {
+  if (ended) return 'ended';
   if (fault) return 'broken';
   if (!enabled) return 'disabled';
   if (paused) return 'paused';

@@ -71,18 +71,31 @@ export async function scheduleIdOf(app: INestApplicationContext, typed: string):
 }
 
 function scheduleTable(listed: readonly RecurringScheduleInfo[]): string[] {
+  const hasDates = listed.some(({ from, until }) => from ?? until);
   return table(listed, {
     id: (schedule) => schedule.id,
     expression: (schedule) => schedule.expression,
     'time zone': (schedule) => schedule.timeZone,
+    ...(hasDates && {
+      from: (schedule: RecurringScheduleInfo) => schedule.from ?? '-',
+      until: (schedule: RecurringScheduleInfo) => schedule.until ?? '-',
+    }),
     'last occurrence': (schedule) => schedule.lastOccurrence ?? 'never',
     'next occurrence': (schedule) => schedule.nextOccurrence ?? '-',
     state: stateOf,
   });
 }
 
-function stateOf({ removedAt, enabled, paused, fault, handlerMissing }: RecurringScheduleInfo): string {
+function stateOf({
+  removedAt,
+  ended,
+  enabled,
+  paused,
+  fault,
+  handlerMissing,
+}: RecurringScheduleInfo): string {
   if (removedAt) return 'removed';
+  if (ended) return 'ended';
   if (!enabled) return 'disabled';
   if (paused) return 'paused';
   return fault ?? (handlerMissing ? 'no running node has a handler for its job' : 'active');

@@ -2,10 +2,20 @@
  * The public service for recurring schedules, which apps, the dashboard and the command line use.
  * It validates arguments and reads from the store. All changes go through `ScheduleControl`.
  */
+import { makeDefinition } from '../../jobs/define-job.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_LIMITS } from '../../jobs/job-rules.js';
-import { SCHEDULE_LIMITS } from '../../schedules/schedule-options.js';
+import { resolveDates } from '../../schedules/schedule-dates.js';
+import { SCHEDULE_LIMITS, scheduleRefusal } from '../../schedules/schedule-options.js';
+import { parseExtras, requireExtended } from '../../schedules/template-extras.js';
 import { preview } from '../../schedules/time/occurrences.js';
-import { parseRule, RuleCache, type RuleSource } from '../../schedules/time/recurrence-rule.js';
+import {
+  anchorFor,
+  parseRule,
+  RuleCache,
+  type RuleSource,
+  withinDates,
+} from '../../schedules/time/recurrence-rule.js';
 import { accept } from '../../support/input/reader.js';
 import { handleTo } from '../job-handle.js';
 import type { Results } from '../results/result-waiter.js';
@@ -84,7 +94,8 @@ export class RecurringScheduler {
   }
 
   /**
-   * Creates a schedule. Each occurrence enqueues a job with the given definition and payload.
+   * Creates a schedule. Each occurrence enqueues a job with the given definition and payload. With the module option
+   * `context`, the jobs get the context of this call.
    *
    * @throws InvalidRecurringOptionError, InvalidRecurrenceError, InvalidTimeZoneError if an argument is invalid.
    * Nothing is written in that case. An invalid payload throws the same errors as in `enqueue`.
@@ -100,13 +111,17 @@ export class RecurringScheduler {
     options?: ScheduleChangeOptions,
   ): Promise<RecurringScheduleInfo> {
     const read = readNewSchedule(schedule);
-    const row = await this.#change('create', read.id, options, (control) => control.create(read));
-    return scheduleInfo(row, this.#rules);
+    const context = this.#captureContext(read.job);
+    const { row, now } = await this.#change('create', read.id, options, (control) =>
+      control.create(read, context),
+    );
+    return scheduleInfo(row, this.#rules, now);
   }
 
   /**
    * Changes the settings in `patch` and keeps all others. If the timing changes, the schedule is next due at the first
-   * new time from now. Otherwise its next due time stays the same.
+   * new time from now. Otherwise its next due time stays the same. If this call has a context (module option
+   * `context`), later jobs get that context. Otherwise they keep the schedule's context.
    *
    * @throws RecurringScheduleNotFoundError
    * @throws AnnotatedScheduleError if the schedule was declared with `@Recurring`.
@@ -122,8 +137,11 @@ export class RecurringScheduler {
     options?: ScheduleChangeOptions,
   ): Promise<RecurringScheduleInfo> {
     const read = readPatch(id, patch);
-    const row = await this.#change('update', id, options, (control) => control.update(id, read));
-    return scheduleInfo(row, this.#rules);
+    const context = this.#captureContext(read.job ?? { ...makeDefinition('schedule'), name: read.label });
+    const { row, now } = await this.#change('update', id, options, (control) =>
+      control.update(id, read, context),
+    );
+    return scheduleInfo(row, this.#rules, now);
   }
 
   /**
@@ -156,7 +174,8 @@ export class RecurringScheduler {
   }
 
   /**
-   * Adds an extra occurrence now, without changing the regular due times. This also works for a paused schedule.
+   * Adds an extra occurrence now, without changing the regular due times. This also works for a schedule that is paused,
+   * has not started or has ended. The job gets the schedule's context, and not the caller's.
    *
    * @throws RecurringScheduleNotFoundError
    * @throws NodeScheduleError if the schedule has `scope: 'node'`.
@@ -239,8 +258,8 @@ export class RecurringScheduler {
    * const { nextOccurrence, paused, fault } = (await recurring.get('daily-digest'))!;
    */
   async get(id: string): Promise<RecurringScheduleInfo | undefined> {
-    const { schedules } = await this.#parts.store.byIds([readId('get', id)]);
-    return schedules[0] && scheduleInfo(schedules[0], this.#rules);
+    const { now, schedules } = await this.#parts.store.byIds([readId('get', id)]);
+    return schedules[0] && scheduleInfo(schedules[0], this.#rules, now);
   }
 
   /**
@@ -255,8 +274,11 @@ export class RecurringScheduler {
    */
   async list(options?: ListSchedulesOptions): Promise<RecurringSchedulePage> {
     const { limit = DEFAULT_LIMIT, ...filter } = readOptions('list', options, LIST_RULES);
-    const rows = await this.#parts.store.list({ ...filter, limit: limit + 1 });
-    const schedules = rows.slice(0, limit).map((row) => scheduleInfo(row, this.#rules));
+    const { store } = this.#parts;
+    if (filter.search !== undefined) requireExtended(store, 'cannot search schedules');
+    const rows = await store.list({ ...filter, limit: limit + 1 });
+    const now = rows.some(({ until }) => until) ? await store.now() : undefined;
+    const schedules = rows.slice(0, limit).map((row) => scheduleInfo(row, this.#rules, now));
     return { schedules, after: rows.length > limit ? schedules.at(-1)?.id : undefined };
   }
 
@@ -283,11 +305,17 @@ export class RecurringScheduler {
    * await recurring.preview('30 2 * * *', { timeZone: 'America/New_York', count: 3 });
    */
   async preview(expression: RuleSource, options?: PreviewScheduleOptions): Promise<Date[]> {
-    const { id = 'preview', timeZone, from, count } = readOptions('preview', options, PREVIEW_RULES);
+    const { id = 'preview', timeZone, count, ...dates } = readOptions('preview', options, PREVIEW_RULES);
     const zone = timeZone ?? this.#parts.timeZone;
     const rule = parseRule(expression, zone, { hashSeed: id, owner: 'preview' });
+    const { from, until } = resolveDates(dates, rule.timeZone, scheduleRefusal('preview'));
     const start = from ?? (await this.#parts.store.now());
-    return preview(rule, { from: start, count: count ?? DEFAULT_PREVIEW, anchor: start });
+    const includesStart = dates.from?.kind === 'local-day';
+    return preview(withinDates(rule, { until }), {
+      from: includesStart ? new Date(start.getTime() - 1) : start,
+      count: count ?? DEFAULT_PREVIEW,
+      anchor: (includesStart && anchorFor(rule, { from })) || start,
+    });
   }
 
   /**
@@ -310,6 +338,11 @@ export class RecurringScheduler {
     const rows = await store.occurrences({ scheduleId, since, before, limit });
     if (rows.length > 0 || (await store.byIds([scheduleId])).schedules.length > 0) return rows;
     throw await this.#control.notFound('occurrences', scheduleId);
+  }
+
+  /** The context is captured before the first `await`, because the caller may change it while the call is pending. */
+  #captureContext(definition: JobDefinition): unknown {
+    return parseExtras(this.#parts.maker.scheduleExtras(definition)).context;
   }
 
   #change<T>(

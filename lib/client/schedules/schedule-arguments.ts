@@ -11,6 +11,7 @@ import {
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import type { Overlap } from '../../jobs/recurrence.js';
+import type { GivenDates } from '../../schedules/schedule-dates.js';
 import {
   readScheduleId,
   type ReadScheduleOptions,
@@ -20,6 +21,8 @@ import {
 } from '../../schedules/schedule-options.js';
 import type { RuleSource } from '../../schedules/time/recurrence-rule.js';
 import type { ListSchedulesFilter } from './schedule-types.js';
+
+const MAX_SEARCH_LENGTH = 1_000;
 
 const readLimit = accept.integer(1, 1_000);
 
@@ -44,11 +47,14 @@ const PATCH_RULES = {
   backoff: accept.nullOr(JOB_RULES.backoff),
   timeout: accept.nullOr(JOB_RULES.timeout),
   businessKey: accept.nullOr(JOB_RULES.key),
+  from: accept.nullOr(SCHEDULE_RULES.from),
+  until: accept.nullOr(SCHEDULE_RULES.until),
 };
 
 export const FILTER_RULES = {
   tag: JOB_RULES.tag,
   origin: accept.oneOf(['annotation', 'api']),
+  search: readSearch,
   removed: accept.flag,
 } satisfies RulesFor<ListSchedulesFilter>;
 
@@ -59,7 +65,8 @@ export const OCCURRENCES_RULES = { since: accept.date, before: accept.date, limi
 export const PREVIEW_RULES = {
   id: readScheduleId,
   timeZone: SCHEDULE_RULES.timeZone,
-  from: accept.date,
+  from: SCHEDULE_RULES.from,
+  until: SCHEDULE_RULES.until,
   count: readLimit,
 };
 
@@ -100,6 +107,7 @@ export interface ReadPatch {
   readonly payload: { readonly value: unknown } | undefined;
   /** The new business key. `undefined` keeps the current key, and `null` removes it. */
   readonly businessKey: string | null | undefined;
+  readonly dates: GivenDates;
   readonly clears: { readonly backoff: boolean; readonly timeout: boolean };
 }
 
@@ -114,7 +122,7 @@ export function readPatch(id: unknown, given: unknown): ReadPatch {
       (key) => !(key in SCHEDULE_RULES) || Object.hasOwn(all, key),
     );
     const patch = input.with(Object.fromEntries(keys.map((key) => [key, all[key]])));
-    const { expression, every, job, payload, businessKey, backoff, timeout, ...options } =
+    const { expression, every, job, payload, businessKey, backoff, timeout, from, until, ...options } =
       patch.fields(PATCH_RULES);
     return {
       label,
@@ -127,6 +135,7 @@ export function readPatch(id: unknown, given: unknown): ReadPatch {
       job,
       payload: job || payload !== undefined ? { value: payload } : undefined,
       businessKey,
+      dates: { from, until },
       clears: { backoff: backoff === null, timeout: timeout === null },
     };
   });
@@ -189,6 +198,12 @@ export function readText(call: string, path: string, value: unknown, maxLength: 
 /** Returns the name of a call for error messages, such as `update("digest")`. */
 export function labelOf(call: string, id: unknown): string {
   return typeof id === 'string' ? `${call}(${showValue(id, 200)})` : call;
+}
+
+/** Returns undefined for a blank string, so that the value of an empty search field lists all schedules. */
+function readSearch(input: Input): string | undefined {
+  if (typeof input.value === 'string' && input.value.trim() === '') return undefined;
+  return accept.text(MAX_SEARCH_LENGTH)(input).trim();
 }
 
 function sourceOf(input: Input, expression: unknown, every: unknown): RuleSource | undefined {

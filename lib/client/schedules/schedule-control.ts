@@ -17,21 +17,33 @@ import {
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import type { Transactions } from '../../store/transactions.js';
 import { makeDefinition } from '../../jobs/define-job.js';
+import type { FeatureGate } from '../../jobs/features.js';
 import type { HandlerRegistry } from '../../jobs/handler-registry.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
+import { combineTags } from '../../jobs/job-tags.js';
+import { jsonText } from '../../jobs/json-writer.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { JobTemplate, ScheduleSpec } from '../../jobs/recurrence.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import { notifyScheduleDue } from '../../schedules/recurring-parts.js';
+import { resolveDates } from '../../schedules/schedule-dates.js';
 import {
   refuseLongJitter,
+  scheduleRefusal,
   scheduleSpecOf,
   templateOf,
   withOptions,
 } from '../../schedules/schedule-options.js';
 import { annotatedWrite, shownIds } from '../../schedules/schedule-registration.js';
 import { OccurrenceReport } from '../../schedules/schedule-reports.js';
+import {
+  activateFeatures,
+  givenTags,
+  parseExtras,
+  requireSupport,
+  withAdditions,
+} from '../../schedules/template-extras.js';
 import { parseRule, RuleCache } from '../../schedules/time/recurrence-rule.js';
 import type {
   ListSchedules,
@@ -40,6 +52,7 @@ import type {
   ScheduleRow,
   ScheduleStore,
   SchedulesWithin,
+  TriggerRequest,
 } from '../../store/schedule-store.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { JobMaker } from '../job-maker.js';
@@ -49,7 +62,9 @@ type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 
 export interface ScheduleControlParts {
   readonly store: ScheduleStore<unknown>;
-  readonly maker: Pick<JobMaker, 'payload'>;
+  readonly maker: Pick<JobMaker, 'payload' | 'scheduleExtras' | 'tagsOf'>;
+  /** Undefined if the store cannot have nodes of an older release. */
+  readonly features?: FeatureGate | undefined;
   readonly messages: ClusterMessages;
   readonly events: EngineEvents;
   readonly handlers: HandlerRegistry;
@@ -125,12 +140,13 @@ export class ScheduleControl {
     });
   }
 
-  async create(request: ReadNewSchedule): Promise<ScheduleRow> {
+  /** @param context - The caller's context, or undefined if there is none. */
+  async create(request: ReadNewSchedule, context: unknown): Promise<ScheduleSnapshot> {
     const { store } = this.#target;
     const { id, label, ifExists } = request;
     const annotated = this.#parts.handlers.schedules().find(({ spec }) => spec.id === id);
     if (annotated) throw new RecurringScheduleExistsError(id, annotated.spec.owner ?? id);
-    const spec = await this.#specOf(request);
+    const spec = await this.#specOf(request, context);
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, schedules } = await store.byIds([id]);
@@ -138,29 +154,27 @@ export class ScheduleControl {
       if (row && row.removedAt === undefined) {
         if (row.origin === 'annotation') throw new RecurringScheduleExistsError(id, row.owner ?? id);
         if (ifExists === 'reject') throw new RecurringScheduleExistsError(id, undefined);
-        if (ifExists === 'keep') return row;
+        if (ifExists === 'keep') return { now, row };
       }
-      const written = await this.#write(label, spec, row, now);
+      const written = await this.#write(label, spec, row, now, tries > 0);
       if (!written) continue;
       // A schedule whose `@Recurring` decorator was removed keeps its row for a while. A new schedule with the same id
       // must not inherit the paused state from that row.
-      if (!row?.removedAt || !written.paused) return written;
+      if (!row?.removedAt || !written.row.paused) return written;
       await this.resume(id);
-      return (await this.#existing('create', id)).row;
+      return await this.#existing('create', id);
     }
     throw new ScheduleContendedError('create', id, MAX_TRIES);
   }
 
-  async update(id: string, patch: ReadPatch): Promise<ScheduleRow> {
-    const { job, label, payload } = patch;
+  /** @param context - The caller's context. If it is undefined, the schedule keeps its context. */
+  async update(id: string, patch: ReadPatch, context: unknown): Promise<ScheduleSnapshot> {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
       const { now, row } = await this.#existing('update', id);
       if (row.origin === 'annotation') throw new AnnotatedScheduleError('update', id, row.owner ?? id);
-      const definition = job ?? this.#definitionOf(row.template);
-      const text = payload && (await this.#parts.maker.payload(definition, payload.value));
-      const spec = patchedSpec(row, patch, text, definition.version);
-      const written = await this.#write(label, spec, row, now);
+      const spec = await this.#patched(row, patch, context);
+      const written = await this.#write(patch.label, spec, row, now, tries > 0);
       if (written) return written;
     }
     throw new ScheduleContendedError('update', id, MAX_TRIES);
@@ -187,7 +201,10 @@ export class ScheduleControl {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     const { template } = row;
     const text = payload && (await this.#payloadOf(label, template, payload.value, id));
-    const occurrence = await this.#parts.store.trigger({ id, jobId: uuidv7(), ifBusy, payload: text });
+    const derived = text === undefined ? undefined : await this.#derivedFrom(text, template);
+    activateFeatures(row, this.#parts.features);
+    const request = { id, jobId: uuidv7(), ifBusy, payload: text, ...(derived && { derived }) };
+    const occurrence = await this.#parts.store.trigger(request);
     if (!occurrence) throw await this.notFound('trigger', id);
     if (occurrence.outcome === 'disabled') {
       const { lane, priority, nodes } = occurrence;
@@ -271,25 +288,71 @@ export class ScheduleControl {
     }
   }
 
-  async #specOf(request: ReadNewSchedule): Promise<ScheduleSpec> {
+  async #specOf(request: ReadNewSchedule, context: unknown): Promise<ScheduleSpec> {
     const { id, label, source, options, job, businessKey } = request;
     const rule = parseRule(source, options.timeZone ?? this.#parts.timeZone, { hashSeed: id, owner: label });
     refuseLongJitter(label, options.jitterMs, rule);
     const payload = await this.#parts.maker.payload(job, request.payload);
     const identity = { id, origin: 'api', owner: undefined, scope: 'cluster', businessKey } as const;
-    return scheduleSpecOf(identity, rule, templateOf(job, payload), options);
+    const spec = scheduleSpecOf(identity, rule, templateOf(job, payload), options, label);
+    const tags = await this.#parts.maker.tagsOf(job, payload, spec.template.tags);
+    return { ...spec, template: withAdditions(spec.template, { ...tags, context, definition: job }) };
   }
 
-  /** Returns the stored schedule, or `undefined` if a concurrent change came first and the caller must retry. */
+  async #patched(row: ScheduleRow, patch: ReadPatch, captured: unknown): Promise<ScheduleSpec> {
+    const { maker } = this.#parts;
+    const { label, payload } = patch;
+    const { context: storedContext, inheritedTags } = parseExtras(row.template.extras);
+    const definition = patch.job ?? this.#knownDefinition(row.template);
+    if (payload && !definition && inheritedTags) {
+      const problem =
+        `is required with a new payload, because the definition of ${showValue(row.template.name)} has tags, and ` +
+        'this process does not have its handler. Pass the definition as job.';
+      throw new InvalidRecurringOptionError(label, 'job', undefined, problem);
+    }
+    const checkedBy = definition ?? placeholderFor(row.template);
+    const text = payload && (await maker.payload(checkedBy, payload.value));
+    const spec = patchedSpec(row, patch, text, checkedBy.version);
+    const given = patch.options.tags ?? givenTags(row.template);
+    const tags =
+      text === undefined
+        ? combineTags(given, inheritedTags ?? [])
+        : await maker.tagsOf(checkedBy, text, given);
+    const context = captured ?? storedContext;
+    return { ...spec, template: withAdditions(spec.template, { ...tags, context, definition }) };
+  }
+
+  /** Returns the tags and extras for a triggered run with its own payload, or undefined if the schedule's apply. */
+  async #derivedFrom(payload: string, template: JobTemplate): Promise<TriggerRequest['derived']> {
+    const definition = this.#knownDefinition(template);
+    if (typeof definition?.tags !== 'function') return undefined;
+    const all = await this.#parts.maker.tagsOf(definition, payload, givenTags(template));
+    const { context } = parseExtras(template.extras);
+    const { tags, extras } = withAdditions(template, { ...all, context, definition });
+    return { tags, extras };
+  }
+
+  /**
+   * Returns the stored schedule, or `undefined` if a concurrent change came first and the caller must retry.
+   *
+   * @param isRetry - True if a concurrent change has already come first.
+   */
   async #write(
     label: string,
     spec: ScheduleSpec,
     row: ScheduleRow | undefined,
     now: Date,
-  ): Promise<ScheduleRow | undefined> {
+    isRetry: boolean,
+  ): Promise<ScheduleSnapshot | undefined> {
     const { store } = this.#target;
+    requireSupport(this.#parts.store, spec);
+    activateFeatures(spec, this.#parts.features);
+    // Concurrent requests that upsert the same schedule differ only in their context, such as a request id. The first
+    // write counts for all of them. Otherwise they would use up each other's attempts.
+    if (isRetry && row && !annotatedWrite(withContextOf(row, spec), row, now, this.#rules))
+      return { now, row };
     const write = annotatedWrite(spec, row, now, this.#rules);
-    if (!write) return row;
+    if (!write) return row && { now, row };
     const [outcome] = await store.write([write]);
     if (typeof outcome === 'object')
       throw new ScheduleKeyHeldError(label, spec.businessKey ?? '', outcome.heldBy);
@@ -298,7 +361,7 @@ export class ScheduleControl {
     const seen = await store.byIds([spec.id]);
     const [written] = seen.schedules;
     if (written?.nextAt) this.#notifyDue(written.nextAt, seen.now);
-    return written;
+    return written && { now: seen.now, row: written };
   }
 
   async #mark(
@@ -372,17 +435,27 @@ export class ScheduleControl {
       const allowed = `cannot be passed, because ${annotated.spec.owner ?? id} takes only the context and no payload.`;
       throw new InvalidRecurringOptionError(label, 'payload', value, allowed);
     }
-    return await maker.payload(this.#definitionOf(template), value);
+    return await maker.payload(this.#knownDefinition(template) ?? placeholderFor(template), value);
   }
 
-  /**
-   * Returns the job definition with which to validate a schedule's payload. If this process has no handler with the
-   * job's name and version, the result is a placeholder definition without a schema.
-   */
-  #definitionOf({ name, version, lane }: JobTemplate): JobDefinition {
+  /** Returns undefined if this process has no handler with the job's name and version. */
+  #knownDefinition({ name, version }: JobTemplate): JobDefinition | undefined {
     const known = this.#parts.handlers.find(name)?.definition;
-    return known?.version === version ? known : { ...makeDefinition('schedule'), name, version, lane };
+    return known?.version === version ? known : undefined;
   }
+}
+
+/** Returns a definition without a schema, for a job whose real definition this process does not have. */
+function placeholderFor({ name, version, lane }: JobTemplate): JobDefinition {
+  return { ...makeDefinition('schedule'), name, version, lane };
+}
+
+/** Returns `spec` with the context of `row`, if both have a context. */
+function withContextOf(row: ScheduleRow, spec: ScheduleSpec): ScheduleSpec {
+  const own = parseExtras(spec.template.extras);
+  const { context } = parseExtras(row.template.extras);
+  if (own.context === undefined || context === undefined) return spec;
+  return { ...spec, template: { ...spec.template, extras: jsonText({ ...own, context }) } };
 }
 
 /**
@@ -418,6 +491,7 @@ function patchedSpec(
     ...changed,
     expression: rule.expression,
     timeZone: rule.timeZone,
+    ...resolveDates(patch.dates, rule.timeZone, scheduleRefusal(patch.label), spec),
     businessKey: businessKey === undefined ? spec.businessKey : (businessKey ?? undefined),
     template: {
       ...template,

@@ -16,6 +16,15 @@ export interface RecurringScheduleInfo {
   /** The cron expression as it was given. An interval is shown as `@every 15s`. */
   readonly expression: string;
   readonly timeZone: string;
+  /** The earliest time at which the schedule is due, if the option `from` is set. */
+  readonly from?: Date | undefined;
+  /** The latest time at which the schedule is due, if the option `until` is set. */
+  readonly until?: Date | undefined;
+  /**
+   * True if the schedule has no occurrence left before its `until`. A later `until` lets the schedule continue. The value
+   * is `undefined` for a schedule without `until`.
+   */
+  readonly ended?: boolean | undefined;
   /** `annotation` if the schedule was declared with `@Recurring`, or `api` if it was made with `create`. */
   readonly origin: 'annotation' | 'api';
   /** The class and method that have the `@Recurring` decorator, such as `ReportJobs.daily`. */
@@ -95,8 +104,14 @@ function switchedOff({ lane, priority }: ScheduleRow['template']): string {
   );
 }
 
-/** Converts the store's row to the public `RecurringScheduleInfo`. */
-export function scheduleInfo(row: ScheduleRow, rules: RuleCache): RecurringScheduleInfo {
+/**
+ * Converts the store's row to the public `RecurringScheduleInfo`.
+ *
+ * @param now - The store's time. It is needed only for a schedule with `until`.
+ */
+export function scheduleInfo(row: ScheduleRow, rules: RuleCache, now?: Date): RecurringScheduleInfo {
+  const nextOccurrence = nextOf(row, rules);
+  const ended = row.until && now && !nextOccurrence && hasEnded(row, rules, now, row.until);
   const { template } = row;
   const { name, version, lane, maxRetries, backoff, timeoutMs, tags } = template;
   return {
@@ -104,6 +119,9 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache): RecurringSched
     name: row.name,
     expression: row.expression,
     timeZone: row.timeZone,
+    from: row.from,
+    until: row.until,
+    ended,
     origin: row.origin,
     owner: row.owner,
     businessKey: row.businessKey,
@@ -113,9 +131,9 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache): RecurringSched
     scope: row.scope,
     enabled: row.enabled,
     paused: row.paused,
-    fault: row.fault ?? (row.switchedOff ? switchedOff(template) : undefined),
+    fault: row.fault ?? (row.switchedOff && !ended ? switchedOff(template) : undefined),
     removedAt: row.removedAt,
-    nextOccurrence: nextOf(row, rules),
+    nextOccurrence,
     lastOccurrence: row.lastAt,
     liveJobs: row.liveJobs,
     waiting: row.waiting,
@@ -145,6 +163,15 @@ function nextOf(row: ScheduleRow, rules: RuleCache): Date | undefined {
     return row.nextAt && rules.dueAt(row, row.nextAt);
   } catch {
     return row.nextAt;
+  }
+}
+
+/** A paused schedule, or one with the scope `node`, has no stored due time. So the rule decides. */
+function hasEnded(row: ScheduleRow, rules: RuleCache, now: Date, until: Date): boolean {
+  try {
+    return rules.of(row).next(now, row.anchor) === undefined;
+  } catch {
+    return until < now;
   }
 }
 

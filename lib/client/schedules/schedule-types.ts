@@ -58,7 +58,9 @@ export type NewRecurringSchedule<In = unknown, Out = In, Result = unknown> = Sch
  * The settings that you can pass to `RecurringScheduler.update` without also passing `job`. An omitted setting keeps
  * its value, and `null` removes a setting.
  */
-export type ScheduleChanges = Omit<ScheduleOptions, 'backoff' | 'timeout'> & {
+export type ScheduleChanges = Omit<ScheduleOptions, 'backoff' | 'timeout' | 'from' | 'until'> & {
+  from?: Date | string | null | undefined;
+  until?: Date | string | null | undefined;
   expression?: RuleSource | undefined;
   every?: Duration | undefined;
   backoff?: Backoff | null | undefined;
@@ -130,6 +132,8 @@ export interface CancelSchedulesOptions {
 
 /** Selects the schedules that `RecurringScheduler.listAll` returns. */
 export interface ListSchedulesFilter {
+  /** Returns only schedules whose id, name or job name contains this text. Upper and lower case do not matter. */
+  search?: string | undefined;
   /** Returns only schedules that have this tag. */
   tag?: string | undefined;
   /**
@@ -174,11 +178,18 @@ export interface PreviewScheduleOptions {
    */
   timeZone?: string | undefined;
   /**
-   * Returns the occurrences after this time. An interval is counted from this time.
+   * Returns the occurrences after this time. An interval is counted from this time. A string is read like the
+   * option `from` of a schedule, and a date without a time includes an occurrence at the start of that day.
    *
    * @defaultValue the current time of the database
    */
-  from?: Date | undefined;
+  from?: Date | string | undefined;
+  /**
+   * Returns no occurrence after this time, like the option `until` of a schedule.
+   *
+   * @defaultValue none
+   */
+  until?: Date | string | undefined;
   /**
    * The number of occurrences to return, from 1 to 1000.
    *

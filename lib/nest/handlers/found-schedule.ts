@@ -7,9 +7,11 @@ import type { RatchetError } from '../../errors/ratchet-error.js';
 import { InvalidRecurringOptionError, RecurringPayloadError } from '../../errors/recurring-errors.js';
 import type { InputRefusal } from '../../support/input/reader.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
-import { encodePayload, payloadText } from '../../jobs/payload-codec.js';
+import { combineTags, derivedTags } from '../../jobs/job-tags.js';
+import { decodePayloadNow, encodePayload, payloadText } from '../../jobs/payload-codec.js';
 import { type AnnotatedSchedule, RECURRING_SUFFIX } from '../../jobs/recurrence.js';
 import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/schedule-options.js';
+import { withAdditions } from '../../schedules/template-extras.js';
 import { parseRule } from '../../schedules/time/recurrence-rule.js';
 import type { RecurringDeclaration } from './marks.js';
 
@@ -33,7 +35,7 @@ export interface FoundSchedule {
   readonly schedule: AnnotatedSchedule;
   readonly definition: JobDefinition;
   /**
-   * Validates the payload against the schema of the definition. This is a separate step, because a schema may be
+   * Validates the payload against the schema of the definition, and adds the definition's tags to the schedule. This is a separate step, because a schema may be
    * asynchronous.
    *
    * @throws RecurringPayloadError
@@ -87,12 +89,21 @@ export function buildSchedule(
     jobOptions,
   );
   const takesPayload = job !== undefined || payload !== undefined;
+  const schedule = { spec, method, jobName: definition.name, takesPayload };
   return {
-    schedule: { spec, method, jobName: definition.name, takesPayload },
+    schedule,
     definition,
     verify: async () => {
       try {
         await encodePayload(definition, payload?.value, defaults.payloadBytes);
+        const { name, tags, debounce, expiresInMs } = definition;
+        if (!tags && !debounce && expiresInMs === undefined) return;
+        const decoded = await decodePayloadNow(definition, JSON.parse(text));
+        const all = combineTags(spec.template.tags, derivedTags(name, tags, decoded));
+        schedule.spec = {
+          ...spec,
+          template: withAdditions(spec.template, { ...all, context: undefined, definition }),
+        };
       } catch (error) {
         throw payloadError(owner, id, error);
       }

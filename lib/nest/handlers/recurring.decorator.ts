@@ -4,6 +4,7 @@
  */
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { accept, readInput, type RulesFor } from '../../support/input/reader.js';
+import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
 import type { JobDefinition, RecurringContext, TransactionalJobContext } from '../../jobs/job-definition.js';
 import type { RecurringScope } from '../../jobs/recurrence.js';
 import {
@@ -121,7 +122,10 @@ type Writable<T> = T extends (...parameters: never) => unknown
 export function Recurring<const P>(
   expression: RuleSource,
   options: RecurringPayloadOptions<P>,
-): RecurringDecorator<RecurringPayloadHandler<GivenPayload<P>>>;
+): RecurringDecorator<
+  | RecurringPayloadHandler<GivenPayload<P>>
+  | ((items: ChunkItem<GivenPayload<P>>[], chunk: ChunkContext) => unknown)
+>;
 /**
  * Runs a provider method on a schedule, without a payload. The method receives only the context. By default, each
  * occurrence runs as a job, once in the whole cluster.

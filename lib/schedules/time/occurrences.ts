@@ -41,7 +41,10 @@ export async function occurrencesUntil(
   keep: number,
   signal?: AbortSignal,
 ): Promise<Occurrences> {
-  const limit = millisecondsOf(until, 'The end of the period to count');
+  const limit = Math.min(
+    millisecondsOf(until, 'The end of the period to count'),
+    rule.until?.getTime() ?? Infinity,
+  );
   if (millisecondsOf(first, 'The first occurrence') > limit) return { count: 0, newest: [], next: first };
   if (rule.everyMs !== undefined) return byArithmetic(rule, rule.everyMs, first, limit, anchor, keep);
 

@@ -8,7 +8,7 @@ import { InvalidRecurrenceError } from '../../errors/recurring-errors.js';
 import { type Duration, durationMs, TIME_UNITS } from '../../support/input/values.js';
 import { zoneName } from '../../support/input/zone-name.js';
 import { jsonText } from '../../jobs/json-writer.js';
-import type { ScheduleSpec } from '../../jobs/recurrence.js';
+import type { ScheduleDates, ScheduleSpec } from '../../jobs/recurrence.js';
 import { LAST_SECOND, millisecondsOf } from './calendar.js';
 import { wallPattern } from './cron-text.js';
 import { TimeZone, type ZoneSpan } from './time-zone.js';
@@ -34,6 +34,8 @@ export interface StoredRule {
 export interface RecurrenceRule extends StoredRule {
   /** The interval in milliseconds, or `undefined` for a cron expression. */
   readonly everyMs: number | undefined;
+  /** The rule has no occurrence after this time. */
+  readonly until?: Date | undefined;
   /**
    * Returns the first occurrence strictly after `after`, or `undefined` if there is none until the year 9999. Cron
    * occurrences are whole seconds, and interval occurrences are whole milliseconds. Passing each result back in visits
@@ -188,6 +190,25 @@ class IntervalRule implements RecurrenceRule {
   }
 }
 
+/** Returns a rule that has only the occurrences from `from` to `until`, inclusive. */
+export function withinDates(rule: RecurrenceRule, { from, until }: ScheduleDates): RecurrenceRule {
+  if (!from && !until) return rule;
+  const { expression, timeZone, everyMs } = rule;
+  const next: RecurrenceRule['next'] = (after, anchor) => {
+    const at = rule.next(from && after < from ? new Date(from.getTime() - 1) : after, anchor);
+    return at && until && at > until ? undefined : at;
+  };
+  return { expression, timeZone, everyMs, until, next };
+}
+
+/**
+ * Returns the anchor with which an interval is first due exactly at `from`. Returns undefined for a cron expression, and
+ * for a schedule without `from`.
+ */
+export function anchorFor({ everyMs }: RecurrenceRule, { from }: ScheduleDates): Date | undefined {
+  return from && everyMs !== undefined ? new Date(from.getTime() - everyMs) : undefined;
+}
+
 /**
  * The shortest interval of a schedule. Each run is stored as a job, so more frequent work is better done by a loop in
  * the handler.
@@ -259,12 +280,13 @@ export class RuleCache {
   readonly #rules = new Map<string, RecurrenceRule>();
 
   /**
-   * Returns the parsed rule of a schedule.
+   * Returns the parsed rule of a schedule, limited to the schedule's dates.
    *
    * @throws InvalidRecurrenceError, InvalidTimeZoneError if the stored expression or time zone is not valid, or no
    * longer valid.
    */
-  of({ id, expression, timeZone }: Pick<ScheduleSpec, 'id' | 'expression' | 'timeZone'>): RecurrenceRule {
+  of(schedule: Pick<ScheduleSpec, 'id' | 'expression' | 'timeZone' | 'from' | 'until'>): RecurrenceRule {
+    const { id, expression, timeZone } = schedule;
     // The value of `H` in a cron expression depends on the schedule's id, so the id must be part of the cache key. The
     // regular expression also matches the H in the weekday THU, which only costs an extra cache entry.
     const usesHash = !expression.startsWith('@') && /h/i.test(expression);
@@ -273,7 +295,7 @@ export class RuleCache {
     this.#rules.delete(key);
     this.#rules.set(key, rule);
     if (this.#rules.size > MAX_CACHED_RULES) this.#rules.delete(this.#rules.keys().next().value as string);
-    return rule;
+    return withinDates(rule, schedule);
   }
 
   /**

@@ -68,7 +68,8 @@ export function memoryTestSupport(session: MemorySession): TestSupport {
           const { occurrences, waiting } = schedule;
           for (const [atMs, { decidedAt }] of occurrences) if (decidedAt > now) occurrences.delete(atMs);
           waiting.splice(0, Infinity, ...waiting.filter(({ at }) => occurrences.has(at.getTime())));
-          if (nextAt && schedule.nextAt && schedule.nextAt > nextAt) schedule.nextAt = nextAt;
+          const hasEnded = !schedule.nextAt && schedule.spec.until !== undefined && !schedule.paused;
+          if (nextAt && (hasEnded || (schedule.nextAt && schedule.nextAt > nextAt))) schedule.nextAt = nextAt;
           if (!schedule.lastAt || schedule.lastAt <= now) continue;
           const ranMs = [...occurrences].filter(
             ([atMs, one]) => one.outcome === 'enqueued' && atMs <= now.getTime(),

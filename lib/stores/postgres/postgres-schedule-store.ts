@@ -40,6 +40,7 @@ import type { PostgresSession } from './session.js';
  * the connections.
  */
 export class PostgresScheduleStore extends ScheduleStore {
+  override readonly supportsExtendedSchedules = true;
   readonly #session: PostgresSession;
   readonly #promotion: Promotion;
   readonly #removal: ScheduleRemoval;

@@ -157,7 +157,8 @@ forgotten as (
 ),
 rewound as (
   update ${schema}.schedule s
-     set next_at = case when s.next_at > p.next_at then p.next_at else s.next_at end,
+     set next_at = case when s.next_at > p.next_at or (s.next_at is null and s.until_at is not null and not s.paused)
+                        then p.next_at else s.next_at end,
          last_at = case when s.last_at <= clock_timestamp() then s.last_at else (
            select max(o.due_at) from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'enqueued' and o.due_at <= now()
          ) end

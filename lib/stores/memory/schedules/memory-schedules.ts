@@ -4,7 +4,7 @@
  * skipped.
  */
 import { MAX_LIVE_COUNTED } from '../../../jobs/job-status.js';
-import { recurrenceMetadata } from '../../../jobs/recurrence.js';
+import { recurrenceMetadata, type ScheduleDates } from '../../../jobs/recurrence.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import {
   decideOccurrences,
@@ -42,6 +42,7 @@ import type { MemorySession } from '../memory-session.js';
 import type { MemorySchedule, Run, ScheduleTable } from './schedule-table.js';
 
 export class MemorySchedules extends ScheduleStore<unknown> {
+  override readonly supportsExtendedSchedules = true;
   readonly #table: ScheduleTable;
 
   constructor(private readonly session: MemorySession) {
@@ -63,6 +64,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     tag,
     businessKey,
     origin,
+    search = '',
     removed,
   }: ListSchedules): Promise<readonly ScheduleRow[]> {
     return this.session.run(() =>
@@ -73,7 +75,10 @@ export class MemorySchedules extends ScheduleStore<unknown> {
             (removed || !removedAt) &&
             (tag === undefined || spec.template.tags.includes(tag)) &&
             (businessKey === undefined || spec.businessKey === businessKey) &&
-            (origin === undefined || spec.origin === origin),
+            (origin === undefined || spec.origin === origin) &&
+            [spec.id, spec.name, spec.template.name].some((text) =>
+              text.toLowerCase().includes(search.toLowerCase()),
+            ),
         )
         .sort((one, other) => compareIds(one.spec, other.spec))
         .slice(0, limit)
@@ -153,7 +158,13 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     );
   }
 
-  override trigger({ id, jobId, ifBusy, payload }: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
+  override trigger({
+    id,
+    jobId,
+    ifBusy,
+    payload,
+    derived,
+  }: TriggerRequest): Promise<OccurrenceOutcome | undefined> {
     return this.session.run((now): OccurrenceOutcome | undefined => {
       const schedule = this.#table.byId.get(id);
       if (!schedule || schedule.removedAt) return undefined;
@@ -172,7 +183,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         delayMs,
         missed: 0,
         ifBusy: ifBusy ?? IF_BUSY[schedule.spec.overlap],
-        trigger: { payload },
+        trigger: { payload, derived: deepCopy(derived) },
       };
       const {
         jobs: [job],
@@ -261,6 +272,7 @@ export class MemorySchedules extends ScheduleStore<unknown> {
       orphanedAt: undefined,
       removedAt: undefined,
     });
+    if (known) skipOutsideDates(known, spec, now);
     return 'written';
   }
 
@@ -321,21 +333,29 @@ export class MemorySchedules extends ScheduleStore<unknown> {
     const { spec, lastAt: previous } = schedule;
     const { at, jobId, missed } = run;
     const key = jobKeyOf(spec);
+    const { name, version, lane, priority, maxRetries, backoff, timeoutMs } = spec.template;
+    const { tags, extras } = run.trigger?.derived ?? spec.template;
     const { scheduledAt } = jobs.add(
       {
-        ...spec.template,
+        name,
+        version,
+        lane,
+        priority,
+        maxRetries,
+        backoff,
+        timeoutMs,
+        tags,
         id: jobId,
         payload: run.trigger?.payload ?? spec.template.payload,
         delayMs: 0,
         runAt: new Date(at.getTime() + run.delayMs),
-        metadata: recurrenceMetadata({ scheduleId: spec.id, scheduledFor: at, previous, missed }),
+        metadata: recurrenceMetadata({ scheduleId: spec.id, scheduledFor: at, previous, missed }, extras),
         businessKey: key === undefined || jobs.holderOf(key) ? undefined : key,
       },
       now,
     );
     recordOccurrence(schedule, run, 'enqueued', now);
     if (!previous || previous < at) schedule.lastAt = at;
-    const { name, lane, priority } = spec.template;
     return { scheduleId: spec.id, at, jobId, lane, priority, name, missed, dueInMs: ageMs(now, scheduledAt) };
   }
 
@@ -380,6 +400,15 @@ export class MemorySchedules extends ScheduleStore<unknown> {
         spec.scope === 'node' ? schedules.includes(spec.id) : handlers.includes(spec.template.name),
       ),
     };
+  }
+}
+
+/** Skips the waiting runs that the schedule's new dates exclude. PostgreSQL does this in a trigger of migration 18. */
+function skipOutsideDates(schedule: MemorySchedule, { from, until }: ScheduleDates, now: Date): void {
+  for (const run of schedule.waiting.splice(0)) {
+    const isOutside = (from !== undefined && run.at < from) || (until !== undefined && run.at > until);
+    if (isOutside && !run.trigger) recordOccurrence(schedule, run, 'skipped', now);
+    else schedule.waiting.push(run);
   }
 }
 

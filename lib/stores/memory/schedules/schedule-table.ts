@@ -6,14 +6,19 @@ import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import { parsed } from '../../../store/rules/claims.js';
 import { isLive } from '../../../store/rules/job-state.js';
 import { decidePromotion, jobKeyOf, type ScheduleState } from '../../../store/rules/occurrences.js';
-import type { OccurrenceRow, PlannedRun, ScheduleSpec } from '../../../store/schedule-store.js';
+import type {
+  OccurrenceRow,
+  PlannedRun,
+  ScheduleSpec,
+  TriggerRequest,
+} from '../../../store/schedule-store.js';
 import type { ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
 
 export interface Run extends PlannedRun {
-  /** Set if the run was triggered manually. `payload` is a JSON string that replaces the schedule's payload. */
-  readonly trigger?: { readonly payload: string | undefined };
+  /** Set if the run was triggered manually. Its fields replace those of the schedule's job template. */
+  readonly trigger?: Pick<TriggerRequest, 'payload' | 'derived'>;
 }
 
 export interface MemorySchedule {

@@ -2,6 +2,7 @@
  * The SQL that turns occurrences into jobs, and the decoders for its results. fire.ts, promote.ts and trigger.ts share
  * this file. It also handles a schedule's business key, which only one live job may hold.
  */
+import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import type { PriorityRank } from '../../../jobs/priority.js';
 import { RECURRENCE_KEYS, recurrenceOf } from '../../../jobs/recurrence.js';
 import type { FiredJob, HeldOccurrence } from '../../../store/schedule-store.js';
@@ -20,22 +21,24 @@ const isoText = (time: string): string =>
  * each schedule takes the schedule's business key, if the key is free. With `waitsForKey`, the insert waits for an open
  * transaction that has taken the key, as it would for any other lock.
  *
- * @param source - A query with the columns `schedule_id`, `due_at`, `job_id`, `missed`, `delay_ms`, `payload` and
- * `previous`. A non-null `payload` replaces the template's payload. `previous` is the due time of the schedule's
- * previous run in the same statement, or null.
+ * @param source - A query with the columns `schedule_id`, `due_at`, `job_id`, `missed`, `delay_ms`, `payload`,
+ * `tags`, `extras` and `previous`. A non-null `payload`, `tags` or `extras` replaces the template's value. `previous` is
+ * the due time of the schedule's previous run in the same statement, or null.
  */
 export function occurrenceJobs(schema: string, source: string, { waitsForKey = false } = {}): string {
   return `
 templated as materialized (
   select o.job_id, s.job_name, s.job_version, s.lane, s.priority, s.max_retries, s.backoff, s.timeout_ms,
-         nullif(s.tags, '{}'::text[]) as tags, coalesce(o.payload, s.payload) as payload,
+         nullif(coalesce(o.tags, s.tags), '{}'::text[]) as tags, coalesce(o.payload, s.payload) as payload,
          octet_length(coalesce(o.payload, s.payload)::text) > ${String(INLINE_PAYLOAD_BYTES)} as large,
          o.due_at + o.delay_ms * interval '1 millisecond' as scheduled_at,
          case when o.previous is null then ${freeKey(schema)} end as business_key,
          jsonb_strip_nulls(jsonb_build_object(
            '${RECURRENCE_KEYS.schedule}', s.id, '${RECURRENCE_KEYS.scheduledFor}', ${isoText('o.due_at')},
            '${RECURRENCE_KEYS.previous}', ${isoText('coalesce(o.previous, s.last_at)')},
-           '${RECURRENCE_KEYS.missed}', o.missed)) as metadata
+           '${RECURRENCE_KEYS.missed}', o.missed))
+         || case when coalesce(o.extras, s.extras) <> '{}' then jsonb_build_object('${EXTRAS_KEY}', coalesce(o.extras, s.extras))
+                 else '{}' end as metadata
     from (${source}) o cross join lateral (select * from ${schema}.schedule where id = o.schedule_id limit 1) s
 ),
 jobs as (
@@ -50,6 +53,12 @@ large_payloads as (
   insert into ${schema}.job_payload (job_id, payload) select t.job_id, t.payload from templated t where t.large
 )`;
 }
+
+/**
+ * SQL for `occurrence.is_checked` of a job of the schedule `s`. If it is false, a trigger reserves the job for the nodes
+ * that know its features (see migrations/0018-schedule-dates.ts).
+ */
+export const IS_CHECKED = '(s.features is null)';
 
 /** Selects the jobs that `occurrenceJobs` has created. All columns have the type `text`. */
 export const SELECT_JOBS = `

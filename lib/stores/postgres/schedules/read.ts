@@ -15,6 +15,7 @@ import type {
   OccurrencesRequest,
   ScheduleRow,
 } from '../../../store/schedule-store.js';
+import { defined } from '../../../support/collections/defined.js';
 import { askedAt, viewStatus } from '../query/live-status.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, storeClock } from '../sql.js';
@@ -30,6 +31,7 @@ export const SCHEDULE_COLUMNS = `
        s.id, s.revision::text as revision, s.name, s.expression, s.time_zone, s.origin, s.owner, s.job_name, s.job_version, s.lane,
        s.priority, coalesce(s.payload::text, 'null') as payload, s.max_retries, s.backoff, s.timeout_ms, s.tags, s.misfire,
        s.catch_up, s.overlap, s.jitter_ms, s.scope, s.business_key, s.enabled, s.paused, s.fault, s.untold,
+       s.extras::text as extras, s.features, ${epochMs('s.from_at')} as from_at, ${epochMs('s.until_at')} as until_at,
        ${epochMs('s.anchor_at')} as anchor_at, ${epochMs('s.next_at')} as next_at, ${epochMs('s.last_at')} as last_at,
        ${epochMs('s.created_at')} as created_at, ${epochMs('s.updated_at')} as updated_at,
        ${epochMs('s.removed_at')} as removed_at`;
@@ -76,7 +78,8 @@ export async function schedulesByIds(
 
 /**
  * Selects one page of schedules, sorted by id. `$1` is the last id of the previous page, and `$2` is the page size.
- * `$3` to `$5` filter by tag, business key and origin unless they are null. `$6` includes removed schedules.
+ * `$3` to `$5` filter by tag, business key and origin unless they are null. `$6` includes removed schedules, and `$7`
+ * is the text to search for, or null.
  */
 const selectPage: MakeStatement = (schema) => ({
   text: `
@@ -86,6 +89,8 @@ ${shown(
     where id > coalesce($1::text, '') and ($3::text is null or $3::text = any (tags))
       and ($4::text is null or business_key = $4::text) and ($5::text is null or origin = $5::text)
       and ($6::boolean or removed_at is null)
+      and ($7::text is null or strpos(lower(id), lower($7::text)) > 0 or strpos(lower(name), lower($7::text)) > 0
+           or strpos(lower(job_name), lower($7::text)) > 0)
     order by id limit $2::int`,
 )} order by v.id`,
 });
@@ -95,8 +100,16 @@ export async function listSchedules(
   request: ListSchedules,
   transaction?: StoreTransaction,
 ): Promise<ScheduleRow[]> {
-  const { after, limit, tag, businessKey, origin, removed = false } = request;
-  const parameters = [after ?? null, limit, tag ?? null, businessKey ?? null, origin ?? null, removed];
+  const { after, limit, tag, businessKey, origin, removed = false, search = null } = request;
+  const parameters = [
+    after ?? null,
+    limit,
+    tag ?? null,
+    businessKey ?? null,
+    origin ?? null,
+    removed,
+    search,
+  ];
   return (await session.app(selectPage, parameters, transaction)).map(decodeSchedule);
 }
 
@@ -190,6 +203,7 @@ export function readSchedule(text: string): ReadSchedule {
     name: columns.text('name'),
     expression: columns.text('expression'),
     timeZone: columns.text('time_zone'),
+    ...defined({ from: columns.date('from_at'), until: columns.date('until_at') }),
     origin: columns.text('origin') as StoredSchedule['origin'],
     owner: columns.optional('owner', String),
     template: templateOf(columns),
@@ -228,6 +242,10 @@ function templateOf(columns: Columns): JobTemplate {
     backoff: columns.optional('backoff', (value) => backoffOf(columns, value)),
     timeoutMs: columns.optional('timeout_ms', () => columns.count('timeout_ms')),
     tags: columns.texts('tags'),
+    ...defined({
+      extras: columns.optional('extras', String),
+      features: columns.optional('features', () => columns.texts('features')),
+    }),
   };
 }
 

@@ -13,6 +13,7 @@ import {
   dateOf,
   decodeFiredJob,
   decodeHeld,
+  IS_CHECKED,
   isKeyRace,
   keyHeldBy,
   occurrenceJobs,
@@ -40,15 +41,14 @@ const MAX_DUE_TIMES_TRIED = 1_000;
  * Parameters: `$1` clock offset, `$2` schedule id, `$3` job id, `$4` what to do if the schedule is busy (null uses its
  * `overlap`), `$5` payload or null.
  */
-export const trigger: MakeStatement = (schema) => ({
-  text: `
+const triggerText = (schema: string, tags: string, extras: string): string => `
 with clock as materialized (
   select date_trunc('milliseconds', ${storeClock('$1')}) as now
 ),
 seen as materialized (
   select s.id, s.revision, s.job_seq, s.lane, s.priority, ${isSwitchedOff(schema)} as off, date_trunc('milliseconds', s.next_at) as planned_at, ${hasLiveJob(schema, 's.id')} as live,
          coalesce($4::text, case s.overlap when 'allow' then 'run' when 'queue' then 'wait' else 'skip' end) as if_busy,
-         ${keyHeldBy(schema)} as held_by,
+         ${keyHeldBy(schema)} as held_by, ${IS_CHECKED} as is_checked,
          (select count(*) from (
             select from ${schema}.occurrence o where o.schedule_id = s.id and o.outcome = 'waiting' limit ${String(MOST_WAITING)}
           ) w) as waiting
@@ -60,11 +60,13 @@ locked as materialized (
      for update of s
 ),
 made as (
-  insert into ${schema}.occurrence (schedule_id, due_at, through_at, outcome, triggered, job_id, payload, held_by, decided_at)
+  insert into ${schema}.occurrence (schedule_id, due_at, through_at, outcome, triggered, job_id, payload, held_by, decided_at,
+         tags, extras, is_checked)
   select x.id, x.at, x.at, x.outcome, true, case when x.outcome <> 'skipped' then $3::uuid end,
-         case when x.outcome = 'waiting' then $5::jsonb end, case when x.outcome = 'skipped' then x.held_by end, x.now
+         case when x.outcome = 'waiting' then $5::jsonb end, case when x.outcome = 'skipped' then x.held_by end, x.now,
+         ${tags}::text[], ${extras}::jsonb, x.is_checked and x.outcome <> 'waiting'
     from (
-      select l.id, free.at, c.now, l.held_by,
+      select l.id, free.at, c.now, l.held_by, l.is_checked,
              case when l.held_by is not null and l.if_busy <> 'run' then 'skipped'
                   when l.if_busy = 'run' or (not l.live and l.waiting = 0) then 'enqueued'
                   when l.if_busy = 'wait' and l.waiting < ${String(MOST_WAITING)} then 'waiting' else 'skipped' end as outcome
@@ -78,11 +80,12 @@ made as (
   on conflict do nothing
   returning schedule_id, due_at, outcome, job_id, held_by
 ),${occurrenceJobs(
-    schema,
-    `select m.schedule_id, m.due_at, m.job_id, 0 as missed, 0 as delay_ms, $5::jsonb as payload, null::timestamptz as previous
+  schema,
+  `select m.schedule_id, m.due_at, m.job_id, 0 as missed, 0 as delay_ms, $5::jsonb as payload,
+            ${tags}::text[] as tags, ${extras}::jsonb as extras, null::timestamptz as previous
        from made m where m.outcome = 'enqueued'`,
-    { waitsForKey: true },
-  )},
+  { waitsForKey: true },
+)},
 advanced as (
   update ${schema}.schedule s
      set job_seq = s.job_seq + 1, last_at = greatest(s.last_at, case m.outcome when 'enqueued' then m.due_at end)
@@ -92,8 +95,12 @@ ${SELECT_JOBS}
 union all ${selectOther("'seen'", 'n.id')} from seen n
 union all
 select 'off', n.id, (${nodesThatDisable(schema, 'n.lane', 'n.priority')})::text, n.lane, null, n.priority::text, null, null from seen n where n.off
-union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`,
-});
+union all ${selectOther('m.outcome', 'm.schedule_id', 'm.due_at', 'm.held_by')} from made m where m.outcome in ('skipped', 'waiting')`;
+
+export const trigger: MakeStatement = (schema) => ({ text: triggerText(schema, 'null', 'null') });
+
+/** Like `trigger`, with the tags (`$6`) and extras (`$7`) that were derived from the run's own payload. */
+const triggerDerived: MakeStatement = (schema) => ({ text: triggerText(schema, '$6', '$7') });
 
 /**
  * Returns `'again'` if nothing was done and the statement must be sent again, and `undefined` if the schedule does not
@@ -130,13 +137,15 @@ const MAX_ATTEMPTS = 10;
  */
 export async function triggerOccurrence(
   session: PostgresSession,
-  { id, jobId, ifBusy, payload }: TriggerRequest,
+  { id, jobId, ifBusy, payload, derived }: TriggerRequest,
 ): Promise<OccurrenceOutcome | undefined> {
   await session.encoding.require([id], () => [`schedule ${id}`, { payload }], session.byApp());
-  const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null];
+  const own = derived ? [[...derived.tags], derived.extras ?? '{}'] : [];
+  const statement = derived ? triggerDerived : trigger;
+  const parameters = [session.offsetMs, id, jobId, ifBusy ?? null, payload ?? null, ...own];
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {
     try {
-      const rows = await ownTransaction(session, (inside) => session.app(trigger, parameters, inside));
+      const rows = await ownTransaction(session, (inside) => session.app(statement, parameters, inside));
       const answer = decodeTriggered(rows);
       if (answer !== 'again') return answer;
     } catch (error) {

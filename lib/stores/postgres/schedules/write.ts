@@ -40,6 +40,10 @@ const COLUMNS = [
   'business_key',
   'enabled',
   'anchor_at',
+  'from_at',
+  'until_at',
+  'extras',
+  'features',
 ] as const;
 
 /**
@@ -59,7 +63,7 @@ input as materialized (
          origin text, owner text, job_name text, job_version integer, lane text, priority smallint, payload jsonb,
          max_retries integer, backoff jsonb, timeout_ms bigint, tags text[], misfire text, catch_up integer, overlap text,
          jitter_ms bigint, scope text, business_key text, enabled boolean, anchor_at timestamptz, next_at timestamptz,
-         keeps_next boolean)
+         keeps_next boolean, from_at timestamptz, until_at timestamptz, extras jsonb, features text[])
 ),
 locked as materialized (
   select i.* from input i join ${schema}.schedule s on s.id = any (array[i.id])
@@ -88,8 +92,8 @@ union all select 'held', i.id, o.id from input i join ${schema}.schedule o on o.
 });
 
 /**
- * Returns a schedule as a JSON object for `upsertSchedules`. The payload is already a JSON string, so it is appended
- * unchanged.
+ * Returns a schedule as a JSON object for `upsertSchedules`. The payload and the extras are already JSON
+ * strings, so they are appended unchanged.
  */
 function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
   const { template, misfire } = spec;
@@ -117,10 +121,13 @@ function writeRow({ spec, revision, anchor, nextAt }: ScheduleWrite): string {
     business_key: spec.businessKey,
     enabled: spec.enabled,
     anchor_at: anchor,
+    from_at: spec.from,
+    until_at: spec.until,
+    features: template.features,
     next_at: nextAt === 'keep' ? undefined : nextAt,
     keeps_next: nextAt === 'keep',
   };
-  return `${jsonText(row).slice(0, -1)},"payload":${template.payload}}`;
+  return `${jsonText(row).slice(0, -1)},"payload":${template.payload},"extras":${template.extras ?? 'null'}}`;
 }
 
 /** Returns one outcome for each of `writes`, in the same order. */
@@ -156,7 +163,14 @@ export async function writeSchedules(
     writes,
     ({ spec: { id, name, businessKey, template } }) => [
       `schedule ${id}`,
-      { id, name, businessKey, payload: template.payload, tags: template.tags.join() },
+      {
+        id,
+        name,
+        businessKey,
+        payload: template.payload,
+        tags: template.tags.join(),
+        context: template.extras,
+      },
     ],
     session.byApp(transaction),
   );

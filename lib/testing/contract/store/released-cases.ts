@@ -11,6 +11,8 @@ import { jobPartsOf } from '../job-store/job-parts.js';
 import { ContractBench } from '../job-store/subject.js';
 import { describeLockCases } from '../lock-store-contract.js';
 import { describeScheduleCases } from '../schedule-store-contract.js';
+import { describeExtendedSchedules } from '../schedule-store/extended.js';
+import { ScheduleBench } from '../schedule-store/subject.js';
 import { required, type StoreSuite } from './subject.js';
 
 export function describeReleasedCases(suite: StoreSuite): void {
@@ -47,13 +49,16 @@ export function describeReleasedCases(suite: StoreSuite): void {
       })),
     );
 
-  if (suite.has('schedules'))
-    runner.describe('schedules', () =>
-      describeScheduleCases(runner, () => ({
-        schedules: required(suite.current.connection.schedules, 'schedules'),
-        jobs: jobs(),
-      })),
+  if (suite.has('schedules')) {
+    const parts = () => ({
+      schedules: required(suite.current.connection.schedules, 'schedules'),
+      jobs: jobs(),
+    });
+    runner.describe('schedules', () => describeScheduleCases(runner, parts));
+    runner.describe('schedules: dates, extras and search', () =>
+      describeExtendedSchedules(new ScheduleBench(runner, parts)),
     );
+  }
 
   if (suite.has('coordinator')) runner.describe('coordinator', () => describeCoordinator(suite));
 }

@@ -1,0 +1,75 @@
+/**
+ * Adds to a schedule's job template what an enqueued job gets from its caller and its definition: the context, the
+ * derived tags, and the features that the job needs. The jobs of a schedule do not pass through `enqueue`, so these
+ * values are computed when the schedule is written.
+ */
+import { InvalidOptionError } from '../errors/boot-errors.js';
+import { showValue } from '../errors/wording.js';
+import { type Feature, type FeatureGate, FEATURES } from '../jobs/features.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
+import type { JobExtras } from '../jobs/job-extras.js';
+import type { AllTags } from '../jobs/job-tags.js';
+import { jsonText } from '../jobs/json-writer.js';
+import type { JobTemplate, ScheduleSpec } from '../jobs/recurrence.js';
+import type { ScheduleStore } from '../store/schedule-store.js';
+
+export interface TemplateAdditions extends AllTags {
+  readonly context: unknown;
+  /** Undefined if this process does not have the job's definition. The template then keeps its features. */
+  readonly definition: JobDefinition | undefined;
+}
+
+export function withAdditions(template: JobTemplate, additions: TemplateAdditions): JobTemplate {
+  const { tags, inheritedTags, context, definition } = additions;
+  const hasExtras = context !== undefined || inheritedTags !== undefined;
+  const features = new Set(definition ? [] : template.features);
+  if (hasExtras || definition?.tags) features.add('context' satisfies Feature);
+  if (definition?.debounce) features.add('debounce' satisfies Feature);
+  if (definition?.expiresInMs !== undefined) features.add('expiry' satisfies Feature);
+  return {
+    ...template,
+    tags,
+    extras: hasExtras ? jsonText({ context, inheritedTags }) : undefined,
+    features: features.size > 0 ? [...features].sort() : undefined,
+  };
+}
+
+/** Parses the extras of a template, or the result of `JobMaker.scheduleExtras`. */
+export function parseExtras(text: string | undefined): JobExtras {
+  return (JSON.parse(text ?? 'null') as JobExtras | null) ?? {};
+}
+
+/** Returns the tags that were given to the schedule, without those that its job's definition has added. */
+export function givenTags({ tags, extras }: JobTemplate): readonly string[] {
+  const { inheritedTags = [] } = parseExtras(extras);
+  return tags.filter((tag) => !inheritedTags.includes(tag));
+}
+
+/**
+ * Starts the activation of the features that a schedule uses. The store itself keeps older nodes from mishandling the
+ * schedule, so nothing depends on the gate's answer.
+ */
+export function activateFeatures(
+  { from, until, template }: ScheduleSpec,
+  gate: FeatureGate | undefined,
+): void {
+  if (from ?? until) gate?.isActive('schedule-dates');
+  for (const feature of FEATURES) if (template.features?.includes(feature)) gate?.isActive(feature);
+}
+
+/** @throws InvalidOptionError if a custom store would silently drop the schedule's dates or extras. */
+export function requireSupport(
+  store: ScheduleStore<unknown>,
+  { id, from, until, template }: ScheduleSpec,
+): void {
+  if (from ?? until) requireExtended(store, `cannot store from and until of the schedule ${showValue(id)}`);
+  if (template.extras !== undefined)
+    requireExtended(store, `cannot store the context and the derived tags of the schedule ${showValue(id)}`);
+}
+
+/** @throws InvalidOptionError unless the store has `supportsExtendedSchedules`. */
+export function requireExtended(store: ScheduleStore<unknown>, lack: string): void {
+  if (store.supportsExtendedSchedules) return;
+  const problem = `${lack}. Add support for that to your scheduleStore, and set its supportsExtendedSchedules to true.`;
+  throw new InvalidOptionError([{ option: 'scheduleStore', problem }]);
+}
