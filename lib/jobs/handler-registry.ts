@@ -4,6 +4,7 @@
  */
 import type { AnyTransaction } from './transaction-types.js';
 import type { BatchCounts, BatchResult } from './batches.js';
+import type { ChunkSettings } from './chunks.js';
 import type { ChildEnqueueOptions, JobHandle } from './enqueue-options.js';
 import type { JobContext, JobDefinition } from './job-definition.js';
 import type { JobExtras } from './job-extras.js';
@@ -27,11 +28,33 @@ export interface RegisteredHandler {
    * True for the method of a schedule with scope `node`. The node calls such a method directly, without a stored job.
    */
   readonly ofNode?: boolean;
+  /** Set if one call of the method runs many jobs. `invoke` then calls the method with a chunk of one job. */
+  readonly chunk?: ChunkHandler;
+  /** Set on the stand-in handler through which one job takes part in the call for its chunk. */
+  readonly member?: ChunkMember;
   /**
    * Calls the method on its provider, and returns or throws what the method does. A request-scoped provider gets a new
    * instance for each call.
    */
   invoke(payload: unknown, context: JobContext): unknown;
+}
+
+export interface ChunkHandler extends ChunkSettings {
+  /** Calls the method. `context` stands for the whole chunk, and is also the method's second argument. */
+  call(items: readonly unknown[], context: JobContext): unknown;
+}
+
+/**
+ * One job's part in the call for a chunk. The job's execution must call `invoke` synchronously when it starts, or not
+ * at all, because the method is called right after all executions of the chunk have started.
+ */
+export interface ChunkMember {
+  /** The payload, which was already decoded while the chunk was gathered. */
+  readonly payload: unknown;
+  /** True for the first job of the chunk. Only that job logs warnings that concern the whole call. */
+  readonly isFirst: boolean;
+  /** Notes that the job was aborted. Returns true if it was the last job for which the method had to keep running. */
+  noteAbort(): boolean;
 }
 
 /** An internal method of the job context, for the code that calls a handler through Nest's interceptors. */

@@ -19,6 +19,9 @@ export interface NodeVitals {
   readonly runningMs: Readonly<Record<string, number>>;
   /** The jobs that have a slot, but whose handlers are waiting for a transaction. Each entry is `id/claimSeq`. */
   readonly awaitingTransaction?: readonly string[] | undefined;
+  /** The node's handlers that have the option `chunk`. Their jobs count as running while their chunks are gathered. */
+  readonly chunks?:
+    readonly { readonly name: string; readonly size: number; readonly waitMs: number }[] | undefined;
   /**
    * The handlers that are still running although their `ctx.signal` was aborted, however recently. They still occupy
    * slots, which the database does not show.

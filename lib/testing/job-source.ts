@@ -9,6 +9,7 @@ import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import { FEATURES } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { ScheduleRegistration } from '../schedules/schedule-registration.js';
@@ -106,14 +107,15 @@ export class JobSource {
    * Claims the next job. If the job was enqueued with limits, the claim also takes a permit from each of them.
    *
    * @param name - If set, only a job with this name is claimed.
+   * @param ids - If set, only one of these jobs, or one of their children, is claimed.
    */
-  async claim(name?: string): Promise<ClaimAnswer> {
+  async claim(name?: string, ids?: readonly string[]): Promise<ClaimAnswer> {
     const handlers = this.#handlers().filter((handler) => name === undefined || handler.name === name);
-    const first = await this.#claim(handlers);
+    const first = await this.#claim(handlers, ids);
     if (first.job) return first;
     const { nextInMs, mayStart } = await this.#nextLimitedStart(handlers);
     // Real time has passed since the first attempt, so a limit may allow a job by now. In that case, claim again.
-    const { job, nextDueInMs = Infinity } = mayStart ? await this.#claim(handlers) : first;
+    const { job, nextDueInMs = Infinity } = mayStart ? await this.#claim(handlers, ids) : first;
     return { job, nextDueInMs: job ? undefined : Math.min(nextDueInMs, nextInMs) };
   }
 
@@ -200,13 +202,13 @@ export class JobSource {
    * Tries to claim a job with limits first, and then a job without limits, as a real node does. The first attempt
    * claims nothing if a job without limits should run earlier.
    */
-  async #claim(handlers: readonly HandlerFilter[]): Promise<ClaimAnswer> {
+  async #claim(handlers: readonly HandlerFilter[], ids: readonly string[] | undefined): Promise<ClaimAnswer> {
     let nextDueInMs: number | undefined;
     for (const lane of this.lanes) {
       const bucket = await this.#bucketOf(lane);
       // `shared.only` lists the jobs that this application may claim. Read it after opening the bucket, because opening
       // the first bucket adds the jobs that an earlier process left running.
-      const asked = { want: 1, handlers, only: this.shared?.only };
+      const asked = { want: 1, handlers, only: ids ?? this.shared?.only };
       for (let alone = false; ; alone = true) {
         const admission = await this.#admit(this.#request(bucket, asked), alone);
         const answer = admission?.claimed.length ? admission : await this.#exchange(bucket, asked);
@@ -321,6 +323,7 @@ export class JobSource {
       lanes: this.lanes,
       handlers: this.#handlers().map(({ name }) => name),
       failureHandlers: failureHandlersOf(handlers.all()),
+      features: FEATURES,
     });
     // Jobs that an earlier process with this node id left running belong to this application.
     const { jobs } = await store.jobs.find({ statuses: ['running'] }, { limit: MAX_RUNNING });

@@ -6,6 +6,7 @@
 import { setImmediate } from 'node:timers';
 import { errorText } from '../errors/describe-error.js';
 import { cleanText } from '../errors/wording.js';
+import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { ExecutionOutcome } from '../jobs/job-status.js';
 import { keptResult } from '../jobs/payload-codec.js';
 import { payloadVersion } from '../jobs/steps.js';
@@ -15,11 +16,15 @@ import type { JobInfo } from '../client/job-info.js';
 import type { ClaimedJob, Settlement } from '../store/exchange.js';
 import type { ScheduleStore } from '../store/schedule-store.js';
 import { realTime, within } from '../support/timing/clock.js';
+import { ChunkCall } from '../worker/chunks/chunk-call.js';
+import type { Chunk } from '../worker/chunks/gathering.js';
+import { Breakers } from '../worker/breakers.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
 import { emitLost, emitSettled, emitStarted } from '../worker/running.js';
 import type { JobSource, Settled } from './job-source.js';
+import { TestChunks } from './test-chunks.js';
 import type { TestSteps } from './test-steps.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { ThrownErrors } from './thrown-errors.js';
@@ -101,6 +106,8 @@ export class TestExecutions {
   readonly #keeping = new Set<ClaimedJob>();
   /** For each job whose steps are being undone, the error that made the job fail. The key is the job id. */
   readonly #undoCauses = new Map<string, unknown>();
+  /** The chunks of the calls of `runNext` and `drain` that are in progress. */
+  readonly #gathering = new Set<TestChunks>();
 
   /** @param runExclusive - Runs `work` under the tester's mutex, after all earlier operations have finished. */
   constructor(
@@ -157,12 +164,48 @@ export class TestExecutions {
     return this.#recorded(job, settlement, settled, found.error, undefined);
   }
 
+  /** Calls `work` with a place to gather chunks, and afterwards releases the jobs that are still gathered there. */
+  async withChunks<T>(work: (chunks: TestChunks) => Promise<T>): Promise<T> {
+    const chunks = new TestChunks(this.parts);
+    this.#gathering.add(chunks);
+    try {
+      return await work(chunks);
+    } finally {
+      this.#gathering.delete(chunks);
+      await this.#releaseGathered(chunks);
+    }
+  }
+
+  /** Claims the due jobs that fit into a chunk, without moving the clock. The caller must hold the tester's mutex. */
+  async fill(chunks: TestChunks, chunk: Chunk): Promise<void> {
+    const ids = chunk.isComplete ? [] : await chunks.candidatesFor(chunk);
+    while (!chunk.isComplete && ids?.length !== 0) {
+      const { job } = await this.parts.source.claim(chunk.handler.definition.name, ids);
+      if (!job) return;
+      if ((await this.sendToWait(job)) !== 'run' || (await chunks.gather(job))) continue;
+      // The job has crashed too often to share a call, and would be claimed first again.
+      await this.parts.source.settle({ id: job.id, claimSeq: job.claimSeq, outcome: 'released' });
+      return;
+    }
+  }
+
+  /** Calls the handler of a chunk immediately, and resolves when the outcomes of all its jobs are recorded. */
+  startChunk({ handler, jobs, isAlone }: Chunk): Promise<RanJob[]> {
+    const call = new ChunkCall(handler);
+    const ran = jobs.map(({ job, payload }) =>
+      this.start(job, isAlone ? undefined : call.standInFor(job, payload)),
+    );
+    call.start(this.parts.settings.context);
+    return Promise.all(ran);
+  }
+
   /**
    * Starts the handler immediately, and resolves when the outcome is recorded.
    *
+   * @param standIn - For a job of a chunk, the handler through which the job joins the call.
    * @throws TestingNeedsDatabaseError if the handler reaches a transactional step and there is no database.
    */
-  async start(job: ClaimedJob): Promise<RanJob> {
+  async start(job: ClaimedJob, standIn?: RegisteredHandler): Promise<RanJob> {
     const { source, clock, settings, handlers, children, retryPolicy, transactions, nodeId, logs } =
       this.parts;
     const thrown = new ThrownErrors(retryPolicy, handlers, settings.limits.errorBytes);
@@ -181,7 +224,15 @@ export class TestExecutions {
       // unavailable, settling the job fails too and reports it.
       reports.push(this.runExclusive(() => source.report(report)).catch(() => undefined));
     };
+    const breakers = new Breakers({
+      events: this.parts.events,
+      store: {
+        reportToBreakers: (sent) =>
+          this.runExclusive(async () => (await source.store.limits?.reportToBreakers?.(sent)) ?? []),
+      },
+    });
     const executor = new Executor({
+      breakers,
       settings,
       handlers: thrown.handlers,
       clock,
@@ -197,18 +248,21 @@ export class TestExecutions {
         this.runExclusive(async () => source.store.limits?.hold(name, key, forMs)),
     });
     emitStarted(this.parts.events, job, job.waitedMs, this.#holder);
-    const execution = executor.start(job, progressed);
+    const execution = executor.start(job, progressed, standIn && thrown.watched(standIn));
     const cut = new Promise<'canceled' | 'released'>((resolve) => {
       this.#running.set(keyOf(job.id, job.claimSeq), { execution, cut: resolve });
     });
     const ended = this.#ended(execution);
     const ran = await this.#ran(execution, cut, ended, { thrown, reports });
+    await breakers.sending;
     if (refusal) throw refusal;
     return ran;
   }
 
   /** Aborts the execution of a job that was canceled. */
   cancel(jobId: string, claimSeq: string | undefined): void {
+    for (const chunks of this.#gathering)
+      chunks.takeJobs((job) => job.id === jobId && (claimSeq ?? job.claimSeq) === job.claimSeq);
     for (const [key, { execution, cut }] of this.#running) {
       const { job } = execution;
       if (job.id !== jobId || (claimSeq !== undefined && key !== keyOf(jobId, claimSeq))) continue;
@@ -222,6 +276,7 @@ export class TestExecutions {
 
   /** Releases all running jobs and aborts their handlers. This does not count as an attempt. */
   async release(): Promise<void> {
+    for (const chunks of this.#gathering) await this.#releaseGathered(chunks);
     for (const { execution, cut } of [...this.#running.values()]) {
       const { id, claimSeq } = execution.job;
       // The handler's transaction may be committing, so the database decides this job's outcome.
@@ -233,6 +288,11 @@ export class TestExecutions {
       execution.abort('shutdown');
       cut('released');
     }
+  }
+
+  async #releaseGathered(chunks: TestChunks): Promise<void> {
+    for (const { id, claimSeq } of chunks.takeJobs())
+      await this.runExclusive(() => this.parts.source.settle({ id, claimSeq, outcome: 'released' }));
   }
 
   async #ran(

@@ -34,7 +34,7 @@ export class ThrownErrors {
     this.handlers = {
       find: (name) => {
         const handler = handlers.find(name);
-        return handler && this.#watched(handler);
+        return handler && this.watched(handler);
       },
     };
   }
@@ -53,7 +53,8 @@ export class ThrownErrors {
     return found ?? (steps === 'final' ? new Error(text) : this.#passedToPolicy);
   }
 
-  #watched(handler: RegisteredHandler): RegisteredHandler {
+  /** Wraps a handler, to capture the error that it throws. */
+  watched(handler: RegisteredHandler): RegisteredHandler {
     return {
       ...handler,
       invoke: (payload, context) => {

@@ -7,6 +7,7 @@ import { AwaitedEnds } from '../cluster/awaited-ends.js';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { WakeupOrder } from '../cluster/wakeup-order.js';
+import type { FeatureGate } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { rankOf } from '../jobs/priority.js';
 import { NodeRecurring } from '../schedules/node-recurring.js';
@@ -28,7 +29,9 @@ import { KeyedMutex } from '../support/timing/keyed-mutex.js';
 import { type BucketOptions, WorkerBucket } from './bucket.js';
 import { FallbackBuckets } from './buckets/fallback-buckets.js';
 import { Rescuer } from './buckets/rescuer.js';
+import { chunkHandlersOf } from './chunks/gathering.js';
 import { Claimer } from './claimer.js';
+import type { Breakers } from './breakers.js';
 import type { HoldLimit } from './execution/context.js';
 import type { Executor } from './execution/execution.js';
 import type { HandlerTransactions } from './execution/handler-transactions.js';
@@ -69,9 +72,11 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly waker: (ParentWaker & { readonly sweep: PeriodicTask }) | undefined;
   /** Counts outcomes for the statistics. It is `undefined` if the store keeps no such counters. */
   readonly tally: NodeCounters | undefined;
+  /** Undefined if the store cannot have nodes of an older release. */
+  readonly features?: FeatureGate | undefined;
   /** The version of this package. */
   readonly version: string;
-  readonly createExecutor: (holdLimit: HoldLimit) => Executor;
+  readonly createExecutor: (holdLimit: HoldLimit, breakers: Breakers | undefined) => Executor;
   readonly createBeater: () => Promise<Beater>;
 }
 
@@ -103,8 +108,8 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
 
   // The claimer is the loop that fills the buckets with jobs, and the recorder is the loop that writes their outcomes.
   const wake = (): void => claimer.wake();
-  const limits = new NodeLimits({ ...basics, store: limitStore, handlers: ownHandlers, wake });
-  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs));
+  const limits = new NodeLimits({ ...basics, nodes, store: limitStore, handlers: ownHandlers, wake });
+  const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs), limits.breakers);
   const slots = new NodeSlots(settings.concurrency, lanes);
   const suspects = new Suspects(wake);
   const lateOutcomes = new LateOutcomes(queue, events);
@@ -124,10 +129,11 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     workerBuckets,
   );
   const bucketParts = { ...basics, settings, queue, runnable, slots, limits, claimer, recorder };
+  const chunkHandlers = chunkHandlersOf(ownHandlers);
   const running = { clock, events, ...outcomes, executor, suspects };
   const cursors = { ...basics, queue, runnable, passedOver: new Throttle() };
   const createBucket = (options: BucketOptions) =>
-    new WorkerBucket({ ...bucketParts, running, cursors }, options);
+    new WorkerBucket({ ...bucketParts, chunkHandlers, running, cursors }, options);
 
   // These parts register the node in the cluster and manage its buckets.
   const registration = new Registration({
@@ -159,6 +165,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
           locks,
           graceMs,
           annotated,
+          features: input.features,
           run: (job) => executor.start(job),
         })
       : undefined;
@@ -225,7 +232,7 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     awaitedEnds: new AwaitedEnds(basics),
     blocked: new BlockedLanes({ ...basics, ...watched }),
     createStatsCollector: () =>
-      new NodeStatsCollector({ clock, store, settings, coordinator, executor, transactions }),
+      new NodeStatsCollector({ clock, store, settings, coordinator, executor, chunkHandlers, transactions }),
   });
   queue.watchFailovers?.({
     jobIdsInTransaction: () => transactions.openJobIds(),

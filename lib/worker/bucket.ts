@@ -4,6 +4,8 @@
  * outcomes) empties it. The outbox holds the outcomes that are not written yet.
  *
  *     claimer → buffer → running → outbox → recorder
+ *
+ * Jobs whose handler has the option `chunk` wait in `BucketChunks` before they run.
  */
 
 import { setImmediate } from 'node:timers';
@@ -26,6 +28,8 @@ import type { BucketRef } from '../store/membership.js';
 import { inOwnContext, Waiters } from '../support/timing/clock.js';
 import type { Loop } from '../support/timing/loop.js';
 import { JobBuffer } from './buffer.js';
+import { BucketChunks } from './chunks/bucket-chunks.js';
+import type { HandlerWithChunk } from './chunks/gathering.js';
 import type { NodeLimits } from './node-limits.js';
 import { Outbox } from './outbox.js';
 import { Poll, type PollSituation } from './poll.js';
@@ -59,6 +63,8 @@ export interface BucketParts extends Pick<NodeBasics, 'clock' | 'events' | 'faul
   readonly settings: WorkerSettings;
   readonly queue: Pick<JobQueue, 'features'>;
   readonly runnable: readonly HandlerFilter[];
+  /** The node's handlers that have the option `chunk`, by job name. */
+  readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
   readonly slots: NodeSlots;
   readonly limits: NodeLimits;
   readonly claimer: Pick<Loop, 'poke' | 'pokeIn'>;
@@ -84,6 +90,8 @@ export class WorkerBucket {
   readonly poll: Poll;
   readonly cursors: StreamCursors;
   readonly buffer: JobBuffer;
+  /** Undefined if no handler of the node has the option `chunk`. */
+  readonly chunks: BucketChunks | undefined;
   readonly running: RunningJobs;
   readonly outbox = new Outbox();
   readonly claimFailures: FailureStreak;
@@ -126,6 +134,7 @@ export class WorkerBucket {
    * the jobs that were canceled meanwhile, as a map from job id to `claimSeq`.
    */
   #request: { slots: number; readonly canceled: Map<string, string | undefined> } | undefined;
+  readonly #mayStartChunk = (nowMs: number): boolean => this.#mayStart() && nowMs < this.#beginTimeSlice();
 
   constructor(
     private readonly parts: BucketParts,
@@ -154,6 +163,7 @@ export class WorkerBucket {
       onSlotFree: (tookMs, nowMs) => this.#slotFree(tookMs, nowMs),
       onDueIn: (delayMs) => this.dueAgain(delayMs),
     });
+    if (parts.chunkHandlers.size > 0) this.chunks = new BucketChunks(parts, this);
     this.claimFailures = new FailureStreak(parts.faults, `claims of ${ref.id}`);
     this.recordFailures = new FailureStreak(parts.faults, `outcomes of ${ref.id}`);
   }
@@ -186,7 +196,8 @@ export class WorkerBucket {
   }
 
   get isIdle(): boolean {
-    return this.running.size + this.buffer.size + this.#lackingPermits.size === 0 && this.isRecorded;
+    const unstarted = this.buffer.size + this.#lackingPermits.size + (this.chunks?.size ?? 0);
+    return this.running.size + unstarted === 0 && this.isRecorded;
   }
 
   /**
@@ -195,7 +206,8 @@ export class WorkerBucket {
    * outcome could not be queued.
    */
   get freeSlots(): number {
-    return this.buffer.size > 0 ? 0 : Math.min(this.slots.free, this.outbox.capacity);
+    if (this.buffer.size > 0) return 0;
+    return Math.min(this.chunks?.slotsForOthers ?? this.slots.free, this.outbox.capacity);
   }
 
   /** True if the bucket would start a new job of its lane at once. */
@@ -226,6 +238,7 @@ export class WorkerBucket {
     const all = [
       ...this.buffer.jobs(),
       ...this.#lackingPermits,
+      ...(this.chunks?.jobs() ?? []),
       ...this.running.heldClaims(),
       ...this.outbox.claims(),
     ];
@@ -289,7 +302,7 @@ export class WorkerBucket {
       this.finish();
       this.row.markDrainedByHand();
       this.options.onEnded('drained');
-    } else if (answer.paused) this.releaseUnstarted(this.buffer.takeAll());
+    } else if (answer.paused) this.releaseUnstarted(this.takeUnstarted());
     this.parts.events.emit('round_trip', {
       bucket: this.ref.id,
       lane: this.ref.lane,
@@ -308,7 +321,7 @@ export class WorkerBucket {
    * with limits have started. So the bucket must wait until their handlers have really been called.
    */
   get mayAdmit(): boolean {
-    return !(this.hasUnconfirmedStarts && this.running.awaitsStart);
+    return !(this.hasUnconfirmedStarts && (this.running.awaitsStart || this.chunks?.awaitsStart));
   }
 
   /** Takes newly claimed jobs. Jobs claimed for a free slot start at once, and jobs claimed ahead go to the buffer. */
@@ -321,9 +334,14 @@ export class WorkerBucket {
         this.#dropCanceled(job);
       else if (this.hasEnded) this.releaseUnstarted([job]);
       else if (limits.isActive && limits.lacksPermits(job)) void this.#releaseToWaitForLimits(job);
-      else if (job.begun) this.running.start(job, 0);
-      else this.buffer.add(job, nowMs);
+      else if (!job.begun) this.buffer.add(job, nowMs);
+      else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);
     }
+  }
+
+  /** Removes and returns the jobs that wait in the buffer or for their chunk, or those that `which` selects. */
+  takeUnstarted(which?: (job: ClaimedJob) => boolean): ClaimedJob[] {
+    return [...this.buffer.takeAll(which), ...(this.chunks?.takeAll(which) ?? [])];
   }
 
   /** Releases claimed jobs whose handlers were never called. This does not count as an attempt. */
@@ -368,8 +386,10 @@ export class WorkerBucket {
   cancel(jobId: string, claimSeq: string | undefined): boolean {
     const matches = (job: ClaimRef): boolean =>
       job.id === jobId && (claimSeq ?? job.claimSeq) === job.claimSeq;
-    const buffered = this.buffer.takeAll(matches);
+    const buffered = this.takeUnstarted(matches);
     for (const job of buffered) this.#dropCanceled(job);
+    // The canceled job may have been in a due chunk, which kept the bucket from claiming.
+    if (this.chunks && buffered.length > 0) this.#notifyWaiters();
     if (this.running.abort('canceled', matches) || buffered.length > 0) return true;
     this.#request?.canceled.set(jobId, claimSeq);
     return false;
@@ -383,7 +403,7 @@ export class WorkerBucket {
    * - If a job's claim was lost, the job is pending again, at a position that this bucket has already scanned.
    */
   afterFailover(isVoid: (claim: ClaimRef) => boolean): void {
-    this.buffer.takeAll(isVoid);
+    this.takeUnstarted(isVoid);
     this.running.abort('lost', isVoid);
     this.reconcileReason ??= 'unknown_commit';
     this.dueAgain(undefined);
@@ -401,7 +421,7 @@ export class WorkerBucket {
     if (this.hasEnded) return;
     this.#state = 'finishing';
     this.cursors.stop();
-    this.releaseUnstarted(this.buffer.takeAll());
+    this.releaseUnstarted(this.takeUnstarted());
     this.slots.wants(false);
     this.parts.claimer.poke();
     // This bucket may be the only one that knows when the next job is due, so pass that time on to other nodes.
@@ -412,7 +432,7 @@ export class WorkerBucket {
   /** Marks the bucket as taken away from this node (`lost`). Drops the buffered jobs and aborts the running jobs. */
   lose(): void {
     if (this.#state === 'lost') return;
-    this.buffer.takeAll();
+    this.takeUnstarted();
     this.finish();
     this.#state = 'lost';
     this.running.abort('lost');
@@ -455,7 +475,8 @@ export class WorkerBucket {
     this.#startBuffered(nowMs);
     const mayClaim =
       this.poll.mayHaveWork && !this.hasRequestInFlight && this.claimFailures.waitMs(nowMs) === 0;
-    this.slots.wants(this.#mayStart() && (mayClaim || this.buffer.size > 0));
+    const hasJobs = this.buffer.size > 0 || this.chunks?.hasDue === true;
+    this.slots.wants(this.#mayStart() && (mayClaim || hasJobs));
   }
 
   /**
@@ -520,15 +541,19 @@ export class WorkerBucket {
   }
 
   #startBuffered(fromMs: number): void {
+    const { chunks } = this;
     let nowMs = fromMs;
+    chunks?.startDue(this.#mayStartChunk);
     while (
       this.#mayStart() &&
       this.buffer.hasNext(nowMs) &&
-      this.slots.free > 0 &&
+      (chunks?.slotsForOthers ?? this.slots.free) > 0 &&
       nowMs < this.#beginTimeSlice()
     ) {
       const { job, sinceMs } = this.buffer.next();
-      this.running.start(job, nowMs - sinceMs);
+      if (!chunks?.gather(job, sinceMs)) this.running.start(job, nowMs - sinceMs);
+      chunks?.endTurnOfOthers();
+      chunks?.startDue(this.#mayStartChunk);
       // Read the clock again, because the handler may have blocked the event loop.
       nowMs = this.parts.clock.monotonicMs();
     }

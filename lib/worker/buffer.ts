@@ -143,6 +143,13 @@ export class JobBuffer {
     return taken;
   }
 
+  /** Removes and returns the first `max` jobs with this name. */
+  takeNamed(name: string, max: number): BufferedJob[] {
+    const taken = new Set(this.#waiting.filter(({ job }) => job.name === name).slice(0, max));
+    if (taken.size > 0) this.#waiting = this.#waiting.filter((buffered) => !taken.has(buffered));
+    return [...taken];
+  }
+
   /** Counts an execution that has ended. */
   count(tookMs: number, nowMs: number): void {
     let cell = this.#cells.at(-1);

@@ -7,6 +7,7 @@
  */
 import { setImmediate } from 'node:timers';
 import type { WakeupOrder } from '../cluster/wakeup-order.js';
+import { FEATURE_LIMIT } from '../jobs/features.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { Availability, Wakeup, WakeupHint } from '../store/cluster-coordinator.js';
 import type { JobQueue } from '../store/job-queue.js';
@@ -19,6 +20,7 @@ import { faultKindOf, mayBeOneRow } from '../store/store-fault.js';
 import { inOwnContext } from '../support/timing/clock.js';
 import { Loop } from '../support/timing/loop.js';
 import type { WorkerBucket } from './bucket.js';
+import type { FillRequest } from './chunks/bucket-chunks.js';
 import type { NodeLimits } from './node-limits.js';
 import { Suspects } from './slots.js';
 import type { OrphanedClaims } from './orphaned-claims.js';
@@ -36,6 +38,9 @@ export const MAX_JOBS_PER_CLAIM = 1_000;
  * start could exceed the rate.
  */
 const MAX_ADMISSION_AGE_MS = 4_500;
+
+/** A claim that fills chunks reads past this many jobs of other handlers. */
+const FILL_READS_PAST = 2_000;
 
 export interface ClaimerParts extends NodeBasics {
   readonly queue: Pick<JobQueue, 'insertClaimed' | 'features'>;
@@ -78,7 +83,11 @@ export class Claimer extends Loop {
       messages.onWakeup((wakeup) => {
         events.meter?.woken();
         this.wake(wakeup, wakeup.lane, wakeupOrder.woken(wakeup));
-        if (this.parts.limits.isActive && wakeup.ticket === undefined) this.#wakeForLimits(wakeup);
+        if (wakeup.ticket !== undefined) return;
+        const { limits } = this.parts;
+        if (wakeup.lane === FEATURE_LIMIT) limits.reserved.expect();
+        else if (limits.isActive) this.#wakeForLimits(wakeup);
+        else if (wakeup.behind) limits.reserved.checkSoon();
       }),
       messages.onAvailability((availability) => this.#noteAvailability(availability)),
       messages.onCatchUp(() => this.wake({ behind: true })),
@@ -101,7 +110,10 @@ export class Claimer extends Loop {
       if (lane !== undefined && bucket.ref.lane !== lane) continue;
       // A pause or a drain sends a wakeup with the `behind` flag and no ticket. Prefetched jobs may then no longer be
       // allowed to start, so they must be checked again.
-      if (hint.behind && hint.ticket === undefined) bucket.buffer.doubt();
+      if (hint.behind && hint.ticket === undefined) {
+        bucket.buffer.doubt();
+        bucket.chunks?.doubt();
+      }
       bucket.wake(hint, stepInMs);
     }
   }
@@ -137,7 +149,7 @@ export class Claimer extends Loop {
     if (hasChanged) this.#limitChanges += 1;
     for (const bucket of this.buckets) {
       // The permits of buffered jobs were granted before the limit changed, so release these jobs and their permits.
-      if (hasChanged) bucket.releaseUnstarted(bucket.buffer.takeAll(({ turns }) => turns !== undefined));
+      if (hasChanged) bucket.releaseUnstarted(bucket.takeUnstarted(({ turns }) => turns !== undefined));
       bucket.wake();
     }
   }
@@ -183,7 +195,7 @@ export class Claimer extends Loop {
    * the milliseconds until the next one.
    */
   #serve(bucket: WorkerBucket): Promise<void> | number {
-    const { poll, buffer, outbox, claimFailures } = bucket;
+    const { poll, buffer, chunks, outbox, claimFailures } = bucket;
     const nowMs = this.parts.clock.monotonicMs();
     if (!poll.mayHaveWork && !bucket.hasRequestInFlight) poll.wakeIfDue(nowMs, bucket.pollSituation);
     bucket.advance();
@@ -196,9 +208,13 @@ export class Claimer extends Loop {
     }
     if (bucket.state !== 'serving') return bucket.rest(nowMs);
     if (buffer.isInDoubt) return this.#check(bucket);
+    const fill = chunks?.nextFill();
+    if (fill) return this.#fill(bucket, fill);
+    if (chunks?.needsCheck(nowMs)) return this.#check(bucket);
     if (poll.mayHaveWork) {
       const want = Math.min(bucket.freeSlots, MAX_JOBS_PER_CLAIM);
-      const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), MAX_JOBS_PER_CLAIM - want);
+      const maxAhead = chunks?.isBackedUp ? 0 : MAX_JOBS_PER_CLAIM - want;
+      const wantAhead = Math.min(buffer.wanted(nowMs, want > 0), maxAhead);
       // The outbox holds the job outcomes that are not saved yet, and no job starts while it is full. So do not claim
       // more jobs than the outbox has free space for.
       const fits = buffer.size + want + wantAhead <= outbox.capacity;
@@ -270,15 +286,50 @@ export class Claimer extends Loop {
       noteResult(admitted, cutOff, sooner(nextDueInMs, pendingInMs && Math.max(0, pendingInMs)));
     }
     if (suspect) suspects.endClaim();
+    bucket.chunks?.endTurnOfOthers();
     bucket.endRequest();
   }
 
-  /** Sends an admission, which claims jobs with limits. Resolves to `undefined` if the request failed. */
-  #admit(bucket: WorkerBucket, asked: Partial<ExchangeRequest>): Promise<AdmissionAnswer | undefined> {
+  /**
+   * Claims jobs of one handler for its chunks, and reserves the one slot that a chunk needs. The claim skips the jobs
+   * of other handlers, so it must move neither the bucket's cursors nor its next poll.
+   */
+  async #fill(bucket: WorkerBucket, fill: FillRequest): Promise<void> {
+    const { floors, floorIds, readPast = 0 } = bucket.cursors.inUse();
+    const { name, version } = fill.handler.definition;
+    const want = Math.min(fill.want, MAX_JOBS_PER_CLAIM);
+    const from = { floors, floorIds, readPast: readPast + FILL_READS_PAST };
+    const asked = { want, handlers: [{ name, version }], ...from };
+    const accept = (jobs: readonly ClaimedJob[]): void => {
+      // A job that must run alone needs a slot of its own, so it is left to an ordinary claim.
+      const alone = new Set(jobs.filter((job) => bucket.chunks?.mustRunAlone(job)));
+      if (alone.size > 0) bucket.releaseUnstarted([...alone]);
+      bucket.accept(jobs.filter((job) => !alone.has(job)));
+      isDry = alone.size > 0 || jobs.length === 0;
+    };
+    let isDry = true;
+    bucket.beginRequest(1, false);
+    const answer = fill.needsPermits
+      ? await this.#admit(bucket, asked, accept)
+      : await this.#send(bucket, asked, this.#exchange, ({ claimed }) => accept(claimed));
+    fill.end(!isDry && (answer?.claimed.length === want || answer?.nextDueInMs === 0));
+    bucket.endRequest();
+  }
+
+  /**
+   * Sends an admission, which claims jobs with limits. Resolves to `undefined` if the request failed.
+   *
+   * @param acceptFill - Set if the admission only fills chunks. This function then takes the claimed jobs.
+   */
+  #admit(
+    bucket: WorkerBucket,
+    asked: Partial<ExchangeRequest>,
+    acceptFill?: (jobs: readonly ClaimedJob[]) => void,
+  ): Promise<AdmissionAnswer | undefined> {
     const admit = (request: ExchangeRequest) => this.parts.limits.admit(request, bucket.leftSlotsUnused);
     const sentMs = this.parts.clock.monotonicMs();
     const changes = this.#limitChanges;
-    bucket.admissionDueAtMs = Infinity;
+    if (!acceptFill) bucket.admissionDueAtMs = Infinity;
     return this.#send(bucket, asked, admit, ({ claimed, counted, nextDueInMs = Infinity }, nowMs) => {
       bucket.admissionDueAtMs = Math.min(bucket.admissionDueAtMs, nowMs + nextDueInMs);
       const isStale = ({ begun }: ClaimedJob): boolean =>
@@ -286,6 +337,7 @@ export class Claimer extends Loop {
       const fresh = claimed.filter((job) => !isStale(job));
       bucket.hasUnconfirmedStarts = counted;
       if (fresh.length < claimed.length) bucket.releaseUnstarted(claimed.filter(isStale));
+      if (acceptFill) return acceptFill(fresh);
       bucket.accept(fresh);
       bucket.markSlotsFilled(fresh.filter(({ begun }) => begun).length);
     });
@@ -298,14 +350,20 @@ export class Claimer extends Loop {
     bucket.endRequest();
   }
 
-  /** Checks against the database whether the buffered jobs may still start, and releases the jobs that may not. */
+  /**
+   * Checks against the database whether the jobs in the buffer and in chunks may still start, and releases the jobs
+   * that may not.
+   */
   async #check(bucket: WorkerBucket): Promise<void> {
-    const { buffer } = bucket;
-    bucket.beginRequest(0, false);
-    await this.#send(bucket, { check: buffer.beginCheck() }, this.#exchange, ({ gone, owned }, nowMs) => {
+    const { buffer, chunks } = bucket;
+    const check = [...buffer.beginCheck(), ...(chunks?.beginCheck() ?? [])];
+    // A due chunk keeps its slot during the check. Otherwise another bucket could take the slot each time.
+    bucket.beginRequest(chunks?.hasDue ? 1 : 0, false);
+    await this.#send(bucket, { check }, this.#exchange, ({ gone, owned }, nowMs) => {
       // If a user has asked to pause one of these jobs, the release pauses it. Releasing a claim that this node no
       // longer holds is harmless, because the database ignores that release.
-      if (owned) bucket.releaseUnstarted(buffer.checked(gone, nowMs));
+      if (owned)
+        bucket.releaseUnstarted([...buffer.checked(gone, nowMs), ...(chunks?.checked(gone, nowMs) ?? [])]);
     });
     bucket.endRequest();
   }

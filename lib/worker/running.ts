@@ -4,6 +4,7 @@
  *
  * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
  */
+import type { JobContextHooks } from '../jobs/job-hooks.js';
 import { RenewedMap } from '../support/collections/renewed-map.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -12,6 +13,8 @@ import type { BucketRef } from '../store/membership.js';
 import type { ClaimedJob, ClaimRef, ProgressReport, Settlement } from '../store/exchange.js';
 import type { LateOutcome } from '../store/job-queue.js';
 import { Waiters } from '../support/timing/clock.js';
+import { ChunkCall } from './chunks/chunk-call.js';
+import type { Chunk } from './chunks/gathering.js';
 import type { Execution, ExecutionListener, Executor } from './execution/execution.js';
 import { logFailure, outcomeOf } from './execution/outcome.js';
 import { type LateCause, toLateOutcome, type LateOutcomes } from './late-outcomes.js';
@@ -70,6 +73,8 @@ type ClaimState = 'held' | Outcome | 'committed' | LateCause;
 /** The executions of one bucket whose handlers have not ended. */
 export class RunningJobs implements ExecutionListener {
   readonly #claims = new RenewedMap<Execution, ClaimState>();
+  /** For each execution that is part of a chunk, the executions of that chunk that have not ended. */
+  readonly #chunks = new Map<Execution, Set<Execution>>();
   readonly #emptyWaiters = new Waiters();
 
   constructor(
@@ -97,19 +102,24 @@ export class RunningJobs implements ExecutionListener {
     return false;
   }
 
+  /** Returns one holder for each taken slot. A chunk is represented by its first job. */
   holders(): SlotHolder[] {
     const nowMs = this.parts.clock.monotonicMs();
-    return [...this.#claims.keys()].map((execution) => ({
-      job: execution.job,
-      ageMs: nowMs - execution.beganMs,
-      aborted: !this.#isHeld(execution),
-      awaitsTransaction: execution.awaitsTransaction,
-    }));
+    return [...this.#claims.keys()].flatMap((execution) => {
+      const chunk = this.#chunks.get(execution);
+      if (chunk && chunk.values().next().value !== execution) return [];
+      return {
+        job: execution.job,
+        ageMs: nowMs - execution.beganMs,
+        aborted: ![...(chunk ?? [execution])].some((one) => this.#isHeld(one)),
+        awaitsTransaction: execution.awaitsTransaction,
+      };
+    });
   }
 
   /** Returns the claims that this node still holds and that have no outcome yet. */
   heldClaims(): ClaimRef[] {
-    return this.holders().flatMap(({ job, aborted }) => (aborted ? [] : [job]));
+    return [...this.#claims.keys()].filter((execution) => this.#isHeld(execution)).map(({ job }) => job);
   }
 
   whenEmpty(): Promise<void> {
@@ -125,7 +135,31 @@ export class RunningJobs implements ExecutionListener {
     this.parts.tally?.started(job.lane, job.waitedMs + bufferedMs);
     if (Suspects.is(job)) suspects.started();
     emitStarted(events, job, job.waitedMs + bufferedMs, this.bucket);
-    execution.run();
+    execution.run(bufferedMs);
+  }
+
+  /** Takes one slot, starts an execution for each job of the chunk, and calls the handler once for all of them. */
+  startChunk({ handler, jobs, isAlone }: Chunk, hooks: JobContextHooks | undefined): void {
+    const { executor, events, clock, tally } = this.parts;
+    const nowMs = clock.monotonicMs();
+    if (isAlone) {
+      for (const { job, sinceMs } of jobs) this.start(job, nowMs - sinceMs);
+      return;
+    }
+    const call = new ChunkCall(handler);
+    const executions = new Set<Execution>();
+    this.slots.take();
+    const prepared = jobs.map(({ job, payload, sinceMs }) => {
+      const execution = executor.prepare(job, this, call.standInFor(job, payload));
+      const waitedMs = job.waitedMs + nowMs - sinceMs;
+      this.#claims.set(execution, 'held');
+      this.#chunks.set(execution, executions.add(execution));
+      tally?.started(job.lane, waitedMs);
+      emitStarted(events, job, waitedMs, this.bucket);
+      return { execution, gatheredMs: nowMs - sinceMs };
+    });
+    for (const { execution, gatheredMs } of prepared) execution.run(gatheredMs);
+    call.start(hooks);
   }
 
   /** Aborts the running jobs that `which` selects. Returns true if at least one job was aborted. */
@@ -186,11 +220,18 @@ export class RunningJobs implements ExecutionListener {
     if (late) this.#late(execution, late);
     this.#handlerEnded(execution);
     this.#claims.delete(execution);
-    this.slots.release();
+    if (this.#chunks.size === 0 || !this.#leavesChunkRunning(execution)) this.slots.release();
     if (Suspects.is(execution.job)) this.parts.suspects.ended();
     const nowMs = this.parts.clock.monotonicMs();
     this.listener.onSlotFree(nowMs - execution.beganMs, nowMs);
     if (this.size === 0) this.#emptyWaiters.notify();
+  }
+
+  /** Removes an ended execution from its chunk. Returns true if other executions of that chunk still need the slot. */
+  #leavesChunkRunning(execution: Execution): boolean {
+    const chunk = this.#chunks.get(execution);
+    this.#chunks.delete(execution);
+    return chunk !== undefined && chunk.delete(execution) && chunk.size > 0;
   }
 
   /**

@@ -3,6 +3,7 @@
  * metadata that `JobExplorer` finds at boot.
  */
 import { isPlainObject, readInput, type RulesFor } from '../../support/input/reader.js';
+import { type ChunkDecorator, type ChunkOptions, readChunk } from '../../jobs/chunks.js';
 import { definitionRefusal, makeDefinition } from '../../jobs/define-job.js';
 import type { JobDecorator, JobDefinition, JobPolicy, OfferedContext } from '../../jobs/job-definition.js';
 import {
@@ -13,6 +14,43 @@ import {
 import { type JobOptions, readTransactional, type Transactional } from '../../jobs/transactional.js';
 import { type JobMark, markMethod } from './marks.js';
 
+/**
+ * Makes a provider method the handler of a job, and runs many jobs in each call. The method receives an array of
+ * {@link ChunkItem}, and uses one slot.
+ *
+ * Each job keeps its own outcome and retries. A job succeeds unless the method calls `fail` on its item, or throws. To
+ * give the jobs results, return an array with one entry for each item. Steps and `transactional` are not available.
+ *
+ * @param definition - The result of `defineJob`, which holds all settings of the job.
+ * @param options - `chunk` decides which jobs share a call.
+ * @throws InvalidJobDefinitionError if an option is unknown or invalid.
+ *
+ * @example
+ * ```ts
+ * @Injectable()
+ * export class SearchJobs {
+ *   @Job(IndexProduct, { chunk: { size: 100, wait: '1s' } })
+ *   async index(items: ChunkItem<PayloadOf<typeof IndexProduct>>[]) {
+ *     await this.search.indexAll(items.map(({ payload }) => payload));
+ *   }
+ * }
+ * ```
+ */
+export function Job<In, Out, Result>(
+  definition: JobDefinition<In, Out, Result>,
+  options: { readonly chunk: ChunkOptions<NoInfer<Out>>; readonly transactional?: undefined },
+): ChunkDecorator<Out, Result>;
+/**
+ * Defines a job without a separate `defineJob`, and makes a provider method its handler for many jobs in each call.
+ *
+ * @param name - The name of the job. The name must be unique among all job definitions that use the database.
+ * @param policy - The options of `defineJob`, and `chunk`.
+ * @throws InvalidJobDefinitionError if the name or the policy is invalid.
+ */
+export function Job(
+  name: string,
+  policy: JobPolicy & { readonly chunk: ChunkOptions<never>; readonly transactional?: undefined },
+): ChunkDecorator<never, unknown>;
 /**
  * Makes a provider method the handler of a job.
  *
@@ -29,7 +67,7 @@ import { type JobMark, markMethod } from './marks.js';
  * - a subclass overrides the method without `@Job`.
  *
  * @param definition - The result of `defineJob`, which holds all settings of the job.
- * @param options - How this node runs the handler. The only option is `transactional`.
+ * @param options - How this node runs the handler: in a transaction, or for many jobs at once with `chunk`.
  * @throws InvalidJobDefinitionError if an option is unknown or invalid.
  *
  * @example
@@ -63,21 +101,22 @@ export function Job(
   definitionOrName: JobDefinition | string,
   options?: object,
 ): JobDecorator<never, unknown, never> {
-  const { definition, transactional } =
+  const mark =
     typeof definitionOrName === 'string'
       ? defineInline(definitionOrName, options)
-      : { definition: definitionOrName, transactional: readJobOptions(definitionOrName, options) };
+      : { definition: definitionOrName, ...readJobOptions(definitionOrName, options) };
   return (target, key, descriptor) => {
-    markMethod('@Job', definition, { target, key, descriptor }, () => ({ definition, transactional }));
+    markMethod('@Job', mark.definition, { target, key, descriptor }, () => mark);
   };
 }
 
-function defineInline(name: string, given: unknown): Pick<JobMark, 'definition' | 'transactional'> {
+function defineInline(name: string, given: unknown): Pick<JobMark, 'definition' | 'transactional' | 'chunk'> {
   if (!isPlainObject(given)) return { definition: makeDefinition(name, given) };
   return readInput(given, 'policy', definitionRefusal(name), (input) => {
-    const { transactional, ...policy } = { ...given };
+    const { transactional, chunk, ...policy } = { ...given };
     return {
       transactional: transactional === undefined ? undefined : readTransactional(input.at('transactional')),
+      chunk: chunk === undefined ? undefined : readChunk(input.at('chunk')),
       definition: makeDefinition(name, policy),
     };
   });
@@ -90,20 +129,22 @@ function defineInline(name: string, given: unknown): Pick<JobMark, 'definition' 
 function readJobOptions(
   definition: Partial<JobDefinition> | undefined,
   given: unknown,
-): JobMark['transactional'] {
+): Pick<JobMark, 'transactional' | 'chunk'> {
   const refusal = definitionRefusal(typeof definition?.name === 'string' ? definition.name : '@Job');
-  const rules = { transactional: readTransactional } satisfies RulesFor<JobOptions>;
+  const rules = { transactional: readTransactional, chunk: readChunk } satisfies RulesFor<
+    JobOptions & { chunk: ChunkOptions }
+  >;
   return readInput(given, 'options', refusal, (input) =>
     input.orEmpty().fields(rules, {
       allowed: 'an object such as { transactional: true }',
       refuseUndefined: 'unknown keys',
       onUnknown: (unknownOption) =>
         unknownOption.refuse(
-          'cannot be passed to @Job together with a definition. The only option there is transactional. ' +
+          'cannot be passed to @Job together with a definition. The only options there are transactional and chunk. ' +
             'Set all other options in defineJob.',
         ),
     }),
-  ).transactional;
+  );
 }
 
 /**

@@ -11,6 +11,7 @@ import {
 import { DuplicateScheduleError } from '../../errors/recurring-errors.js';
 import { differingKey } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { withChunks } from '../../worker/chunks/chunk-call.js';
 import { translateCron } from './adopted-cron.js';
 import type { HandlerEnhancers } from './enhancers.js';
 import { type FoundSchedule, buildSchedule, type ScheduleDefaults } from './found-schedule.js';
@@ -114,7 +115,7 @@ export class JobExplorer {
       : directCall(wrapper, location);
     const { schedules, handlers } = recurring ? this.#recurring(location, recurring, mark, call) : adopted;
     if (!mark) return { schedules, handlers };
-    const { definition, failureOf, transactional } = mark;
+    const { definition, failureOf, transactional, chunk } = mark;
     const handler: FoundHandler = {
       ...location,
       definition,
@@ -122,7 +123,10 @@ export class JobExplorer {
       transactional,
       invoke: failureOf ? failureInvoke(failureOf, definition, call) : jobInvoke(call),
     };
-    return { schedules, handlers: [...handlers, handler] };
+    if (!chunk) return { schedules, handlers: [...handlers, handler] };
+    // The items take the place of the payload, so the method is called like any other handler.
+    const chunked = withChunks(handler, { ...chunk, call: jobInvoke(call) });
+    return { schedules, handlers: [...handlers, chunked] };
   }
 
   #recurring(

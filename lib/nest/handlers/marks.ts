@@ -5,6 +5,7 @@
 import 'reflect-metadata';
 import { JobDecoratorMisplacedError } from '../../errors/handler-errors.js';
 import { showValue } from '../../errors/wording.js';
+import type { ChunkSettings } from '../../jobs/chunks.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import type { RecurringScope } from '../../jobs/recurrence.js';
 import type { TransactionSettings } from '../../jobs/transactional.js';
@@ -25,6 +26,8 @@ export interface JobMark {
   readonly failureOf?: JobDefinition;
   /** Set if the handler runs in a database transaction of the app. */
   readonly transactional?: TransactionSettings;
+  /** Set if one call of the method runs many jobs. */
+  readonly chunk?: ChunkSettings;
 }
 
 /** The metadata key of a `JobMark`. `Symbol.for` gives every copy of the package the same key. */

@@ -12,6 +12,7 @@ import type { BeatVitals } from '../../store/membership.js';
 import type { NodeVitals, PoolLoad } from '../../store/node-vitals.js';
 import { type Clock, realTime } from '../../support/timing/clock.js';
 import type { Executor } from '../execution/execution.js';
+import type { HandlerWithChunk } from '../chunks/gathering.js';
 import type { HandlerTransactions } from '../execution/handler-transactions.js';
 import type { SlotHolder } from '../running.js';
 import { appListensFor } from './shutdown.js';
@@ -37,6 +38,7 @@ export interface NodeStatsCollectorParts {
   readonly settings: WorkerSettings;
   readonly coordinator: ClusterCoordinator;
   readonly executor: Executor;
+  readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
   readonly clock: Clock;
 }
 
@@ -63,6 +65,11 @@ export class NodeStatsCollector {
     const { state, broker, detail = 'no reason given' } = coordinatorHealth(coordinator);
     const long = (counts: (holder: SlotHolder) => boolean): SlotHolder[] =>
       holders.filter((holder) => holder.ageMs >= LONG_JOB_MS && counts(holder)).slice(0, MAX_LONG_JOBS);
+    const chunks = [...this.parts.chunkHandlers].map(([name, { chunk }]) => ({
+      name,
+      size: chunk.size,
+      waitMs: chunk.waitMs,
+    }));
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
       pooled: load?.pooled ?? false,
@@ -72,6 +79,7 @@ export class NodeStatsCollector {
         long(({ job }) => !job.begun).map((holder) => [keyOf(holder), Math.round(holder.ageMs)]),
       ),
       awaitingTransaction: long((holder) => holder.awaitsTransaction).map(keyOf),
+      chunks: chunks.length > 0 ? chunks : undefined,
       aborted: executor.hungHandlers.report(0),
       hung: report.hung ?? [],
       blocked: report.blocked ?? [],

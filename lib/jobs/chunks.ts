@@ -1,0 +1,121 @@
+/**
+ * Declares and validates the `chunk` option of `@Job`, with which one call of a handler runs many jobs. The types here
+ * are public. `worker/chunks/` gathers the jobs and makes the call.
+ */
+import type { LoggerService } from '@nestjs/common';
+import { accept, type Input, type RulesFor } from '../support/input/reader.js';
+import type { Duration } from '../support/input/values.js';
+import type { JobContext } from './job-definition.js';
+import type { Observed } from './lazy-values.js';
+
+/** A value that sorts jobs into chunks. Keys are compared with `===`, so `1` and `'1'` are different keys. */
+export type ChunkKey = string | number | bigint | boolean | null | undefined;
+
+/** The option `chunk` of `@Job`. It decides which jobs share one call of the handler. */
+export interface ChunkOptions<Payload = unknown> {
+  /** The maximum number of jobs in one call, from 1 to 10 000. A full chunk starts as soon as a slot is free. */
+  readonly size: number;
+  /**
+   * How long a chunk that is not full waits for more jobs, counted from its first job. The wait uses no slot, and does
+   * not count towards the timeout. With `0`, a chunk takes the jobs that are due at that moment.
+   *
+   * @defaultValue `'1s'`
+   */
+  readonly wait?: Duration;
+  /**
+   * Returns the key of a job. A chunk holds only jobs with the same key. If this function throws, only that job fails.
+   *
+   * @defaultValue none: all jobs of the definition can share a chunk
+   */
+  readonly key?: (payload: Payload) => ChunkKey;
+}
+
+/** One job of a chunk. A handler with the option `chunk` receives an array of these items. */
+export interface ChunkItem<Payload = unknown> {
+  /** The payload, as parsed by the schema of the definition. */
+  readonly payload: Payload;
+  /**
+   * The context of this job alone. Steps and waits are rejected. `ctx.cancel` returns instead of throwing, so that the
+   * handler can continue with the other jobs.
+   */
+  readonly ctx: { cancel(reason: string): void } & JobContext<Payload>;
+  /**
+   * Fails this job when the handler ends, as if its own handler had thrown `error`. The other jobs are not affected.
+   * If you call this more than once, the first error counts.
+   */
+  readonly fail: (error: unknown) => void;
+}
+
+/**
+ * The second argument of a handler with the option `chunk`. It describes the whole call.
+ *
+ * This is an abstract class, because an interface in the signature of a decorated method fails to load under swc with
+ * ESM.
+ */
+export abstract class ChunkContext {
+  /** The name of the jobs' definition. */
+  abstract readonly name: string;
+  abstract readonly lane: string;
+  /** The earliest time at which a job of the chunk times out, or `undefined` if no job has a timeout. */
+  abstract readonly deadline: Date | undefined;
+  /** Is aborted when the signals of all jobs are aborted, as after a timeout or at the end of a shutdown. */
+  abstract readonly signal: AbortSignal;
+  /** A logger for lines about the whole call. Its lines are not kept with any job. */
+  abstract readonly logger: LoggerService;
+  /** Registers a function that runs when the handler has ended, before any outcome is recorded. */
+  abstract defer(cleanup: () => unknown): void;
+}
+
+/**
+ * What a handler with the option `chunk` returns: an array with one result for each item, in the order of the items. If
+ * the definition declares no result, the handler may return anything.
+ */
+type ChunkResults<Result> = unknown extends Result
+  ? unknown
+  : [Result] extends [void]
+    ? unknown
+    : readonly (Result | undefined)[];
+
+/** The decorator that `@Job(definition, { chunk })` returns. It compiles only on a method that takes the items. */
+export type ChunkDecorator<Payload, Result> = <
+  Method extends (
+    items: ChunkItem<Payload>[],
+    chunk: ChunkContext,
+  ) => ChunkResults<Result> | Observed<ChunkResults<Result>>,
+>(
+  target: object,
+  key: string | symbol,
+  descriptor: TypedPropertyDescriptor<Method>,
+) => void;
+
+/** The validated form of the `chunk` option. */
+export interface ChunkSettings {
+  readonly size: number;
+  readonly waitMs: number;
+  readonly key: ((payload: unknown) => unknown) | undefined;
+}
+
+const MAX_CHUNK_SIZE = 10_000;
+const DEFAULT_WAIT_MS = 1_000;
+
+const CHUNK_RULES = {
+  size: accept.integer(1, MAX_CHUNK_SIZE),
+  wait: accept.duration,
+  key: accept.when(
+    (value): value is (payload: unknown) => unknown => typeof value === 'function',
+    'a function of the payload, such as (payload) => payload.tenantId',
+  ),
+} satisfies RulesFor<ChunkOptions>;
+
+export function readChunk(input: Input): ChunkSettings {
+  const { size, wait, key } = input.fields(CHUNK_RULES, {
+    allowed: "an object such as { size: 100, wait: '1s' }",
+    required: ['size'],
+  });
+  if (input.beside('transactional') !== undefined)
+    input.refuse(
+      'cannot be combined with transactional, because each job of a chunk has its own outcome. ' +
+        'Remove transactional, and open a transaction inside the handler.',
+    );
+  return { size, waitMs: wait ?? DEFAULT_WAIT_MS, key };
+}

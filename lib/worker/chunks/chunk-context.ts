@@ -1,0 +1,155 @@
+/**
+ * The context of a whole chunk. The handler gets it as its second argument. It also takes the place of a job's context
+ * in `currentJob()`, `REQUEST`, guards, interceptors and `context.run`.
+ *
+ * It must never show a value that only some jobs of the chunk have, because the app may derive a tenant from it.
+ */
+import { setMaxListeners } from 'node:events';
+import { isDeepStrictEqual } from 'node:util';
+import { Logger, type LoggerService } from '@nestjs/common';
+import { StepsUnsupportedError } from '../../errors/step-errors.js';
+import type { ChunkContext } from '../../jobs/chunks.js';
+import { JobContext } from '../../jobs/job-definition.js';
+import { isObjectLiteral } from '../../jobs/lazy-values.js';
+import type { JobPriority } from '../../jobs/priority.js';
+import type { Recurrence } from '../../jobs/recurrence.js';
+import { redactedHeadline } from '../../support/logging/redact-error.js';
+import { Cleanups } from '../execution/cleanups.js';
+import { guardListeners } from '../execution/guarded-signal.js';
+import { ExecutionLog } from '../execution/outcome.js';
+import { readCleanup } from '../steps/step-arguments.js';
+import { NeedsChunkItemError } from './errors.js';
+
+/** `jobId` and the counters are those of the first job, so that a log line leads to one job of the chunk. */
+export class WholeChunkContext extends JobContext implements ChunkContext {
+  override readonly jobId: string;
+  override readonly name: string;
+  override readonly lane: string;
+  override readonly priority: JobPriority;
+  override readonly execution: number;
+  override readonly failures: number;
+  override readonly claimSeq: string;
+  override readonly scheduledFor: Date;
+  override readonly businessKey = undefined;
+  override readonly recurrence: Recurrence | undefined = undefined;
+  readonly #jobs: readonly JobContext[];
+  readonly #log: ExecutionLog;
+  #signal: AbortSignal | undefined;
+  #logger: LoggerService | undefined;
+  #cleanups: Cleanups | undefined;
+  #hasEnded = false;
+
+  /** @param jobs - The contexts of the chunk's jobs. There is at least one. */
+  constructor(jobs: readonly JobContext[]) {
+    super();
+    const first = jobs[0] as JobContext;
+    this.#jobs = jobs;
+    this.#log = new ExecutionLog({ id: first.jobId, name: first.name });
+    this.jobId = first.jobId;
+    this.name = first.name;
+    this.lane = first.lane;
+    this.priority = first.priority;
+    this.execution = first.execution;
+    this.failures = first.failures;
+    this.claimSeq = first.claimSeq;
+    this.scheduledFor = first.scheduledFor;
+  }
+
+  override get payload(): unknown {
+    return sharedPart(this.#jobs.map(({ payload }) => payload));
+  }
+
+  override get metadata(): unknown {
+    return sharedPart(this.#jobs.map(({ metadata }) => metadata));
+  }
+
+  override get tags(): readonly string[] {
+    return (this.#jobs[0]?.tags ?? []).filter((tag) => this.#jobs.every(({ tags }) => tags.includes(tag)));
+  }
+
+  override get deadline(): Date | undefined {
+    const atMs = Math.min(...this.#jobs.map(({ deadline }) => deadline?.getTime() ?? Infinity));
+    return atMs === Infinity ? undefined : new Date(atMs);
+  }
+
+  override get signal(): AbortSignal {
+    if (this.#signal) return this.#signal;
+    const controller = new AbortController();
+    setMaxListeners(Number.POSITIVE_INFINITY, controller.signal);
+    guardListeners(controller.signal, (error) =>
+      this.#log.error(
+        `A listener on the chunk's signal failed. This does not change any outcome. ${redactedHeadline(error)}`,
+      ),
+    );
+    let left = this.#jobs.length;
+    for (const { signal } of this.#jobs) {
+      const noteAbort = (): void => {
+        left -= 1;
+        if (left === 0) controller.abort(signal.reason);
+      };
+      if (signal.aborted) noteAbort();
+      else signal.addEventListener('abort', noteAbort);
+    }
+    return (this.#signal = controller.signal);
+  }
+
+  override get logger(): LoggerService {
+    return (this.#logger ??= new Logger(`RatchetJob ${this.name} ${this.jobId} chunk=${this.#jobs.length}`));
+  }
+
+  override defer(cleanup: () => unknown): void {
+    const isFirst = !this.#cleanups;
+    (this.#cleanups ??= new Cleanups(this.#log)).add(readCleanup(cleanup));
+    if (isFirst && this.#hasEnded) void this.#cleanups.run();
+  }
+
+  /** Runs the cleanups that were passed to `defer`. Never rejects. */
+  cleanUp(): Promise<void> | undefined {
+    this.#hasEnded = true;
+    return this.#cleanups?.run();
+  }
+
+  override progress(): never {
+    throw new NeedsChunkItemError(this.name, 'progress');
+  }
+
+  override snooze(): never {
+    throw new NeedsChunkItemError(this.name, 'snooze');
+  }
+
+  override cancel(): never {
+    throw new NeedsChunkItemError(this.name, 'cancel');
+  }
+
+  override limit(): never {
+    throw new NeedsChunkItemError(this.name, 'limit');
+  }
+
+  override enqueue(): Promise<never> {
+    return Promise.reject(new NeedsChunkItemError(this.name, 'enqueue'));
+  }
+
+  override step(): Promise<never> {
+    return Promise.reject(
+      new StepsUnsupportedError('ctx.step', 'cannot run in a handler with the option chunk.'),
+    );
+  }
+}
+
+/**
+ * Returns what all of the values have in common, or `undefined` if that is nothing. For plain objects, these are the
+ * fields that are equal in all of them, at any depth.
+ */
+export function sharedPart(values: readonly unknown[]): unknown {
+  const [first] = values;
+  if (values.every((value) => isDeepStrictEqual(value, first))) return first;
+  if (!values.every(isRecord)) return undefined;
+  const fields = Object.keys(first as object)
+    .map((key) => [key, sharedPart(values.map((value) => value[key]))] as const)
+    .filter(([, value]) => value !== undefined);
+  return fields.length > 0 ? Object.fromEntries(fields) : undefined;
+}
+
+function isRecord(value: unknown): value is Record<string, unknown> {
+  return typeof value === 'object' && value !== null && isObjectLiteral(value);
+}

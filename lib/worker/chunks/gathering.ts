@@ -1,0 +1,276 @@
+/**
+ * Sorts claimed jobs into chunks, and decides when a chunk is due. `BucketChunks` and the test kit each keep one
+ * `Gathering`. It holds a bounded number of jobs, and does no I/O.
+ */
+import { types } from 'node:util';
+import { describeError } from '../../errors/describe-error.js';
+import type { ChunkSettings } from '../../jobs/chunks.js';
+import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registry.js';
+import { decodePayload, decodePayloadNow } from '../../jobs/payload-codec.js';
+import type { ClaimedJob } from '../../store/exchange.js';
+import { Alarm, type Clock, inTime, realTime } from '../../support/timing/clock.js';
+import { InvalidChunkKeyError } from './errors.js';
+
+/**
+ * If a handler has this many jobs in chunks, or twice its chunk size if that is more, its fullest chunks start early.
+ * Otherwise many keys with few jobs each would pull the whole backlog into memory.
+ */
+const MAX_GATHERED_JOBS = 2_000;
+/** The same bound for the payloads of a handler's jobs, as the length of their JSON text. */
+const MAX_GATHERED_BYTES = 64_000_000;
+/** The share of a handler's jobs that starts early at those bounds. A larger share needs fewer claims to refill. */
+const EARLY_SHARE = 0.25;
+/** A job runs alone if decoding its payload takes longer than this, so that it does not hold up the other jobs. */
+const MAX_DECODE_MS = 5_000;
+
+export type HandlerWithChunk = RegisteredHandler & { readonly chunk: ChunkHandler };
+
+export function hasChunk(handler: RegisteredHandler | undefined): handler is HandlerWithChunk {
+  return handler?.chunk !== undefined;
+}
+
+/** Returns the handlers that have the option `chunk`, by job name. */
+export function chunkHandlersOf(handlers: readonly RegisteredHandler[]): Map<string, HandlerWithChunk> {
+  return new Map(handlers.filter(hasChunk).map((handler) => [handler.definition.name, handler]));
+}
+
+/** A job's decoded payload and its key. */
+export interface Keyed {
+  readonly payload: unknown;
+  readonly key: unknown;
+}
+
+export interface GatheredJob {
+  readonly job: ClaimedJob;
+  readonly payload: unknown;
+  readonly bytes: number;
+  /** When the node claimed the job, on the monotonic clock. */
+  readonly sinceMs: number;
+}
+
+export interface Chunk {
+  readonly handler: HandlerWithChunk;
+  readonly key: unknown;
+  /**
+   * True if the chunk's only job has no valid payload or key. That job is run like a job without chunks, and its own
+   * execution then reports the error.
+   */
+  readonly isAlone: boolean;
+  readonly openedMs: number;
+  jobs: GatheredJob[];
+  /** True once there is no point in claiming more jobs for this chunk before it starts. */
+  isComplete: boolean;
+  /** True if a job of the chunk already counts against a rate limit, so the chunk must start very soon. */
+  countsAgainstRate: boolean;
+}
+
+/** The chunks of one handler. `open` has those that still take jobs, by key. */
+interface HandlerChunks {
+  readonly open: Map<unknown, Chunk>;
+  jobs: number;
+  bytes: number;
+}
+
+/**
+ * A chunk is *open* until it is full or taken. It is *due* once it is full, its `wait` is over, or too many jobs are
+ * gathered. A due chunk that is not full stays open while it waits for a slot.
+ */
+export class Gathering {
+  readonly #byHandler = new Map<string, HandlerChunks>();
+  /** The chunks that are not due yet, oldest first, each with the alarm for its `wait`. */
+  readonly #waiting = new Map<Chunk, Alarm>();
+  /** The due chunks, in the order in which they should start. */
+  #due: Chunk[] = [];
+  #size = 0;
+
+  /** @param onDue - Called when the `wait` of a chunk is over. */
+  constructor(
+    private readonly clock: Clock,
+    private readonly onDue: () => void,
+  ) {}
+
+  /** The number of jobs in all chunks. */
+  get size(): number {
+    return this.#size;
+  }
+
+  get due(): readonly Chunk[] {
+    return this.#due;
+  }
+
+  chunks(): Chunk[] {
+    return [...this.#due, ...this.#waiting.keys()];
+  }
+
+  /** Adds a job to the open chunk of its key, and returns that chunk. Without `keyed`, the job will run alone. */
+  add(handler: HandlerWithChunk, job: ClaimedJob, keyed: Keyed | undefined, sinceMs: number): Chunk {
+    const own = this.#chunksOf(handler);
+    const chunk = (keyed && own.open.get(keyed.key)) ?? this.#open(handler, keyed);
+    const bytes = (JSON.stringify(job.payload) as string | undefined)?.length ?? 0;
+    chunk.jobs.push({ job, payload: keyed?.payload, bytes, sinceMs });
+    own.jobs += 1;
+    own.bytes += bytes;
+    this.#size += 1;
+    if (chunk.isAlone || chunk.jobs.length >= handler.chunk.size) {
+      chunk.isComplete = true;
+      this.#close(chunk);
+      this.#markDue(chunk);
+    } else if (handler.chunk.waitMs === 0) this.#markDue(chunk);
+    this.#makeRoom(handler);
+    return chunk;
+  }
+
+  /** Returns how many more jobs the open chunks of a handler can take. */
+  missing(handler: HandlerWithChunk): number {
+    let missing = 0;
+    const room = Math.max(0, this.#roomOf(handler));
+    for (const { jobs } of this.#chunksOf(handler).open.values()) {
+      missing += handler.chunk.size - jobs.length;
+      if (missing >= room) return room;
+    }
+    return missing;
+  }
+
+  /** Makes a chunk due now, before all other chunks. */
+  hurry(chunk: Chunk): void {
+    if (this.#due[0] === chunk) return;
+    this.#markDue(chunk);
+    this.#due = [chunk, ...this.#due.filter((other) => other !== chunk)];
+  }
+
+  /** Removes a chunk with its jobs, so that the caller can start it. */
+  take(chunk: Chunk): void {
+    this.#discount(chunk, chunk.jobs);
+    this.#remove(chunk);
+    this.#makeRoom(chunk.handler);
+  }
+
+  /** Removes and returns the jobs that `which` selects. */
+  takeJobs(which: (job: ClaimedJob) => boolean): ClaimedJob[] {
+    return this.chunks().flatMap((chunk) => {
+      const taken = chunk.jobs.filter(({ job }) => which(job));
+      if (taken.length === 0) return [];
+      this.#discount(chunk, taken);
+      chunk.jobs = chunk.jobs.filter(({ job }) => !which(job));
+      if (chunk.jobs.length === 0) this.#remove(chunk);
+      return taken.map(({ job }) => job);
+    });
+  }
+
+  #chunksOf({ definition: { name } }: HandlerWithChunk): HandlerChunks {
+    let own = this.#byHandler.get(name);
+    if (!own) this.#byHandler.set(name, (own = { open: new Map(), jobs: 0, bytes: 0 }));
+    return own;
+  }
+
+  #open(handler: HandlerWithChunk, keyed: Keyed | undefined): Chunk {
+    const chunk: Chunk = {
+      handler,
+      key: keyed?.key,
+      isAlone: !keyed,
+      openedMs: this.clock.monotonicMs(),
+      jobs: [],
+      isComplete: false,
+      countsAgainstRate: false,
+    };
+    const alarm = new Alarm(this.clock, { background: true });
+    this.#waiting.set(chunk, alarm);
+    if (keyed) this.#chunksOf(handler).open.set(keyed.key, chunk);
+    alarm.set(handler.chunk.waitMs, () => {
+      this.#markDue(chunk);
+      this.onDue();
+    });
+    return chunk;
+  }
+
+  #roomOf(handler: HandlerWithChunk): number {
+    const { jobs, bytes } = this.#chunksOf(handler);
+    return bytes >= MAX_GATHERED_BYTES ? 0 : Math.max(MAX_GATHERED_JOBS, 2 * handler.chunk.size) - jobs;
+  }
+
+  /** Makes the fullest chunks of a handler due, if the handler has too many jobs and none of them is about to start. */
+  #makeRoom(handler: HandlerWithChunk): void {
+    if (this.#roomOf(handler) > 0 || this.#due.some((chunk) => chunk.handler === handler)) return;
+    const { open, jobs } = this.#chunksOf(handler);
+    let left = jobs * EARLY_SHARE;
+    for (const chunk of [...open.values()].sort((one, other) => other.jobs.length - one.jobs.length)) {
+      if (left <= 0) return;
+      left -= chunk.jobs.length;
+      chunk.isComplete = true;
+      this.#markDue(chunk);
+    }
+  }
+
+  #markDue(chunk: Chunk): void {
+    if (this.#stopWaiting(chunk)) this.#due.push(chunk);
+  }
+
+  #stopWaiting(chunk: Chunk): boolean {
+    this.#waiting.get(chunk)?.clear();
+    return this.#waiting.delete(chunk);
+  }
+
+  #close(chunk: Chunk): void {
+    const { open } = this.#chunksOf(chunk.handler);
+    if (open.get(chunk.key) === chunk) open.delete(chunk.key);
+  }
+
+  #remove(chunk: Chunk): void {
+    this.#close(chunk);
+    if (!this.#stopWaiting(chunk)) this.#due.splice(this.#due.indexOf(chunk), 1);
+  }
+
+  #discount({ handler }: Chunk, jobs: readonly GatheredJob[]): void {
+    const own = this.#chunksOf(handler);
+    own.jobs -= jobs.length;
+    this.#size -= jobs.length;
+    for (const { bytes } of jobs) own.bytes -= bytes;
+  }
+}
+
+/**
+ * Decodes a job's payload and computes its key. The result is `undefined` if either fails, and is a promise only if the
+ * schema is asynchronous or the payload has an older version. Never throws or rejects.
+ */
+export function keyedOf(
+  { definition, chunk }: HandlerWithChunk,
+  { payload, version }: Pick<ClaimedJob, 'payload' | 'version'>,
+): Keyed | undefined | Promise<Keyed | undefined> {
+  // Only a job with recorded steps has a higher version than its handler.
+  if (version > definition.version) return undefined;
+  const withKey = (decoded: unknown): Keyed => ({
+    payload: decoded,
+    key: chunkKeyOf(definition.name, chunk, decoded),
+  });
+  try {
+    const isCurrent = version === definition.version;
+    const decoded = isCurrent
+      ? decodePayloadNow(definition, payload)
+      : decodePayload(definition, payload, version);
+    if (!types.isPromise(decoded)) return withKey(decoded);
+    return inTime(realTime, MAX_DECODE_MS, decoded, () => new Error('The payload was not decoded in time.'))
+      .then(withKey)
+      .catch(() => undefined);
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Calls the `key` function of a handler.
+ *
+ * @throws InvalidChunkKeyError
+ */
+export function chunkKeyOf(jobName: string, { key: keyOf }: ChunkSettings, payload: unknown): unknown {
+  let key: unknown;
+  try {
+    key = keyOf?.(payload);
+  } catch (cause) {
+    throw new InvalidChunkKeyError(jobName, `threw an error: ${describeError(cause).message}`, { cause });
+  }
+  if (key === null || (typeof key !== 'object' && typeof key !== 'function')) return key;
+  if (!types.isPromise(key)) throw new InvalidChunkKeyError(jobName, 'returned an object');
+  // Nothing else awaits this promise, so its rejection would be unhandled.
+  key.catch(() => undefined);
+  throw new InvalidChunkKeyError(jobName, 'returned a promise, but it must be synchronous');
+}
