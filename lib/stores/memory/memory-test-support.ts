@@ -100,7 +100,7 @@ function erase({ jobs, steps, batches, limits }: MemoryData, traces: Partial<Tes
   steps.deleteSignals(({ identity }) => all || identities.has(identity));
   limits.kept = limits.kept.filter(({ id }) => !shouldErase(id));
   const turns = new Set(limitKeys.map(({ limit, key }) => limitKeyId(limit, key)));
-  for (const byTurn of [limits.starts, limits.holdsMs])
+  for (const byTurn of [limits.starts, limits.holdsMs, limits.breakers.byId])
     for (const turn of byTurn.keys()) if (all || turns.has(turn)) byTurn.delete(turn);
   limits.queues.relistAll();
 }

@@ -96,6 +96,7 @@ const rewindSignals: MakeStatement = (schema) => ({
 const eraseRates: MakeStatement = (schema) => ({
   text: `
 with starts as (delete from ${schema}.limit_start where $1::text[] is null or turn = any ($1::text[]) returning 1),
+breakers as (delete from ${schema}.limit_breaker where $1::text[] is null or turn = any ($1::text[])),
 holds as (delete from ${schema}.limit_hold where $1::text[] is null or turn = any ($1::text[]) returning 1)
 insert into ${schema}.line_change (line) select null where exists (select from starts) or exists (select from holds)`,
 });
