@@ -70,6 +70,8 @@ export {
   type LimitDefinition,
   type LimitKey,
   type LimitOrder,
+  type BreakerNumbers,
+  type BreakerOptions,
   type LimitPolicy,
   type RateLimit,
 } from './jobs/limits.js';
@@ -176,7 +178,13 @@ export type { RuleSource } from './schedules/time/recurrence-rule.js';
 
 export type { JobInfo, JobPage } from './client/job-info.js';
 export { JobScheduler } from './client/job-scheduler.js';
-export type { JobState, JobUpdate, JobWatch, WatchOptions } from './client/results/job-watch.js';
+export type {
+  JobState,
+  JobUpdate,
+  JobWatch,
+  WatchOptions,
+  WatchedBatch,
+} from './client/results/job-watch.js';
 export { RecurringScheduler } from './client/schedules/recurring-scheduler.js';
 export type {
   RecurringOccurrence,
@@ -204,8 +212,20 @@ export {
   type MoveLaneOptions,
   RatchetBuckets,
 } from './client/ratchet-buckets.js';
-export { type LimitName, type LimitOverride, RatchetLimits } from './client/ratchet-limits.js';
-export type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from './store/limit-store.js';
+export {
+  type LimitKeyOption,
+  type LimitName,
+  type LimitOverride,
+  RatchetLimits,
+} from './client/ratchet-limits.js';
+export type {
+  BreakerInfo,
+  BreakerState,
+  LimitInfo,
+  LimitKeyInfo,
+  LimitNumbers,
+  LimitUse,
+} from './store/limit-store.js';
 export { currentJob } from './jobs/current-job.js';
 export { type DrainOptions, RatchetRuntime, type RuntimeState } from './worker/runtime.js';
 
@@ -241,6 +261,8 @@ export type {
   LaneBlockedEvent,
   LimitChangedEvent,
   LimitHeldEvent,
+  BreakerEvent,
+  BreakerOpenedEvent,
   OccurrenceEvent,
   OperatorActedEvent,
   RatchetEvent,

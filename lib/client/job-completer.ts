@@ -53,7 +53,7 @@ export class JobCompleter {
    */
   originOf(jobName: string, parent?: JobExtras): JobOrigin | undefined {
     const { captureContext } = this.options;
-    const captured = captureContext && capture(jobName, captureContext);
+    const captured = captureContext && !parent?.isInChunk ? capture(jobName, captureContext) : undefined;
     return inherit(
       captured === undefined ? undefined : { context: captured, inheritedTags: undefined },
       parent,

@@ -13,6 +13,11 @@ export interface JobExtras {
   readonly expiresInMs?: number;
   /** The tags that the job passes on to its children. */
   readonly inheritedTags?: readonly string[];
+  /**
+   * True for a parent that runs in a chunk. The caller's context then belongs to the whole chunk, so a child gets
+   * `context` instead. This flag is never stored.
+   */
+  readonly isInChunk?: boolean;
 }
 
 /** `metadata` holds the app's metadata if that is not an object with keys, to which the reserved key could be added. */

@@ -54,7 +54,7 @@ export function holdKeyOf({ key, rateKey }: Pick<Turn, 'key' | 'rateKey'>): stri
 
 /** True if any limit that the app gave to the definition computes a key from the payload. */
 function hasKeyFunction({ limits = [] }: JobDefinition): boolean {
-  return limits.some((limit) => !isForDebounce(limit) && (limit.concurrency?.key ?? limit.rateLimit?.key));
+  return limits.some((limit) => !isForDebounce(limit) && keyFunctionsOf(limit).some(Boolean));
 }
 
 /** True if `turnsOf` will call a key function, and so needs the decoded payload. */
@@ -163,8 +163,9 @@ function mayHaveOwnKey(definition: JobDefinition, limit: LimitDefinition): boole
 function keyFunctionsOf({
   concurrency,
   rateLimit,
+  breaker,
 }: LimitDefinition): [LimitKey<unknown> | undefined, LimitKey<unknown> | undefined] {
-  return [(concurrency ?? rateLimit)?.key, (rateLimit ?? concurrency)?.key];
+  return [(concurrency ?? rateLimit ?? breaker)?.key, (rateLimit ?? concurrency ?? breaker)?.key];
 }
 
 function callKey(jobName: string, limit: string, keyOf: LimitKey<unknown>, payload: unknown): string {

@@ -38,6 +38,7 @@ const SUITES = {
     'test/steps/(large-records|transaction-around-handler|undo-context)',
     'test/store/(postgres-contract|rules/job-rules\\.property)',
     'test/testing/limits\\.property',
+    'test/upgrade/rolling-deploy',
     'test/tools/run-specs',
     'test/types/',
     'test/worker/(execution-rejections|node-life)',

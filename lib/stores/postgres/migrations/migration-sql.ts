@@ -97,6 +97,8 @@ const FUNCTIONS = [
   'rate_room(text, integer, float8, timestamptz)',
   'look_at_lines(uuid[], tid[], timestamptz[], text[], timestamptz)',
   'lock_admissions()',
+  'open_breakers(jsonb, text[], text[])',
+  'report_to_breakers(float8, jsonb)',
   'next_admission_in(float8, uuid, text, smallint[], text[], integer[], integer)',
   'forget_waits()',
   'note_redrive()',
