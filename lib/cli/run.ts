@@ -10,7 +10,7 @@ import { redactedMessage } from '../support/logging/redact-error.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { PROGRAM } from '../store/findings/fixes.js';
 import type { CommandResult, Command } from './command.js';
-import { abandon, cancel, drain, pause, redrive, resume, runNow } from './commands/actions.js';
+import { abandon, cancel, discard, drain, pause, redrive, resume, runNow } from './commands/actions.js';
 import { dashboard, diagnose, status } from './commands/cluster.js';
 import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
@@ -47,6 +47,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     cancel,
     abandon,
     redrive,
+    discard,
     'run-now': runNow,
     pause,
     resume,

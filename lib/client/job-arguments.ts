@@ -24,7 +24,7 @@ import type { JobDefinition } from '../jobs/job-definition.js';
 import { batchIdOf } from '../jobs/batches.js';
 import type { JobFilter } from '../jobs/job-filter.js';
 import { JOB_LIMITS, JOB_RULES } from '../jobs/job-rules.js';
-import { ACTS_ON, type JobAction, LIVE_STATUSES, TERMINAL_STATUSES } from '../jobs/job-status.js';
+import { type JobAction, LIVE_STATUSES, statusesFor, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { LIMIT_RULES, readLimitKey } from '../jobs/limits.js';
 import { rankOf } from '../jobs/priority.js';
 import { RECURRING_SUFFIX } from '../jobs/recurrence.js';
@@ -52,10 +52,10 @@ export function readFilter(call: string, filter: unknown): JobQuery {
  *
  * @throws InvalidJobFilterError
  */
-export function readActionFilter(call: string, action: JobAction, filter: unknown): JobQuery {
+export function readActionFilter(call: string, action: JobAction | 'discard', filter: unknown): JobQuery {
   return readInput(filter, 'filter', filterRefusal(call), (input) => {
     const query = queryOf(input, true);
-    const acted = ACTS_ON[action];
+    const acted = statusesFor(action);
     if (Object.keys(query).length === 0) {
       const all = acted.map((status) => `'${status}'`).join(', ');
       input.refuse(`needs at least one condition. To ${action} every job, pass { status: [${all}] }.`);

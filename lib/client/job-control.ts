@@ -1,6 +1,6 @@
 /**
- * Runs the actions on jobs: cancel, abandon, pause, resume, redrive and reschedule. `JobScheduler` calls this file, and
- * `Waker` calls it to cancel the jobs of a stopped batch.
+ * Runs the actions on jobs: cancel, abandon, pause, resume, redrive, reschedule and discard. `JobScheduler` calls this
+ * file, and `Waker` calls it to cancel the jobs of a stopped batch.
  * Events and wakeups are sent only after the change is committed.
  */
 import { setImmediate } from 'node:timers';
@@ -13,9 +13,10 @@ import {
   JobRowHeldError,
 } from '../errors/control-errors.js';
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
+import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { isAborted } from '../support/input/values.js';
 import type { BulkOutcome, BulkPreview } from '../jobs/job-filter.js';
-import { ACTS_ON } from '../jobs/job-status.js';
+import { ACTS_ON, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { rankOf } from '../jobs/priority.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type {
@@ -30,10 +31,20 @@ import type { JobRecords } from '../store/job-records.js';
 import { LIMITS_LANE } from '../store/limit-store.js';
 import { isLockTimeout } from '../store/store-fault.js';
 import { requireSupported, readActionFilter, readBulkOptions } from './job-arguments.js';
+import type { Results } from './results/result-waiter.js';
 
 export type ControlStore = Pick<
   JobRecords,
-  'get' | 'cancel' | 'redrive' | 'holderOf' | 'control' | 'countControllable' | 'countWorkflows' | 'features'
+  | 'get'
+  | 'count'
+  | 'discard'
+  | 'cancel'
+  | 'redrive'
+  | 'holderOf'
+  | 'control'
+  | 'countControllable'
+  | 'countWorkflows'
+  | 'features'
 >;
 
 /**
@@ -123,7 +134,48 @@ export class JobControl {
   ): Promise<BulkOutcome | BulkPreview> {
     const query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter));
     const { preview, signal } = readBulkOptions(call, options);
-    return await (preview ? this.#preview(action, query) : this.#changeAll(action, query, signal));
+    if (preview) return await this.#preview(action, query);
+    return await inChunks(action.kind, signal, async (cursor) => {
+      const step = await this.store.control(action, query, cursor);
+      this.#notify(action, step.changed);
+      return { ...step, changed: step.changed.length };
+    });
+  }
+
+  /** Returns true if the job was deleted. */
+  async discard(id: string, results: Results): Promise<boolean> {
+    const discardChunk = this.#discarder({ ids: [id] }, results);
+    const { matched, changed, leftOut } = await discardChunk(undefined);
+    if (matched === 0 || changed > 0 || leftOut) return changed > 0;
+    // The job was either locked, or was redriven or deleted in the meantime.
+    if ((await this.store.get(id))?.endedAt) throw await this.#rowHeldError('discard', id);
+    return false;
+  }
+
+  /** Deletes all ended jobs that match the filter. With `preview: true`, only counts those jobs. */
+  async discardAll(filter: unknown, options: unknown, results: Results): Promise<BulkOutcome | BulkPreview> {
+    const given = requireSupported(this.store, 'discard', readActionFilter('discard', 'discard', filter));
+    const query = { statuses: TERMINAL_STATUSES, ...given };
+    const { preview, signal } = readBulkOptions('discard', options);
+    const discardChunk = this.#discarder(query, results);
+    if (preview) return { matched: await this.store.count(query) };
+    return await inChunks('discard', signal, discardChunk);
+  }
+
+  /**
+   * Returns the function that discards one chunk of jobs.
+   *
+   * @throws StoreCapabilityError if the store cannot discard jobs.
+   */
+  #discarder(query: JobQuery, results: Results): RunChunk {
+    const discard = this.store.discard?.bind(this.store);
+    if (!discard) throw new StoreCapabilityError('custom', 'scheduler.discard', 'a discard method');
+    return async (cursor) => {
+      if (!cursor) await results.deliverOutcomes(query.ids);
+      const step = await discard(query, cursor);
+      this.#wakeLimits([step]);
+      return { ...step, changed: step.deleted };
+    };
   }
 
   async #preview(action: ControlAction, query: JobQuery): Promise<BulkPreview> {
@@ -133,38 +185,6 @@ export class JobControl {
       matched,
       ...(hasWorkflows && matched > 0 && (await this.store.countWorkflows?.(action.kind, query))),
     };
-  }
-
-  async #changeAll(action: ControlAction, query: JobQuery, signal?: AbortSignal): Promise<BulkOutcome> {
-    let matched = 0;
-    let changed = 0;
-    let leftOut = 0;
-    let cursor: ControlPlace | undefined;
-    const outcome = (aborted: boolean): BulkOutcome => ({
-      matched,
-      changed,
-      ...(leftOut > 0 && { leftOut }),
-      aborted,
-    });
-    do {
-      if (isAborted(signal)) return outcome(true);
-      let step: ControlStep;
-      try {
-        step = await this.store.control(action, query, cursor);
-      } catch (error) {
-        // If the first request fails, there is no progress to report, so throw the original error.
-        throw cursor ? new BulkInterruptedError(action.kind, matched, changed, { cause: error }) : error;
-      }
-      this.#notify(action, step.changed);
-      matched += step.matched;
-      changed += step.changed.length;
-      leftOut += step.leftOut ?? 0;
-      cursor = step.next;
-      if (step.failure) throw new BulkInterruptedError(action.kind, matched, changed, step.failure);
-      // Yield to the event loop between requests, so that a large action does not block the process.
-      if (cursor) await new Promise(setImmediate);
-    } while (cursor);
-    return outcome(false);
   }
 
   /**
@@ -200,7 +220,7 @@ export class JobControl {
     }
   }
 
-  async #rowHeldError(action: ControlAction['kind'], id: string, cause?: unknown): Promise<JobRowHeldError> {
+  async #rowHeldError(action: string, id: string, cause?: unknown): Promise<JobRowHeldError> {
     // The lock holder is only extra detail for the error. The lock may be gone by now, and a failed lookup is ignored.
     const holder = await this.store.holderOf?.(id).catch(() => undefined);
     return new JobRowHeldError(action, id, holder, cause === undefined ? undefined : { cause });
@@ -253,6 +273,47 @@ export class JobControl {
       events.emit('job_canceled', { jobId, name, lane, running: claimSeq !== undefined });
     }
   }
+}
+
+/** Changes the chunk of jobs at the cursor, or the first chunk. */
+type RunChunk = (
+  cursor: ControlPlace | undefined,
+) => Promise<Omit<ControlStep, 'changed'> & { readonly changed: number }>;
+
+/** Runs a bulk action chunk by chunk, and adds up the counts. */
+async function inChunks(
+  action: string,
+  signal: AbortSignal | undefined,
+  runChunk: RunChunk,
+): Promise<BulkOutcome> {
+  let matched = 0;
+  let changed = 0;
+  let leftOut = 0;
+  let cursor: ControlPlace | undefined;
+  const outcome = (aborted: boolean): BulkOutcome => ({
+    matched,
+    changed,
+    ...(leftOut > 0 && { leftOut }),
+    aborted,
+  });
+  do {
+    if (isAborted(signal)) return outcome(true);
+    let step: Awaited<ReturnType<RunChunk>>;
+    try {
+      step = await runChunk(cursor);
+    } catch (error) {
+      // If the first request fails, there is no progress to report, so throw the original error.
+      throw cursor ? new BulkInterruptedError(action, matched, changed, { cause: error }) : error;
+    }
+    matched += step.matched;
+    changed += step.changed;
+    leftOut += step.leftOut ?? 0;
+    cursor = step.next;
+    if (step.failure) throw new BulkInterruptedError(action, matched, changed, step.failure);
+    // Yield to the event loop between requests, so that a large action does not block the process.
+    if (cursor) await new Promise(setImmediate);
+  } while (cursor);
+  return outcome(false);
 }
 
 function isPaused(job: JobView): boolean {

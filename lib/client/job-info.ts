@@ -1,15 +1,41 @@
 /** The public types in which `JobScheduler`, the admin services and the test kit return a job or a page of jobs. */
+import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import { extrasOf, ownMetadata } from '../jobs/job-extras.js';
+import type { StoredFailure } from '../jobs/job-failure.js';
 import { type JobPriority, priorityOf } from '../jobs/priority.js';
 import type { JobView } from '../store/job-control.js';
+import { defined } from '../support/collections/defined.js';
 
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority'> {
   readonly priority: JobPriority;
+  /** The value that the module option `context.capture` returned when the job was enqueued. */
+  readonly context?: unknown;
+  /**
+   * The `expiresIn` that was passed to the enqueue call, in milliseconds. Absent if the call had none, even if the job's
+   * definition has one.
+   */
+  readonly expiresInMs?: number;
 }
 
-/** Converts the store's view of a job into the public form, in which the priority is a name instead of a number. */
+/**
+ * Converts the store's view of a job into the public form. The priority becomes a name, and the values that Ratchet
+ * stores in the metadata are moved out of it. Every job that is shown to the app or an operator must pass through here.
+ */
 export function jobInfo(view: JobView): JobInfo {
-  return { ...view, priority: priorityOf(view.priority) };
+  const info = { ...view, priority: priorityOf(view.priority) };
+  if (view.name.endsWith(FAILURE_SUFFIX)) info.payload = withOwnMetadata(view.payload);
+  const extras = extrasOf(view.metadata);
+  if (!extras) return info;
+  const { context, expiresInMs } = extras;
+  return { ...info, metadata: ownMetadata(view.metadata), ...defined({ context, expiresInMs }) };
+}
+
+/** Removes Ratchet's values from the failed job's metadata, of which the payload of a failure job has a copy. */
+function withOwnMetadata(payload: unknown): unknown {
+  const failure = payload as Partial<StoredFailure> | null | undefined;
+  if (!failure?.job || !extrasOf(failure.job.metadata)) return payload;
+  return { ...failure, job: { ...failure.job, metadata: ownMetadata(failure.job.metadata) ?? null } };
 }
 
 /** One page of the results of `JobScheduler.find`. */

@@ -42,7 +42,6 @@ import type { JobLogLine } from '../store/job-logs.js';
 import type { NewJob } from '../store/new-job.js';
 import type { JobRecords } from '../store/job-records.js';
 import type { ReasonStore } from '../store/reason-store.js';
-import { NOTES } from '../store/step-store.js';
 import {
   cursorAfter,
   readHandleTarget,
@@ -57,6 +56,7 @@ import {
 } from './job-arguments.js';
 import { type ControlStore, JobControl } from './job-control.js';
 import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
+import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
 import type { StepParts } from './step-parts.js';
 import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
@@ -76,7 +76,7 @@ import type { Results } from './results/result-waiter.js';
 export interface JobSchedulerParts {
   readonly intake: Pick<Intake, 'submit' | 'submitMany' | 'submitBuffered' | 'inTransaction'>;
   readonly maker: JobMaker;
-  readonly store: Pick<JobRecords, 'executions' | 'find' | 'count'> & ControlStore;
+  readonly store: Pick<JobRecords, 'executions' | 'find'> & ControlStore;
   readonly messages: Pick<ClusterMessages, 'newWork' | 'signal'>;
   readonly events: EngineEvents;
   readonly results: Results;
@@ -86,12 +86,9 @@ export interface JobSchedulerParts {
   readonly steps: StepParts | null;
 }
 
-/** The page size of `findAll`. Pages are small, because every job is loaded with its payload. */
-const FIND_ALL_PAGE_SIZE = 100;
-
 /**
- * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives and reschedules
- * jobs.
+ * Enqueues jobs, finds them, and reports their status and results. It also cancels, pauses, redrives, reschedules
+ * and discards jobs.
  *
  * You can use this service from the time the module is initialised until the application has drained at shutdown. The
  * service also works in processes with `worker: false`. Job ids are UUIDv7 values that increase in call order.
@@ -286,9 +283,9 @@ export class JobScheduler {
   }
 
   /**
-   * Follows a job on any node. Emits the job's current state first, and then each observed change of status or
-   * progress, until the job ends. A failed job is emitted as a state, not as an error. Watching continues through
-   * database outages, and completes early if this application shuts down.
+   * Follows a job on any node. Emits the job's current state first, and then each observed change of status, progress
+   * or the counts of `ctx.all`, until the job ends. A failed job is emitted as a state, not as an error. Watching
+   * continues through database outages, and completes early if this application shuts down.
    *
    * @returns An Observable that also works with `for await`. The Observable fails with `JobNotFoundError` if the job
    * does not exist or the id is not a UUID, with `ResultTimeoutError` after the timeout, or with the reason of the
@@ -407,7 +404,7 @@ export class JobScheduler {
    * for await (const job of scheduler.findAll({ tag: 'import-42' })) console.log(job.id, job.status);
    */
   findAll(filter?: JobFilter): AsyncIterableIterator<JobInfo> {
-    return this.#iterate(this.#query('findAll', filter));
+    return iterateJobs(this.#parts.store, this.#query('findAll', filter));
   }
 
   /**
@@ -582,6 +579,32 @@ export class JobScheduler {
   }
 
   /**
+   * Permanently deletes ended jobs with their payloads, results, executions, steps, logs and failure jobs. A live job is
+   * never deleted, so cancel it first. An ended job is kept while it is still needed: by its failure handler, by a batch
+   * that has not ended, or by a parent that may read its result from `ctx.all`.
+   *
+   * @returns For an id: true if the job was deleted, or false if it is live, is still needed or does not exist. For a
+   * filter: the same counts as {@link JobScheduler.cancel}, with the jobs that are still needed in `leftOut`.
+   * @throws The same errors as {@link JobScheduler.cancel}, and `STORE_UNSUPPORTED` if a custom store cannot discard.
+   *
+   * @example
+   * const { changed, leftOut } = await scheduler.discard({ tag: 'tenant:acme' });
+   */
+  discard(id: string): Promise<boolean>;
+  discard(filter: JobFilter, options: PreviewOptions): Promise<BulkPreview>;
+  discard(filter: JobFilter, options?: BulkOptions): Promise<BulkOutcome>;
+  discard(filter: JobFilter, options?: MaybePreviewOptions): Promise<BulkOutcome | BulkPreview>;
+  discard(target: string | JobFilter): Promise<boolean | BulkOutcome>;
+  async discard(
+    target: string | JobFilter,
+    options?: MaybePreviewOptions,
+  ): Promise<boolean | BulkOutcome | BulkPreview> {
+    return isSingleJob('discard', target, options)
+      ? await this.#control.discard(readJobId('discard', target), this.#parts.results)
+      : await this.#control.discardAll(target, options, this.#parts.results);
+  }
+
+  /**
    * Changes the due time of jobs that have not ended and are not running. Paused jobs stay paused.
    *
    * @returns For an id: true if the due time was changed, or false if the job is running, has ended or does not exist.
@@ -636,23 +659,6 @@ export class JobScheduler {
     return requireSupported(this.#parts.store, call, readFilter(call, filter));
   }
 
-  /**
-   * Yields all matching jobs, page by page. Paging goes by job id, so a job that ends meanwhile is not skipped or
-   * repeated.
-   */
-  async *#iterate(query: JobQuery): AsyncGenerator<JobInfo, undefined> {
-    let before: string | undefined;
-    for (;;) {
-      const { jobs, more } = await this.#parts.store.find(
-        query,
-        defined({ limit: FIND_ALL_PAGE_SIZE, before }),
-      );
-      for (const job of jobs) yield jobInfo(job);
-      if (!more) return undefined;
-      before = jobs.at(-1)?.id;
-    }
-  }
-
   #steps(call: string): StepParts {
     if (!this.#parts.steps) throw new StepsUnsupportedError(call);
     return this.#parts.steps;
@@ -666,12 +672,4 @@ export class JobScheduler {
     const buffered = await submitTraced(events, keyless, (jobs) => intake.submitBuffered(jobs));
     return bufferedHandles(this.#parts.results, await keyless, buffered);
   }
-}
-
-/** Sets `undone` on the steps whose compensation has succeeded. Each compensation is stored as a separate record. */
-function markUndone(records: readonly StepInfo[]): StepInfo[] {
-  const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
-  return records.map((record) =>
-    succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,
-  );
 }

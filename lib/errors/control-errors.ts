@@ -239,8 +239,9 @@ export class JobNotFoundError extends RatchetError {
 
   constructor(readonly jobId: string) {
     super(
-      `JOB_NOT_FOUND: There is no job with the id ${showValue(jobId)}. The job was never committed, was deleted ` +
-        "after its retention period, or succeeded and was not kept because its definition has history: 'drop'.",
+      `JOB_NOT_FOUND: There is no job with the id ${showValue(jobId)}. The job was discarded, was never committed, ` +
+        'was deleted after its retention period, ' +
+        "or succeeded and was not kept because its definition has history: 'drop'.",
     );
   }
 }

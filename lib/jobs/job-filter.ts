@@ -106,6 +106,9 @@ export interface WorkflowCounts {
    * For `redrive`: the number of matching child jobs that would stay in the dead letter. They are left out because
    * their parent job, or a higher ancestor, has run its compensations. Redriving that job enqueues a new batch of
    * children. To run such a child anyway, use `redrive(id)`.
+   *
+   * In the result of `discard`: the number of matching jobs that were kept, because a batch, a parent job or a failure
+   * handler still needs them.
    */
   readonly leftOut?: number;
 }
@@ -126,6 +129,7 @@ export interface BulkOutcome extends Pick<WorkflowCounts, 'leftOut'> {
    * - Every action skips jobs that changed their status in the meantime.
    * - `cancel` skips jobs whose steps are being undone.
    * - `redrive` skips the jobs counted in `leftOut`, and jobs whose business key is in use by a live job.
+   * - `discard` skips the jobs counted in `leftOut`.
    */
   readonly changed: number;
   /** True if `signal` stopped the action before it had processed all jobs. */

@@ -49,6 +49,11 @@ export const ACTS_ON: Readonly<Record<JobAction, readonly JobStatus[]>> = {
   reschedule: ['pending', 'waiting', 'paused'],
 };
 
+/** Returns the statuses that an action applies to. `discard` is not a `JobAction`, because custom stores get those. */
+export function statusesFor(action: JobAction | 'discard'): readonly JobStatus[] {
+  return action === 'discard' ? TERMINAL_STATUSES : ACTS_ON[action];
+}
+
 /**
  * When a schedule's unfinished jobs are counted, counting stops at this number. With `overlap: 'allow'` and no worker,
  * such jobs pile up without limit.

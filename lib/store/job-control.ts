@@ -92,6 +92,7 @@ export interface WaitingForLimit {
    * Why the limit holds the job back:
    * - `paused`: the limit is paused until someone resumes it.
    * - `hold`: the limit or the key is on hold until the time in `until`.
+   * - `breaker`: the circuit breaker is open. A trial job may start at `until`, or is running and listed in `behind`.
    * - `blocked`: a failed or paused job blocks the jobs of this key, because of `onFailure: 'hold'`.
    * - `rate`: the rate limit allows no more starts before `until`.
    * - `order`: earlier jobs of the same key are waiting too. If the first of them is not due yet, `until` is its due
@@ -100,7 +101,7 @@ export interface WaitingForLimit {
    *   latest.
    * - `claim`: the limits allow the job to start, but no node has claimed it yet.
    */
-  readonly cause: 'paused' | 'hold' | 'blocked' | 'rate' | 'order' | 'concurrency' | 'claim';
+  readonly cause: 'paused' | 'hold' | 'breaker' | 'blocked' | 'rate' | 'order' | 'concurrency' | 'claim';
   /**
    * The ids of up to five jobs that this job waits for. They are either using the limit's capacity, or are queued ahead
    * of this job under the same key.
@@ -297,6 +298,18 @@ export interface ControlStep {
    * call that fails before it changes anything rejects instead.
    */
   readonly failure?: { readonly cause: unknown };
+}
+
+/** The result of one call of `JobRecords.discard`. */
+export interface DiscardStep extends Pick<ControlStep, 'next' | 'failure'> {
+  /** The number of ended jobs in this call that matched the query. */
+  readonly matched: number;
+  /** The number of matched jobs that were deleted. A failure job counts only if it matches the query itself. */
+  readonly deleted: number;
+  /** The number of matched jobs that were kept, because a batch, a parent job or a failure handler needs them. */
+  readonly leftOut: number;
+  /** Set if a deleted job may have blocked an ordered queue, so that other jobs can start now. */
+  readonly limited?: true;
 }
 
 /** Describes how a job ended, for callers that await its result. */

@@ -3,12 +3,14 @@
  * and the worker calls it for job logs and retention.
  */
 import type { RowHolder } from '../errors/control-errors.js';
+import type { BatchProgress } from '../jobs/batches.js';
 import type { WorkflowCounts } from '../jobs/job-filter.js';
 import type {
   Canceled,
   ControlAction,
   ControlPlace,
   ControlStep,
+  DiscardStep,
   EndedAnswer,
   ExecutionView,
   FoundJobs,
@@ -68,6 +70,11 @@ export interface JobRecords<Tx = unknown> {
    * Their ids are the keys of `marks`.
    */
   watched(ids: readonly string[], everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer>;
+  /**
+   * Returns the progress of those of the batches that exist. A store needs this method if `watched` reports
+   * `openBatchIds`.
+   */
+  progressOfBatches?(ids: readonly string[]): Promise<readonly BatchProgress[]>;
 
   /** Cancels one live job. */
   cancel(id: string): Promise<Canceled>;
@@ -83,6 +90,12 @@ export interface JobRecords<Tx = unknown> {
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number>;
   /** Counts how the action would affect the matching jobs that have steps. */
   countWorkflows?(action: 'cancel' | 'redrive', query: JobQuery): Promise<WorkflowCounts>;
+  /**
+   * Deletes the next few hundred ended jobs that match, each with its payload, executions, steps, logs and failure jobs.
+   * The cursor works as in {@link JobRecords.control}. `isStillNeeded` in store/rules/discard.ts says which jobs must
+   * be kept. Without this method, `JobScheduler.discard` rejects.
+   */
+  discard?(query: JobQuery, place?: ControlPlace): Promise<DiscardStep>;
   /** Returns the database session that holds a lock on the job, for error messages. */
   holderOf?(id: string): Promise<RowHolder | undefined>;
 

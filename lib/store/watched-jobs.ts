@@ -7,10 +7,15 @@ import type { EndedAnswer, FoundJobs, JobQuery, JobView, PageRequest } from './j
 /** `scheduler.watch()` needs only this many characters from the start of an error. */
 export const ERROR_HEAD_LENGTH = 500;
 
+/** For this long, a store remembers that it has discarded a job. By then, every watcher has polled again. */
+export const DISCARD_NOTE_MS = 3_600_000;
+
 /** A watched job that has not ended. */
 export interface LiveJob extends Pick<JobView, 'id' | 'name' | 'status' | 'progress' | 'error' | 'failures'> {
   /** Any string that changes whenever the job changes. */
   readonly mark?: string;
+  /** The ids of the job's batches that have not ended, oldest first. The `mark` must change when this list changes. */
+  readonly openBatchIds?: readonly string[] | undefined;
 }
 
 /**
@@ -22,6 +27,11 @@ export type WatchMarks = ReadonlyMap<string, string | undefined>;
 export interface WatchedAnswer extends EndedAnswer {
   /** The watched jobs that are still live. A job whose `mark` has not changed may be left out. */
   readonly live: readonly LiveJob[];
+  /**
+   * The watched jobs in `absent` that were discarded. Only needed with `everywhere`, and for jobs that were discarded
+   * within `DISCARD_NOTE_MS` of their end.
+   */
+  readonly discarded?: readonly string[];
 }
 
 /**

@@ -134,6 +134,15 @@ describe('a running job after a failover', () => {
     expect((await scheduler.diagnose()).map(({ code }) => code)).not.toContain('database_lost_commits');
   });
 
+  it('keeps running when a job that its process enqueued is missing because it was discarded', async () => {
+    const { executions } = await runThrough(async (_ctx, scheduler) => {
+      const { id } = await scheduler.enqueue(Child, undefined, LATER);
+      await scheduler.cancel(id);
+      await scheduler.discard(id);
+    });
+    expect([executions, wentBack()]).toEqual([1, []]);
+  });
+
   it('runs again after a promotion without a synchronous standby, because rows of the app may be lost', async () => {
     const { executions, id, scheduler } = await runThrough((ctx) => ctx.step('a', () => 1), PROMOTION);
     expect(executions).toBe(2);

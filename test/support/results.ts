@@ -30,6 +30,7 @@ export const noResults: Results = {
     throw new Error('no job is watched in this test');
   },
   result: () => Promise.reject(new Error('no result is awaited in this test')),
+  deliverOutcomes: () => Promise.resolve(),
 };
 
 /** For a `JobScheduler` whose test does not call `explain` or `diagnose`. */

@@ -14,7 +14,7 @@ import { readFilterText, timeAt } from './filter-text.js';
 import { LIMIT_FIELDS, LIMIT_KINDS, type LimitAction, parseLimitAction } from './limit-action.js';
 import { type SignalAction, parseSignalAction } from './signal-action.js';
 
-const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now'] as const;
+const JOB_KINDS = ['cancel', 'abandon', 'redrive', 'pause', 'resume', 'run_now', 'discard'] as const;
 const LANE_KINDS = ['pause_lane', 'resume_lane', 'drain_lane'] as const;
 const ID_KINDS = [
   'drain_node',
@@ -31,7 +31,10 @@ export type JobActionKind = (typeof JOB_KINDS)[number];
 export interface BulkAction {
   readonly kind: JobActionKind;
   readonly filter: JobFilter;
-  /** The action skips jobs that were enqueued after this time. A redrive skips jobs that failed after this time. */
+  /**
+   * The action skips jobs that were enqueued after this time. A redrive or a discard skips jobs that ended after this
+   * time.
+   */
   readonly asOf?: Date;
 }
 
@@ -100,16 +103,17 @@ function parseAction(input: Input, defaultAsOf: Date | undefined): Action {
   return asOf ? { kind, filter: excludeNewerJobs(kind, filter, asOf), asOf } : { kind, filter };
 }
 
-export function jobActionOf(kind: JobActionKind): JobAction {
+export function jobActionOf(kind: JobActionKind): JobAction | 'discard' {
   if (kind === 'abandon') return 'cancel';
   return kind === 'run_now' ? 'reschedule' : kind;
 }
 
 /**
- * Narrows the filter to jobs that were enqueued before `asOf`. For a redrive, the time of the failure counts instead.
+ * Narrows the filter to jobs that were enqueued before `asOf`. For a redrive or a discard, the time at which a
+ * job ended counts instead.
  */
 function excludeNewerJobs(kind: JobActionKind, filter: JobFilter, asOf: Date): JobFilter {
-  const key = kind === 'redrive' ? 'ended' : 'created';
+  const key = kind === 'redrive' || kind === 'discard' ? 'ended' : 'created';
   const until = filter[key]?.until;
   if (filter.id || (until && until <= asOf)) return filter;
   return { ...filter, [key]: { ...filter[key], until: asOf } };

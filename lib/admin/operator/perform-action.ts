@@ -13,6 +13,7 @@ import type {
   TimeWindow,
   WorkflowCounts,
 } from '../../jobs/job-filter.js';
+import { statusesFor } from '../../jobs/job-status.js';
 import { defineSignal } from '../../jobs/steps.js';
 import { readActionFilter } from '../../client/job-arguments.js';
 import type { JobScheduler } from '../../client/job-scheduler.js';
@@ -21,6 +22,7 @@ import type { RatchetLimits } from '../../client/ratchet-limits.js';
 import type { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RatchetStatistics } from '../statistics/ratchet-statistics.js';
 import type { JobRecords } from '../../store/job-records.js';
+import type { JobCount } from '../../store/statistics-store.js';
 import type { StepStore } from '../../store/step-store.js';
 import {
   type Action,
@@ -71,6 +73,12 @@ const WORDING: Readonly<Record<Action['kind'], Wording>> = {
     past: 'Brought forward',
     thing: 'job',
     effect: 'This sets the due time to now.',
+  },
+  discard: {
+    verb: 'discard',
+    past: 'Discarded',
+    thing: 'job',
+    effect: 'This permanently deletes a job with its payload, result, steps, logs and failure jobs.',
   },
   pause_lane: {
     verb: 'pause',
@@ -157,12 +165,16 @@ const LEFT_OUT_REASONS: Partial<Record<JobActionKind, string>> = {
   cancel: 'whose status changed in the meantime or whose steps are being undone',
 };
 
+/** Why a discard keeps a job that has ended. */
+const STILL_NEEDED = 'still needed by an unfinished batch, a parent job or a failure handler';
+
 const NOW = { delay: 0 } as const;
 /** The maximum number of values that a sentence lists for one filter condition. */
 const MAX_LISTED_VALUES = 5;
 /**
- * If a cancel or abandon is estimated to affect fewer jobs than this, its preview counts them exactly. An estimate is
- * based on a sample and can miss this many jobs, and "about 0 jobs" would be misleading before an irreversible action.
+ * If a cancel, abandon or discard is estimated to affect fewer jobs than this, its preview counts them exactly. An
+ * estimate is based on a sample and can miss this many jobs, and "about 0 jobs" would be misleading before an
+ * irreversible action.
  */
 const MIN_ESTIMATED_JOBS = 10_000;
 
@@ -174,10 +186,8 @@ export async function previewAction(
   const would = `Would ${WORDING[action.kind].verb}`;
   if (!('filter' in action))
     return { sentence: buildSentence(would, action) + (await stepsNote(services, action)) };
-  const { count, estimated } = exact
-    ? { count: 0, estimated: false }
-    : await services.statistics.count(action.filter, jobActionOf(action.kind));
-  if (estimated && count < MIN_ESTIMATED_JOBS && jobActionOf(action.kind) === 'cancel')
+  const { count, estimated } = exact ? { count: 0, estimated: false } : await estimateJobs(services, action);
+  if (estimated && count < MIN_ESTIMATED_JOBS && ['cancel', 'discard'].includes(jobActionOf(action.kind)))
     return previewAction(services, action, true);
   const found: BulkPreview = exact
     ? await actOnFilter(services, action, { preview: true })
@@ -190,6 +200,14 @@ export async function previewAction(
     estimated,
     ...(action.asOf && { asOf: action.asOf.toISOString() }),
   };
+}
+
+function estimateJobs({ statistics }: Services, { kind, filter }: BulkAction): Promise<JobCount> {
+  const action = jobActionOf(kind);
+  if (action !== 'discard') return statistics.count(filter, action);
+  // A filter by limit cannot be combined with the statuses of the history.
+  const status = filter.limit === undefined ? statusesFor(action) : 'failed';
+  return statistics.count({ status, ...filter });
 }
 
 /**
@@ -224,7 +242,8 @@ export async function performAction(
     const why = LEFT_OUT_REASONS[action.kind] ?? 'whose status changed in the meantime';
     const others = matched - changed - leftOut;
     const left =
-      (others > 0 ? ` Left out ${counted(others, 'job')} ${why}.` : '') + leftOutNote('Left out', leftOut);
+      (others > 0 ? ` Left out ${counted(others, 'job')} ${why}.` : '') +
+      leftOutNote('Left out', action.kind, leftOut);
     return {
       sentence: (aborted ? interruptedSentence(action, changed) : doneSentence(action, changed)) + left,
       matched,
@@ -269,12 +288,13 @@ function workflowNotes(kind: JobActionKind, { startOver, toUndo, leftOut }: Work
         ? 'continue an undo that failed'
         : 'be undone. This number includes running child jobs',
     ) +
-    leftOutNote('Would leave out', leftOut)
+    leftOutNote('Would leave out', kind, leftOut)
   );
 }
 
-function leftOutNote(verb: string, leftOut = 0): string {
+function leftOutNote(verb: string, kind: JobActionKind, leftOut = 0): string {
   if (leftOut === 0) return '';
+  if (kind === 'discard') return ` ${verb} ${counted(leftOut, 'job')} ${STILL_NEEDED}.`;
   return (
     ` ${verb} ${counted(leftOut, 'job')} whose parent was undone, because the parent enqueues a new batch when it is redriven. ` +
     'To run such a job anyway, redrive it by its id.'
@@ -391,10 +411,18 @@ async function actOnLimit(limits: RatchetLimits, action: LimitAction): Promise<t
     case 'set_limit': {
       const { concurrency, rateLimit: rate } = action.numbers;
       const rateLimit = rate && { max: rate.max, duration: rate.durationMs };
-      return (await limits.set(limit, { concurrency, rateLimit })) || 'already has these values';
+      return (
+        (await limits.set(limit, { concurrency, rateLimit }, defined({ key: action.key }))) ||
+        'already has these values'
+      );
     }
     case 'clear_limit':
-      return (await limits.clear(limit)) || 'already uses the values that are set in your code';
+      return (
+        (await limits.clear(limit, defined({ key: action.key }))) ||
+        (action.key === undefined
+          ? 'already uses the values that are set in your code'
+          : 'has no values of its own')
+      );
     case 'unblock_limit':
       return (
         (await limits.unblock(limit, action.key)) ||
@@ -411,6 +439,8 @@ async function actOnJob(scheduler: JobScheduler, kind: JobActionKind, id: string
   const job = await scheduler.get(id);
   if (!job) throw new JobNotFoundError(id);
   if (kind === 'cancel' && job.undoing) return 'is being undone, and will end when the undo is complete';
+  if (kind === 'discard')
+    return job.endedAt ? `is ${STILL_NEEDED}` : `has the status ${job.status}. Cancel the job first`;
   return `has the status ${job.status}`;
 }
 
@@ -418,9 +448,16 @@ function doneSentence(action: Action, jobs?: number): string {
   return buildSentence(WORDING[action.kind].past, action, jobs);
 }
 
+/** The effects of actions on a limit that differ if the action names a key. */
+const KEY_EFFECTS: Partial<Record<Action['kind'], string>> = {
+  resume_limit: 'This ends only the hold of that key.',
+  set_limit: 'This overrides the values of the whole limit until that key is cleared.',
+  clear_limit: 'The values of the whole limit apply to that key again.',
+};
+
 function buildSentence(verb: string, action: Action, jobs?: number): string {
-  const isOneKey = action.kind === 'resume_limit' && action.key !== undefined;
-  const effect = isOneKey ? 'This ends only the hold of that key.' : WORDING[action.kind].effect;
+  const isOneKey = 'key' in action && action.key !== undefined;
+  const effect = (isOneKey ? KEY_EFFECTS[action.kind] : undefined) ?? WORDING[action.kind].effect;
   return `${verb} ${describeTarget(action, jobs)}${describeAmount(action)}.${effect ? ` ${effect}` : ''}`;
 }
 

@@ -1,12 +1,13 @@
 /**
- * The commands `cancel`, `abandon`, `redrive`, `run-now`, `pause`, `resume` and `drain`, which run.ts registers. Each
- * command turns its arguments into an action and passes that to the `Operator`.
+ * The commands `cancel`, `abandon`, `redrive`, `discard`, `run-now`, `pause`, `resume` and `drain`, which run.ts
+ * registers. Each command turns its arguments into an action and passes that to the `Operator`.
  * An action on a filter or on several ids must only show a preview, unless `--yes` is given.
  */
 import type { INestApplicationContext } from '@nestjs/common';
 import { showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
-import { ACTS_ON } from '../../jobs/job-status.js';
+import type { JobFilter } from '../../jobs/job-filter.js';
+import { statusesFor } from '../../jobs/job-status.js';
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
 import {
   type Action,
@@ -46,6 +47,8 @@ export const abandon = actionCommand('Cancel jobs without undoing their steps', 
 export const runNow = actionCommand('Make delayed jobs, job retries and step retries due now', 'run_now');
 
 export const redrive = actionCommand('Run failed jobs again, with a fresh set of retries', 'redrive');
+
+export const discard = actionCommand('Delete ended jobs with their payloads, steps and logs', 'discard');
 
 export const pause = actionCommand('Pause jobs, a lane or a schedule', 'pause', {
   lane: ['pause_lane', 'start no jobs in the lane, including jobs that are enqueued later'],
@@ -103,7 +106,7 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
   if (first === undefined && !flags.hasFilter) {
     misused(
       `Specify which jobs to ${kind.replace('_', ' ')}, with a job id or a filter. ` +
-        `To select all jobs, pass --status ${ACTS_ON[action].join(',')}`,
+        `To select all jobs, pass --status ${statusesFor(action).join(',')}`,
     );
   }
   if (first?.toLowerCase() === 'limit' && (kind === 'pause' || kind === 'resume'))
@@ -121,7 +124,7 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
 
   const operator = app.get(Operator);
   const preview = await operator.preview({ kind, filter }, { exact: true });
-  const status = kind === 'resume' ? 'paused' : ACTS_ON[action];
+  const status = previewStatuses({ kind, filter });
   const { jobs } = await operator.jobs({ status, ...filter }, { limit: PREVIEW_JOB_COUNT });
   return {
     json: { ...preview, preview: true },
@@ -131,6 +134,13 @@ async function actOnJobs(call: CommandContext, kind: JobActionKind): Promise<Com
     hints,
     exit: 'unconfirmed',
   };
+}
+
+/** Returns the statuses of the jobs that a preview lists. */
+function previewStatuses({ kind, filter }: BulkAction): JobFilter['status'] {
+  if (kind === 'resume') return 'paused';
+  // A filter by limit cannot be combined with the statuses of the history.
+  return kind === 'discard' && filter.limit !== undefined ? 'failed' : statusesFor(jobActionOf(kind));
 }
 
 /**

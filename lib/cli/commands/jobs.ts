@@ -6,7 +6,7 @@ import type { INestApplicationContext } from '@nestjs/common';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
-import { CAUSE_LABELS, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
+import { CAUSE_LABELS, durationText, KEPT_PERMIT_LABEL } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { dueTime } from '../../admin/operator/step-words.js';
 import { readPage } from '../../client/job-arguments.js';
@@ -166,12 +166,14 @@ function jobFacts(job: JobInfo): string[] {
     priority: job.priority,
     created: job.createdAt,
     due: dueTime(job),
+    'expires after': job.expiresInMs === undefined ? undefined : durationText(job.expiresInMs),
     ended: job.endedAt,
     'business key': job.businessKey,
     tags: job.tags.join(', ') || undefined,
     parent: job.parentId,
     payload: jsonCell(job.payload),
     metadata: jsonCell(job.metadata),
+    context: jsonCell(job.context),
     progress: jsonCell(job.progress),
     result: jsonCell(job.result),
   });

@@ -30,7 +30,7 @@ export interface Awaiter {
    */
   end(job: EndedJob, shared: boolean): void;
   /** Called when the job does not exist. */
-  miss(id: string): void;
+  miss(id: string, wasDiscarded: boolean): void;
   /** Called when the application shuts down. */
   abandon(id: string): void;
   /** Called when the wait times out or its signal is aborted. */
@@ -113,7 +113,7 @@ function errorOf({ id, name, status, error, executions, failures, crashes }: End
 }
 
 /** The maximum number of ids in one poll. */
-const MAX_IDS_PER_POLL = 5_000;
+export const MAX_IDS_PER_POLL = 5_000;
 /** The minimum time between the starts of two polls, which allows at most 20 polls per second. */
 const MIN_GAP_MS = 50;
 const FIRST_INTERVAL_MS = 50;
@@ -131,6 +131,8 @@ export interface Poll {
   readonly urgentCount: number;
   /** True if the store must search all of its jobs, because an earlier, cheaper search did not find these ids. */
   readonly everywhere: boolean;
+  /** True for a poll outside the usual schedule, whose caller needs the current counts of every watched batch. */
+  readonly isCatchUp?: boolean;
 }
 
 /**

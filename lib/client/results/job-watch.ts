@@ -26,12 +26,31 @@ export interface JobState<Result = unknown> {
   readonly failures: number;
   /** The last value that the handler passed to `ctx.progress()`. */
   readonly progress?: unknown;
+  /**
+   * How far the child jobs of `ctx.all` have come. The field appears when the handler calls `ctx.all`. The final counts
+   * stay until the next call, or until the job ends.
+   */
+  readonly batch?: WatchedBatch;
   /** The first line of the job's last error, without the stack trace. */
   readonly error?: string;
   /** The handler's return value, if the job succeeded and the result was stored. */
   readonly result?: Result;
   /** Why a successful job has no `result`: the result was larger than `limits.resultBytes`, or could not be read. */
   readonly resultNotKept?: string;
+}
+
+/** The counts of the child jobs that a watched job waits for. Calls of `ctx.all` that run at the same time are added up. */
+export interface WatchedBatch {
+  /** The name of the children's job definition. If several calls run at the same time, it is that of the first call. */
+  readonly name: string;
+  /** The number of child jobs that have ended, including those that have failed or were canceled. */
+  readonly done: number;
+  /** The number of child jobs that have been enqueued. */
+  readonly total: number;
+  readonly failed: number;
+  readonly canceled: number;
+  /** True while child jobs are still being enqueued, so that `total` can still grow. */
+  readonly sending: boolean;
 }
 
 /** A job's state, wrapped in the shape that Nest's `@Sse` sends to the client. */
@@ -79,9 +98,10 @@ export class Watcher implements Awaiter {
     return this.#last === undefined && this.mayStillAppear();
   }
 
-  update(job: LiveJob): void {
-    this.#last = job;
-    this.#emit(job, false);
+  /** @param job - The job's new state, or `undefined` if at most the counts of its batch have changed. */
+  update(job: LiveJob | undefined, batch: WatchedBatch | undefined): void {
+    this.#last = job ?? this.#last;
+    if (this.#last) this.#emit(batch ? { ...this.#last, batch } : this.#last, false);
   }
 
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
@@ -91,10 +111,10 @@ export class Watcher implements Awaiter {
 
   /**
    * A job with `history: 'drop'` is deleted when it succeeds, so its disappearance is reported as a success. For any
-   * other job that disappears, the outcome is unknown.
+   * other job that disappears, and for a job that was discarded, the outcome is unknown.
    */
-  miss(id: string): void {
-    if (this.#last && this.handlers?.find(this.#last.name)?.definition.history === 'drop')
+  miss(id: string, wasDiscarded: boolean): void {
+    if (!wasDiscarded && this.#last && this.handlers?.find(this.#last.name)?.definition.history === 'drop')
       this.end({ ...this.#last, status: 'succeeded', error: undefined, result: undefined });
     else this.fail(new JobNotFoundError(id));
   }
@@ -112,7 +132,7 @@ export class Watcher implements Awaiter {
   }
 
   #emit(
-    { id, name, status, failures, progress, error, result, resultNotKept }: Omit<JobState, 'ended'>,
+    { id, name, status, failures, progress, batch, error, result, resultNotKept }: Omit<JobState, 'ended'>,
     ended: boolean,
   ): void {
     const headline =
@@ -124,6 +144,7 @@ export class Watcher implements Awaiter {
       ended,
       failures,
       progress,
+      batch,
       error: headline,
       result,
       resultNotKept,

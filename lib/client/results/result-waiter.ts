@@ -45,15 +45,17 @@ import {
   AwaitAnnouncer,
   AwaitedJobs,
   type Awaiter,
+  MAX_IDS_PER_POLL,
   type Poll,
   PollPlanner,
   ResultCall,
 } from './awaited-jobs.js';
 import { JobUpdates, type JobWatch, Watcher, type WatchOptions } from './job-watch.js';
 import { type KnownJob, LaneWaits } from './lane-waits.js';
+import { WatchedBatches } from './watched-batches.js';
 
 export interface ResultWaiterParts {
-  readonly store: Pick<JobRecords, 'ended' | 'watched'>;
+  readonly store: Pick<JobRecords, 'ended' | 'watched' | 'progressOfBatches'>;
   /** The clock for the callers' timeouts. */
   readonly clock: Clock;
   /**
@@ -78,7 +80,7 @@ export interface AwaitedJob {
 }
 
 /** The part of `ResultWaiter` that job handles and the scheduler use. */
-export type Results = Pick<ResultWaiter, 'result' | 'watch'>;
+export type Results = Pick<ResultWaiter, 'result' | 'watch' | 'deliverOutcomes'>;
 
 /**
  * A warning is logged if a caller waits this long for a job that is not saved yet. That happens, for example, if
@@ -86,7 +88,7 @@ export type Results = Pick<ResultWaiter, 'result' | 'watch'>;
  */
 const UNSAVED_WARNING_MS = 5_000;
 const APPEAR_WITHIN_MS = 2_000;
-/** How long the test kit waits for an extra poll of the watched jobs. */
+/** How long the test kit or a discard waits for an extra poll. */
 const CATCH_UP_TIMEOUT_MS = 5_000;
 /** How long a shutdown waits for the final poll of the watched jobs. */
 const FINAL_POLL_TIMEOUT_MS = 250;
@@ -106,6 +108,7 @@ export class ResultWaiter {
   readonly #pacing: Clock;
   readonly #faults: FaultLog;
   readonly #laneWaits: LaneWaits;
+  readonly #batches: WatchedBatches;
   readonly #awaited = new AwaitedJobs();
   /** The subscribers of `watch()`, each with the id of the watched job. */
   readonly #watchers = new Map<Watcher, string>();
@@ -132,6 +135,7 @@ export class ResultWaiter {
     this.#faults = new FaultLog(pacing, this.#logger, events);
     this.#subscriberThrottle = new Throttle({ clock: pacing, gapMs: 1_000 });
     this.#announcer = new AwaitAnnouncer(pacing, messages);
+    this.#batches = new WatchedBatches(parts.store, pacing);
     this.#laneWaits = new LaneWaits(settings, pacing, this.#logger);
   }
 
@@ -173,7 +177,7 @@ export class ResultWaiter {
         () => this.#pacing.monotonicMs() < untilMs,
         this.#parts.handlers,
       );
-      if (!isUuid(id)) return watcher.miss(id);
+      if (!isUuid(id)) return watcher.miss(id, false);
       if (this.#watchesEnded) return watcher.abandon();
       if (settings.signal && isAborted(settings.signal)) return watcher.fail(abortReason(settings.signal));
       this.#watchers.set(watcher, id);
@@ -185,12 +189,29 @@ export class ResultWaiter {
   /** Polls the watched jobs now, outside the usual schedule. Never rejects. */
   async catchUp(timeoutMs = CATCH_UP_TIMEOUT_MS): Promise<void> {
     if (this.#watchers.size === 0) return;
-    const pollNow = async (): Promise<void> => {
-      // Only one poll may run at a time, so that an older reply cannot arrive after a newer reply.
-      while (this.#pollInFlight) await this.#pollInFlight;
-      await this.#poll({ ids: [...new Set(this.#watchers.values())], urgentCount: 0, everywhere: true });
+    await this.#pollNow([...new Set(this.#watchers.values())], timeoutMs);
+  }
+
+  /**
+   * Polls the awaited jobs now, so that their callers get the outcomes before a discard deletes them. Never rejects.
+   *
+   * @param ids - The jobs that may be deleted. By default, any job may be.
+   */
+  async deliverOutcomes(ids: readonly string[] = this.#awaited.ids()): Promise<void> {
+    const awaited = ids.filter((id) => this.#awaited.has(id));
+    if (awaited.length > 0) await this.#pollNow(awaited, CATCH_UP_TIMEOUT_MS);
+  }
+
+  async #pollNow(ids: readonly string[], timeoutMs: number): Promise<void> {
+    const pollAll = async (): Promise<void> => {
+      for (let from = 0; from < ids.length; from += MAX_IDS_PER_POLL) {
+        // Only one poll may run at a time, so that an older reply cannot arrive after a newer reply.
+        while (this.#pollInFlight) await this.#pollInFlight;
+        const some = ids.slice(from, from + MAX_IDS_PER_POLL).filter((id) => this.#awaited.has(id));
+        await this.#poll({ ids: some, urgentCount: 0, everywhere: true, isCatchUp: true });
+      }
     };
-    await within(this.#pacing, timeoutMs, inOwnContext(pollNow));
+    await within(this.#pacing, timeoutMs, inOwnContext(pollAll));
   }
 
   /**
@@ -321,10 +342,15 @@ export class ResultWaiter {
 
   #leave(id: string, awaiter: Awaiter): void {
     this.#awaited.remove(id, awaiter);
+    if (awaiter instanceof Watcher && !this.#isWatched(id)) this.#batches.forget(id);
     if (this.#awaited.has(id)) return;
     this.#planner.remove(id);
     this.#announcer.remove(id);
     if (this.#awaited.size === 0) this.#goIdle();
+  }
+
+  #isWatched(id: string): boolean {
+    return this.#awaited.of(id).some((awaiter) => awaiter instanceof Watcher);
   }
 
   /** Stops the poll timer and the event listeners when no caller is waiting any more. */
@@ -356,9 +382,11 @@ export class ResultWaiter {
     const { store } = this.#parts;
     const awaiters = this.#snapshotAwaiters(ids);
     try {
-      const reply = await (awaiters.marks.size > 0
+      const reply: EndedAnswer & Partial<WatchedAnswer> = await (awaiters.marks.size > 0
         ? store.watched(ids, everywhere, awaiters.marks)
         : store.ended(ids, everywhere));
+      for (const job of reply.live ?? []) if (this.#isWatched(job.id)) this.#batches.note(job);
+      if (!this.#batches.isEmpty) await this.#batches.count(awaiters.marks.keys(), poll.isCatchUp === true);
       this.#failures = 0;
       this.#faults.worked(POLL_OPERATION);
       this.#applyReply(poll, reply, awaiters);
@@ -392,19 +420,24 @@ export class ResultWaiter {
 
   #applyReply(
     poll: Poll,
-    { ended, absent, postponed, live = [] }: EndedAnswer & Partial<WatchedAnswer>,
+    { ended, absent, postponed, live = [], discarded }: EndedAnswer & Partial<WatchedAnswer>,
     { decided, watchers }: PollAwaiters,
   ): void {
-    for (const job of live) for (const watcher of watchers.get(job.id) ?? []) watcher.update(job);
+    const changed = new Map(live.map((job) => [job.id, job]));
+    for (const [id, all] of watchers) {
+      const [job, batch] = [changed.get(id), this.#batches.of(id)];
+      if (job ?? batch) for (const watcher of all) watcher.update(job, batch);
+    }
     for (const job of ended) {
       const calls = this.#awaited.of(job.id).filter((awaiter) => awaiter instanceof ResultCall);
       for (const [index, awaiter] of [...calls, ...(watchers.get(job.id) ?? [])].entries())
         this.#dismiss(job.id, awaiter, () => awaiter.end(job, index > 0));
     }
     for (const id of postponed) this.#planner.markUrgent(id);
+    const discardedIds = new Set(discarded);
     for (const id of absent) {
       for (const awaiter of decided.get(id) ?? []) {
-        if (poll.everywhere) this.#dismiss(id, awaiter, () => awaiter.miss(id));
+        if (poll.everywhere) this.#dismiss(id, awaiter, () => awaiter.miss(id, discardedIds.has(id)));
         else this.#planner.markMissing(id);
       }
     }

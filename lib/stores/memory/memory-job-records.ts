@@ -3,7 +3,7 @@
  * actions such as cancel or redrive. Workers call the methods for job logs and retention.
  */
 import { TravelRefusedError } from '../../errors/store-errors.js';
-import { childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
+import { type BatchProgress, childId, MAX_BATCH_JOBS } from '../../jobs/batches.js';
 import type { WorkflowCounts } from '../../jobs/job-filter.js';
 import { ACTS_ON } from '../../jobs/job-status.js';
 import type {
@@ -11,6 +11,7 @@ import type {
   ControlAction,
   ControlPlace,
   ControlStep,
+  DiscardStep,
   EndedAnswer,
   EndedJob,
   ExecutionView,
@@ -27,6 +28,7 @@ import { isControllable } from '../../store/rules/actions.js';
 import { parsed } from '../../store/rules/claims.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
+import { discardJobs } from './discard.js';
 import { actOn, insertJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';
 import type { JobTable } from './job-table.js';
@@ -51,6 +53,11 @@ export class MemoryJobRecords implements JobRecords {
 
   insert(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
     return this.session.run((now) => insertJobs(this.session.data, jobs, now));
+  }
+
+  /** Returns what `insert` would return, but stores nothing. The test kit calls this inside a mock transaction. */
+  tryInsert(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
+    return this.session.run((now) => insertJobs(this.session.data, jobs, now, true));
   }
 
   get(id: string): Promise<JobView | undefined> {
@@ -88,7 +95,17 @@ export class MemoryJobRecords implements JobRecords {
   }
 
   async watched(ids: readonly string[], _everywhere: boolean, marks: WatchMarks): Promise<WatchedAnswer> {
-    return withFoundStates(this, await this.ended(ids), marks);
+    const answer = await withFoundStates(this, await this.ended(ids), marks);
+    const live = answer.live.map((job) => {
+      const openBatchIds = this.#jobs.get(job.id)?.steps ? this.session.data.batches.openIdsOf(job.id) : [];
+      return openBatchIds.length > 0 ? { ...job, openBatchIds } : job;
+    });
+    const discarded = answer.absent.filter((id) => this.session.data.discardedAt.has(id));
+    return { ...answer, live, ...(discarded.length > 0 && { discarded }) };
+  }
+
+  progressOfBatches(ids: readonly string[]): Promise<readonly BatchProgress[]> {
+    return this.session.run(() => ids.flatMap((id) => this.session.data.batches.progress(id) ?? []));
   }
 
   cancel(id: string): Promise<Canceled> {
@@ -130,6 +147,10 @@ export class MemoryJobRecords implements JobRecords {
       const changed = taken.flatMap((job) => actOn(this.session.data, job, action, now) ?? []);
       return { matched: matched.length, changed, next, ...(leftOut > 0 && { leftOut }) };
     });
+  }
+
+  discard(query: JobQuery): Promise<DiscardStep> {
+    return this.session.run((now) => discardJobs(this.session.data, query, now));
   }
 
   countControllable(action: ControlAction['kind'], query: JobQuery): Promise<number> {

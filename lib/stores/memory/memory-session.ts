@@ -37,6 +37,8 @@ export interface CounterInterval {
 export class MemoryData {
   readonly cluster = new ClusterTable();
   readonly jobs = new JobTable(this.cluster.failureHandlers);
+  /** When each recently discarded job was discarded, by job id. */
+  readonly discardedAt = new Map<string, Date>();
   /** The logged operator actions, keyed by id, oldest first. */
   readonly actions = new Map<string, LoggedAction>();
   /**

@@ -3,6 +3,7 @@
  * `MemoryJobRecords.retain` calls this.
  */
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
+import { DISCARD_NOTE_MS } from '../../store/watched-jobs.js';
 import { ageMs } from './cluster-table.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
@@ -40,6 +41,7 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   for (const job of history) if (oldestDays.includes(dayOf(job.state.endedAt))) jobs.delete(job);
   const expired = [...jobs.idempotencyKeys].filter(([, { expiresAtMs }]) => expiresAtMs <= now.getTime());
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
+  for (const [id, at] of data.discardedAt) if (isOlder(at, DISCARD_NOTE_MS)) data.discardedAt.delete(id);
   data.appLocks.deleteExpired(now);
   data.steps.retain(now);
   data.batches.retain(request.historyMs, now);

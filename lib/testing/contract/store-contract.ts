@@ -5,10 +5,15 @@
 import { contractRunner } from './contract-runner.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
+import { describeDiscard } from './store/discard.js';
+import { describeFeatures } from './store/features.js';
 import { describeFencedLeases, describeJobs } from './store/jobs.js';
 import { describeAdmissionCheck } from './store/limits/admission-check.js';
 import { describeConcurrency, describeOrder, describeRates } from './store/limits/admission.js';
 import { describeChanges, describeKeptPermits, describeListing } from './store/limits/control.js';
+import { describeBreakers } from './store/limits/breakers.js';
+import { describeInternalLimits } from './store/limits/internal-limits.js';
+import { describeKeyNumbers } from './store/limits/key-numbers.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
 import { describeCases } from './store/scene.js';
@@ -60,6 +65,7 @@ export function describeStoreContract(
     describeCases(suite, 'life cycle', [], describeLifeCycle);
     describeReleasedCases(suite);
     describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
+    describeCases(suite, 'discard', ['discard'], describeDiscard);
     describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
     describeCases(suite, 'support for a worker', [], describeWorkerSupport);
     describeCases(suite, 'steps: records', ['steps'], describeRecords);
@@ -78,8 +84,12 @@ export function describeStoreContract(
     describeCases(suite, 'limits: order', ['limits'], describeOrder);
     describeCases(suite, 'limits: rates', ['limits'], describeRates);
     describeCases(suite, 'limits: holds and changes', ['limits'], describeChanges);
+    describeCases(suite, 'limits: reserved and debounced jobs', ['limits'], describeInternalLimits);
+    describeCases(suite, 'limits: numbers of one key', ['limits'], describeKeyNumbers);
+    describeCases(suite, 'limits: breakers', ['limits'], describeBreakers);
     describeCases(suite, 'limits: kept permits', ['limits'], describeKeptPermits);
     describeCases(suite, 'limits: listing', ['limits'], describeListing);
+    describeCases(suite, 'features', ['limits', 'activateFeatures'], describeFeatures);
     describeCases(suite, 'statistics', ['statistics'], describeStatistics);
     describeCases(suite, 'tallies', ['statistics', 'tallies'], describeTallies);
     describeCases(suite, 'actions', ['actions'], describeActions);

@@ -54,6 +54,17 @@ export class BatchTable {
     return state?.sent === first.batch.index && !state.isClosed;
   }
 
+  /** Counts a failed job as canceled in its batch. Call this when the job is discarded. */
+  countAsCanceled({ job }: MemoryJob): void {
+    const batch = job.batch && this.byId.get(job.batch.id);
+    if (batch) batch.jobs.canceled += 1;
+  }
+
+  /** Returns the ids of a job's batches that have not ended, oldest first. */
+  openIdsOf(parentId: string): string[] {
+    return [...this.openIds].filter((id) => this.byId.get(id)?.state.parentId === parentId).sort();
+  }
+
   progress(id: string): BatchProgress | undefined {
     const batch = this.byId.get(id.toLowerCase());
     if (!batch) return undefined;

@@ -177,7 +177,11 @@ select 'end', (select last from page)::text, to_char((select as_of from clock) a
   };
 }
 
-function matching(
+/**
+ * Returns the SQL that selects the ids of the next chunk (`matched`), and the SQL for the id after which the following
+ * chunk starts (`last`). The second reads the result of the first from a CTE named `matched`.
+ */
+export function matching(
   place: JobPlace,
   table: string,
   query: JobQuery,
@@ -269,7 +273,7 @@ changed as (
 /**
  * The total time that one chunk of a bulk action waits for rows and business keys that other transactions have locked.
  */
-const MAX_LOCK_WAIT_MS = 2_000;
+export const MAX_LOCK_WAIT_MS = 2_000;
 /**
  * How long a redrive waits for a business key that an open transaction has locked. The wait is short, because the
  * redrive keeps its own rows and keys locked meanwhile.
@@ -363,15 +367,7 @@ export class BulkStep {
   #source(): ControlSource {
     const { isScanned, deferred = [] } = this.place ?? {};
     if (isScanned) return { ids: deferred.slice(0, CONTROL_CHUNK).map(({ id }) => id) };
-    const after = this.place?.after ?? this.#request.query.batchId ?? FIRST_ID;
-    const { ids } = this.#request.query;
-    if (!ids) return { after };
-    const left = [...new Set(ids.filter(isUuid).map((id) => id.toLowerCase()))]
-      .filter((id) => id > after)
-      .sort();
-    const chunk = left.slice(0, CONTROL_CHUNK);
-    const next = left.length > CONTROL_CHUNK ? chunk.at(-1) : undefined;
-    return { ids: chunk, next };
+    return sourceOf(this.#request.query, this.place?.after);
   }
 
   async #begin(source: ControlSource): Promise<FirstAttempt> {
@@ -471,6 +467,19 @@ export class BulkStep {
     this.#changed.push(...acted.changed);
     return acted;
   }
+}
+
+/** Says how to find the chunk of matching jobs that follows the id `cursor`, or the first chunk. */
+export function sourceOf(query: JobQuery, cursor: string | undefined): ControlSource {
+  const after = cursor ?? query.batchId ?? FIRST_ID;
+  const { ids } = query;
+  if (!ids) return { after };
+  const left = [...new Set(ids.filter(isUuid).map((id) => id.toLowerCase()))]
+    .filter((id) => id > after)
+    .sort();
+  const chunk = left.slice(0, CONTROL_CHUNK);
+  const next = left.length > CONTROL_CHUNK ? chunk.at(-1) : undefined;
+  return { ids: chunk, next };
 }
 
 /** True if the error is a lock timeout or a rollback, such as after a deadlock. The statement then changed nothing. */

@@ -5,6 +5,7 @@
 import { jsonText } from '../../../jobs/json-writer.js';
 import type { ClaimRef } from '../../../store/exchange.js';
 import type { NodeRef } from '../../../store/membership.js';
+import { discardedKey } from '../migrations/0018-discard.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { isRolledBack } from '../steps/records.js';
@@ -39,12 +40,14 @@ const ownJobs = (schema: string): string => `
 const selectLost: MakeStatement = (schema) => {
   const given = (field: string, columns: string): string =>
     `json_to_recordset($3::json -> '${field}') as w (${columns})`;
+  const wasDiscarded = (id: string): string =>
+    `exists (select from ${schema}.discarded_job x where x.key = ${discardedKey(id)})`;
   const isMissing = (id: string): string =>
     `not exists (select from ${schema}.job j where j.id = ${id}) and not exists (select from ${schema}.job_history h where h.id = ${id})
-     and not exists (select from ${schema}.dead_letter d where d.id = ${id})`;
+     and not exists (select from ${schema}.dead_letter d where d.id = ${id}) and not ${wasDiscarded(id)}`;
   const hasEnded = `(exists (select from ${schema}.execution e where e.job_id = w.id and e.claim_seq = w."claimSeq")
      or exists (select from ${schema}.job_history h where h.id = w.id and h.claim_seq = w."claimSeq")
-     or exists (select from ${schema}.dead_letter d where d.id = w.id and d.claim_seq = w."claimSeq"))`;
+     or exists (select from ${schema}.dead_letter d where d.id = w.id and d.claim_seq = w."claimSeq") or ${wasDiscarded('w.id')})`;
   const claim = 'id uuid, "claimSeq" bigint';
   const isOwn = `(w.id, w."claimSeq") in (select id, claim_seq from own)`;
   return {

@@ -24,11 +24,19 @@ select * from json_to_recordset($1::json) as l ("jobId" uuid, "claimSeq" bigint,
  * Deletes the oldest log lines of the jobs `$1`, so that each job keeps at most `$2` lines and `$3` bytes. The CTE
  * `edge` finds the oldest line that is kept. That line's `gap` column, which counts the lines dropped before it, grows
  * by the number of deleted lines.
+ *
+ * All lines of a job are deleted if the job no longer exists. The last lines of a job are saved after its end, and a
+ * discard may have come first.
  */
 const trimLines: MakeStatement = (schema) => ({
   text: `
-with edge as materialized (
-  select a.id, e.* from unnest($1::uuid[]) as a (id), lateral (
+with given as materialized (
+  select a.id, coalesce(${['job', 'dead_letter', 'job_history'].map((jobs) => `(select true from ${schema}.${jobs} j where j.id = a.id limit 1)`).join(', ')}, false) as is_stored
+    from unnest($1::uuid[]) as a (id)
+),
+orphaned as (delete from ${schema}.job_log where job_id = any (array(select id from given where not is_stored))),
+edge as materialized (
+  select a.id, e.* from (select id from given where is_stored) a, lateral (
     select claim_seq, number from (
       select claim_seq, number, row_number() over newest as lines, sum(octet_length(message)) over newest as bytes
         from ${schema}.job_log where job_id = a.id

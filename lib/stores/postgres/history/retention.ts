@@ -9,6 +9,7 @@ import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep.js';
 import { faultKindOf, mayBeOneRow } from '../../../store/store-fault.js';
+import { DISCARD_NOTE_MS } from '../../../store/watched-jobs.js';
 import { PatientClient } from '../connections/patient-client.js';
 import { batchOf } from '../migrations/0011-steps.js';
 import type { PostgresSession } from '../session.js';
@@ -139,6 +140,9 @@ export class Retention {
       }),
     );
     await round.step('notices', () => session.service(deleteOldNotices, [session.offsetMs, NOTICE_AGE_MS]));
+    await round.step('notes of discarded jobs', () =>
+      session.service(deleteOldDiscardNotes, [session.offsetMs, DISCARD_NOTE_MS]),
+    );
     await round.step('dead letters', () => this.#expireDeadLetters(request.deadLetterMs, round));
     await round.step('old days', () => this.#dropOldDays(request, round));
     await round.step('payloads without a job', async () => {
@@ -480,6 +484,11 @@ select count(*)::int as deleted from gone`,
  */
 const deleteOldNotices: MakeStatement = (schema) => ({
   text: `delete from ${schema}.notice where created_at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond'`,
+});
+
+/** Deletes the notes of discarded jobs that are older than `$2` milliseconds. `$1` is the clock offset. */
+const deleteOldDiscardNotes: MakeStatement = (schema) => ({
+  text: `delete from ${schema}.discarded_job where at < ${storeClock('$1')} - $2::float8 * interval '1 millisecond'`,
 });
 
 /**

@@ -16,6 +16,7 @@ import {
 } from '../../../store/watched-jobs.js';
 import type { ShownAttributes } from '../../../jobs/job-attributes.js';
 import { ATTRIBUTE_COLUMNS, SHOWN } from '../job-columns.js';
+import { discardedKey } from '../migrations/0018-discard.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, type Row, estimatedBytes } from '../sql.js';
 import { askedAt, liveStatus, viewStatus } from './live-status.js';
@@ -237,17 +238,26 @@ export const selectEnded: MakeStatement = (schema) => ({ text: endedText(schema,
  *
  * `$5` has the change marker (`mark`) that the caller last saw for each job. A marker consists of the job's status and
  * the id of the transaction that wrote its row. The status is included because it can change without a write, as time
- * passes. `offset 0` makes the planner look up one id at a time.
+ * passes. The ids of the job's open batches are included too. Only a job that can be undone can have an open batch, so
+ * other jobs skip that lookup. `offset 0` makes the planner look up one id at a time.
  */
 const selectWatched: MakeStatement = (schema) => ({
   text: `${endedText(schema, 'progress')}
 union all
 select a.id::text, 'live', to_json(l)::text from unnest($4::uuid[], $5::text[]) as a (id, mark), lateral (
   select j.id, j.name, s.status, j.progress, j.failures,
-         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, j.xmin::text || s.status as mark
-    from ${schema}.job j, lateral (select ${liveStatus('j', askedAt('$6'))} as status) s
-   where j.id = a.id and j.xmin::text || s.status is distinct from a.mark offset 0
+         left(j.last_error, ${ERROR_HEAD_LENGTH}) as error, concat(j.xmin, s.status, s.batches) as mark, s.batches as "openBatchIds"
+    from ${schema}.job j, lateral (
+      select ${liveStatus('j', askedAt('$6'))} as status, case when j.undo is not null then (
+        select array_agg(b.id order by b.id) from ${schema}.batch b where b.parent_id = j.id and b.ended_at is null) end as batches offset 0) s
+   where j.id = a.id and concat(j.xmin, s.status, s.batches) is distinct from a.mark offset 0
 ) l`,
+});
+
+/** Selects those of the jobs `$1` that were recently discarded. */
+const selectDiscarded: MakeStatement = (schema) => ({
+  text: `select a.id::text as id from unnest($1::uuid[]) as a (id)
+          where (select true from ${schema}.discarded_job x where x.key = ${discardedKey('a.id')})`,
 });
 
 /** The upper time bound for a search that has no latest end time. */
@@ -277,8 +287,12 @@ export async function watchedJobs(
     [...marks.values()].map((mark) => mark ?? ''),
     session.offsetMs,
   ]);
+  const answer = decodeEnded(rows.filter(({ lack }) => lack !== 'live'));
+  const missing = everywhere ? answer.absent.filter((id) => marks.has(id)) : [];
+  const discarded = missing.length > 0 ? await session.app(selectDiscarded, [missing]) : [];
   return {
-    ...decodeEnded(rows.filter(({ lack }) => lack !== 'live')),
+    ...answer,
+    ...(discarded.length > 0 && { discarded: discarded.map(({ id }) => id as string) }),
     live: rows.filter(({ lack }) => lack === 'live').map(decodeLiveJob),
   };
 }
@@ -290,7 +304,12 @@ function endedParameters(session: PostgresSession, ids: readonly string[], every
 
 function decodeLiveJob({ row }: Row): LiveJob {
   const job = JSON.parse(row as string) as LiveJob;
-  return { ...job, progress: optional(job.progress), error: optional(job.error) };
+  return {
+    ...job,
+    progress: optional(job.progress),
+    error: optional(job.error),
+    openBatchIds: optional(job.openBatchIds),
+  };
 }
 
 function decodeEnded(rows: readonly Row[]): EndedAnswer {

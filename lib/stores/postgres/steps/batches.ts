@@ -197,7 +197,7 @@ export async function batchState(session: PostgresSession, id: string): Promise<
 }
 
 /**
- * Selects the state and job counts of the batch `$1`. All counts come from one snapshot, so each job is counted exactly
+ * Selects the state and job counts of the batches `$1`. All counts come from one snapshot, so each job is counted exactly
  * once.
  */
 const selectProgress: MakeStatement = (schema) => ({
@@ -205,16 +205,26 @@ const selectProgress: MakeStatement = (schema) => ({
 select ${STATE} as state, (case when b.ended_at is null then ${countOf(schema, 'job')} else 0 end)::text as live,
        coalesce(b.failed, ${countOf(schema, 'dead_letter')})::text as failed,
        coalesce(b.canceled, ${countOf(schema, 'batch_canceled', 'job_id')})::text as canceled
-  from ${schema}.batch b where b.id = $1::uuid`,
+  from ${schema}.batch b where b.id = any ($1::uuid[])`,
 });
 
 export async function batchProgress(
   session: PostgresSession,
   id: string,
 ): Promise<BatchProgress | undefined> {
-  const [row] = isUuid(id) ? await session.app(selectProgress, [id]) : [];
-  if (!row) return undefined;
-  const { name, status, parentId, sent: total } = decodeState(row);
+  const [progress] = isUuid(id) ? await progressOfBatches(session, [id]) : [];
+  return progress;
+}
+
+export async function progressOfBatches(
+  session: PostgresSession,
+  ids: readonly string[],
+): Promise<BatchProgress[]> {
+  return (await session.app(selectProgress, [[...ids]])).map(decodeProgress);
+}
+
+function decodeProgress(row: Row): BatchProgress {
+  const { id, name, status, parentId, sent: total } = decodeState(row);
   const [live, failed, canceled] = [Number(row['live']), Number(row['failed']), Number(row['canceled'])];
   return {
     id,

@@ -1,0 +1,35 @@
+/** Helps `JobScheduler` to read jobs: pages through the matches of `findAll`, and completes the records of `steps`. */
+import type { StepInfo } from '../jobs/steps.js';
+import type { JobQuery } from '../store/job-control.js';
+import type { JobRecords } from '../store/job-records.js';
+import { NOTES } from '../store/step-store.js';
+import { defined } from '../support/collections/defined.js';
+import { type JobInfo, jobInfo } from './job-info.js';
+
+/** The page size of `findAll`. Pages are small, because every job is loaded with its payload. */
+const FIND_ALL_PAGE_SIZE = 100;
+
+/**
+ * Yields all matching jobs, page by page. Paging goes by job id, so a job that ends meanwhile is not skipped or
+ * repeated.
+ */
+export async function* iterateJobs(
+  store: Pick<JobRecords, 'find'>,
+  query: JobQuery,
+): AsyncGenerator<JobInfo, undefined> {
+  let before: string | undefined;
+  for (;;) {
+    const { jobs, more } = await store.find(query, defined({ limit: FIND_ALL_PAGE_SIZE, before }));
+    for (const job of jobs) yield jobInfo(job);
+    if (!more) return undefined;
+    before = jobs.at(-1)?.id;
+  }
+}
+
+/** Sets `undone` on the steps whose compensation has succeeded. Each compensation is stored as a separate record. */
+export function markUndone(records: readonly StepInfo[]): StepInfo[] {
+  const succeeded = new Set(records.filter(({ state }) => state === 'succeeded').map(({ name }) => name));
+  return records.map((record) =>
+    succeeded.has(`${NOTES.undo} ${record.name}`) ? { ...record, undone: true } : record,
+  );
+}
