@@ -13,6 +13,7 @@ import type { Backoff } from './backoff.js';
 import { definitionRefusal, FAILURE_SUFFIX, makeDefinition } from './define-job.js';
 import type { RegisteredHandler } from './handler-registry.js';
 import type { JobContext, JobDefinition } from './job-definition.js';
+import { ownMetadata } from './job-extras.js';
 import { decodePayload } from './payload-codec.js';
 import { type JobPriority, priorityOf, type PriorityRank } from './priority.js';
 import type { WithRetry } from './retry-option.js';
@@ -201,7 +202,7 @@ function failureOf({ payload, error, job }: StoredFailure): JobFailure {
       failedAt: new Date(job.failedAt),
       businessKey: job.businessKey ?? undefined,
       tags: job.tags ?? [],
-      metadata: job.metadata ?? undefined,
+      metadata: ownMetadata(job.metadata) ?? undefined,
     },
   };
 }

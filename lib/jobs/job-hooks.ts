@@ -40,8 +40,10 @@ export type JobErrorHook = (error: Error, ctx: JobContext, attempt: FailedAttemp
 
 /** Describes the attempt whose error `onError` receives. */
 export interface FailedAttempt {
-  /** False if this was the last attempt of the job, or of the step. */
+  /** False if this was the last attempt of the job, the step or the compensation. */
   readonly willRetry: boolean;
   /** The name of the step that failed, or whose compensation failed. `undefined` if the job itself failed. */
   readonly step: string | undefined;
+  /** True if the error is from the compensation of `step`. */
+  readonly isCompensation: boolean;
 }

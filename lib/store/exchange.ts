@@ -54,12 +54,18 @@ export interface Settlement {
   /**
    * Adds detail to the outcome of a job with steps:
    * - `waits` (outcome `snoozed`): the job is suspended until a signal, timer or batch that it waits for may be ready.
-   * - `canceled` (outcome `failed`): the job's compensations have all run, and the job ends as canceled.
+   * - `canceled` (outcome `failed`): the job's compensations have all run, and the job ends as canceled. `error`, if
+   *   set, is saved as the job's error.
    * - `final` (outcome `failed`): the job fails, and no compensations run.
    *
    * In every other case, a `failed` job that has compensations stays live so that they can run.
    */
   readonly steps?: 'waits' | 'canceled' | 'final';
+  /**
+   * Set together with `steps: 'canceled'` if the handler called `ctx.cancel`, with or without steps. No compensation has
+   * run yet, so a job that has compensations stays live, as after a cancel from outside. `error` holds the reason.
+   */
+  readonly byHandler?: true;
   /**
    * True if the execution saved a step, which reset the job's counts of failures and crashes. The worker only needs
    * this field for the events that it emits, so a store ignores it.
@@ -249,6 +255,8 @@ export interface ClaimedJob extends JobAttributes {
   /** The payload, parsed from JSON. */
   readonly payload: unknown;
   readonly scheduledAt: Date;
+  /** When the job was first due. Only set once a retry, a snooze or a crash has moved `scheduledAt`. */
+  readonly firstDueAt?: Date | undefined;
   /**
    * `scheduledAt` in the database's own text format. The worker uses it to decide where later claims start to search
    * (`floors`).
@@ -276,6 +284,8 @@ export interface ClaimedJob extends JobAttributes {
   readonly outageMs?: number | undefined;
   /** The permits of concurrency and rate limits that the job was given. The job keeps them until this claim ends. */
   readonly turns?: readonly Turn[] | undefined;
+  /** True if the job is the trial of an open circuit breaker. */
+  readonly isTrial?: boolean | undefined;
   readonly limitKey?: string | undefined;
 }
 

@@ -9,9 +9,11 @@ import { isUuid } from '../../support/input/values.js';
 import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
 import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
+import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
 import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
+import { withCancelReason } from './step-reasons.js';
 import { firstLine } from '../../store/findings/words.js';
 
 const SEVERITIES = ['critical', 'warning', 'info'];
@@ -33,7 +35,8 @@ const NOT_EXAMINABLE: FindingDraft = {
 export async function explain(store: ReasonStore, id: string): Promise<Explanation> {
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
   if (!facts) return { id, ...withMend(NOT_FOUND) };
-  return defined({ id: facts.job.id, status: facts.job.status, ...withMend(reasonFor(facts)) });
+  const because = withExpiry(withCancelReason(reasonFor(facts), facts), facts);
+  return defined({ id: facts.job.id, status: facts.job.status, ...withMend(because) });
 }
 
 /**

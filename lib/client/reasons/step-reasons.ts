@@ -3,6 +3,7 @@
  * Called by reasons.ts. A job may wait for any length of time, so this file reports no problems to `diagnose`.
  */
 import { counted } from '../../errors/wording.js';
+import { cancelReasonOf } from '../../jobs/cancel-reason.js';
 import { isoText } from '../../jobs/json-writer.js';
 import { SIGNAL_RETENTION_MS } from '../../jobs/steps.js';
 import type { StepWait } from '../../store/job-control.js';
@@ -154,6 +155,17 @@ export function beingUndone({ job, steps, now }: JobFacts, meanwhile: Because): 
     error,
     since,
     meanwhile: meanwhile.reason,
+  };
+}
+
+/** Adds the reason of `ctx.cancel` to the explanation of a job that was canceled, or is being undone after that. */
+export function withCancelReason(because: Because, { job }: JobFacts): Because {
+  const error = cancelReasonOf(job.error);
+  if (error === undefined || (because.reason !== 'canceled' && because.reason !== 'undoing')) return because;
+  return {
+    ...because,
+    sentence: `${because.sentence} Its handler called ctx.cancel${errorSuffix({ error })}.`,
+    error,
   };
 }
 

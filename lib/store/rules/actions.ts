@@ -54,7 +54,7 @@ export function afterAction(
     case 'reschedule':
       return { state: { ...job, scheduledAt: dueAt(action, now) } };
     case 'redrive': {
-      const fresh = { scheduledAt: now, endedAt: undefined, failures: 0, crashes: 0 };
+      const fresh = { scheduledAt: now, firstDueAt: undefined, endedAt: undefined, failures: 0, crashes: 0 };
       return { state: { ...released(job), ...fresh, claimSeq: job.claimSeq + 1 } };
     }
   }

@@ -93,6 +93,7 @@ export function claimedJobOf(job: EnqueuedJob, state: JobState, now: Date): Clai
     claimSeq: String(state.claimSeq),
     payload: parsed(job.payload),
     scheduledAt: new Date(state.scheduledAt),
+    ...(state.firstDueAt && { firstDueAt: new Date(state.firstDueAt) }),
     place: state.scheduledAt.toISOString(),
     createdAt: new Date(job.createdAt),
     begun: state.begunAt !== undefined,

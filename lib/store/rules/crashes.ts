@@ -2,7 +2,8 @@
  * Decides what happens to a running job whose node has stopped. The memory store calls this rule during a rescue.
  * PostgreSQL has the same rule as SQL in `cluster/rescue.ts`, and the error texts here must match that SQL exactly.
  */
-import { dueAt, ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
+import { ended, executionOf, type JobChange, type JobState, released, undoing } from './job-state.js';
+import { postponed } from './outcomes.js';
 
 const MAX_REDELIVERY_DELAY_MS = 60_000;
 
@@ -27,8 +28,8 @@ export function afterCrash(job: JobState, maxCrashRedeliveries: number, now: Dat
     // After the first crash, the job keeps its due time. After the second it waits 1 s, and each further crash doubles
     // the delay.
     const delayMs = Math.min(MAX_REDELIVERY_DELAY_MS, 1_000 * 2 ** (crashes - 2));
-    const scheduledAt = crashes === 1 ? job.scheduledAt : dueAt({ delayMs }, now);
-    return { state: { ...released(fenced), crashes, scheduledAt, error: stopped, waits: false }, execution };
+    const due = postponed(job, crashes === 1 ? undefined : delayMs, now);
+    return { state: { ...released(fenced), crashes, ...due, error: stopped, waits: false }, execution };
   }
   const overBudget = `${stopped}; crash ${crashes}, the budget is ${maxCrashRedeliveries} redeliveries`;
   const error = job.undo === 'begun' ? `undo failed: ${overBudget}` : overBudget;

@@ -43,15 +43,20 @@ export function afterOutcome(
     const state = { ...released(job), scheduledAt, waits: true, woken: false, outageSince: undefined };
     return { state, execution: executionOf(job, 'waited', now) };
   }
-  if (steps === 'canceled') {
-    const state = { ...ended(job, 'canceled', now), error: undefined };
-    return { state, execution: executionOf(job, 'undone', now) };
-  }
+  if (steps === 'canceled') return afterCancel(job, settlement, now);
   if (outcome === 'succeeded') {
     const state = { ...ended(job, outcome, now), result, error: undefined };
     return { state, execution: executionOf(job, outcome, now) };
   }
   return outcome === 'failed' ? afterFailure(job, settlement, now) : afterRequeue(job, settlement, now);
+}
+
+/** Handles `ctx.cancel`, and the end of the compensations of a canceled job. */
+function afterCancel(job: JobState, { byHandler, error }: Settlement, now: Date): JobChange {
+  const execution = byHandler ? executionOf(job, 'canceled', now, error) : executionOf(job, 'undone', now);
+  if (byHandler && job.undo === 'owed')
+    return { state: { ...undoing(job), error, waits: false }, execution, undoCause: '{"canceled":true}' };
+  return { state: { ...ended(job, 'canceled', now), error }, execution };
 }
 
 function afterFailure(job: JobState, { steps, error: given = '' }: Settlement, now: Date): JobChange {
@@ -74,7 +79,7 @@ function afterRequeue(job: JobState, { outcome, error, delayMs, outage }: Settle
   const outageSoFar = outage || outcome === 'released' ? job.outageSince : undefined;
   const state = {
     ...released(job),
-    scheduledAt: delayMs === undefined ? job.scheduledAt : dueAt({ delayMs }, now),
+    ...postponed(job, delayMs, now),
     failures: job.failures + (outcome === 'retried' ? 1 : 0),
     // The handler of a released job may still be running, so raise `claimSeq` to reject its later writes.
     claimSeq: job.claimSeq + (outcome === 'released' ? 1 : 0),
@@ -85,6 +90,16 @@ function afterRequeue(job: JobState, { outcome, error, delayMs, outage }: Settle
   return { state, execution: job.begunAt && executionOf(job, outcome, now, error) };
 }
 
+/** Returns the due times of a job that runs again after `delayMs`. Without a delay, the job keeps its due time. */
+export function postponed(
+  job: JobState,
+  delayMs: number | undefined,
+  now: Date,
+): Pick<JobState, 'scheduledAt' | 'firstDueAt'> {
+  if (delayMs === undefined) return { scheduledAt: job.scheduledAt };
+  return { scheduledAt: dueAt({ delayMs }, now), firstDueAt: job.firstDueAt ?? job.scheduledAt };
+}
+
 /**
  * True if the handler may have kept running after this execution was closed, so that a late outcome can be added to the
  * execution.
@@ -93,7 +108,7 @@ export function acceptsLateOutcome({ outcome }: Execution): boolean {
   return ['crashed', 'released', 'canceled', 'retried', 'failed'].includes(outcome);
 }
 
-/** True if the execution was closed by its own worker's outcome, and not by a rescue or a cancel. */
-export function wasSettled({ outcome, beganAt }: Execution): boolean {
-  return outcome !== 'crashed' && outcome !== 'canceled' && beganAt !== undefined;
+/** True if the execution was closed by its own worker's outcome, and not by a rescue or a cancel from outside. */
+export function wasSettled({ outcome, error, beganAt }: Execution): boolean {
+  return outcome !== 'crashed' && (outcome !== 'canceled' || error !== undefined) && beganAt !== undefined;
 }

@@ -10,9 +10,15 @@ import type { LoggerService } from '@nestjs/common';
 import type { AppTransaction } from '../../store/transactions.js';
 import type { AnyTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
-import { InvalidSnoozeError, NodeRunError, NoEntityManagerError } from '../../errors/execution-errors.js';
+import {
+  InvalidSnoozeError,
+  NodeRunError,
+  NoEntityManagerError,
+  RatchetAbort,
+} from '../../errors/execution-errors.js';
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
+import { defined } from '../../support/collections/defined.js';
 import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/values.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import { jobStorage } from '../../jobs/current-job.js';
@@ -24,7 +30,8 @@ import {
   type RecurringContext,
   type TransactionalJobContext,
 } from '../../jobs/job-definition.js';
-import type { JobLimit, LimitDefinition } from '../../jobs/limits.js';
+import { extrasOf, ownMetadata } from '../../jobs/job-extras.js';
+import { isInternalLimit, type JobLimit, type LimitDefinition } from '../../jobs/limits.js';
 import { type CleanJson, encodeProgress } from '../../jobs/payload-codec.js';
 import { type JobPriority, priorityOf } from '../../jobs/priority.js';
 import { type Recurrence, recurrenceOf } from '../../jobs/recurrence.js';
@@ -36,11 +43,18 @@ import type { ClaimedJob } from '../../store/exchange.js';
 import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
 import type { JobSteps, WaitResult } from '../steps/job-steps.js';
 import type { StepsContext, StepScope } from '../steps/step.js';
-import { readBranches, readCleanup, readSignalBranches, readTimer } from '../steps/step-arguments.js';
+import {
+  readBranches,
+  readCancelReason,
+  readCleanup,
+  readSignalBranches,
+  readTimer,
+} from '../steps/step-arguments.js';
 import { Cleanups } from './cleanups.js';
 import { guardListeners } from './guarded-signal.js';
 import { HandlerChildren } from './handler-children.js';
 import { type HoldFallback, readHold } from './hold-arguments.js';
+import type { ExecutionHooks } from './hooks.js';
 import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
@@ -71,6 +85,13 @@ interface StepsOwner extends HoldFallback {
    * is undefined until the handler calls its first step.
    */
   readonly steps: JobSteps | undefined;
+  readonly hooks: ExecutionHooks | undefined;
+  /** True if the job shares the call of its handler with other jobs. */
+  readonly isInChunk: boolean;
+  /** True once the handler has called `ctx.cancel`. */
+  readonly isCanceled: boolean;
+  /** Cancels the job. Returns the error that stops the handler, or undefined if the handler must continue. */
+  cancel(reason: string): Error | undefined;
 }
 
 /**
@@ -116,6 +137,7 @@ export class ExecutionContext
    * schedule.
    */
   #recurrence: Recurrence | null | undefined;
+  #metadata: unknown;
   #controller: AbortController | undefined;
   #abortReason: Error | undefined;
   #logger: JobLogger | undefined;
@@ -168,7 +190,7 @@ export class ExecutionContext
     return this.#job.tags;
   }
   override get metadata(): unknown {
-    return this.#job.metadata;
+    return (this.#metadata ??= ownMetadata(this.#job.metadata));
   }
   override get businessKey(): string | undefined {
     return this.#job.businessKey;
@@ -244,7 +266,7 @@ export class ExecutionContext
   }
 
   override limit(limit: string | LimitDefinition): JobLimit {
-    const { turns = [] } = this.#job;
+    const turns = (this.#job.turns ?? []).filter((permit) => !isInternalLimit(permit.limit));
     const name = (limit as Partial<LimitDefinition> | undefined)?.name ?? (limit as string);
     const turn = turns.find((permit) => permit.limit === name);
     if (!turn)
@@ -324,9 +346,18 @@ export class ExecutionContext
   }
 
   override defer(cleanup: unknown): void {
+    const given = readCleanup(cleanup);
+    const { hooks } = this.#owner;
+    const isInTransaction = hooks && this.parent().transaction !== undefined;
     const isFirst = !this.#cleanups;
-    (this.#cleanups ??= new Cleanups(this.#log)).add(readCleanup(cleanup));
+    (this.#cleanups ??= new Cleanups(this.#log)).add(isInTransaction ? hooks.afterTransaction(given) : given);
     if (isFirst && this.#hasEnded) void this.#cleanups.run();
+  }
+
+  override cancel(reason: unknown): never {
+    const stop = this.#owner.cancel(readCancelReason(reason));
+    if (stop) throw stop;
+    return undefined as never;
   }
 
   /**
@@ -345,8 +376,10 @@ export class ExecutionContext
   }
 
   async runInStep<T>(step: StepScope, work: () => T): Promise<Awaited<T>> {
+    const hooks = step.transaction === undefined ? undefined : this.#owner.hooks;
+    const call = hooks ? () => hooks.aroundStep(step.transaction, work) : work;
     try {
-      return await jobStorage.run({ job: this, step }, work);
+      return await jobStorage.run({ job: this, step }, call);
     } finally {
       step.isOver = true;
     }
@@ -386,7 +419,9 @@ export class ExecutionContext
    * returns undefined, because that step may still use both methods.
    */
   #stopReason(): Error | undefined {
-    const reason = this.#owner.steps?.stopReason;
+    const { steps, isCanceled } = this.#owner;
+    const reason =
+      steps?.stopReason ?? (isCanceled ? new RatchetAbort('canceled', this.name, this.jobId) : undefined);
     return reason && this.currentStep()?.isOver !== false ? reason : undefined;
   }
 
@@ -406,7 +441,9 @@ export class ExecutionContext
    */
   protected parent(): ParentClaim {
     const transaction = this.currentStep()?.transaction;
-    const claim = { id: this.jobId, claimSeq: this.claimSeq };
+    const stored = extrasOf(this.#job.metadata);
+    const extras = this.#owner.isInChunk ? { ...stored, isInChunk: true as const } : stored;
+    const claim = { id: this.jobId, claimSeq: this.claimSeq, ...defined({ extras }) };
     return transaction ? { ...claim, transaction } : claim;
   }
 
@@ -475,6 +512,10 @@ export class TransactionalExecutionContext extends ExecutionContext implements T
 export class NodeRunContext extends ExecutionContext {
   override snooze(): void {
     throw new NodeRunError('snooze', this.scheduleId, 'return, and wait for the next run');
+  }
+
+  override cancel(): never {
+    throw new NodeRunError('cancel', this.scheduleId, 'return, and wait for the next run');
   }
 
   override enqueue<Result>(): Promise<JobHandle<Result>> {

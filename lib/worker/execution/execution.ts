@@ -10,85 +10,40 @@ import {
   RatchetAbort,
 } from '../../errors/execution-errors.js';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
-import { makeDefinition } from '../../jobs/define-job.js';
-import type { ChildIntake, HandlerRegistry, RegisteredHandler } from '../../jobs/handler-registry.js';
+import { hasRealLimit } from '../../jobs/features.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import { extrasOf } from '../../jobs/job-extras.js';
 import { decodePayload } from '../../jobs/payload-codec.js';
-import type { RetryPolicy } from '../../jobs/retry-policy.js';
 import { HASHED_KEYS_MARK, MAX_STEPS_VERSION, payloadVersion } from '../../jobs/steps.js';
-import { redactedMessage } from '../../support/logging/redact-error.js';
-import type { EngineEvents } from '../../events/engine-events.js';
 import type { ExecutionTrace } from '../../events/instrumentation.js';
-import type { ClaimedJob, ProgressReport, Settlement } from '../../store/exchange.js';
+import type { ClaimedJob, Settlement } from '../../store/exchange.js';
 import type { LateOutcome } from '../../store/job-queue.js';
-import { isOutage } from '../../store/store-fault.js';
-import { Alarm, type Clock, inOwnContext } from '../../support/timing/clock.js';
+import { Alarm, inOwnContext } from '../../support/timing/clock.js';
+import type { BreakerWatch } from '../breakers.js';
 import { JobSteps } from '../steps/job-steps.js';
-import type { NodeSteps } from '../steps/node-steps.js';
 import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
-import { NodeStopping } from '../store-retries.js';
 import {
   ExecutionContext,
   ExecutionProgress,
-  type HoldLimit,
   NodeRunContext,
   runInJob,
   TransactionalExecutionContext,
 } from './context.js';
-import type { SettlementWithin } from '../../store/transactions.js';
-import type { HandlerTransaction } from './handler-transaction.js';
-import type { StepTransactionSource } from './handler-transactions.js';
-import type { KeptLog, LogKeeper } from './log-keeper.js';
-import { ExecutionLog, type ExecutionSettings, outcomeOf, SettlementMaker } from './outcome.js';
-import { type Affected, Setbacks } from './setbacks.js';
+import type { ExecutorParts, ListenerOf } from './executor-parts.js';
+import { ExecutionHooks } from './hooks.js';
 import { HungHandlerWatch } from './hung-handler-watch.js';
+import type { KeptLog } from './log-keeper.js';
+import { ExecutionLog, outcomeOf, SettlementMaker } from './outcome.js';
+import { type Affected, Setbacks } from './setbacks.js';
+import { expiryOf, warnOfUnusedContext } from './stored-extras.js';
+import { TransactionalRun } from './transactional-run.js';
+import { missingHandler, whyNoSteps } from './unrunnable.js';
 
-const NOT_IN_TRANSACTION =
-  'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +
-  'Remove the option transactional from @Job, and set it on the steps instead.';
+export type { ExecutorParts };
+export type ExecutionListener = ListenerOf<Execution>;
 
 /** The fraction of the timeout after which a warning is logged. */
 const SOFT_LIMIT = 0.8;
-/** The time for which a job is snoozed if this node has no handler for it. Afterwards any node can claim the job. */
-const NO_HANDLER_DELAY_MS = 30_000;
-
-export interface ExecutorParts {
-  readonly settings: ExecutionSettings;
-  readonly handlers: Pick<HandlerRegistry, 'find'>;
-  readonly retryPolicy: RetryPolicy;
-  readonly clock: Clock;
-  readonly children: ChildIntake;
-  readonly nodeId: string;
-  readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
-  readonly events: EngineEvents;
-  /**
-   * True if the store can track how long a job has been waiting for an unavailable service. Only then may an error with
-   * `retryAfter` snooze the job.
-   */
-  readonly outages?: boolean;
-  /** Undefined if the store does not support steps. */
-  readonly steps?: NodeSteps | undefined;
-  /** Implements `ctx.limit().hold()`. */
-  readonly holdLimit: HoldLimit;
-  readonly transactions: StepTransactionSource;
-}
-
-/** The callbacks through which an execution reports to the code that started it. They must not throw. */
-export interface ExecutionListener {
-  /** Reports the job's progress, at most once a second. The last value is also stored with the job's outcome. */
-  progressed(report: ProgressReport): void;
-  /** Called when a transactional handler has received its transaction and has been invoked. */
-  began?(execution: Execution): void;
-  /**
-   * Delivers the outcome to record (the settlement) as soon as the handler ends or times out. Never called if the
-   * execution was aborted first.
-   */
-  decided(execution: Execution, settlement: Settlement): void;
-  /**
-   * Called when the handler has ended, perhaps long after a timeout. `late` is the handler's result or error, if it
-   * came too late to become the job's outcome.
-   */
-  ended(execution: Execution, late: LateOutcome | undefined): void;
-}
 
 /** An execution that reports through promises instead of a listener. The promises never reject. */
 export type RunningExecution = Execution & {
@@ -126,23 +81,32 @@ export class Executor {
     return this.#parts.hungHandlers;
   }
 
-  /** Creates an execution without starting it, so that the caller can register it before calling `run()`. */
-  prepare(job: ClaimedJob, listener: ExecutionListener): Execution {
+  /**
+   * Creates an execution without starting it, so that the caller can register it before calling `run()`.
+   *
+   * @param standIn - The handler through which the job takes part in the call for its chunk.
+   */
+  prepare(job: ClaimedJob, listener: ExecutionListener, standIn?: RegisteredHandler): Execution {
     this.#started.add(job.name);
-    const handler = this.#parts.handlers.find(job.name) ?? missingHandler(job);
+    const handler = standIn ?? this.#parts.handlers.find(job.name) ?? missingHandler(job);
     return new Execution(this.#parts, job, handler, listener);
   }
 
   /** Starts an execution that reports through promises. This suits callers that run few jobs and want to await them. */
-  start(job: ClaimedJob, progressed: ExecutionListener['progressed'] = () => {}): RunningExecution {
+  start(
+    job: ClaimedJob,
+    progressed: ExecutionListener['progressed'] = () => {},
+    standIn?: RegisteredHandler,
+    bufferedMs = 0,
+  ): RunningExecution {
     const listener: ExecutionListener = { progressed, decided: () => {}, ended: () => {} };
-    const execution = Object.assign(this.prepare(job, listener), {
+    const execution = Object.assign(this.prepare(job, listener, standIn), {
       settlement: new Promise<Settlement>(
         (resolve) => (listener.decided = (_, settlement) => resolve(settlement)),
       ),
       ended: new Promise<LateOutcome | undefined>((resolve) => (listener.ended = (_, late) => resolve(late))),
     });
-    execution.run();
+    execution.run(bufferedMs);
     return execution;
   }
 
@@ -152,22 +116,6 @@ export class Executor {
     this.#started.clear();
     return names;
   }
-}
-
-/**
- * Returns a substitute handler that snoozes the job. A node claims only jobs that it has a handler for, so this should
- * not happen. Snoozing uses no retry, and keeps the job from being claimed in a tight loop.
- */
-function missingHandler(job: ClaimedJob): RegisteredHandler {
-  new ExecutionLog(job).warn(
-    `This node has no handler for the job. The job can be claimed again in ${NO_HANDLER_DELAY_MS / 1_000} s. ` +
-      'This does not use a retry.',
-  );
-  return {
-    definition: makeDefinition('missing', {}),
-    owner: 'no handler',
-    invoke: (_, context) => Promise.resolve(context.snooze(NO_HANDLER_DELAY_MS)),
-  };
 }
 
 type ExecutionParts = ExecutorParts & {
@@ -185,14 +133,6 @@ type ExecutionParts = ExecutorParts & {
  * - `cut`: the execution was aborted or released before it was settled, and will record nothing.
  *
  * A handler that ends after the `open` state produces a late outcome. The slot is not free until the handler ends.
- *
- * A transactional handler records its success as the last write of its own transaction. While that write may be in
- * flight (`commit` is `pending`), the execution cannot be aborted, and the lock on the job decides the outcome. Until
- * then the handler counts as running, because the statements and child jobs that it started are still awaited.
- *
- * After a failure, the transaction is rolled back first, and the job is then settled as usual. After an abort or
- * timeout it is rolled back immediately, even if the handler still runs, so that its locks cannot block the next
- * execution.
  */
 export class Execution {
   /** The time at which the execution was created, on the monotonic clock. */
@@ -200,16 +140,22 @@ export class Execution {
   readonly #context: ExecutionContext;
   readonly #progress: ExecutionProgress;
   readonly #outcome: SettlementMaker;
+  readonly #breakers: BreakerWatch | undefined;
   readonly #log: ExecutionLog;
   readonly #keptLog: KeptLog | undefined;
   readonly #timeoutMs: number | undefined;
+  /** Undefined unless the app has set the option `context` or `onError`. */
+  readonly hooks: ExecutionHooks | undefined;
+  readonly #transactional: TransactionalRun | undefined;
   #state: 'open' | 'settled' | 'cut' = 'open';
   /** The state of the handler. `waiting` means that the handler still waits for its transaction to start. */
   #handlerState: 'waiting' | 'running' | 'ended' = 'waiting';
-  #commit: Execution['commit'];
+  /** How long the job waited on this node before the execution was created. */
+  #bufferedMs = 0;
+  /** The reason that the handler passed to `ctx.cancel`. Once set, the cancel is the only possible outcome. */
+  #cancelReason: string | undefined;
   #abortReason: Error | undefined;
   #trace: ExecutionTrace | undefined;
-  #transaction: HandlerTransaction | undefined;
   /** Undefined until the handler calls its first step. For a job that has step records, this is set from the start. */
   #steps: JobSteps | undefined;
   /** Cancels the timeout or, after an abort, the check for a hung handler. */
@@ -244,22 +190,37 @@ export class Execution {
       this.#keptLog = parts.logs.open(job, definition);
     this.#context = new Context(job, parts, progress, log, this.#keptLog, this);
     this.#progress = progress;
-    this.#outcome = new SettlementMaker(job, definition, settings, retryPolicy, log);
+    if (settings.context ?? settings.onError) {
+      const saved = extrasOf(job.metadata)?.context;
+      this.hooks = new ExecutionHooks(settings, saved, this.#context, (work) => this.#inJob(work), log);
+    }
+    this.#breakers = job.turns && parts.breakers?.watch(job, definition);
+    this.#outcome = new SettlementMaker(
+      job,
+      definition,
+      settings,
+      retryPolicy,
+      log,
+      this.hooks,
+      this.#breakers,
+    );
     this.#log = log;
     this.#timeoutMs = job.timeoutMs ?? definition.timeoutMs ?? settings.timeoutMs;
-    this.#commit = handler.transactional && 'none';
+    if (this.#context instanceof TransactionalExecutionContext)
+      this.#transactional = this.#transactionalRun(this.#context);
   }
 
-  /**
-   * The commit state of a transactional handler, which records its own outcome. Undefined for other handlers.
-   *
-   * - `none`: the transaction has not recorded an outcome.
-   * - `pending`: the commit may be in flight. Only the database knows the result, so no other code may settle or
-   *   release the claim.
-   * - `done`: the outcome is committed.
-   */
-  get commit(): 'none' | 'pending' | 'done' | undefined {
-    return this.#commit;
+  /** The commit state of a transactional handler, which records its own outcome. Undefined for other handlers. */
+  get commit(): TransactionalRun['commit'] | undefined {
+    return this.#transactional?.commit;
+  }
+
+  get isInChunk(): boolean {
+    return this.handler.member !== undefined;
+  }
+
+  get isCanceled(): boolean {
+    return this.#cancelReason !== undefined;
   }
 
   get steps(): JobSteps | undefined {
@@ -270,19 +231,25 @@ export class Execution {
     return this.#handlerState === 'waiting';
   }
 
-  /** Starts the execution. The listener is notified of the end asynchronously, in the async context of this call. */
-  run(): void {
+  /**
+   * Starts the execution. The listener is notified of the end asynchronously, in the async context of this call.
+   *
+   * @param bufferedMs - How long the job has waited on this node since it was claimed.
+   */
+  run(bufferedMs = 0): void {
+    const transactional = this.#transactional;
+    this.#bufferedMs = bufferedMs;
     const context = this.#context;
     this.#trace = this.parts.events.tracer?.execute(this.job);
     context.traceId = this.#trace?.traceId;
-    if (context instanceof TransactionalExecutionContext) {
-      void this.#inJob(() => this.#runInTransaction(context))
+    if (transactional) {
+      void this.#inJob(() => transactional.run())
         .finally(() => context.cleanUp())
         .then((late) => this.#notifyEnded(late));
       return;
     }
     this.#markHandlerStarted();
-    if (this.#hasRecords() && this.parts.steps)
+    if (this.#hasRecords() && this.parts.steps && !this.handler.chunk)
       this.#inJob(() => this.stepsFor('step').resume(() => this.#runHandler()));
     else this.#runHandler();
   }
@@ -298,8 +265,8 @@ export class Execution {
     const refuse = (why?: string): never => {
       throw new StepsUnsupportedError(`ctx.${method}`, why);
     };
-    if (handler.transactional) refuse(NOT_IN_TRANSACTION);
-    if (handler.ofNode) refuse("needs a job, but a schedule with scope 'node' does not create jobs.");
+    const obstacle = whyNoSteps(handler);
+    if (obstacle) refuse(obstacle);
     if (payloadVersion(job.version, handler.definition.version) > MAX_STEPS_VERSION)
       refuse(`needs a job whose version is at most ${MAX_STEPS_VERSION}.`);
     if (handler.definition.history === 'drop') this.parts.logs.deleteAfterSuccess(job.name, 'steps');
@@ -311,6 +278,7 @@ export class Execution {
       outcome: this.#outcome,
       log: this.#log,
       context: this.#context,
+      hooks: this.hooks,
       resultBytes: settings.limits.resultBytes,
       stepBytes: settings.limits.stepBytes,
       timeoutMs: this.#timeoutMs,
@@ -329,7 +297,26 @@ export class Execution {
     if (this.#handlerState === 'ended') this.#steps.handlerEnded({ result: undefined }, false);
     else if (this.#state !== 'open')
       this.#steps.abort(this.#abortReason ?? new RatchetAbort('shutdown', job.name, job.id));
+    else if (this.#cancelReason !== undefined) this.#steps.endAsCanceled(this.#cancelReason);
     return this.#steps;
+  }
+
+  /**
+   * Implements `ctx.cancel`. Returns the error that stops the handler, or undefined if the handler must continue. The
+   * call has no effect once the execution is ending, because a `catch` block may then be handling a timeout or shutdown.
+   *
+   * @throws StepsUnsupportedError if the store cannot record the cancel.
+   */
+  cancel(reason: string): Error | undefined {
+    if (!this.parts.steps) throw new StepsUnsupportedError('ctx.cancel');
+    const abort = new RatchetAbort('canceled', this.job.name, this.job.id);
+    const isOpen = this.#state === 'open' && this.#handlerState !== 'ended' && !this.isCanceled;
+    const effect = this.#steps ? this.#steps.cancel(reason, isOpen) : isOpen && 'accepted';
+    if (effect === 'accepted') this.#cancelReason = reason;
+    // A job with steps aborts its signal later, when its running steps have finished.
+    if (effect === 'accepted' && !this.#steps) this.#context.abort(abort);
+    // A throw would end the handler's loop over the other jobs of the chunk.
+    return effect === 'skipped' || this.handler.chunk ? undefined : abort;
   }
 
   /** Aborts the handler's signal. Nothing is recorded, because this execution no longer holds the claim. */
@@ -370,6 +357,7 @@ export class Execution {
     if (this.#handlerState === 'ended') return;
     this.#markHandlerEnded();
     this.#steps?.close();
+    this.hooks?.close();
     // Run the cleanups before the outcome is recorded. Otherwise the job's next execution could find that this
     // execution still holds a lock.
     const cleaning = this.#context.cleanUp();
@@ -390,6 +378,8 @@ export class Execution {
 
   #settlementOfLeft(end: Extract<ReplayEnd, { left: string }>): Settlement {
     if (end.left === 'lost') return this.parts.setbacks.lostClaim(this.#affected());
+    // A step can call `ctx.cancel` after the execution has begun to end for another reason.
+    if (this.#cancelReason !== undefined) return this.#outcome.canceled(this.#cancelReason);
     return end.left === 'outage'
       ? this.#outage("the job's steps could not continue", end.cause)
       : this.#outcome.left(end);
@@ -408,8 +398,25 @@ export class Execution {
     return runInJob(this.#context, trace ? () => trace.run(work) : work);
   }
 
-  /** Decodes the payload and calls the handler. If there is nothing to decode, the handler starts synchronously. */
+  /** Calls the handler in the job's restored context, unless the job has expired. */
   #invoke(): Promise<unknown> {
+    const { job, handler, hooks } = this;
+    // The hooks see the stored payload until it is decoded.
+    if (hooks) this.#context.payload = job.payload;
+    if (job.metadata !== undefined || handler.definition.expiresInMs !== undefined) {
+      const sinceClaimMs = this.#bufferedMs + this.parts.clock.monotonicMs() - this.beganMs;
+      const expired = this.#hasRecords() ? undefined : expiryOf(job, handler, sinceClaimMs);
+      if (expired) return Promise.reject(expired);
+      warnOfUnusedContext(job, this.parts.settings, this.#log);
+    }
+    // A chunk is decoded while it is gathered, and `context.run` is called once for all of its jobs.
+    if (handler.member) return this.#call(handler.member.payload);
+    if (!hooks) return this.#decodeAndCall();
+    return hooks.aroundHandler(() => this.#decodeAndCall());
+  }
+
+  /** Decodes the payload and calls the handler. If there is nothing to decode, the handler starts synchronously. */
+  #decodeAndCall(): Promise<unknown> {
     const { definition } = this.handler;
     const { payload } = this.job;
     const version = this.#hasRecords() ? payloadVersion(this.job.version) : this.job.version;
@@ -423,8 +430,9 @@ export class Execution {
     try {
       // Validating or upcasting the payload can outlast a timeout or cancel. The handler must not start in that case.
       if (this.#abortReason) throw this.#abortReason;
-      if (this.handler.transactional && this.#hasRecords())
-        throw new StepsUnsupportedError('A job with recorded steps', NOT_IN_TRANSACTION);
+      if (this.isCanceled) return Promise.resolve();
+      const obstacle = this.#hasRecords() && whyNoSteps(this.handler);
+      if (obstacle) throw new StepsUnsupportedError('A job with recorded steps', obstacle);
       context.payload = payload;
       return Promise.resolve(this.handler.invoke(payload, context));
     } catch (error) {
@@ -439,102 +447,31 @@ export class Execution {
     return undefined;
   }
 
-  async #runInTransaction(context: TransactionalExecutionContext): Promise<LateOutcome | undefined> {
-    const transaction = await this.#beginTransaction();
-    if (!transaction) return undefined;
-    this.#transaction = transaction;
-    context.enter(transaction.begun);
-    if (transaction.begun.isStrict) this.#progress.hold();
-    this.#markHandlerStarted();
-    const invoked = this.#invoke();
-    this.listener.began?.(this);
-    const end: HandlerEnd = await invoked.then(
-      (result) => ({ result }),
-      (error: unknown) => ({ error }),
-    );
-    if (this.#state === 'open' && 'result' in end) return this.#complete(end, transaction, context);
-    return this.#rollBackAndSettle(end, transaction);
-  }
-
-  /** Starts the handler's transaction. Returns undefined if the handler must not run, as after a lost claim. */
-  async #beginTransaction(): Promise<HandlerTransaction | undefined> {
-    const { transactions } = this.parts;
-    try {
-      const transaction = await transactions.begin(this.job, this.handler, this.#context.signal);
-      if (transaction && this.#state === 'open') return transaction;
-      await transaction?.rollBack();
-      if (this.#state === 'open') this.#record(this.parts.setbacks.lostClaim(this.#affected()));
-    } catch (error) {
-      if (this.#state === 'open' && isOutage(error))
-        this.#record(this.#outage("the job's transaction could not be started", error));
-      else if (this.#state === 'open') this.#record(this.#outcome.failed(error));
-    }
-    this.#markHandlerEnded();
-    return undefined;
-  }
-
-  async #complete(
-    end: HandlerEnd,
-    transaction: HandlerTransaction,
-    context: TransactionalExecutionContext,
-  ): Promise<LateOutcome | undefined> {
-    let settlement = this.#settlementOf(end);
-    const missed = await unlessAborted(context.signal, context.missedRefusal());
-    if (missed || this.#isClosed()) return this.#rollBackAndSettle(missed ?? end, transaction);
-    try {
-      const completed = await transaction.complete(() => {
-        if (this.#isClosed()) throw new ClaimLostError(this.job.id, this.job.claimSeq);
-        this.#commit = 'pending';
-        this.#markHandlerEnded();
-        this.#progress.stop();
-        settlement = this.#withProgress(settlement);
-        return this.#withRunTime(settlement as SettlementWithin);
-      });
-      this.#commit = completed === 'recorded' ? 'done' : 'none';
-      if (completed === 'recorded') {
+  #transactionalRun(context: TransactionalExecutionContext): TransactionalRun {
+    return new TransactionalRun(this.parts, this.#affected(), this.handler, context, {
+      isOpen: () => this.#state === 'open',
+      isCanceled: () => this.isCanceled,
+      ranMs: () => this.parts.clock.monotonicMs() - this.beganMs,
+      startHandler: () => {
+        this.#markHandlerStarted();
+        const invoked = this.#invoke();
+        this.listener.began?.(this);
+        return invoked;
+      },
+      markHandlerEnded: () => this.#markHandlerEnded(),
+      settlementOf: (end) => this.#settlementOf(end),
+      withLastProgress: (settlement) => this.#withLastProgress(settlement),
+      settle: (end) => this.#settleHandlerEnd(end),
+      record: (settlement) => this.#record(settlement),
+      committed: (settlement) => {
         this.#state = 'settled';
+        this.#breakers?.ended(settlement);
         this.#trace?.end(settlement.outcome);
         // Leave the job's async context, because the event listeners that this call triggers are not part of the job.
         inOwnContext(() => this.listener.decided(this, settlement));
-        return undefined;
-      }
-      if (completed !== 'lost') return this.#release(completed.excused);
-    } catch (error) {
-      // The node is stopping and will never learn whether the commit succeeded, so `commit` stays `pending`.
-      if (error instanceof NodeStopping) return undefined;
-      this.#commit = 'none';
-      this.#markHandlerEnded();
-      const serverFault = this.#isClosed() ? undefined : await transaction.serverFault(error);
-      if (this.#isClosed()) return this.#lateOutcomeOf(end);
-      this.#record(serverFault ? this.#outage(serverFault, error) : this.#outcome.failed(error));
-      return undefined;
-    }
-    this.#cut();
-    return this.#lateOutcomeOf(end);
-  }
-
-  async #rollBackAndSettle(
-    end: HandlerEnd,
-    transaction: HandlerTransaction,
-  ): Promise<LateOutcome | undefined> {
-    this.#markHandlerEnded();
-    // Roll back before the failure is recorded, so that the next execution does not wait for this transaction's locks.
-    await transaction.rollBack();
-    this.#commit = 'none';
-    if (this.#isClosed() || !('error' in end)) return this.#settleHandlerEnd(end);
-    if (await transaction.excuses(end.error)) return this.#release(end.error);
-    const serverFault = await transaction.serverFault(end.error);
-    if (this.#isClosed() || !serverFault) return this.#settleHandlerEnd(end);
-    this.#record(this.#outage(serverFault, end.error));
-    return undefined;
-  }
-
-  /** Releases the job after an error that the handler did not cause. The job is due immediately, and uses no retry. */
-  #release(cause: unknown): undefined {
-    this.#log.warn(
-      `The job is released and will run again. This does not use a retry. Cause: ${redactedMessage(cause)}`,
-    );
-    this.#record(this.#outcome.released(cause));
+      },
+      cut: () => this.#cut(),
+    });
   }
 
   #markHandlerStarted(): void {
@@ -552,17 +489,10 @@ export class Execution {
       else this.#timedOut(timeoutMs);
     };
     alarm.set(softMs, () => {
-      this.#log.warn(`${this.handler.owner} has used ${softMs} ms of its timeout of ${timeoutMs} ms.`);
+      if (this.handler.member?.isFirst !== false)
+        this.#log.warn(`${this.handler.owner} has used ${softMs} ms of its timeout of ${timeoutMs} ms.`);
       alarm.set(timeoutMs - softMs, expire);
     });
-  }
-
-  /**
-   * True if the state is no longer `open`. This is a method because TypeScript would keep `#state` narrowed across an
-   * `await`.
-   */
-  #isClosed(): boolean {
-    return this.#state !== 'open';
   }
 
   /** Notes that the handler has ended, or will never be called. */
@@ -575,6 +505,7 @@ export class Execution {
   #cut(): void {
     if (this.#state !== 'open') return;
     this.#state = 'cut';
+    this.#breakers?.ended();
     this.#trace?.end('aborted');
     this.#progress.stop();
   }
@@ -585,24 +516,20 @@ export class Execution {
    */
   #record(settlement: Settlement): void {
     this.#state = 'settled';
-    this.#progress.stop();
-    this.#trace?.end(outcomeOf(settlement), settlement.error);
-    this.listener.decided(this, this.#withProgress(settlement));
+    this.#breakers?.ended(settlement);
+    // A cancel is an expected end, so its reason does not mark the span as failed.
+    this.#trace?.end(outcomeOf(settlement), settlement.steps === 'canceled' ? undefined : settlement.error);
+    this.listener.decided(this, this.#withLastProgress(settlement));
   }
 
-  #withProgress(settlement: Settlement): Settlement {
+  #withLastProgress(settlement: Settlement): Settlement {
+    this.#progress.stop();
     const { last } = this.#progress;
     return last === undefined ? settlement : { ...settlement, progress: last };
   }
 
-  /** Adds the run time to the settlement, if the database has no start time for the job. */
-  #withRunTime(settlement: SettlementWithin): SettlementWithin {
-    return this.job.begun
-      ? settlement
-      : { ...settlement, ranMs: this.parts.clock.monotonicMs() - this.beganMs };
-  }
-
   #settlementOf(end: HandlerEnd): Settlement {
+    if (this.#cancelReason !== undefined) return this.#outcome.canceled(this.#cancelReason);
     // Handle the error in the job's async context, so that the app's RetryPolicy runs as part of the job.
     if ('error' in end) return this.#inJob(() => this.#threw(end.error));
     const { snoozeMs } = this.#context;
@@ -648,28 +575,30 @@ export class Execution {
       : this.#steps && this.parts.steps?.journal.awaitsServer(this.job.id)
         ? "the database could not record the job's steps before the timeout"
         : undefined;
-    this.#record(excuse ? this.#outage(excuse, timeout) : this.#outcome.failed(timeout));
+    if (this.isCanceled) this.#record(this.#settlementOf({ error: timeout }));
+    else this.#record(excuse ? this.#outage(excuse, timeout) : this.#outcome.failed(timeout));
     this.#stop('timeout');
   }
 
   #stop(kind: AbortKind): void {
     this.#unwatch?.();
-    // Only a running handler can hang. A handler that still waits for its transaction will never be called.
-    if (this.#handlerState === 'running')
+    // Only a running handler can hang. A handler that still waits for its transaction will never be called, and the
+    // handler of a chunk continues for its other jobs.
+    if (this.#handlerState === 'running' && (this.handler.member?.noteAbort() ?? true))
       this.#unwatch = this.parts.hungHandlers.watch({ job: this.job, kind, owner: this.handler.owner });
     if (kind === 'timeout' || kind === 'canceled') this.#warnWhenPermitsExpire();
     // Abort in the job's async context, so that listeners on the signal run as part of the job and not of the caller.
     const reason = new RatchetAbort(kind, this.job.name, this.job.id);
     this.#abortReason ??= reason;
     this.#inJob(() => this.#context.abort(reason));
-    void this.#transaction?.rollBack(reason);
+    this.#transactional?.abort(reason);
     this.#steps?.abort(this.#abortReason);
   }
 
   #warnWhenPermitsExpire(): void {
     const { clock, settings } = this.parts;
     const graceMs = settings.permitGraceMs;
-    if (!this.job.turns || graceMs === 0 || this.#permitAlarm) return;
+    if (!hasRealLimit(this.job.turns) || graceMs === 0 || this.#permitAlarm) return;
     this.#permitAlarm = new Alarm(clock, { background: true });
     this.#permitAlarm.set(graceMs, () =>
       this.#log.warn(
@@ -680,14 +609,4 @@ export class Execution {
       ),
     );
   }
-}
-
-/** Waits for `work`, but resolves to undefined as soon as the signal is aborted. */
-function unlessAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T | undefined> {
-  if (signal.aborted) return Promise.resolve(undefined);
-  return new Promise((resolve, reject) => {
-    const aborted = (): void => resolve(undefined);
-    signal.addEventListener('abort', aborted, { once: true });
-    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', aborted));
-  });
 }

@@ -7,6 +7,7 @@ import { listWithCounts } from '../../errors/wording.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import type { HungHandlers } from '../../events/ratchet-monitor.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
+import { logAbout } from './outcome.js';
 
 /**
  * A warning is logged if a handler is still running this long after it was aborted. This is also the minimum time
@@ -87,7 +88,7 @@ export class HungHandlerWatch {
     const nowMs = this.clock.monotonicMs();
     const due = [...this.#all].filter(({ dueMs }) => dueMs <= nowMs + GROUP_WITHIN_MS);
     const [first] = due;
-    if (first) this.#logger.warn(lineOf(first, due, nowMs));
+    if (first) logAbout(first.job, () => this.#logger.warn(lineOf(first, due, nowMs)));
     for (const hungHandler of due) {
       if (hungHandler.kind === 'shutdown') this.#all.delete(hungHandler);
       else hungHandler.dueMs = nowMs + (nowMs - hungHandler.abortedMs) + FIRST_WARNING_MS;

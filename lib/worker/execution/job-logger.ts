@@ -6,13 +6,14 @@ import { inspect, types } from 'node:util';
 import { Logger } from '@nestjs/common';
 import { errorText } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/job-definition.js';
-import { neverThrowing } from '../../support/logging/line-logger.js';
 import type { JobLogLevel } from '../../store/job-logs.js';
 import type { KeptLog } from './log-keeper.js';
+import { logAbout, type LoggedJob } from './outcome.js';
 
 type LogArguments = [message: unknown, ...more: unknown[]];
 
 export class JobLogger extends Logger {
+  readonly #job: LoggedJob;
   readonly #traceId: string | undefined;
   readonly #keptLog: KeptLog | undefined;
   readonly #unlessRepeated: (write: () => void) => void;
@@ -27,6 +28,7 @@ export class JobLogger extends Logger {
     super(
       `RatchetJob ${name} ${jobId} execution=${execution} node=${node}${traceId ? ` trace=${traceId}` : ''}`,
     );
+    this.#job = { id: jobId, name, executions: execution };
     this.#traceId = traceId;
     this.#keptLog = kept;
     this.#unlessRepeated = unlessRepeated;
@@ -57,13 +59,15 @@ export class JobLogger extends Logger {
 
   #write(level: JobLogLevel, args: LogArguments): void {
     this.#keptLog?.add(level, args.map(textOf).join(' '), this.#traceId);
-    try {
-      super[level](...args);
-    } catch {
-      // The app's logger may throw on a circular object or a BigInt. That must not fail the job, so log a plain string
-      // instead.
-      neverThrowing(() => super[level](args.map(textOf).join(' ')))();
-    }
+    logAbout(this.#job, () => {
+      try {
+        super[level](...args);
+      } catch {
+        // The app's logger may throw on a circular object or a BigInt. That must not fail the job, so log a plain string
+        // instead.
+        super[level](args.map(textOf).join(' '));
+      }
+    });
   }
 }
 

@@ -7,6 +7,7 @@ import { describeError, errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
+import { cancelText } from '../../jobs/cancel-reason.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
 import { hasRetryAfter, type Outage, outageDelayMs, outageOf, UNTIMED_OUTAGE } from '../../jobs/outage.js';
 import { encodeResult } from '../../jobs/payload-codec.js';
@@ -16,7 +17,8 @@ import {
   isUnrecoverable,
   type RetryPolicy,
 } from '../../jobs/retry-policy.js';
-import { type LineLogger, loggerOf } from '../../support/logging/line-logger.js';
+import { type LineLogger, loggerOf, neverThrowing } from '../../support/logging/line-logger.js';
+import { withLogFields } from '../../support/logging/log-fields.js';
 import { redactedHeadline, redactErrorText } from '../../support/logging/redact-error.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
@@ -30,8 +32,8 @@ export type ExecutionSettings = Pick<
 >;
 
 /**
- * The codes of errors that are never retried. Their cause lies in a saved step or in the handler's code, so every retry
- * would throw them again.
+ * The codes of errors that are never retried. Their cause lies in a saved step, in the handler's code or in the job's
+ * age, so every retry would throw them again.
  */
 const NEVER_RETRIED_CODES = new Set([
   'STEP_FAILED',
@@ -39,6 +41,7 @@ const NEVER_RETRIED_CODES = new Set([
   'INVALID_STEP',
   'STEPS_UNSUPPORTED',
   'STEPS_TOO_LARGE',
+  'JOB_EXPIRED',
 ]);
 
 /** The retry settings with which a step overrides the settings of its job. */
@@ -65,6 +68,10 @@ export class SettlementMaker {
     private readonly settings: ExecutionSettings,
     private readonly policy: RetryPolicy,
     private readonly log: ExecutionLog,
+    /** Is notified of each failure, if the app has hooks. */
+    private readonly hooks?: { jobFailed(error: unknown, willRetry: boolean): void },
+    /** Is notified of each failed attempt of the job or a step, if a limit of the job has a circuit breaker. */
+    private readonly breakers?: { failed(error: unknown): void },
   ) {}
 
   succeeded(value: unknown): Settlement {
@@ -82,6 +89,11 @@ export class SettlementMaker {
     return { ...this.#claim(), outcome: 'snoozed', delayMs };
   }
 
+  /** Returns the settlement for `ctx.cancel`. */
+  canceled(reason: string): Settlement {
+    return { ...this.left({ left: 'canceled', reason }), byHandler: true };
+  }
+
   /** Returns a settlement that releases the job, with its counters and due time unchanged. */
   released(cause: unknown): Settlement {
     return { ...this.#claim(), outcome: 'released', error: this.errorOf(cause) };
@@ -96,12 +108,15 @@ export class SettlementMaker {
     if (!outage) return this.failed(error);
     const delayMs = outageDelayMs(outage, this.job.outageMs ?? 0, this.#backoff());
     if (delayMs === undefined) return { ...this.failed(error), outage: true };
+    this.breakers?.failed(error);
     return { ...this.snoozed(delayMs), error: this.errorOf(error), outage: true };
   }
 
   failed(error: unknown): Settlement {
     const text = this.errorOf(error);
     const delayMs = this.#nextDelayMs(error, this.hasAdvanced ? 0 : this.job.failures);
+    this.hooks?.jobFailed(error, delayMs !== undefined);
+    this.breakers?.failed(error);
     return delayMs === undefined
       ? { ...this.#claim(), outcome: 'failed', error: text }
       : { ...this.#claim(), outcome: 'retried', error: text, delayMs };
@@ -115,6 +130,7 @@ export class SettlementMaker {
     error: unknown,
     step: RetrySettings & { readonly failures: number; readonly outageMs: number },
   ): { readonly delayMs: number | undefined; readonly isCharged: boolean; readonly isOutage: boolean } {
+    this.breakers?.failed(error);
     const outage = this.#outageOf(error, Date.now());
     const delayMs = outage && outageDelayMs(outage, step.outageMs, this.#backoff(step));
     if (delayMs !== undefined) return { delayMs, isCharged: false, isOutage: true };
@@ -154,9 +170,19 @@ export class SettlementMaker {
         return { ...this.snoozed(0), steps: 'waits' };
       case 'released':
         return this.releasedFor(end.why);
+      case 'canceling':
+        return this.canceled(end.reason);
       case 'canceled':
-        return { ...this.#claim(), outcome: 'failed', steps: 'canceled' };
+        return {
+          ...this.#claim(),
+          outcome: 'failed',
+          steps: 'canceled',
+          ...(end.reason !== undefined && {
+            error: cleanText(cancelText(end.reason), this.settings.limits.errorBytes),
+          }),
+        };
       case 'failed':
+        if ('cause' in end) this.hooks?.jobFailed(end.cause, false);
         return {
           ...this.#claim(),
           outcome: 'failed',
@@ -218,17 +244,23 @@ export class SettlementMaker {
 }
 
 /**
- * Returns the outcome that users see, which differs from the stored outcome in two cases. `waited` (the job was
- * suspended) is stored as a snooze. `undone` (a canceled job finished its compensations) is stored as a failure.
+ * Returns the outcome that users see, which differs from the stored outcome in three cases. `waited` (the job was
+ * suspended) is stored as a snooze. `canceled` (the handler called `ctx.cancel`) and `undone` (a canceled job finished
+ * its compensations) are stored as failures.
  */
-export function outcomeOf({ outcome, steps }: Settlement): Settlement['outcome'] | 'waited' | 'undone' {
+export function outcomeOf({
+  outcome,
+  steps,
+  byHandler,
+}: Settlement): Settlement['outcome'] | 'waited' | 'canceled' | 'undone' {
+  if (byHandler) return 'canceled';
   if (steps === 'waits') return 'waited';
   return steps === 'canceled' ? 'undone' : outcome;
 }
 
 /** Logs what happens to a job after its failure has been recorded. `failures` includes this failure. */
 export function logFailure(
-  job: Pick<ClaimedJob, 'id' | 'name'>,
+  job: LoggedJob,
   { error = '', delayMs, steps }: Settlement,
   outcome: string,
   failures: number,
@@ -244,11 +276,18 @@ export function logFailure(
   else if (outcome === 'retried') log.debug(`The job will be retried in ${delayMs} ms. ${which}`);
 }
 
+export type LoggedJob = Pick<ClaimedJob, 'id' | 'name'> & { readonly executions?: number };
+
+/** Calls `write`, and adds the job's id, name and execution to the lines of structured loggers. Never throws. */
+export const logAbout = neverThrowing(({ id, name, executions }: LoggedJob, write: () => void): void =>
+  withLogFields({ jobId: id, jobName: name, execution: executions }, write),
+);
+
 /** Logs the worker's own lines about one execution. Each line starts with the job's name and id. */
 export class ExecutionLog {
   static readonly #logger = loggerOf('RatchetExecutor');
 
-  constructor(private readonly job: Pick<ClaimedJob, 'id' | 'name'>) {}
+  constructor(private readonly job: LoggedJob) {}
 
   error(line: string, stack?: string): void {
     this.#write('error', line, stack);
@@ -263,6 +302,7 @@ export class ExecutionLog {
   }
 
   #write(level: keyof LineLogger, line: string, stack?: string): void {
-    ExecutionLog.#logger[level](`Job "${this.job.name}" (${this.job.id}): ${line}`, stack);
+    const { job } = this;
+    logAbout(job, () => ExecutionLog.#logger[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
   }
 }

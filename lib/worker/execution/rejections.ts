@@ -8,6 +8,7 @@ import type { JobContext } from '../../jobs/job-definition.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { currentJob } from '../../jobs/current-job.js';
+import { logAbout } from './outcome.js';
 
 /** The logger must not throw, because an error inside an `unhandledRejection` listener ends the process. */
 type RejectionLogger = Pick<LineLogger, 'error'>;
@@ -41,11 +42,13 @@ function report(job: JobContext, reason: unknown): void {
   // handler.
   if (['EXECUTION_ENDED', 'JOB_ABORTED'].includes(describeError(reason).code ?? '')) return;
   const [logger] = watchers;
-  logger?.error(
-    `Job "${job.name}" (${job.jobId}): A promise that the handler did not await was rejected. ` +
-      'This does not change the outcome of the job. Await the promise, or catch its error. ' +
-      `Cause: ${redactedMessage(reason)}`,
-    errorText(reason),
+  logAbout({ id: job.jobId, name: job.name, executions: job.execution }, () =>
+    logger?.error(
+      `Job "${job.name}" (${job.jobId}): A promise that the handler did not await was rejected. ` +
+        'This does not change the outcome of the job. Await the promise, or catch its error. ' +
+        `Cause: ${redactedMessage(reason)}`,
+      errorText(reason),
+    ),
   );
 }
 

@@ -11,13 +11,14 @@ import type { StepContext } from '../../jobs/steps.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { StepRecord } from '../../store/step-store.js';
 import { realTime, sleep } from '../../support/timing/clock.js';
+import type { ExecutionHooks } from '../execution/hooks.js';
 import type { SettlementMaker } from '../execution/outcome.js';
 import { StepsTooLargeError } from './errors.js';
 import { IdempotencyKeys } from './idempotency-keys.js';
 import { isFirstWarning, type NodeSteps } from './node-steps.js';
 import type { OpenWaits } from './open-waits.js';
 import type { RecordLoader } from './record-loader.js';
-import { type AttemptNote, attemptNoteOf, needsRun, retryOf } from './records.js';
+import { type AttemptNote, attemptNoteOf, needsRun, retryOf, undoOf } from './records.js';
 import { Halt, type Replay, type WorkKind, type Write } from './replay.js';
 import type { Step, StepsContext, StepScope } from './step.js';
 import { type StepTransactionParts, StepTransactions } from './step-transactions.js';
@@ -27,6 +28,7 @@ import type { EnteredStep } from './surrounding-transactions.js';
 export interface AttemptParts extends StepTransactionParts {
   readonly node: NodeSteps;
   readonly outcome: Pick<SettlementMaker, 'errorOf' | 'stepDelay'>;
+  readonly hooks?: Pick<ExecutionHooks, 'stepFailed'> | undefined;
   readonly resultBytes: number;
   readonly stepBytes: number | undefined;
   readonly timeoutMs: number | undefined;
@@ -84,6 +86,8 @@ export class Attempts {
   #hasFailedInTransaction = false;
   /** The pending calls of step functions that run inside a transaction of the app. */
   #callsInTransaction: Set<Promise<unknown>> | undefined;
+  /** The names of the steps whose function has called `ctx.cancel`. */
+  #canceling: Set<string> | undefined;
 
   /** @param onEnded - Called with the final record of each step. */
   constructor(
@@ -100,6 +104,11 @@ export class Attempts {
   get awaitsTransactionOnly(): boolean {
     const waitingCount = this.#transactions?.waitingCount ?? 0;
     return waitingCount > 0 && waitingCount === this.replay.busyCount;
+  }
+
+  /** Notes that a step has called `ctx.cancel`. If the step then throws, it is not retried and not compensated. */
+  noteCancelIn(step: string): void {
+    (this.#canceling ??= new Set()).add(step);
   }
 
   /**
@@ -311,7 +320,7 @@ export class Attempts {
 
   /** Fails the job permanently, without running the compensations of its steps. */
   #failJob(error: unknown): never {
-    this.replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) });
+    this.replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error), cause: error });
     throw new Halt();
   }
 
@@ -346,7 +355,11 @@ export class Attempts {
     const { replay } = this;
     const { outcome, log, node, context, timeoutMs = Infinity } = this.parts;
     const { outageMs = 0, earlier } = attemptNoteOf(record);
-    const next = outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
+    const isCancel = this.#canceling?.has(step.name) === true;
+    const next = isCancel
+      ? { delayMs: undefined, isCharged: true, isOutage: false }
+      : outcome.stepDelay(error, { ...step, failures: record.failures, outageMs });
+    if (next.isCharged && !isCancel) this.#report(step, error, next.delayMs !== undefined);
     const failed = {
       ...record,
       error: outcome.errorOf(error),
@@ -369,6 +382,7 @@ export class Attempts {
       // attempt succeeded and still needs its compensation, because the numbers also set the order of compensations.
       const no = earlier ? record.no : replay.records.nextNo();
       const ended = await replay.writeAnswer({ ...failed, no, state: 'failed', value }, { forget });
+      if (isCancel) return ended;
       log.warn(
         `Step "${step.name}" failed permanently on attempt ${failed.failures} with ${name}: ` +
           redactedMessage(error).slice(0, 500),
@@ -391,6 +405,12 @@ export class Attempts {
     );
     if (!wait && !replay.isEnding) await sleep(realTime, delayMs, context.signal);
     return undefined;
+  }
+
+  #report({ name }: Step, error: unknown, willRetry: boolean): void {
+    const isCompensation = name.startsWith(undoOf(''));
+    const step = isCompensation ? name.slice(undoOf('').length) : name;
+    this.parts.hooks?.stepFailed(error, { willRetry, step, isCompensation });
   }
 }
 

@@ -5,6 +5,7 @@
 import { BatchFailedError } from '../../errors/step-errors.js';
 import { type BatchCounts, type BatchResult, newBatchId } from '../../jobs/batches.js';
 import type { ChildBatches } from '../../jobs/handler-registry.js';
+import { extrasOf } from '../../jobs/job-extras.js';
 import { BATCH_END, type StepRecord } from '../../store/step-store.js';
 import type { AttemptParts } from './attempts.js';
 import type { OpenWaits } from './open-waits.js';
@@ -68,7 +69,8 @@ export class BatchSteps {
     if (replay.records.get(endOf(name))) return open;
     // Treat the code that yields the children's payloads as part of a step, so that it cannot call `ctx.step`. That
     // code does not run again when the job is replayed, so a replay would never reach a step inside it.
-    const sending = () => send(this.#idOf(name), job, () => replay.isEnding);
+    const parent = { ...job, extras: extrasOf(job.metadata) };
+    const sending = () => send(this.#idOf(name), parent, () => replay.isEnding);
     if (await context.runInStep({ name, isOver: false }, sending)) return open;
     if (replay.isEnding) throw new Halt();
     return replay.lose();

@@ -5,6 +5,7 @@
  * lists the guarantees that must hold.
  */
 import { propertyOf } from '../../errors/describe-error.js';
+import { RatchetAbort } from '../../errors/execution-errors.js';
 import { InvalidStepError } from '../../errors/step-errors.js';
 import type { BatchResult } from '../../jobs/batches.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
@@ -16,7 +17,7 @@ import { WaitInTransactionError } from './errors.js';
 import type { Call, CallKind } from './handler-calls.js';
 import { OpenWaits } from './open-waits.js';
 import { RecordLoader } from './record-loader.js';
-import { ESCAPED, needsRun, Records } from './records.js';
+import { CANCEL, type CancelNote, ESCAPED, isInternal, needsRun, Records } from './records.js';
 import { RepeatedLines } from './repeated-lines.js';
 import { Halt, type HandlerEnd, Replay, type ReplayParts, type Write } from './replay.js';
 import { type Branch, readStep } from './step-arguments.js';
@@ -144,6 +145,51 @@ export class JobSteps {
     this.#replay.abort(reason);
   }
 
+  /**
+   * Handles a call of `ctx.cancel`. Returns `accepted` if the call ends the execution, `ignored` if the execution is
+   * already ending or undoing the job, and `skipped` if the handler must also continue as if it had not made the call.
+   *
+   * @param isOpen - False if the outcome of the execution is already decided.
+   * @throws InvalidStepError inside a compensation.
+   */
+  cancel(reason: string, isOpen: boolean): 'accepted' | 'ignored' | 'skipped' {
+    const { records, isEnding } = this.#replay;
+    const scope = this.parts.context.currentStep();
+    const step = scope?.isOver === false ? scope : undefined;
+    if (step && isInternal(step)) {
+      const allowed = 'cannot be given inside a compensation, because the job is already being undone.';
+      throw new InvalidStepError('ctx.cancel', 'reason', reason, allowed);
+    }
+    if (this.#undo) {
+      if (step) this.#attempts.noteCancelIn(step.name);
+      return !step && this.#undo.skipsCancel ? 'skipped' : 'ignored';
+    }
+    // A running step may cancel while the execution is ending. The note then makes the next execution cancel the job.
+    if (step ? this.#replay.isOver() : !isOpen || isEnding) return 'ignored';
+    if (step) this.#attempts.noteCancelIn(step.name);
+    if (!records.get(CANCEL)) {
+      // The note is written before the failure of the step, so that a replay after a crash cannot take that failure
+      // for an ordinary one.
+      const note: CancelNote = { reason, isEarly: records.firstUnreached !== undefined };
+      const record: StepRecord = {
+        ...records.begin(CANCEL, 'note'),
+        state: 'succeeded',
+        value: JSON.stringify(note),
+      };
+      records.put(record);
+      this.#writeInBackground({ records: [record] });
+    }
+    if (!isOpen) return 'ignored';
+    this.endAsCanceled(reason);
+    return 'accepted';
+  }
+
+  /** Ends the execution after `ctx.cancel`. Running steps finish first, and no new step starts. */
+  endAsCanceled(reason: string): void {
+    const { name, id } = this.parts.job;
+    this.#replay.end({ left: 'canceling', reason }, new RatchetAbort('canceled', name, id));
+  }
+
   /** Frees the memory of the replay. Called when the execution has ended. */
   close(): void {
     this.#loader?.close();
@@ -252,11 +298,12 @@ export class JobSteps {
     this.#recordCount = replay.records.size;
     this.#lines = new RepeatedLines(replay);
     this.#warnings.checkSize();
-    const cause = replay.records.undoCause;
+    const { undoCause: cause, cancelNote } = replay.records;
     if (cause) {
       this.#undo = new Undo(this.parts, cause, replay, this.#attempts, this.#batches, loader);
       replay.end(await this.#undo.run(invokeHandler));
-    } else {
+    } else if (cancelNote) this.endAsCanceled(cancelNote.reason);
+    else {
       replay.handler = 'running';
       invokeHandler();
     }
@@ -368,7 +415,7 @@ export class JobSteps {
     if (this.#undo) this.#undo.blocked();
     else if (request.isWait && request.transaction !== undefined) {
       const error = new WaitInTransactionError(request.label, this.parts.owner);
-      replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error) }, error);
+      replay.end({ left: 'failed', text: this.parts.outcome.errorOf(error), cause: error }, error);
       replay.halt(call);
     } else {
       (this.#committing ? this.#committing.then(work) : work()).then(

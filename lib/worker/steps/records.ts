@@ -16,6 +16,8 @@ export const endOf = (step: string): string => `@end ${step}`;
 
 /** The name of the internal record that lists the failed steps whose errors the handler did not catch. */
 export const ESCAPED = '@escaped';
+/** The name of the internal record that stores a call of `ctx.cancel` (see `CancelNote`). */
+export const CANCEL = '@cancel';
 /** The name of the internal record that stores what a job must remember across redrives (see `Round`). */
 const ROUND = '@round';
 
@@ -47,6 +49,12 @@ export interface Round {
  * A result that is longer than this is dropped from memory after it is written, because the handler needs it only once.
  */
 const MAX_KEPT_RESULT_LENGTH = 1_000;
+
+export interface CancelNote {
+  readonly reason: string;
+  /** True if the handler called `ctx.cancel` in a replay, before it had reached all of its recorded steps. */
+  readonly isEarly: boolean;
+}
 
 export type UndoCause = { readonly canceled: true } | { readonly error: string; readonly crashed?: true };
 
@@ -114,6 +122,10 @@ export class Records {
 
   get undoCause(): UndoCause | undefined {
     return this.valueOf(NOTES.undo) as UndoCause | undefined;
+  }
+
+  get cancelNote(): CancelNote | undefined {
+    return this.valueOf(CANCEL) as CancelNote | undefined;
   }
 
   get round(): Round {

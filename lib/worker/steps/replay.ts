@@ -45,10 +45,15 @@ export type ReplayEnd =
    * attempt.
    */
   | { readonly left: 'outage'; readonly cause: unknown }
-  /** The job was canceled, and its completed steps have been undone. */
-  | { readonly left: 'canceled' }
-  /** The job fails permanently, and no more of its steps are undone. */
-  | { readonly left: 'failed'; readonly text: string };
+  /** The handler has called `ctx.cancel`. The job's completed steps will be undone in another execution. */
+  | { readonly left: 'canceling'; readonly reason: string }
+  /** The job was canceled, and its completed steps have been undone. `reason` is that of `ctx.cancel`. */
+  | { readonly left: 'canceled'; readonly reason?: string | undefined }
+  /**
+   * The job fails permanently, and no more of its steps are undone. `cause` is the error for `onError`. It is absent if
+   * the hook has already received the error.
+   */
+  | { readonly left: 'failed'; readonly text: string; readonly cause?: unknown };
 
 /** An internal error that stops the engine's work when the execution is ending. A handler never sees this error. */
 export class Halt extends Error {}
@@ -241,8 +246,8 @@ export class Replay {
 
   /** Fails the job with `STEPS_CHANGED`, because the handler's code no longer matches the recorded `step`. */
   changed(step: string, how: string, waitedMs?: number): void {
-    const { message } = new StepsChangedError(this.parts.owner, step, how, waitedMs);
-    this.end({ left: 'failed', text: `StepsChangedError: ${message}` });
+    const cause = new StepsChangedError(this.parts.owner, step, how, waitedMs);
+    this.end({ left: 'failed', text: `StepsChangedError: ${cause.message}`, cause });
   }
 
   /**
@@ -486,13 +491,15 @@ export class Replay {
 
   /**
    * Returns true if the execution must keep waiting for the handler. An aborted handler keeps its slot until it ends,
-   * like a handler without steps. Any other handler whose calls were rejected gets `patienceMs` to clean up.
+   * like a handler without steps. Any other handler whose calls were rejected, or that has called `ctx.cancel`, gets
+   * `patienceMs` to clean up.
    */
   #awaitsHandler(): boolean {
     const { calls } = this;
     if (this.handler !== 'running' || calls.isExhausted) return false;
     if (!this.#end) return true;
-    if (!calls.hasRejected && !calls.isHalting) return false;
+    const hasCanceled = 'left' in this.#end && this.#end.left === 'canceling';
+    if (!calls.hasRejected && !calls.isHalting && !hasCanceled) return false;
     (this.#cleanupTime ??= new Alarm(realTime)).setIfSooner(this.patienceMs, () => {
       this.handler = 'not awaited';
       this.advance();
@@ -508,6 +515,7 @@ function reasonOf(end: ReplayEnd, { name }: ClaimedJob): Error {
     waiting: 'the job has to wait',
     released: 'the job was released',
     outage: 'the database is unavailable',
+    canceling: 'the job was canceled',
     canceled: 'the job was canceled',
     failed: 'the job has failed',
   };

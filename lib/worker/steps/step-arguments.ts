@@ -1,8 +1,9 @@
 /**
- * Validates the arguments of `ctx.step`, `ctx.defer`, `ctx.timer` and the methods that wait, such as
+ * Validates the arguments of `ctx.step`, `ctx.defer`, `ctx.cancel`, `ctx.timer` and the methods that wait, such as
  * `ctx.waitForSignal`. `JobSteps` and the job context call these functions, which throw `InvalidStepError` for an
  * invalid argument.
  */
+import { cleanText } from '../../errors/wording.js';
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
 import { readRetry } from '../../jobs/retry-option.js';
@@ -22,6 +23,7 @@ import type { Step } from './step.js';
 export type Branch = Omit<WaitBranch, 'step'>;
 
 const MAX_BRANCHES = 100;
+const MAX_REASON_BYTES = 16_000;
 
 const readFunction = accept.when(
   (value): value is (...given: unknown[]) => unknown => typeof value === 'function',
@@ -61,6 +63,15 @@ export function readStep(
 
 export function readCleanup(cleanup: unknown): () => unknown {
   return readStepInput('ctx.defer', 'cleanup', cleanup, readFunction);
+}
+
+const readReason = accept.when(
+  (value): value is string => typeof value === 'string',
+  "a string, such as 'The card was declined.'",
+);
+
+export function readCancelReason(reason: unknown): string {
+  return cleanText(readStepInput('ctx.cancel', 'reason', reason, readReason), MAX_REASON_BYTES);
 }
 
 export function readTimer(call: string, time: unknown): TimerWait {

@@ -167,7 +167,7 @@ export class StepTransactions {
       // The step's function has not run, so this is not a failure of the step. A configuration error fails the job
       // without running its compensations, and a redrive continues at this step.
       if (describeError(error).code === 'STORE_FAULT') replay.end({ left: 'outage', cause: error });
-      else replay.end({ left: 'failed', text: outcome.errorOf(error) });
+      else replay.end({ left: 'failed', text: outcome.errorOf(error), cause: error });
       throw new Halt();
     } finally {
       this.waitingCount -= 1;

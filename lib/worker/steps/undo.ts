@@ -70,6 +70,14 @@ export class Undo {
   }
 
   /**
+   * True if the replay must run past a call of `ctx.cancel`. A handler may check before its steps whether the job is
+   * still wanted. An earlier execution passed that check, and the compensations of its steps must still be found.
+   */
+  get skipsCancel(): boolean {
+    return this.#missing.size > 0 && this.replay.records.cancelNote?.isEarly !== false;
+  }
+
+  /**
    * Remembers the compensation of a step that the replay has reached. Must be called synchronously from `ctx.step`,
    * because it captures the handler's async context.
    */
@@ -122,7 +130,9 @@ export class Undo {
     const failure = await this.#compensateAll();
     if (failure) return failure;
     await this.#write({ records: [{ ...records.begin(NOTES.undone, 'note'), state: 'succeeded' }] });
-    return 'error' in cause ? { left: 'failed', text: cause.error } : { left: 'canceled' };
+    return 'error' in cause
+      ? { left: 'failed', text: cause.error }
+      : { left: 'canceled', reason: records.cancelNote?.reason };
   }
 
   /**
@@ -221,6 +231,7 @@ export class Undo {
       if (undone.state === 'failed')
         return this.#failure(
           `the compensation of step "${name}" threw ${undone.error?.split('\n', 1).join() ?? ''}`,
+          { isReported: true },
         );
     }
     return undefined;
@@ -251,8 +262,11 @@ export class Undo {
     return this.replay.busy(() => this.replay.write(write), 'own');
   }
 
-  #failure(problem: string): ReplayEnd {
-    const why = 'error' in this.cause ? this.cause.error : 'the job was canceled';
-    return { left: 'failed', text: `UndoFailedError: ${new UndoFailedError(problem, why).message}` };
+  /** @param options - `isReported` is true if `onError` has already received the original error. */
+  #failure(problem: string, { isReported = false } = {}): ReplayEnd {
+    const { reason } = this.replay.records.cancelNote ?? {};
+    const canceled = `the job was canceled${reason === undefined ? '' : ` (${reason})`}`;
+    const cause = new UndoFailedError(problem, 'error' in this.cause ? this.cause.error : canceled);
+    return { left: 'failed', text: `UndoFailedError: ${cause.message}`, ...(!isReported && { cause }) };
   }
 }

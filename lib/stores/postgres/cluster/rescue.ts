@@ -484,6 +484,7 @@ back as (
          waits = case when j.waits then false else j.waits end,
          scheduled_at = case when j.crashes = 0 then j.scheduled_at
                              else c.now + least(60, 2 ^ least(j.crashes - 1, 10)) * interval '1 second' end,
+         first_due_at = coalesce(j.first_due_at, case when j.crashes > 0 then j.scheduled_at end),
          executions = j.executions + t.counts
     from taken t cross join clock c
    where j.id = t.id and t.begun_at is not null and j.crashes < $3::int

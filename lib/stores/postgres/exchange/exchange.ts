@@ -25,7 +25,15 @@ import type { PostgresSession } from '../session.js';
 import { ALL_RANKS, type MakeStatement, type Row, type Statement } from '../sql.js';
 import { checkPart, claimPart, markPart, nextAdmissionIn, nextDue, READ_AHEAD } from './claim.js';
 import { decodeClaimedJobs } from './claimed-job.js';
-import { KIND, PROGRESS, settlePart, STEPS_KIND, succeedPart, TO_WAIT } from './settle.js';
+import {
+  CANCELED_BY_HANDLER,
+  KIND,
+  PROGRESS,
+  settlePart,
+  STEPS_KIND,
+  succeedPart,
+  TO_WAIT,
+} from './settle.js';
 import { allowsSmallClaim, smallClaim } from './small-claim.js';
 
 /** Sends the requests that claim jobs and record outcomes. Claims and outcomes use separate connections. */
@@ -134,7 +142,7 @@ export interface ExchangeShape {
    */
   readonly limits?: boolean;
   /**
-   * True if at least one job is suspended at a sleep or a wait for a signal, or has finished running its compensations.
+   * True if at least one job is suspended at a sleep or a wait for a signal, or ends as canceled.
    */
   readonly steps?: boolean;
   /**
@@ -362,8 +370,9 @@ function byId(one: ClaimRef, other: ClaimRef): number {
   return one.id < other.id ? -1 : 1;
 }
 
-function kindOf({ outcome, limits, steps }: Partial<Settlement>): number {
+function kindOf({ outcome, limits, steps, byHandler }: Partial<Settlement>): number {
   if (limits) return TO_WAIT;
+  if (byHandler) return CANCELED_BY_HANDLER;
   if (steps) return STEPS_KIND[steps];
   return outcome ? KIND[outcome] : PROGRESS;
 }

@@ -48,15 +48,19 @@ select j.bucket, j.lane, ${claimedJobs(claimedJob(largePayload(schema)), 'now()'
  */
 const selectUnsettled: MakeStatement = (schema) => {
   const recent = `ended_at >= now() + $1::float8 * interval '1 millisecond' - interval '1 day'`;
+  // A cancel from outside closes the execution without an error, while `ctx.cancel` stores its reason there.
+  const canceledByHandler = `(e.outcome = 'canceled' and e.error is not null)`;
   return {
     text: `
 select u.id, case
          when exists (select from ${schema}.job j where j.id = u.id and j.claim_seq = u.seq and j.status = ${STATUS.running}) then 'live'
          when exists (select from ${schema}.step s where s.job_id = u.id and s.name = '${NOTES.undo}')
-          and exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent} and e.outcome = 'failed')
+          and exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent}
+                        and (e.outcome = 'failed' or ${canceledByHandler}))
            then 'undoing'
          when exists (select from ${schema}.execution e where e.job_id = u.id and e.claim_seq = u.seq and ${recent}
-                        and e.outcome in ('retried', 'snoozed', 'released', 'waited', 'failed', 'undone') and e.began_at is not null)
+                        and (e.outcome in ('retried', 'snoozed', 'released', 'waited', 'failed', 'undone') or ${canceledByHandler})
+                        and e.began_at is not null)
            or exists (select from ${schema}.job_history h where h.id = u.id and h.claim_seq = u.seq and ${recent}
                         and h.outcome <> 'canceled')
            or exists (select from ${schema}.dead_letter d where d.id = u.id and d.claim_seq = u.seq and d.outcome <> 'crashed')

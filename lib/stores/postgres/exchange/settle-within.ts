@@ -70,6 +70,7 @@ given_back as (
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          scheduled_at = l.now + coalesce($6::float8, 0) * interval '1 millisecond', outage_since = null,
+         first_due_at = coalesce(j.first_due_at, j.scheduled_at),
          progress = coalesce($8::text::jsonb, j.progress), executions = j.executions + l.counts
     from locked l where j.id = any (array[l.id]) and not $4::boolean
   returning j.id, j.claim_seq, j.executions, l.node, l.begun_at, l.now

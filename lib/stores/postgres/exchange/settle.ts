@@ -44,6 +44,10 @@ export const STEPS_KIND: Record<NonNullable<Settlement['steps']>, number> = {
  * statement itself assigns this code.
  */
 const TO_UNDO = 10;
+/** The value in `@kinds` for a job whose handler called `ctx.cancel`. */
+export const CANCELED_BY_HANDLER = 11;
+/** The SQL statement assigns this code instead of `CANCELED_BY_HANDLER` if the job has compensations to run. */
+const TO_UNDO_CANCELED = 12;
 
 /**
  * The due time of a suspended job that waits without a timeout, for example for a signal. A JavaScript `Date` cannot
@@ -110,7 +114,8 @@ export function settlePart(
 ),
 locked as materialized (
   select s.id, s.seq, s.result, s.delay_ms, s.dropped, s.progress, s.outage,
-         case when s.kind = ${KIND.failed} and j.undo = ${UNDO.owed} then ${TO_UNDO} when s.kind = ${STEPS_KIND.final} then ${KIND.failed} else s.kind end as kind,
+         case when s.kind = ${KIND.failed} and j.undo = ${UNDO.owed} then ${TO_UNDO} when s.kind = ${STEPS_KIND.final} then ${KIND.failed}
+              when s.kind = ${CANCELED_BY_HANDLER} and j.undo = ${UNDO.owed} then ${TO_UNDO_CANCELED} else s.kind end as kind,
          case when s.kind = ${KIND.failed} and j.undo = ${UNDO.begun} then 'undo failed: ' || s.error else s.error end as error,
          coalesce(j.begun_at, ${now} - s.ran_us * interval '1 microsecond') as begun_at,
          (j.begun_at is null and s.ran_us is not null)::int as counts
@@ -120,7 +125,7 @@ locked as materialized (
 ),
 ended as (
   delete from ${schema}.job j using locked l
-   where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed}, ${STEPS_KIND.canceled})
+   where j.id = any (array[l.id]) and l.kind in (${KIND.succeeded}, ${KIND.failed}, ${STEPS_KIND.canceled}, ${CANCELED_BY_HANDLER})
   returning ${columnsOf('j', KEPT_FOR_REDRIVE)}, ${STATE}, l.begun_at, j.executions + l.counts as executions,
             coalesce(l.progress::jsonb, j.progress) as progress, l.kind, l.result, l.error, l.dropped
 ),
@@ -132,6 +137,7 @@ ${failing ? deadLetteredJobs(schema, now) : ''}${limits ? sentToWait(schema) : '
          waits = case when j.waits then false else j.waits end,
          scheduled_at = case when l.delay_ms is null then j.scheduled_at
                              else ${now} + l.delay_ms * interval '1 millisecond' end,
+         first_due_at = coalesce(j.first_due_at, case when l.delay_ms is not null then j.scheduled_at end),
          failures = j.failures + case l.kind when ${KIND.retried} then 1 else 0 end,
          claim_seq = j.claim_seq + case l.kind when ${KIND.released} then 1 else 0 end,
          last_error = case when l.kind = ${KIND.retried} or l.outage then l.error else j.last_error end,
@@ -188,9 +194,9 @@ function keepingPermits(schema: string, now: string): string {
 }
 
 /**
- * Returns the CTEs for two outcomes: a job suspends itself to wait (for example for a signal), or a canceled job has
- * finished its compensations. If the awaited event arrived before the job suspended, the job has the flag `woken`, and
- * becomes due again immediately.
+ * Returns the CTEs for two outcomes: a job suspends itself to wait (for example for a signal), or a job ends as canceled,
+ * after its compensations or after `ctx.cancel`. If the awaited event arrived before the job suspended, the job has the
+ * flag `woken`, and becomes due again immediately.
  */
 function waitingAndUndoneJobs(schema: string, now: string): string {
   return `waiting as (
@@ -203,17 +209,19 @@ function waitingAndUndoneJobs(schema: string, now: string): string {
     from locked l where j.id = any (array[l.id]) and l.kind = ${STEPS_KIND.waits}
   returning j.id, l.seq, j.executions, l.begun_at
 ),
-undone as not materialized (select * from ended where kind = ${STEPS_KIND.canceled}),
+undone as not materialized (select * from ended where kind in (${STEPS_KIND.canceled}, ${CANCELED_BY_HANDLER})),
 undone_to_history as (
-  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at, executions, failures, crashes, progress)
-  select ${columnsOf('e', KEPT)}, 'canceled', e.scheduled_at, e.claim_seq, @node::text, e.begun_at, ${now}, e.executions, e.failures, e.crashes, e.progress
+  insert into ${schema}.job_history (${KEPT}, outcome, scheduled_at, claim_seq, node, begun_at, ended_at, executions, failures, crashes, progress, error)
+  select ${columnsOf('e', KEPT)}, 'canceled', e.scheduled_at, e.claim_seq, @node::text, e.begun_at, ${now}, e.executions, e.failures, e.crashes, e.progress, e.error
     from undone e
 ),
 ${notedCancels(schema, 'undone')},
 left_closed as (
-  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, began_at, ended_at)
-  select id, seq, executions, @node::text, 'waited', begun_at, ${now} from waiting
-  union all select id, claim_seq, executions, @node::text, 'undone', begun_at, ${now} from undone
+  insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
+  select id, seq, executions, @node::text, 'waited', null, begun_at, ${now} from waiting
+  union all
+  select id, claim_seq, executions, @node::text, case kind when ${CANCELED_BY_HANDLER} then 'canceled' else 'undone' end,
+         case kind when ${CANCELED_BY_HANDLER} then error end, begun_at, ${now} from undone
 ),
 `;
 }
@@ -245,7 +253,7 @@ function unrecorded(schema: string, recorded: string): string {
 
 /**
  * Returns the CTEs that move failed jobs to the dead letter, and enqueue the jobs of their failure handlers. A failed
- * job that still has compensations to run stays in the live table instead.
+ * job that still has compensations to run stays in the live table instead, and so does such a job after `ctx.cancel`.
  */
 function deadLetteredJobs(schema: string, now: string): string {
   return `to_dead_letter as (
@@ -264,13 +272,13 @@ undoing as (
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.pending} end, pause_requested = false, bucket = null, begun_at = null,
          undo = ${UNDO.begun}, failures = 0, crashes = 0, last_error = l.error, waits = case when j.waits then false else j.waits end,
          progress = coalesce(l.progress::jsonb, j.progress), executions = j.executions + l.counts
-    from locked l where j.id = any (array[l.id]) and l.kind = ${TO_UNDO}
-  returning j.id, l.seq, j.executions, l.error, l.begun_at
+    from locked l where j.id = any (array[l.id]) and l.kind in (${TO_UNDO}, ${TO_UNDO_CANCELED})
+  returning j.id, l.seq, j.executions, l.error, l.begun_at, l.kind = ${TO_UNDO_CANCELED} as is_canceled
 ),
-${notedUndo(schema, 'undoing', `json_build_object('error', u.error)`, now)},
+${notedUndo(schema, 'undoing', `case when u.is_canceled then '{"canceled":true}'::json else json_build_object('error', u.error) end`, now)},
 undoing_closed as (
   insert into ${schema}.execution (job_id, claim_seq, number, node, outcome, error, began_at, ended_at)
-  select id, seq, executions, @node::text, 'failed', error, begun_at, ${now} from undoing
+  select id, seq, executions, @node::text, case when is_canceled then 'canceled' else 'failed' end, error, begun_at, ${now} from undoing
 ),
 `;
 }

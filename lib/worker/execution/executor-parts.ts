@@ -1,0 +1,54 @@
+/** Declares what `Executor` needs from the node or the test kit, and how an execution reports back to them. */
+import type { EngineEvents } from '../../events/engine-events.js';
+import type { ChildIntake, HandlerRegistry } from '../../jobs/handler-registry.js';
+import type { RetryPolicy } from '../../jobs/retry-policy.js';
+import type { ProgressReport, Settlement } from '../../store/exchange.js';
+import type { LateOutcome } from '../../store/job-queue.js';
+import type { Clock } from '../../support/timing/clock.js';
+import type { NodeSteps } from '../steps/node-steps.js';
+import type { Breakers } from '../breakers.js';
+import type { HoldLimit } from './context.js';
+import type { StepTransactionSource } from './handler-transactions.js';
+import type { LogKeeper } from './log-keeper.js';
+import type { ExecutionSettings } from './outcome.js';
+
+export interface ExecutorParts {
+  readonly settings: ExecutionSettings;
+  readonly handlers: Pick<HandlerRegistry, 'find'>;
+  readonly retryPolicy: RetryPolicy;
+  readonly clock: Clock;
+  readonly children: ChildIntake;
+  readonly nodeId: string;
+  readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
+  readonly events: EngineEvents;
+  /**
+   * True if the store can track how long a job has been waiting for an unavailable service. Only then may an error with
+   * `retryAfter` snooze the job.
+   */
+  readonly outages?: boolean;
+  /** Undefined if the store does not support steps. */
+  readonly steps?: NodeSteps | undefined;
+  /** Implements `ctx.limit().hold()`. */
+  readonly holdLimit: HoldLimit;
+  /** Undefined if no limit has a circuit breaker. */
+  readonly breakers?: Pick<Breakers, 'watch'> | undefined;
+  readonly transactions: StepTransactionSource;
+}
+
+/** The callbacks through which an execution reports to the code that started it. They must not throw. */
+export interface ListenerOf<Execution> {
+  /** Reports the job's progress, at most once a second. The last value is also stored with the job's outcome. */
+  progressed(report: ProgressReport): void;
+  /** Called when a transactional handler has received its transaction and has been invoked. */
+  began?(execution: Execution): void;
+  /**
+   * Delivers the outcome to record (the settlement) as soon as the handler ends or times out. Never called if the
+   * execution was aborted first.
+   */
+  decided(execution: Execution, settlement: Settlement): void;
+  /**
+   * Called when the handler has ended, perhaps long after a timeout. `late` is the handler's result or error, if it
+   * came too late to become the job's outcome.
+   */
+  ended(execution: Execution, late: LateOutcome | undefined): void;
+}

@@ -1,0 +1,39 @@
+/** Handles what a node cannot run: a job without a handler, and steps in a handler that cannot have them. */
+import { makeDefinition } from '../../jobs/define-job.js';
+import type { RegisteredHandler } from '../../jobs/handler-registry.js';
+import type { ClaimedJob } from '../../store/exchange.js';
+import { ExecutionLog } from './outcome.js';
+
+/** The time for which a job is snoozed if this node has no handler for it. Afterwards any node can claim the job. */
+const NO_HANDLER_DELAY_MS = 30_000;
+
+/**
+ * Returns a substitute handler that snoozes the job. A node claims only jobs that it has a handler for, so this should
+ * not happen. Snoozing uses no retry, and keeps the job from being claimed in a tight loop.
+ */
+export function missingHandler(job: ClaimedJob): RegisteredHandler {
+  new ExecutionLog(job).warn(
+    `This node has no handler for the job. The job can be claimed again in ${NO_HANDLER_DELAY_MS / 1_000} s. ` +
+      'This does not use a retry.',
+  );
+  return {
+    definition: makeDefinition('missing', {}),
+    owner: 'no handler',
+    invoke: (_, context) => Promise.resolve(context.snooze(NO_HANDLER_DELAY_MS)),
+  };
+}
+
+/** Returns why a handler cannot have steps, as the end of a sentence, or undefined if it can have them. */
+export function whyNoSteps({ transactional, chunk, ofNode }: RegisteredHandler): string | undefined {
+  if (transactional)
+    return (
+      'cannot run in a transactional handler, because a rollback would undo work that is recorded as done. ' +
+      'Remove the option transactional from @Job, and set it on the steps instead.'
+    );
+  if (chunk)
+    return (
+      'cannot run in a handler with the option chunk, because one job cannot be suspended or replayed without the ' +
+      'others. Move the steps to a job without chunk, and start that job with ctx.enqueue.'
+    );
+  return ofNode ? "needs a job, but a schedule with scope 'node' does not create jobs." : undefined;
+}
