@@ -84,6 +84,7 @@ async function* reads(app) {
     'schedules',
     'occurrences?id=bench-0',
     'actions',
+    'names',
   ].map((route) => [route]);
   const statistics = app.get(RatchetStatistics);
   const [{ errorGroup }] = (await statistics.deadLetter()).groups;

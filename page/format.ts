@@ -17,6 +17,11 @@ export function count(value: number, estimated = false): string {
   return estimated && value >= 1_000 ? `≈${short(value)}` : WHOLE.format(value);
 }
 
+/** Formats a number of matching jobs. Unlike `count`, it also marks a small estimate, which a sample can produce. */
+export function matches(value: number, estimated: boolean): string {
+  return estimated ? `≈${short(value)}` : WHOLE.format(value);
+}
+
 export function counted(value: number, thing: string, estimated = false): string {
   return `${count(value, estimated)} ${thing}${value === 1 ? '' : 's'}`;
 }
@@ -37,15 +42,13 @@ export function headline(error: string): string {
   return error.slice(0, 300).replace(/^(\[UNRECOVERABLE\] Unrecoverable)?Error: |\n.*/gs, '');
 }
 
-/**
- * Formats a value as JSON. Characters that change the text direction are escaped, because they could make one value
- * look like another.
- */
 export function jsonOf(value: unknown, indent = 0): string {
-  return JSON.stringify(value, null, indent).replace(
-    /[\u202a-\u202e\u2066-\u2069]/g,
-    (mark) => `\\u${mark.charCodeAt(0).toString(16)}`,
-  );
+  return escapeDirection(JSON.stringify(value, null, indent));
+}
+
+/** Escapes the characters that change the text direction, because they could make one value look like another. */
+export function escapeDirection(text: string): string {
+  return text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (mark) => `\\u${mark.charCodeAt(0).toString(16)}`);
 }
 
 export function sum<T>(items: readonly T[], of: (item: T) => number): number {

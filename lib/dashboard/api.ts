@@ -14,6 +14,7 @@ import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { QueryCache } from '../admin/statistics/query-cache.js';
+import { StatusCounts } from '../admin/statistics/status-counts.js';
 import { realTime } from '../support/timing/clock.js';
 import { Refusal } from './http.js';
 
@@ -37,13 +38,16 @@ export type Api = ReturnType<typeof createApi>;
  */
 export function createApi(providers: Providers) {
   const services = servicesOf(providers);
-  const { operator, shared } = services;
+  const { operator, shared, statusCounts } = services;
   return {
     reads: new Map<string, (query: URLSearchParams) => Promise<unknown>>(Object.entries(readsOf(services))),
     // The end of a time range is exclusive, so add 1 ms to include jobs from the current millisecond.
     preview: (body: unknown) => operator.preview(readAction(body, new Date(Date.now() + 1))),
     act: (body: unknown, actor: string) =>
-      operator.act(readAction(body), { actor, via: 'dashboard' }).finally(() => shared.clear()),
+      operator.act(readAction(body), { actor, via: 'dashboard' }).finally(() => {
+        shared.clear();
+        statusCounts.refresh();
+      }),
   };
 }
 
@@ -59,6 +63,7 @@ function servicesOf(providers: Providers) {
       // A cache that lets all dashboard users share the results of identical queries. `RatchetStatistics` has its own
       // cache.
       shared: new QueryCache(realTime),
+      statusCounts: new StatusCounts(providers.get(RatchetStatistics, anywhere), realTime),
     };
   } catch (cause) {
     throw new DashboardWithoutEngineError(cause);
@@ -72,6 +77,7 @@ function readsOf({
   monitor,
   recurring,
   shared,
+  statusCounts,
 }: ReturnType<typeof servicesOf>) {
   return {
     series: routeWithParams(['window', 'lane'], ({ window, lane }) =>
@@ -92,13 +98,23 @@ function readsOf({
     'dead-letter': routeWithParams([], () => operator.deadLetter()),
     jobs: (query: URLSearchParams) => {
       const { limit, cursor, ...filter } = listsOf(query);
-      return operator.jobs(readFilterText(filter), { limit: limitOf(limit?.join()), cursor: cursor?.join() });
+      return operator.jobsWithPreviews(readFilterText(filter), {
+        limit: limitOf(limit?.join()),
+        cursor: cursor?.join(),
+      });
     },
     count: (query: URLSearchParams) => statistics.count(readFilterText(listsOf(query))),
+    'status-counts': (query: URLSearchParams) => statusCounts.of(listsOf(query)),
+    names: routeWithParams([], () =>
+      shared.get('names', async () => {
+        const handled = (await monitor.nodes()).flatMap(({ handlers }) => handlers);
+        return [...new Set([...handled, ...(await statistics.jobNames())])].sort();
+      }),
+    ),
     job: routeWithParams(['id'], ({ id = '' }) => operator.job(id.trim())),
     batch: routeWithParams(['id'], ({ id = '' }) => operator.batch(id.trim())),
-    schedules: routeWithParams(['after', 'limit'], ({ after, limit }) =>
-      operator.schedules({ after, limit: limitOf(limit) }),
+    schedules: routeWithParams(['after', 'limit', 'search'], ({ after, limit, search }) =>
+      operator.schedules({ after, search, limit: limitOf(limit) }),
     ),
     occurrences: routeWithParams(['id', 'limit'], ({ id = '', limit }) =>
       recurring.occurrences(id, { limit: limitOf(limit) }),

@@ -38,6 +38,25 @@ export abstract class StatisticsStore {
   abstract search(query: JobQuery, page: PageRequest): Promise<SearchedJobs>;
   /** Counts or estimates the matching jobs. With `action`, counts only the jobs to which that action applies. */
   abstract count(query: JobQuery, action?: JobAction): Promise<JobCount>;
+  /**
+   * Returns the payloads of these jobs, in any order. Unknown jobs are left out, and jobs without a payload may be left
+   * out. A payload whose JSON has more than about `maxBytes` is not loaded. Without this method, the dashboard's job
+   * list shows no payloads.
+   */
+  payloads?(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]>;
+  /**
+   * Returns up to `limit` different names of stored jobs, in any order. A rare name of old jobs may be missing. Without
+   * this method, the dashboard suggests only the names for which a node has a handler.
+   */
+  jobNames?(limit: number): Promise<readonly string[]>;
+}
+
+/** One result of `StatisticsStore.payloads`. */
+export interface ListedPayload {
+  readonly id: string;
+  /** The payload, parsed from JSON. Absent if `isTooLarge` is set. */
+  readonly payload?: unknown;
+  readonly isTooLarge?: true;
 }
 
 /** Stores the counters that workers report. A worker calls these methods on its own connections. */

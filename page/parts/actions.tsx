@@ -4,7 +4,7 @@
  */
 import { createContext } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { ACTS_ON } from '../../lib/jobs/job-status.js';
+import { statusesFor } from '../../lib/jobs/job-status.js';
 import type { Action, ActionOutcome, BulkAction, JobActionKind } from '../../lib/admin/operator/action.js';
 import type { LimitAction, LimitActionText } from '../../lib/admin/operator/limit-action.js';
 import type { SignalAction } from '../../lib/admin/operator/signal-action.js';
@@ -21,7 +21,7 @@ type ActionRequest =
   | LimitActionText
   | { readonly kind: JobActionKind; readonly filter: Query };
 
-interface Question {
+export interface Question {
   readonly action: ActionRequest;
   /**
    * Text that the dialog quotes to show what the action applies to, because an id alone means little to the user. An
@@ -45,6 +45,7 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   resume: ['Resume', 'job'],
   cancel: ['Cancel', 'job'],
   abandon: ['Abandon', 'job'],
+  discard: ['Discard', 'job'],
   pause_lane: ['Pause', 'lane'],
   resume_lane: ['Resume', 'lane'],
   drain_lane: ['Drain', 'lane'],
@@ -62,6 +63,15 @@ const WORDS: Record<Action['kind'], readonly [verb: string, thing: string]> = {
   unblock_limit: ['Unblock', 'waiting jobs'],
   signal: ['Send', 'signal'],
 };
+/** The actions that cannot be undone. Their confirmation has a warning and a red button. */
+const WARNINGS: Partial<Record<Action['kind'], string>> = {
+  cancel: 'A canceled job cannot be restored.',
+  discard: 'This cannot be undone.',
+  abandon: 'An abandoned job cannot be restored.',
+};
+export const SIGNAL_FIELDS = [
+  { name: 'payload', label: 'Payload (JSON)', hint: 'none', isOptional: true },
+] as const;
 const TYPING_MS = 250;
 const TOAST_MS = 8_000;
 
@@ -74,8 +84,8 @@ route.listeners.add(() => question.set(undefined));
 export function kindsFor(
   jobs: readonly Pick<Json<JobInfo>, 'status' | 'pauseRequested' | 'undoing' | 'waitingFor'>[],
 ): JobActionKind[] {
-  return (['redrive', 'run_now', 'pause', 'resume', 'cancel'] as const).filter((kind) => {
-    const statuses: readonly string[] = ACTS_ON[kind === 'run_now' ? 'reschedule' : kind];
+  return (['redrive', 'run_now', 'pause', 'resume', 'cancel', 'discard'] as const).filter((kind) => {
+    const statuses: readonly string[] = statusesFor(kind === 'run_now' ? 'reschedule' : kind);
     return jobs.some(
       ({ status, pauseRequested, undoing, waitingFor }) =>
         statuses.includes(status) &&
@@ -104,6 +114,11 @@ export function ActionButton({ label, ...asked }: Question & { label?: string | 
 
 export function verbOf(kind: Action['kind'], object = ''): string {
   return WORDS[kind][0].replace(/^\w+/, (verb) => `${verb} ${object}`.trim());
+}
+
+/** Returns the name of an action with its object, such as "Resume lane". */
+export function titleOf(action: ActionRequest): string {
+  return verbOf(action.kind, 'filter' in action ? 'jobs' : WORDS[action.kind][1]);
 }
 
 export function Confirmations() {
@@ -177,8 +192,8 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
     dialog.current?.close();
     refresh();
   };
-  const title = verbOf(action.kind, 'filter' in action ? 'jobs' : WORDS[action.kind][1]);
-  const isFinal = action.kind === 'cancel';
+  const title = titleOf(action);
+  const warning = WARNINGS[action.kind];
   return (
     <dialog
       ref={dialog}
@@ -208,13 +223,13 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
         {(preview && inLocalTime(preview.sentence)) ??
           (isBlank ? 'Enter a value to see a preview.' : 'Loading the preview…')}
       </p>
-      {isFinal && <p>A canceled job cannot be restored.</p>}
+      {warning && <p class="red toned">{warning}</p>}
       <div class="row">
         <button onClick={() => dialog.current?.close()}>
           {isBusy ? 'Continue in background' : 'Go back'}
         </button>
         <button
-          class={isFinal ? 'solid danger' : 'solid'}
+          class={warning ? 'solid danger' : 'solid'}
           disabled={!preview || (preview.matched === 0 && !preview.estimated) || isBusy}
           onClick={() => void confirm()}
         >

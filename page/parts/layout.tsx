@@ -144,17 +144,20 @@ export function Choice({
   values,
   chosen,
   link,
+  note,
 }: {
   label: string;
   values: readonly string[];
   chosen: string;
   link: (value: string) => string;
+  /** Returns what to show after the name of a tab, such as a count. */
+  note?: (value: string) => ComponentChildren;
 }) {
   return (
     <nav class="choice" aria-label={label}>
       {values.map((value) => (
         <a href={link(value)} aria-current={value === chosen}>
-          {value}
+          {value} {note?.(value)}
         </a>
       ))}
     </nav>

@@ -22,6 +22,7 @@ const TONES = {
     'fatal',
     'critical',
     'blocked',
+    'breaker open',
   ],
   amber: [
     'waiting',
@@ -37,6 +38,8 @@ const TONES = {
     'skipped',
     'warn',
     'warning',
+    'breaker half-open',
+    'key breakers open',
   ],
   violet: ['paused', 'drained', 'snoozed', 'held', 'undoing', 'undone'],
 };
@@ -88,12 +91,26 @@ export function JobLink({ id }: { id: string }) {
   );
 }
 
-/**
- * Shows advice on how to fix a problem, with the parts in backticks formatted as code. Do not use this for text that
- * quotes an error, because the error could then look like a suggested command.
- */
-export function FixAdvice({ text }: { text: string }) {
-  return <>{text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? <code>{part}</code> : part))}</>;
+/** Shows tags as links. The tags after the first `max` are only counted. */
+export function Tags({
+  tags,
+  link,
+  max = tags.length,
+}: {
+  tags: readonly string[];
+  link: (tag: string) => string;
+  max?: number;
+}) {
+  return (
+    <span class="tags">
+      {tags.slice(0, max).map((tag) => (
+        <a class="chip" href={link(tag)}>
+          <Name text={tag} />
+        </a>
+      ))}
+      {tags.length > max && <small title={tags.slice(max).join(', ')}>+{tags.length - max}</small>}
+    </span>
+  );
 }
 
 export function Stack({ error }: { error: string }) {

@@ -11,7 +11,7 @@ export function DeadLetter() {
     <>
       <Heading
         title="Dead letter"
-        note="Jobs that failed permanently, grouped by error. Fix the cause, then redrive the jobs to run them again."
+        note="Jobs that failed permanently, grouped by error. Fix the cause and redrive the jobs, or discard them."
       />
       <Loaded from={useAnswer('dead-letter')}>{(data) => <Groups {...data} />}</Loaded>
     </>
@@ -24,7 +24,10 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
       title={counted(total, 'failed job', estimated)}
       aside={
         total > 0 && (
-          <ActionButton label="Redrive all" action={{ kind: 'redrive', filter: { status: 'failed' } }} />
+          <>
+            <ActionButton label="Redrive all" action={{ kind: 'redrive', filter: { status: 'failed' } }} />
+            <ActionButton label="Discard all" action={{ kind: 'discard', filter: { status: 'failed' } }} />
+          </>
         )
       }
     >
@@ -59,12 +62,14 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
           {
             title: 'Actions',
             kind: 'buttons',
-            cell: ({ name, error, errorGroup }) => (
-              <ActionButton
-                about={headline(error)}
-                action={{ kind: 'redrive', filter: { name: literal(name), errorGroup } }}
-              />
-            ),
+            cell: ({ name, error, errorGroup }) =>
+              (['redrive', 'discard'] as const).map((kind) => (
+                <ActionButton
+                  key={kind}
+                  about={headline(error)}
+                  action={{ kind, filter: { name: literal(name), errorGroup } }}
+                />
+              )),
           },
         ]}
       >

@@ -8,9 +8,9 @@ import { withOffsets } from '../local-time.js';
 import { Icon } from '../parts/icon.js';
 import { Name } from '../parts/values.js';
 import { filled, linkTo, type Query, queryText } from '../route.js';
+import { NameField } from './name-field.js';
 
 const FIELDS: readonly { key: FilterKey; label: string; hint?: string }[] = [
-  { key: 'name', label: 'Name or id' },
   { key: 'lane', label: 'Lane' },
   { key: 'priority', label: 'Priority' },
   { key: 'tag', label: 'Tag' },
@@ -36,20 +36,29 @@ export function JobFilters({ filter, seen }: { filter: Query; seen: Suggestions 
     createdFrom: ['15m', '1h', '24h', '7d'],
   };
   const others = Object.entries(filter).filter(
-    ([key]) => key !== 'status' && !FIELDS.some((field) => field.key === key),
+    ([key]) => key !== 'status' && key !== 'name' && !FIELDS.some((field) => field.key === key),
   );
-  const submit = (event: Event): void => {
-    event.preventDefault();
-    const id = typed['name']?.trim();
-    const link = isUuid(id) ? linkTo('job', { id }) : linkTo('jobs', withOffsets(filled(typed)));
+  const search = (wanted: Query): void => {
+    setTyped(wanted);
+    const id = wanted['name']?.trim();
+    const link = isUuid(id) ? linkTo('job', { id }) : linkTo('jobs', withOffsets(filled(wanted)));
     if (link === location.hash) refresh();
     else location.assign(link);
+  };
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    search(typed);
   };
   return (
     <>
       <form class={isUnfolded ? 'filters unfolded' : 'filters'} role="search" onSubmit={submit}>
+        <NameField
+          value={typed['name'] ?? ''}
+          onInput={(name) => setTyped({ ...typed, name })}
+          onPick={(name) => search({ ...typed, name })}
+        />
         {FIELDS.map(({ key, label, hint }) => (
-          <label class={key === 'name' || filter[key] ? undefined : 'unused'}>
+          <label class={filter[key] ? undefined : 'unused'}>
             {label}
             <input
               list={`${key}-values`}

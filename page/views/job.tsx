@@ -1,22 +1,13 @@
 /** The view of a single job: an explanation of its current status, followed by its data, steps, executions and logs. */
 import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
-import { between } from '../format.js';
+import { between, count, span } from '../format.js';
 import { inLocalTime } from '../local-time.js';
 import { ActionButton, kindsFor } from '../parts/actions.js';
+import { FixAdvice } from '../parts/fix-advice.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
-import {
-  Badge,
-  FoldedError,
-  JobLink,
-  JsonText,
-  FixAdvice,
-  Name,
-  Stack,
-  Time,
-  toneOf,
-} from '../parts/values.js';
+import { Badge, FoldedError, JobLink, JsonText, Name, Stack, Tags, Time, toneOf } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
 import { Timeline } from './timeline.js';
@@ -57,7 +48,11 @@ function JobPage(story: Found) {
         note={<span class="mono">{job.id}</span>}
       >
         {kindsFor([job]).map((kind) => (
-          <ActionButton key={kind} action={{ kind, id: job.id }} />
+          <ActionButton
+            key={kind}
+            action={{ kind, id: job.id }}
+            onDone={kind === 'discard' ? () => location.replace(linkTo('jobs')) : undefined}
+          />
         ))}
       </Heading>
       <section class={`notice ${toneOf(job.status)}`} aria-label="Explanation">
@@ -65,17 +60,11 @@ function JobPage(story: Found) {
         <div>
           <p>{inLocalTime(explanation.sentence)}</p>
           {explanation.fix && (
-            <p class="muted">
+            <p class="muted advice">
               <FixAdvice text={explanation.fix} />
             </p>
           )}
         </div>
-        {explanation.reason === 'lane_paused' && (
-          <ActionButton label="Resume lane" action={{ kind: 'resume_lane', lane: job.lane }} />
-        )}
-        {(job.waitingFor?.cause === 'paused' || job.waitingFor?.cause === 'hold') && (
-          <ActionButton label="Resume limit" action={{ kind: 'resume_limit', limit: job.waitingFor.limit }} />
-        )}
       </section>
       <div class="split">
         <div class="stack">
@@ -84,6 +73,7 @@ function JobPage(story: Found) {
               <Stack error={job.error} />
             </Card>
           )}
+          <RunningBatches {...story} />
           {story.steps.length > 0 && <Timeline {...story} />}
           <Progress value={job.progress} />
           <Data title="Payload" value={job.payload} />
@@ -93,6 +83,7 @@ function JobPage(story: Found) {
         </div>
         <div class="stack">
           <Details {...story} />
+          <Data title="Context" value={job.context} />
           <Data title="Metadata" value={job.metadata} />
         </div>
       </div>
@@ -128,6 +119,27 @@ function Progress({ value }: { value: unknown }) {
   );
 }
 
+/** Shows how far each unfinished `ctx.all` has come, because a long timeline has these entries only at its end. */
+function RunningBatches({ job, steps }: Found) {
+  const running = job.endedAt ? [] : steps.filter(({ batch, endedAt }) => batch?.counts && !endedAt);
+  if (running.length === 0) return null;
+  return (
+    <Card title="Child jobs">
+      {running.map(({ step, batch }) => {
+        const { succeeded = 0, failed = 0, canceled = 0, total = 0 } = batch?.counts ?? {};
+        const done = succeeded + failed + canceled;
+        return (
+          <label key={step} class="row progress">
+            <Name text={step} />
+            <progress value={done} max={total} />
+            {count(done)} of {count(total)} done
+          </label>
+        );
+      })}
+    </Card>
+  );
+}
+
 function Details({ job }: Found) {
   const time = (at: string | undefined) => at && <Time at={at} exact />;
   const jobs = (text: string, filter: Query) => (
@@ -153,6 +165,7 @@ function Details({ job }: Found) {
           Priority: job.priority,
           Created: time(job.createdAt),
           Due: time(dueTime(job)),
+          'Expires after': job.expiresInMs && span(job.expiresInMs),
           Started: time(job.begunAt),
           Ended: time(job.endedAt),
           Node: job.node,
@@ -160,9 +173,7 @@ function Details({ job }: Found) {
           'Max retries': job.maxRetries,
           Crashes: job.crashes || undefined,
           'Business key': job.businessKey && jobs(job.businessKey, { businessKey: job.businessKey }),
-          Tags: job.tags[0] && (
-            <span class="row">{job.tags.map((tag) => jobs(tag, { tag: literal(tag) }))}</span>
-          ),
+          Tags: job.tags[0] && <Tags tags={job.tags} link={(tag) => linkTo('jobs', { tag: literal(tag) })} />,
           Parent: job.parentId && <JobLink id={job.parentId} />,
           'Child jobs': jobs('Search', { parentId: job.id }),
         }}

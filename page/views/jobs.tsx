@@ -3,52 +3,27 @@
  * jobs.
  */
 import { useContext, useState } from 'preact/hooks';
-import { LIVE_STATUSES, TERMINAL_STATUSES } from '../../lib/jobs/job-status.js';
+import { splitList } from '../../lib/support/input/list-text.js';
 import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
-import { between, counted, headline } from '../format.js';
+import { between, counted, escapeDirection, headline, matches, sum } from '../format.js';
 import { TIME_ZONE } from '../local-time.js';
 import { ActionButton, kindsFor, MayAct, verbOf } from '../parts/actions.js';
-import { Card, Choice, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
-import { Badge, JobLink, Name, Time } from '../parts/values.js';
+import { Card, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
+import { Badge, JobLink, Name, Tags, Time } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
 import { JobFilters } from './job-filters.js';
 import { ContinueSearch } from './continue-search.js';
+import { type StatusCounts, StatusTabs, useStatusCounts } from './status-tabs.js';
 import { BatchBar } from './timeline.js';
 
 type Page = Answer<'jobs'>;
 type Row = Page['jobs'][number];
 
+const MAX_TAGS = 3;
+
 const COLUMNS: readonly Column<Row>[] = [
-  {
-    title: 'Job',
-    kind: 'main',
-    cell: ({ id, name, error, status, waitingFor }) => (
-      <>
-        <a href={linkTo('job', { id })}>
-          <Name text={name} />
-        </a>
-        <small>
-          {error && status !== 'succeeded' ? (
-            <bdi class="red toned">{headline(error)}</bdi>
-          ) : (
-            <span class="mono">{id}</span>
-          )}
-        </small>
-        {waitingFor && (
-          <small class="waits">
-            Waiting for <WaitsFor reason={waitingFor} />
-            {waitingFor.behind?.[0] && (
-              <>
-                , behind <JobLink id={waitingFor.behind[0]} />
-              </>
-            )}
-          </small>
-        )}
-      </>
-    ),
-  },
   {
     title: 'Status',
     cell: ({ status, undoing }) => (
@@ -90,25 +65,23 @@ const COLUMNS: readonly Column<Row>[] = [
 export function Jobs({ query }: ViewProps) {
   const { cursor, ...filter } = query;
   const page = useAnswer('jobs', query);
-  const seen = (key: 'name' | 'lane'): string[] => page.data?.jobs.map((job) => literal(job[key])) ?? [];
+  const counts = useStatusCounts(filter, cursor ? undefined : page.data);
+  const seen = (valuesOf: (job: Row) => readonly string[]): string[] =>
+    page.data?.jobs.flatMap(valuesOf).map(literal) ?? [];
   return (
     <>
       <Heading
         title="Jobs"
         note={`Newest jobs first. All times, including those in filters, are in ${TIME_ZONE}.`}
-      >
-        <Choice
-          label="Status"
-          values={['all', ...LIVE_STATUSES, ...TERMINAL_STATUSES]}
-          chosen={filter['status'] ?? 'all'}
-          link={(status) => linkTo('jobs', { ...filter, status: status === 'all' ? undefined : status })}
-        />
-      </Heading>
-      <JobFilters filter={filter} seen={{ name: seen('name'), lane: seen('lane') }} />
+      />
+      <JobFilters filter={filter} seen={{ lane: seen((job) => [job.lane]), tag: seen((job) => job.tags) }} />
+      <StatusTabs filter={filter} counts={counts} />
       {filter['batch'] && <Batch id={filter['batch']} />}
       <Card>
         <Loaded from={page}>
-          {(data) => <List key={queryText(query)} fresh={data} filter={filter} cursor={cursor} />}
+          {(data) => (
+            <List key={queryText(query)} fresh={data} filter={filter} cursor={cursor} counts={counts} />
+          )}
         </Loaded>
       </Card>
     </>
@@ -139,7 +112,17 @@ function Batch({ id }: { id: string }) {
   );
 }
 
-function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: string | undefined }) {
+function List({
+  fresh,
+  filter,
+  cursor,
+  counts,
+}: {
+  fresh: Page;
+  filter: Query;
+  cursor: string | undefined;
+  counts: StatusCounts;
+}) {
   // The list stops updating while jobs are selected, so that an action never affects a job that is no longer shown.
   const [held, hold] = useState<{ page: Page; picked: readonly Row[] }>();
   const { page, picked } = held ?? { page: fresh, picked: [] };
@@ -176,7 +159,7 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
           {held ? (
             `${picked.length} selected`
           ) : page.cursor || cursor ? (
-            <Total filter={filter} atLeast={page.jobs.length} />
+            <Total status={filter['status']} counts={counts} atLeast={page.jobs.length} />
           ) : (
             counted(page.jobs.length, 'job')
           )}
@@ -200,7 +183,11 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
       <Table
         rows={page.jobs}
         keyOf={({ id }) => id}
-        columns={[useContext(MayAct) && checkboxes, ...COLUMNS]}
+        columns={[
+          useContext(MayAct) && checkboxes,
+          { title: 'Job', kind: 'main', cell: (job) => <Summary job={job} filter={filter} /> },
+          ...COLUMNS,
+        ]}
       />
       {page.partial && (
         <footer class="muted">
@@ -215,11 +202,66 @@ function List({ fresh, filter, cursor }: { fresh: Page; filter: Query; cursor: s
   );
 }
 
-/**
- * Shows the number of matching jobs. Counting is the most expensive query, so the count is reloaded only after a search
- * or an action.
- */
-function Total({ filter, atLeast }: { filter: Query; atLeast: number }) {
-  const { data } = useAnswer('count', filter, false);
-  return <>{data ? counted(Math.max(data.count, atLeast), 'job', data.estimated) : 'Jobs'}</>;
+function Summary({ job, filter }: { job: Row; filter: Query }) {
+  const { id, name, tags, payloadPreview, hasLargePayload, error, status, waitingFor } = job;
+  return (
+    <>
+      <div class="summary">
+        <div>
+          <a href={linkTo('job', { id })}>
+            <Name text={name} />
+          </a>
+          {tags.length > 0 && (
+            <Tags tags={tags} max={MAX_TAGS} link={(tag) => linkTo('jobs', withTag(filter, tag))} />
+          )}
+        </div>
+        <small class="mono id">{id}</small>
+      </div>
+      {payloadPreview !== undefined && (
+        <small class="mono payload" title={escapeDirection(payloadPreview)}>
+          {escapeDirection(payloadPreview)}
+        </small>
+      )}
+      {hasLargePayload && <small>The payload is too large for a preview.</small>}
+      {error && status !== 'succeeded' && (
+        <small>
+          <bdi class="red toned">{headline(error)}</bdi>
+        </small>
+      )}
+      {waitingFor && (
+        <small class="waits">
+          Waiting for <WaitsFor reason={waitingFor} />
+          {waitingFor.behind?.[0] && (
+            <>
+              , behind <JobLink id={waitingFor.behind[0]} />
+            </>
+          )}
+        </small>
+      )}
+    </>
+  );
+}
+
+/** Narrows a filter to the jobs that also have this tag. */
+function withTag(filter: Query, tag: string): Query {
+  const tags = new Set([...splitList(filter['tag'] ?? '').filter(Boolean), tag]);
+  return { ...filter, tag: [...tags].map(literal).join(', ') };
+}
+
+/** Shows the number of matching jobs. It uses the counts of the tabs, so that the two never differ. */
+function Total({
+  status = 'all',
+  counts,
+  atLeast,
+}: {
+  status: string | undefined;
+  counts: StatusCounts;
+  atLeast: number;
+}) {
+  const parts = [...new Set(status.split(','))].map((one) => counts.get(one));
+  if (parts.includes(undefined)) return <>Jobs</>;
+  const total = sum(parts, (part) => part?.count ?? 0);
+  const isEstimated = parts.some((part) => part?.estimated);
+  if (total < atLeast || (isEstimated && total === atLeast)) return <>At least {counted(atLeast, 'job')}</>;
+  return <>{isEstimated ? `${matches(total, true)} jobs` : counted(total, 'job')}</>;
 }

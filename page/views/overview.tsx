@@ -4,10 +4,12 @@
  */
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, NONE, short, span, sum } from '../format.js';
+import { ActionButton } from '../parts/actions.js';
 import { Chart } from '../parts/chart.js';
+import { FixAdvice } from '../parts/fix-advice.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Choice, Heading, Loaded } from '../parts/layout.js';
-import { FixAdvice, toneOf } from '../parts/values.js';
+import { toneOf } from '../parts/values.js';
 import { linkTo, literal, type ViewProps } from '../route.js';
 import { totalOf } from './lanes.js';
 
@@ -151,11 +153,14 @@ function Attention({ findings }: { findings: Answer<'findings'> }) {
       <Icon name={severity} />
       <div>
         <p>{sentence}</p>
-        <p class="muted">
+        <p class="muted advice">
           <FixAdvice text={fix} />
         </p>
       </div>
       <small class="mono">{code}</small>
+      {code === 'jobs_failed' && (
+        <ActionButton label="Redrive jobs" action={{ kind: 'redrive', filter: { endedFrom: '1h' } }} />
+      )}
       <Show code={code} data={data} />
     </div>
   ));

@@ -5,7 +5,7 @@
 import { countsText, remarkOn, shownState } from '../../lib/admin/operator/step-words.js';
 import { type Answer } from '../api.js';
 import { between, counted, jsonOf } from '../format.js';
-import { ActionButton } from '../parts/actions.js';
+import { ActionButton, SIGNAL_FIELDS } from '../parts/actions.js';
 import { Card } from '../parts/layout.js';
 import { Badge, FoldedError, JsonText, Name, Time, toneOf } from '../parts/values.js';
 import { Wait } from '../parts/waiting.js';
@@ -14,7 +14,6 @@ import { linkTo } from '../route.js';
 type JobReport = Answer<'job'>;
 type Entry = JobReport['steps'][number];
 
-const PAYLOAD = [{ name: 'payload', label: 'Payload (JSON)', hint: 'none', isOptional: true }] as const;
 const PREVIEW_LENGTH = 200;
 
 export function Timeline({ steps, earlierSteps }: JobReport) {
@@ -72,7 +71,7 @@ function Body(entry: Entry) {
             <ActionButton
               label="Send signal"
               action={{ kind: 'signal', signal: wait.signal, ...(wait.key && { key: wait.key }) }}
-              fields={PAYLOAD}
+              fields={SIGNAL_FIELDS}
             />
           )}
         </p>

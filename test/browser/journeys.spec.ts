@@ -54,6 +54,7 @@ const sees = (text: string | RegExp, within: Page | Locator = page) =>
 const button = (name: string, within: Page | Locator = page) =>
   within.getByRole('button', { name, exact: true });
 const link = (name: string) => page.getByRole('link', { name, exact: true });
+const tab = (status: string) => page.getByLabel('Status').getByRole('link', { name: status });
 const row = (hasText: string) => page.locator('tbody tr', { hasText }).first();
 const focused = () => page.locator(':focus').textContent();
 
@@ -133,13 +134,13 @@ describe('the dashboard in a browser', () => {
     await sees(/^1 job$/);
     await page.getByLabel('Lane').fill(' mail ');
     await page.keyboard.press('Enter');
-    const newest = await row('newsletter').locator('.mono').innerText();
+    const newest = await row('newsletter').locator('.id').innerText();
     await link('Next page').click();
     await page.reload();
-    expect((await row('newsletter').locator('.mono').innerText()) < newest).toBe(true);
+    expect((await row('newsletter').locator('.id').innerText()) < newest).toBe(true);
     await page.goBack();
     await sees(newest);
-    await link('canceled').click();
+    await tab('canceled').click();
     await sees('No matching jobs');
     await shoot('empty');
     await page.getByLabel('Priority').fill('hihg');
@@ -263,12 +264,16 @@ describe('the dashboard in a browser', () => {
     await shoot('activity');
   });
 
-  /** Follows the link of a finding. Earlier tests change the list, so the finding may be in its collapsed part. */
-  async function show(code: string): Promise<void> {
-    const finding = page.locator('.finding', { hasText: code });
+  /** Earlier tests change the list of findings, so the finding may be in its collapsed part. */
+  async function reveal(code: string, text = ''): Promise<Locator> {
+    const finding = page.locator('.finding', { hasText: code }).filter({ hasText: text });
     await finding.waitFor({ state: 'attached' });
     if (!(await finding.isVisible())) await page.locator('summary.more').click();
-    await finding.getByText('Show', { exact: true }).click();
+    return finding;
+  }
+
+  async function show(code: string): Promise<void> {
+    await (await reveal(code)).getByText('Show', { exact: true }).click();
   }
 
   it('links from a waiting job to its limit, and can hold, set, pause, clear and resume a limit', async () => {
@@ -330,6 +335,73 @@ describe('the dashboard in a browser', () => {
     await show('schedule_broken');
     await confirm(button('Resume', row('yearly')), 'Would resume schedule');
     await sees('active', row('yearly'));
+  });
+
+  it('offers the fix of a finding and of a waiting job as a button instead of a command', async () => {
+    const lane = `-it's \`odd\` ${HOSTILE}`;
+    await shop.buckets.pauseLane(lane);
+    await signIn();
+    await go('');
+    const finding = await reveal('lane_paused', 'odd');
+    expect(await page.locator('main').textContent()).not.toContain('npx');
+    await confirm(button('Resume lane', finding), 'Would resume lane');
+    await finding.waitFor({ state: 'detached' });
+
+    await go(`job?id=${shop.jobs.waiting.id}`);
+    await button('Set limit', page.getByLabel('Explanation')).click();
+    await page.getByRole('dialog').getByLabel('Concurrency').fill('3');
+    await sees('Would set limit "card.charge" to concurrency 3');
+    await button('Go back').click();
+    await link('the limit').click();
+    await sees('Selected key');
+  });
+
+  it('previews payloads, filters by a clicked tag, counts each status, and suggests names', async () => {
+    const Parcel = defineJob<object>('parcel.track');
+    for (const tag of ['acme, inc', 'acme, inc', 'globex'])
+      await shop.scheduler.enqueue(
+        Parcel,
+        { to: '<b>Ann</b>', apiKey: PASSWORD },
+        { tags: [tag], delay: '3h' },
+      );
+    await signIn();
+    await go('jobs');
+    await sees('to: "<b>Ann</b>", apiKey: "[redacted]"', row('parcel.track'));
+    await sees(/^≈9\d(\.\d)?K$/, tab('pending'));
+    await page.getByLabel('Name or id').pressSequentially('TRA');
+    await page.getByRole('option', { name: 'parcel.track' }).waitFor();
+    await shoot('suggestions');
+    await page.keyboard.press('ArrowDown');
+    await page.keyboard.press('Enter');
+    await page.waitForURL(/name=parcel.track/);
+    await page.getByRole('listbox').waitFor({ state: 'hidden' });
+    await link('acme, inc').first().click();
+    await page.waitForURL(/name=parcel.track&tag=acme/);
+    await go('jobs?status=failed&lane=default&name=parcel.track&tag=acme\\, inc');
+    await sees(/^2$/, tab('pending'));
+    await shop.scheduler.cancel({ name: Parcel });
+  });
+
+  it('discards a job, a selection and an error group after a warning', async () => {
+    const name = 'parcel.lost';
+    const { id } = await shop.scheduler.enqueueNamed(name);
+    for (let more = 0; more < 2; more++) await shop.scheduler.enqueueNamed(name);
+    await shop.scheduler.cancel({ name });
+    await signIn();
+    await go(`job?id=${id}`);
+    await confirm(button('Discard'), 'This cannot be undone');
+    await page.waitForURL(/#\/jobs$/);
+    expect(await shop.scheduler.get(id)).toBeUndefined();
+    await go(`jobs?name=${name}&status=canceled`);
+    await sees(/^2 jobs$/);
+    await page.getByRole('checkbox').first().check();
+    await confirm(button('Discard selected'), 'Would discard 1 job');
+    expect(await shop.scheduler.count({ name })).toBe(1);
+
+    const failed = await shop.scheduler.count({ status: 'failed' });
+    await go('dead-letter');
+    await confirm(button('Discard', row('ledger')), 'Would discard 25 jobs');
+    expect(await shop.scheduler.count({ status: 'failed' })).toBe(failed - 25);
   });
 
   it('shows the steps of a job, sends the signal that the job waits for, and shows the undo after a cancel', async () => {

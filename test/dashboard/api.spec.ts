@@ -81,6 +81,68 @@ describe('a dashboard on its own server', () => {
     expect((await api('actions', { ...cancel, asOf })).json).toMatchObject({ changed: 1 });
   });
 
+  it('previews a payload after redacting it whole, and does not load a large payload', async () => {
+    const token = `sk_live_${'a1'.repeat(20)}`;
+    const payloads = [
+      { to: 'shop', 'a b': { c: null }, items: [1, 2, 3, 4, 5, 6, 7], password: 'hunter2' },
+      // The cut falls into the token, so cutting first would leave a part that is too short to be recognized.
+      { note: `${'x'.repeat(42)} ${token}`, story: 'y'.repeat(5_000), version: 1 },
+      Object.fromEntries(Array.from({ length: 100 }, (_, index) => [`field${index}`, index])),
+      { file: 'z'.repeat(500_000) },
+    ];
+    for (const payload of payloads) await app.get(JobScheduler).enqueue(Send, payload, { lane: 'previews' });
+    await app.get(JobScheduler).enqueueNamed('empty', undefined, { lane: 'previews' });
+    const { json, text } = await api('jobs?lane=previews');
+    const [empty, ...jobs] = (json as { jobs: object[] }).jobs;
+    expect(jobs.toReversed()).toMatchObject([
+      {
+        payloadPreview:
+          'to: "shop", "a b": { c: null }, items: [1, 2, 3, 4, 5, … 2 more], password: "[redacted]"',
+      },
+      { payloadPreview: `note: "${'x'.repeat(42)} [redacted]", story: "${'y'.repeat(59)}…", version: 1` },
+      { payloadPreview: expect.stringMatching(/^field.{194}…$/) },
+      { hasLargePayload: true },
+    ]);
+    expect(Object.keys(empty!).filter((key) => /payload/i.test(key))).toEqual([]);
+    expect(text.length).toBeLessThan(5_000);
+  });
+
+  it("passes a previewed payload and a job's context through the app's redact hook", async () => {
+    const { app: strict } = await apps.listen({
+      ratchet: {
+        context: { capture: () => ({ user: 'annabel' }), run: (_saved, _ctx, next) => next() },
+        redact: (value, { name, field }) =>
+          name === 'send' && field !== 'sentence' ? `[private ${field}]` : value,
+      },
+    });
+    const { id } = await strict.get(JobScheduler).enqueue(Send, { to: 'annabel' });
+    const { url, close } = await serveDashboard(strict);
+    const [list, page] = await Promise.all([
+      ask(`${url}api/jobs?id=${id}`),
+      ask(`${url}api/job?id=${id}`),
+    ]).finally(close);
+    expect(list.json).toMatchObject({ jobs: [{ payloadPreview: '"[private payload]"' }] });
+    expect(page.json).toMatchObject({ job: { context: '[private metadata]' } });
+    expect(list.text + page.text).not.toContain('annabel');
+  });
+
+  it('counts each status under the rest of the filter, and shows the effect of an action immediately', async () => {
+    const enqueue = (tag: string) => app.get(JobScheduler).enqueue(Send, {}, { tags: [tag] });
+    const [{ id }] = await Promise.all([enqueue('acme'), enqueue('acme'), enqueue('globex')]);
+    const counts = async () => (await api('status-counts?tag=acme&status=failed')).json;
+    const exactly = (count: number) => ({ count, estimated: false });
+    expect(await counts()).toMatchObject({ pending: exactly(2), canceled: exactly(0), failed: exactly(0) });
+    await api('actions', { kind: 'cancel', id });
+    expect(await counts()).toMatchObject({ pending: exactly(1), canceled: exactly(1) });
+    await api('actions', { kind: 'discard', id });
+    expect(await counts()).toMatchObject({ pending: exactly(1), canceled: exactly(0) });
+  });
+
+  it('lists the names of jobs for which no node has a handler', async () => {
+    await app.get(JobScheduler).enqueueNamed('retired');
+    expect((await api('names')).json).toContain('retired');
+  });
+
   it('counts at most 1000 live jobs of a schedule', async () => {
     await app.get(RecurringScheduler).create({ id: 'piled', every: '1h', job: Send, payload: {} });
     await apps.database.query(`
@@ -97,6 +159,7 @@ describe('a dashboard on its own server', () => {
       ['jobs?cursor=x', 400, /cursor/],
       ['jobs?__proto__=x', 400, /__proto__/],
       [`jobs?name=${'x'.repeat(9_000)}`, 414, /shorter/],
+      ['status-counts?tags=x', 400, /Did you mean tag/],
       ['series?window=30d', 400, /24h/],
       ['series?windo=5m', 400, /Did you mean window/],
       ['schedules?after=%00', 400, /after/],

@@ -12,7 +12,7 @@ import {
 import { NestFactory } from '@nestjs/core';
 import { ExpressAdapter } from '@nestjs/platform-express';
 import type * as Fastify from '@nestjs/platform-fastify';
-import { RatchetModule } from 'nestjs-ratchet';
+import { RatchetModule, type RatchetModuleOptions } from 'nestjs-ratchet';
 import { type TestDatabase } from '../support/database.js';
 import { captureLogs } from '../support/engine-node.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
@@ -49,6 +49,7 @@ export function fastifyAdapter(options?: object): Fastify.FastifyAdapter {
 
 interface Setup extends ModuleMetadata {
   readonly platform?: string;
+  readonly ratchet?: Pick<RatchetModuleOptions, 'redact' | 'context'>;
   readonly fastifyOptions?: object;
   readonly options?: NestApplicationOptions;
   readonly prepare?: (app: INestApplication) => unknown;
@@ -73,10 +74,13 @@ export class WebApps {
     afterAll(() => this.database.drop());
   }
 
-  async listen({ platform, fastifyOptions, options, prepare, imports = [], ...more }: Setup = {}) {
+  async listen({ platform, fastifyOptions, options, prepare, ratchet, imports = [], ...more }: Setup = {}) {
     @Module({
       ...more,
-      imports: [RatchetModule.forRoot({ connection: this.database.url, worker: false }), ...imports],
+      imports: [
+        RatchetModule.forRoot({ connection: this.database.url, worker: false, ...ratchet }),
+        ...imports,
+      ],
     })
     class App {}
     const adapter = platform === 'fastify' ? fastifyAdapter(fastifyOptions) : new ExpressAdapter();

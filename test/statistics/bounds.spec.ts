@@ -4,6 +4,7 @@ import { type JobFilter } from '../../lib/jobs/job-filter.js';
 import { type PostgresJobStore } from '../../lib/stores/postgres/postgres-job-store.js';
 import { PostgresStatisticsStore } from '../../lib/stores/postgres/postgres-statistics-store.js';
 import { RatchetStatistics } from '../../lib/admin/statistics/ratchet-statistics.js';
+import { StatusCounts } from '../../lib/admin/statistics/status-counts.js';
 import { type TestDatabase } from '../support/database.js';
 import { FakeClock } from '../support/fake-clock.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
@@ -111,6 +112,22 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
       },
     );
 
+    it('counts the small statuses exactly, and marks the count of a huge status as an estimate', async () => {
+      const counts = await new StatusCounts(statistics, new FakeClock()).of({});
+      expect(counts).toMatchObject({
+        running: { count: 1, estimated: false },
+        paused: { count: 3, estimated: false },
+        pending: { count: about(60_000), estimated: true },
+        succeeded: { count: about(60_000), estimated: true },
+      });
+    });
+
+    it('finds job names and payloads without reading the whole table', async () => {
+      expect(await reading(45_000, () => statistics.jobNames())).toContain('usual');
+      const ids = (await statistics.search()).jobs.map(({ id }) => id);
+      expect(await reading(200, () => statistics.payloads(ids, 1_000))).toHaveLength(50);
+    });
+
     it('counts the jobs of an action without reading the whole table', async () => {
       expect(await reading(200, () => statistics.count({ lane: 'small' }, 'cancel'))).toEqual({
         count: 30,
@@ -148,7 +165,7 @@ describe('statistics of 60 000 live, 60 000 finished and 20 000 failed jobs', ()
 
     it.each<[JobFilter, number]>([
       [{ status: 'waiting', lane: 'few' }, 5],
-      [{ status: 'pending', lane: 'many' }, 3],
+      [{ status: 'pending', lane: 'few' }, 2],
       [{ status: ['pending', 'waiting'], lane: 'few', limit: 'api' }, 7],
     ])('counts %j exactly', async (filter, count) => {
       expect(await reading(200, () => statistics.count(filter))).toEqual({ count, estimated: false });

@@ -41,6 +41,7 @@ import {
   previewAction,
   type Services,
 } from './perform-action.js';
+import { type PreviewedJob, withPayloadPreviews } from './payload-preview.js';
 import { Redaction } from './redaction.js';
 import { type Timeline, timelineOf } from './timeline.js';
 
@@ -58,6 +59,10 @@ export interface JobDetails extends Timeline {
   readonly executions: readonly ExecutionView[];
   readonly logs: readonly JobLogLine[];
   readonly explanation: Explanation;
+}
+
+export interface PreviewedPage extends SearchPage {
+  readonly jobs: readonly PreviewedJob[];
 }
 
 export interface ScheduleDetails {
@@ -205,6 +210,12 @@ export class Operator {
 
   async jobs(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
     return this.#redaction.of(await this.#parts.statistics.search(filter, options));
+  }
+
+  /** Works like `jobs`, and adds a short preview of each job's redacted payload. */
+  async jobsWithPreviews(filter?: JobFilter, options?: FindOptions): Promise<PreviewedPage> {
+    const page = await this.jobs(filter, options);
+    return { ...page, jobs: await withPayloadPreviews(page.jobs, this.#parts.statistics, this.#redaction) };
   }
 
   /** Loads the listed jobs again with the fields that lists leave out: payloads, results and complete errors. */

@@ -21,6 +21,7 @@ import {
   type BacklogView,
   type DeadLetterSummary,
   type JobCount,
+  type ListedPayload,
   type SeriesPoint,
   type StatisticsStore,
   TALLY_SLOTS,
@@ -73,6 +74,7 @@ export interface SearchPage {
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 const MAX_POINTS = 120;
+const MAX_NAMES = 2_000;
 const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
 
 /**
@@ -156,6 +158,16 @@ export class RatchetStatistics {
     if (action === undefined) return await this.#store.count(readFilter('count', filter));
     readArgument('count', 'action', action, accept.oneOf(ACTIONS));
     return await this.#store.count(readActionFilter(action, action, filter), action);
+  }
+
+  /** @internal Returns the small payloads of these jobs, not yet redacted, for the dashboard's list. */
+  async payloads(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]> {
+    return (await this.#store.payloads?.(ids, maxBytes)) ?? [];
+  }
+
+  /** @internal Returns the names of stored jobs, which the dashboard suggests. */
+  async jobNames(): Promise<readonly string[]> {
+    return (await this.#store.jobNames?.(MAX_NAMES)) ?? [];
   }
 
   /** Clears the cached results, so that the next calls show a change that you have just made. */

@@ -14,6 +14,7 @@ import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { ClusterFacts, JobFacts, Work } from '../../store/reason-store.js';
 import { withCycle } from './cycle-reasons.js';
 import type { Because, ObstacleData, ReasonData } from './explanation.js';
+import { lacksFeatures } from './feature-reasons.js';
 import { heldByLimit } from './limit-reasons.js';
 import {
   asPositional,
@@ -58,7 +59,7 @@ export type Obstacle = Because<keyof ObstacleData> & { readonly fix: string };
  * The rules that depend only on a job's name, version, lane and priority. `diagnose` applies them to groups of waiting
  * jobs.
  */
-const OBSTACLES = [lanePaused, noNode, noHandler, versionTooNew, noBucket];
+const OBSTACLES = [lanePaused, noNode, noHandler, lacksFeatures, versionTooNew, noBucket];
 
 const REASONS: readonly ((context: JobCase) => Because | undefined)[] = [
   ended,
@@ -167,12 +168,16 @@ function claimed({ job, orphaned, cluster, now }: JobCase): Because | undefined 
     ? msBetween(begunAt, now)
     : reportedMs && reportedMs + msBetween(owner.vitalsAt ?? now, now);
   const stall = stallOf(owner);
+  const chunk = owner.vitals?.chunks?.find(({ name }) => name === job.name);
   const sentences = [
     runningMs === undefined
       ? `The job is running or about to start on ${where}. The node claimed the job in advance and has not reported a start yet.`
       : awaitsTransaction
         ? `The job has been waiting on ${where} for ${roundedDuration(runningMs)} to get a database connection for its transaction.`
         : `The job has been running on ${where} for ${roundedDuration(runningMs)}.`,
+    chunk &&
+      `The handler takes chunks of up to ${chunk.size} jobs, so the job may still be waiting for a free slot, ` +
+        `or for up to ${roundedDuration(chunk.waitMs)} for more jobs.`,
     stall && `The node is stalled, because ${stall}.`,
     owner.state === 'draining' && 'The node is shutting down.',
     pauseRequested && 'A pause was requested, so the job will be paused unless it ends in this execution.',
@@ -292,7 +297,7 @@ function noHandler(context: WorkCase): Obstacle | undefined {
     fix:
       'Deploy a worker that has the @Job or @Recurring method for this job. ' +
       `To cancel all jobs with this name permanently, run ${command('cancel', `--name=${listItem(name)}`)}. ` +
-      'If the jobs have steps to undo, use "abandon" instead of "cancel", because an undo needs the handler.',
+      `If the jobs have steps to undo, run ${command('abandon', `--name=${listItem(name)}`)} instead, because an undo needs the handler.`,
     name,
     ...last,
   };

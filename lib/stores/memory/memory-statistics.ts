@@ -14,6 +14,7 @@ import {
   type DeadLetterSummary,
   type JobCount,
   type LaneTally,
+  type ListedPayload,
   MAX_ERROR_GROUPS,
   type SearchedJobs,
   type SeriesPoint,
@@ -112,6 +113,24 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
   override async count(query: JobQuery, action?: JobAction): Promise<JobCount> {
     const count = await (action ? this.jobs.countControllable(action, query) : this.jobs.count(query));
     return { count, estimated: false };
+  }
+
+  override payloads(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]> {
+    return this.session.run((now) =>
+      [...matchingJobs(this.session.data.jobs, { ids }, now)].flatMap(({ id, job }): ListedPayload[] => {
+        if (job.payload === undefined) return [];
+        if (Buffer.byteLength(job.payload) > maxBytes) return [{ id, isTooLarge: true }];
+        return [{ id, payload: JSON.parse(job.payload) }];
+      }),
+    );
+  }
+
+  override jobNames(limit: number): Promise<readonly string[]> {
+    return this.session.run((now) => {
+      const names = new Set<string>();
+      for (const { job } of matchingJobs(this.session.data.jobs, {}, now)) names.add(job.name);
+      return [...names].slice(0, limit);
+    });
   }
 
   add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }> {

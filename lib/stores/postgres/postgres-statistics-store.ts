@@ -11,6 +11,7 @@ import {
   type DeadLetterSummary,
   type JobCount,
   type LaneTally,
+  type ListedPayload,
   type SearchedJobs,
   type SeriesPoint,
   type SeriesRequest,
@@ -28,6 +29,7 @@ import {
 } from './sql.js';
 import { readBacklog } from './statistics/backlog.js';
 import { decodeDeadLetter, selectDeadLetter } from './statistics/dead-letter.js';
+import { selectJobNames, selectSmallPayloads } from './statistics/list-details.js';
 import { estimateCount, searchJobs } from './statistics/search.js';
 import { addTallies, forgetTallies, selectSeries } from './statistics/tallies.js';
 
@@ -103,6 +105,18 @@ export class PostgresStatisticsStore extends StatisticsStore implements TallySto
 
   override count(query: JobQuery, action?: JobAction): Promise<JobCount> {
     return this.#bounded((runQuery) => estimateCount(runQuery, this.session, query, action));
+  }
+
+  override async payloads(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]> {
+    const rows = await this.#read(selectSmallPayloads, [ids, maxBytes]);
+    return rows.map(({ id, payload }) => ({
+      id: id as string,
+      ...(typeof payload === 'string' ? { payload: JSON.parse(payload) as unknown } : { isTooLarge: true }),
+    }));
+  }
+
+  override async jobNames(limit: number): Promise<readonly string[]> {
+    return (await this.#read(selectJobNames, [limit])).map(({ name }) => name as string);
   }
 
   async add(tallies: readonly LaneTally[]): Promise<{ readonly sampled: boolean }> {

@@ -233,6 +233,8 @@ function rangeOfWaiting(
 ): string {
   if (!lanes) return WAITING;
   const streams = `${WAITING} and ${conditionOn('live', { lanes, priorities }, parameters)}`;
-  if (statuses?.includes('pending') === statuses?.includes('waiting')) return streams;
-  return `${streams} and j.scheduled_at ${statuses?.includes('pending') ? '>' : '<='} ${parameters.now()}`;
+  // A due job can be pending too, if it is only reserved for the nodes that know a feature.
+  return statuses?.includes('pending') === false
+    ? `${streams} and j.scheduled_at <= ${parameters.now()}`
+    : streams;
 }

@@ -143,6 +143,35 @@ export function describeStatistics({ it, itWith, expect }: Cases): void {
     expect(jobs).toMatchObject([{ status: 'failed', error: 'first' }, { status: 'succeeded' }]);
   });
 
+  it('payloads returns the payloads of live and ended jobs, and only marks those that are too large', async (scene) => {
+    const { node, statistics } = scene;
+    if (!statistics.payloads) return;
+    const payloadOf = (length: number) => ({ payload: JSON.stringify({ text: 'x'.repeat(length) }) });
+    const succeeded = await node.claimOne(payloadOf(1));
+    await node.settle(succeeded, { outcome: 'succeeded' });
+    const failed = await scene.failOne('no', payloadOf(3_000));
+    const live = await node.inserted(payloadOf(2));
+    const large = await node.inserted(payloadOf(6_000));
+    await node.inserted(payloadOf(3));
+    const ids = idsOf([succeeded, failed, live, large]);
+    const found = await statistics.payloads([...ids, uuidv7()], 5_000);
+    expect(found.toSorted((one, other) => ids.indexOf(one.id) - ids.indexOf(other.id))).toEqual([
+      { id: succeeded.id, payload: { text: 'x' } },
+      { id: failed.id, payload: { text: 'x'.repeat(3_000) } },
+      { id: live.id, payload: { text: 'xx' } },
+      { id: large.id, isTooLarge: true },
+    ]);
+  });
+
+  it('jobNames returns each name of live and ended jobs once, up to the limit', async (scene) => {
+    const { node, statistics } = scene;
+    if (!statistics.jobNames) return;
+    await scene.failOne();
+    await scene.jobs.insert([node.job({ name: 'other' }), node.job({ name: 'other' })]);
+    expect((await statistics.jobNames(10)).toSorted()).toEqual([JOB_NAME, 'other'].sort());
+    expect((await statistics.jobNames(1)).length).toBe(1);
+  });
+
   it('count returns the number of matching jobs, or only of those that a given action would change', async (scene) => {
     const { node, statistics } = scene;
     await scene.failOne();
