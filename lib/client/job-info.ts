@@ -1,4 +1,5 @@
 /** The public types in which `JobScheduler`, the admin services and the test kit return a job or a page of jobs. */
+import { cancelReasonOf } from '../jobs/cancel-reason.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { extrasOf, ownMetadata } from '../jobs/job-extras.js';
 import type { StoredFailure } from '../jobs/job-failure.js';
@@ -9,6 +10,8 @@ import { defined } from '../support/collections/defined.js';
 /** The current state of a job. The job may be live, in the history, or in the dead letter. */
 export interface JobInfo extends Omit<JobView, 'priority'> {
   readonly priority: JobPriority;
+  /** The reason that the job's handler passed to `ctx.cancel`. `error` shows it too. */
+  readonly cancelReason?: string;
   /** The value that the module option `context.capture` returned when the job was enqueued. */
   readonly context?: unknown;
   /**
@@ -23,8 +26,12 @@ export interface JobInfo extends Omit<JobView, 'priority'> {
  * stores in the metadata are moved out of it. Every job that is shown to the app or an operator must pass through here.
  */
 export function jobInfo(view: JobView): JobInfo {
-  const info = { ...view, priority: priorityOf(view.priority) };
-  if (view.name.endsWith(FAILURE_SUFFIX)) info.payload = withOwnMetadata(view.payload);
+  const info = {
+    ...view,
+    ...failurePayloadOf(view),
+    priority: priorityOf(view.priority),
+    ...defined({ cancelReason: cancelReasonOf(view.error) }),
+  };
   const extras = extrasOf(view.metadata);
   if (!extras) return info;
   const { context, expiresInMs } = extras;
@@ -32,10 +39,12 @@ export function jobInfo(view: JobView): JobInfo {
 }
 
 /** Removes Ratchet's values from the failed job's metadata, of which the payload of a failure job has a copy. */
-function withOwnMetadata(payload: unknown): unknown {
-  const failure = payload as Partial<StoredFailure> | null | undefined;
-  if (!failure?.job || !extrasOf(failure.job.metadata)) return payload;
-  return { ...failure, job: { ...failure.job, metadata: ownMetadata(failure.job.metadata) ?? null } };
+function failurePayloadOf(view: JobView): Pick<JobView, 'payload'> | undefined {
+  const failure = view.payload as Partial<StoredFailure> | null | undefined;
+  if (!failure?.job || !extrasOf(failure.job.metadata) || !view.name.endsWith(FAILURE_SUFFIX))
+    return undefined;
+  const job = { ...failure.job, metadata: ownMetadata(failure.job.metadata) ?? null };
+  return { payload: { ...failure, job } };
 }
 
 /** One page of the results of `JobScheduler.find`. */

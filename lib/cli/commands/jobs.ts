@@ -135,7 +135,10 @@ export const explain: Command = {
       lines: paragraphs(
         [explanation.sentence, ...(fix ? [fix] : [])],
         section('Job', job && jobFacts(job)),
-        section('Error', job?.error?.split(/\r?\n/)),
+        section(
+          job?.cancelReason === undefined ? 'Error' : 'Reason',
+          (job?.cancelReason ?? job?.error)?.split(/\r?\n/),
+        ),
         section('Steps', timelineLines(timeline)),
         section('Executions', attempts),
         section('Log', log),

@@ -12,6 +12,7 @@ import {
   ResultOfOtherJobError,
 } from '../../errors/result-errors.js';
 import type { JobArrival } from '../../store/transaction-end.js';
+import { cancelReasonOf } from '../../jobs/cancel-reason.js';
 import { whyNotKept } from '../../jobs/payload-codec.js';
 import type { EndedJob } from '../../store/job-control.js';
 import { Alarm, type Clock } from '../../support/timing/clock.js';
@@ -107,7 +108,7 @@ export class AwaitedJobs {
 }
 
 function errorOf({ id, name, status, error, executions, failures, crashes }: EndedJob): unknown {
-  if (status === 'canceled') return new JobCanceledError(id, name);
+  if (status === 'canceled') return new JobCanceledError(id, name, cancelReasonOf(error));
   const facts = { jobId: id, jobName: name, executions, failures, crashes };
   return new JobFailedError({ ...facts, error: error ?? '' });
 }
