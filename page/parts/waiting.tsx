@@ -11,6 +11,10 @@ export function WaitsFor({ reason }: { reason: Json<WaitingFor> }) {
 }
 
 function Limit({ reason: { limit, key, cause, keptBy, until } }: { reason: Json<WaitingForLimit> }) {
+  // The limit behind `debounce` is hidden, so it has no page to link to.
+  if (limit.endsWith('#debounce') && cause === 'claim') return <>a node to claim it</>;
+  if (limit.endsWith('#debounce'))
+    return <>an earlier job with the debounce key {key && <Name text={key} />}</>;
   return (
     <>
       <a class="link" href={linkTo('limit', { name: limit, key })}>

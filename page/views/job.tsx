@@ -1,7 +1,7 @@
 /** The view of a single job: an explanation of its current status, followed by its data, steps, executions and logs. */
 import { dueTime } from '../../lib/admin/operator/step-words.js';
 import { type Answer, useAnswer } from '../api.js';
-import { between, count, span } from '../format.js';
+import { between, count } from '../format.js';
 import { inLocalTime } from '../local-time.js';
 import { ActionButton, kindsFor } from '../parts/actions.js';
 import { FixAdvice } from '../parts/fix-advice.js';
@@ -73,6 +73,11 @@ function JobPage(story: Found) {
               <Stack error={job.error} />
             </Card>
           )}
+          {job.cancelReason && (
+            <Card title="Reason for canceling">
+              <pre tabIndex={0}>{job.cancelReason}</pre>
+            </Card>
+          )}
           <RunningBatches {...story} />
           {story.steps.length > 0 && <Timeline {...story} />}
           <Progress value={job.progress} />
@@ -140,7 +145,7 @@ function RunningBatches({ job, steps }: Found) {
   );
 }
 
-function Details({ job }: Found) {
+function Details({ job, explanation }: Found) {
   const time = (at: string | undefined) => at && <Time at={at} exact />;
   const jobs = (text: string, filter: Query) => (
     <a class="link" href={linkTo('jobs', filter)}>
@@ -165,7 +170,8 @@ function Details({ job }: Found) {
           Priority: job.priority,
           Created: time(job.createdAt),
           Due: time(dueTime(job)),
-          'Expires after': job.expiresInMs && span(job.expiresInMs),
+          Expires: time(explanation.expiresAt),
+          'Debounce key': (explanation.reason === 'not_due' && explanation.debounceKey) || undefined,
           Started: time(job.begunAt),
           Ended: time(job.endedAt),
           Node: job.node,

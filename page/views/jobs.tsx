@@ -203,7 +203,7 @@ function List({
 }
 
 function Summary({ job, filter }: { job: Row; filter: Query }) {
-  const { id, name, tags, payloadPreview, hasLargePayload, error, status, waitingFor } = job;
+  const { id, name, tags, payloadPreview, hasLargePayload, error, cancelReason, status, waitingFor } = job;
   return (
     <>
       <div class="summary">
@@ -223,7 +223,12 @@ function Summary({ job, filter }: { job: Row; filter: Query }) {
         </small>
       )}
       {hasLargePayload && <small>The payload is too large for a preview.</small>}
-      {error && status !== 'succeeded' && (
+      {cancelReason && (
+        <small>
+          <bdi>Canceled: {cancelReason}</bdi>
+        </small>
+      )}
+      {error && !cancelReason && status !== 'succeeded' && (
         <small>
           <bdi class="red toned">{headline(error)}</bdi>
         </small>

@@ -206,7 +206,7 @@ function atStep(context: JobCase): Because | undefined {
 }
 
 function delayed(context: JobCase): Because | undefined {
-  const { job, now, lastExecution, outageAt } = context;
+  const { job, now, lastExecution, outageAt, debounceKey } = context;
   const { scheduledAt: dueAt, error, failures, crashes } = job;
   const dueInMs = msBetween(now, dueAt);
   if (dueInMs <= 0 || job.status === 'waiting') return undefined;
@@ -255,7 +255,16 @@ function delayed(context: JobCase): Because | undefined {
         since: outageAt,
       };
     default:
-      return { reason: 'not_due', sentence: `The job ${due}`, ...delay };
+      if (debounceKey === undefined || job.executions > 0)
+        return { reason: 'not_due', sentence: `The job ${due}`, ...delay };
+      return {
+        reason: 'not_due',
+        sentence:
+          `The job ${due} The job is debounced, so another call${debounceKey && ` with the key ${quoted(debounceKey)}`} ` +
+          'replaces its payload and can postpone it.',
+        ...delay,
+        debounceKey,
+      };
   }
 }
 
