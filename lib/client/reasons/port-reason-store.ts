@@ -9,6 +9,7 @@ import type { JobRecords } from '../../store/job-records.js';
 import type { NodeRegistry } from '../../store/node-registry.js';
 import { type JobFacts, type NodeFacts, ReasonStore, type Work } from '../../store/reason-store.js';
 import { findCycleOf, type WaitGraph } from '../../store/wait-graph.js';
+import { defined } from '../../support/collections/defined.js';
 
 type Nodes = (work: Work, now: Date) => Promise<readonly NodeFacts[]>;
 
@@ -21,6 +22,8 @@ export class PortReasonStore extends ReasonStore {
       readonly nodes: Nodes;
       readonly buckets?: BucketStore | undefined;
       readonly waitGraph?: WaitGraph | undefined;
+      /** The store's own reasons, if it has them. Only they know when a job that has run before expires. */
+      readonly reasons?: Pick<ReasonStore, 'job'> | undefined;
     },
   ) {
     super();
@@ -34,9 +37,11 @@ export class PortReasonStore extends ReasonStore {
     const lanes = (await buckets?.lanes()) ?? [];
     const pausedLanes = lanes.flatMap(({ name, pausedAt }) => (pausedAt ? [{ lane: name, pausedAt }] : []));
     const lastExecution = (await store.executions(id)).at(-1);
+    const own = await this.parts.reasons?.job(id);
     return {
       now,
-      job,
+      job: { ...job, ...defined({ hasSteps: own?.job.hasSteps }) },
+      ...defined({ firstDueAt: own?.firstDueAt, expiresInMs: own?.expiresInMs }),
       lastExecution,
       cycle: waitGraph && (await findCycleOf(waitGraph, job)),
       cluster: { nodes: await nodes(job, now), pausedLanes, lastHandlers: [] },
@@ -74,7 +79,18 @@ export function singleNode(id: string, handlers: HandlerRegistry): Nodes {
         silent: false,
         ...serving([lane]),
         handlers: definitions.map(({ name }) => name),
-        profile: { versions: definitions.map(({ version }) => version), slots: Infinity, lanes: [] },
+        profile: {
+          steps: true,
+          hashedKeys: true,
+          versions: definitions.map(({ version }) => version),
+          expiresInMs: Object.fromEntries(
+            definitions.flatMap(({ name, expiresInMs }) =>
+              expiresInMs === undefined ? [] : [[name, expiresInMs]],
+            ),
+          ),
+          slots: Infinity,
+          lanes: [],
+        },
       },
     ]);
   };

@@ -85,6 +85,7 @@ const endings = fc.oneof<fc.Arbitrary<Outcome>[]>(
     error: fc.constant('final'),
     steps: fc.constantFrom('final', 'canceled'),
   }),
+  fc.constant({ outcome: 'failed', error: 'declined', steps: 'canceled', byHandler: true }),
   fc.constant({ outcome: 'snoozed', steps: 'waits' }),
   fc.constant({ outcome: 'released', needsLimits: true, hasRun: false }),
 );
@@ -215,6 +216,8 @@ class Run {
     const comparable = ({ outageMs, ...job }: (typeof expected)[number]) => ({
       ...job,
       place: undefined,
+      firstDueAt:
+        job.firstDueAt && Math.round((job.scheduledAt.getTime() - job.firstDueAt.getTime()) / STEP_MS),
       waitedMs: Math.round(job.waitedMs / STEP_MS),
       outageMs: outageMs && Math.round(outageMs / STEP_MS),
     });

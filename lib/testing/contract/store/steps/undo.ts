@@ -40,6 +40,17 @@ export function describeUndo({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'failed', error: 'no' });
   });
 
+  it('a cancel by the handler starts the undo or ends the job, and reconcile reports it as recorded', async (scene) => {
+    const [owing, plain] = [keyOf(await claimJobWithCompensation(scene)), keyOf(await scene.node.claimOne())];
+    for (const claim of [owing, plain])
+      await scene.node.settle(claim, { ...FAILED, steps: 'canceled', byHandler: true });
+    expect(await scene.view(owing)).toMatchObject({ status: 'pending', undoing: true });
+    expect(await scene.view(plain)).toMatchObject({ status: 'canceled', error: 'no' });
+    const request = { buckets: [scene.node.bucket], known: [], unsettled: [owing, plain] };
+    expect(await scene.connection.queue.reconcile(request)).toMatchObject({ undoing: [owing.id], lost: [] });
+    expect(await causeOfUndo(scene, await scene.claimNext())).toEqual({ canceled: true });
+  });
+
   it('reconcile reports a failure that started an undo as recorded', async (scene) => {
     const claim = keyOf(await claimJobWithCompensation(scene));
     await scene.node.settle(claim, FAILED);

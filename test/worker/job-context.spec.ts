@@ -1,0 +1,212 @@
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { beforeEach, describe, expect, it } from '@jest/globals';
+import { Global, Injectable, Module } from '@nestjs/common';
+import {
+  defineJob,
+  type FailedAttempt,
+  Job,
+  type JobContext,
+  type JobContextHooks,
+  JobScheduler,
+  OnJobFailure,
+  RatchetModule,
+  type RatchetOptions,
+  UnrecoverableError,
+} from 'nestjs-ratchet';
+import { resolveOptions } from '../../lib/nest/resolve-options.js';
+import { Child, type FlowHandler, startInKit, useKit } from '../steps/flows.js';
+import { captureLogs } from '../support/engine-node.js';
+import { HandlerApps } from '../support/handler-app.js';
+import { ClsModule, ClsPluginTransactional, ClsService, TransactionHost } from '../support/nestjs-cls.js';
+import { type AppOrm } from '../support/stores/store-entry.js';
+import { describeWithTransactions } from '../support/test-store.js';
+import { ListKit } from '../testing/app.js';
+
+const kit = new ListKit();
+useKit(kit);
+beforeEach(() => void captureLogs());
+
+const tenants = new AsyncLocalStorage<unknown>();
+const tenant = () => String(tenants.getStore());
+const context: JobContextHooks = {
+  capture: () => tenants.getStore(),
+  run: (saved, _, next) => tenants.run(saved, next),
+};
+const fail = (message = 'broken') => Promise.reject(new Error(message));
+
+async function runForAcme(handler: FlowHandler, run = context.run) {
+  const errors: [string, string, FailedAttempt][] = [];
+  const onError = (error: Error, _: JobContext, attempt: FailedAttempt) => {
+    errors.push([error.message, tenant(), attempt]);
+    return fail('The hook is broken too.');
+  };
+  const settings = { context: { ...context, run }, onError };
+  const started = await tenants.run('acme', () =>
+    startInKit(kit, handler, { settings, policy: { maxRetries: 1 } }),
+  );
+  return { ...started, errors, job: await started.finish() };
+}
+
+describe('the option context', () => {
+  it('is rejected at boot without run, or with an async capture', () => {
+    const resolve = (given: object) => () =>
+      resolveOptions({ connection: 'postgres://a/b', context: given as never });
+    expect(resolve({ capture: tenant })).toThrow('context.run');
+    expect(resolve({ ...context, capture: async () => 1 })).toThrow('async function');
+  });
+
+  it('reaches steps, replays, cleanups and compensations', async () => {
+    const { done } = await runForAcme(async (ctx, did) => {
+      await ctx.step('a', () => did(`step ${tenant()}`), { compensate: () => did(`undo ${tenant()}`) });
+      await ctx.sleep('pause', '1h');
+      await ctx.step('b', () => ctx.defer(() => did(`cleanup ${tenant()}`)));
+      throw new UnrecoverableError('no');
+    });
+    expect(done).toEqual(['step acme', 'cleanup acme', 'undo acme']);
+  });
+
+  it('reaches children, batches and failure handlers, but no other job and not the metadata', async () => {
+    const Parent = defineJob('parent', { maxRetries: 0 });
+    const seen: unknown[] = [];
+    @Injectable()
+    class Jobs {
+      @Job(Parent)
+      async parent(_: unknown, ctx: JobContext) {
+        await ctx.step('one', async () => void (await ctx.enqueue(Child, 1)));
+        await ctx.all('more', Child, [2]);
+        await fail();
+      }
+      @Job(Child)
+      child(number: number) {
+        return seen.push(`${number} ${tenant()}`);
+      }
+      @OnJobFailure(Parent)
+      failed(_: unknown, __: unknown, ctx: JobContext<{ job: { metadata: unknown } }>) {
+        seen.push(tenant(), ctx.metadata, ctx.payload.job.metadata);
+      }
+    }
+    const { scheduler, tester } = await kit.boot([Jobs], { context });
+    await scheduler.enqueue(Child, 0);
+    await tenants.run('acme', () => scheduler.enqueue(Parent, undefined, { metadata: { a: 1 } }));
+    await tenants.run('other', () => tester.drain());
+    expect(seen).toEqual(['0 undefined', '1 acme', '2 acme', 'acme', { a: 1 }, { a: 1 }]);
+  });
+
+  it.each<[string, JobContextHooks['run'], string, number]>([
+    ['never calls next', () => 'done', 'CONTEXT_RUN_FAILED', 0],
+    ['throws', () => fail('no such tenant'), 'no such tenant', 0],
+    ['does not await next', (_, __, next) => void next(), 'broken', 2],
+    ['swallows the error', (_, __, next) => next().catch(() => 1), 'broken', 2],
+    ['calls next twice', (_, __, next) => next().catch(next), 'broken', 2],
+  ])('fails each attempt of a broken job if run %s', async (_, run, error, calls) => {
+    const { job, done, errors } = await runForAcme((_ctx, did) => (did('ran'), fail()), run);
+    expect(job).toMatchObject({ status: 'failed', error: expect.stringContaining(error) });
+    expect([done.length, errors.length]).toEqual([calls, 2]);
+  });
+
+  it('lets run finish when the job is suspended', async () => {
+    let open = 0;
+    const { job } = await runForAcme(
+      (ctx) => ctx.sleep('pause', '1h'),
+      (_, __, next) => ((open += 1), next().finally(() => (open -= 1))),
+    );
+    expect([job?.status, open]).toEqual(['succeeded', 0]);
+  });
+});
+
+describe('the option onError', () => {
+  it("gets each failed attempt in the job's context, but no snooze", async () => {
+    const { errors } = await runForAcme((ctx) => (ctx.execution === 1 ? ctx.snooze('1m') : fail()));
+    expect(errors).toMatchObject([
+      ['broken', 'acme', { willRetry: true }],
+      ['broken', 'acme', { willRetry: false }],
+    ]);
+  });
+
+  it('gets the original errors of a step and a compensation, once each', async () => {
+    const { errors } = await runForAcme(async (ctx) => {
+      await ctx.step('a', () => 1, { maxRetries: 0, compensate: () => fail('no refund') });
+      await ctx.step('b', () => fail(), { maxRetries: 0 });
+    });
+    expect(errors).toEqual([
+      ['broken', 'acme', { willRetry: false, step: 'b', isCompensation: false }],
+      ['no refund', 'acme', { willRetry: false, step: 'a', isCompensation: true }],
+    ]);
+  });
+});
+
+describeWithTransactions('the option context with nestjs-cls', () => {
+  const apps = new HandlerApps();
+
+  it('makes the transaction of a handler or step the ambient one, but not that of its cleanups', async () => {
+    const orm = await apps.testStore.appOrm();
+    const [Whole, Stepped] = [defineJob('whole'), defineJob('stepped')];
+    type Cls = InstanceType<typeof ClsService<{ tenant?: string }>>;
+    type Host = InstanceType<typeof TransactionHost<AppOrm['clsAdapter']>>;
+    const write = (what: string) =>
+      orm.write(app.get<Host>(TransactionHost).tx, `${what} for ${cls.get('tenant')}`);
+    @Injectable()
+    class Jobs {
+      @Job(Whole, { transactional: true })
+      async whole(_: unknown, ctx: JobContext) {
+        ctx.defer(() => write('cleanup'));
+        await write('rolled back');
+        try {
+          ctx.cancel('Not wanted.');
+        } catch {
+          return;
+        }
+      }
+      @Job(Stepped)
+      async stepped(_: unknown, ctx: JobContext) {
+        await ctx.step(
+          'a',
+          async ({ attempt }) => {
+            await write(`attempt ${attempt}`);
+            if (attempt === 1) await fail();
+          },
+          { transactional: true, backoff: { type: 'none' } },
+        );
+        await write('outside');
+      }
+    }
+    @Global()
+    @Module({ providers: [orm.client], exports: [orm.client.provide] })
+    class DatabaseModule {}
+    @Module({
+      imports: [
+        DatabaseModule,
+        ClsModule.forRoot({
+          global: true,
+          plugins: [new ClsPluginTransactional({ adapter: orm.clsAdapter })],
+        }),
+        RatchetModule.forRootAsync({
+          inject: [ClsService, TransactionHost],
+          useFactory: (store: Cls, txHost: Host) => ({
+            ...(orm.options as RatchetOptions),
+            transaction: () => txHost.tx as never,
+            context: {
+              capture: () => ({ tenant: store.get('tenant') }),
+              run: (saved, ctx, next) =>
+                store.runWith({ tenant: saved?.tenant ?? 'nobody' }, () => {
+                  // eslint-disable-next-line @typescript-eslint/no-unsafe-call -- the method is private
+                  txHost['setTxInstance'](ctx.transaction);
+                  return next();
+                }),
+            },
+          }),
+        }),
+      ],
+      providers: [Jobs],
+    })
+    class App {}
+    const app = await (await apps.create(App)).init();
+    const cls = app.get<Cls>(ClsService);
+    const run = (definition: typeof Whole) =>
+      cls.runWith({ tenant: 'acme' }, async () => (await app.get(JobScheduler).enqueue(definition)).result());
+    await run(Stepped);
+    await expect(run(Whole)).rejects.toMatchObject({ code: 'JOB_CANCELED', reason: 'Not wanted.' });
+    await app.close();
+    expect(await orm.committed()).toEqual(['attempt 2 for acme', 'outside for acme', 'cleanup for acme']);
+  });
+});
