@@ -3,7 +3,7 @@
  * the dashboard and the command line use it too.
  */
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import { InvalidLimitError, LimitNotFoundError } from '../errors/limit-errors.js';
+import { InvalidLimitError, LimitNotFoundError, LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { showValue } from '../errors/wording.js';
 import {
   accept,
@@ -42,6 +42,11 @@ export interface LimitOverride {
   rateLimit?: { max: number; duration: Duration } | undefined;
 }
 
+/** Selects one key of a limit, such as a customer id. */
+export interface LimitKeyOption {
+  key?: string | number | bigint | undefined;
+}
+
 export interface RatchetLimitsParts {
   readonly store: LimitStore;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
@@ -54,6 +59,14 @@ export interface RatchetLimitsParts {
 }
 
 const readKeyOption = (input: Input) => input.orEmpty().fields({ key: readLimitKey });
+
+/** A key that is `undefined` by mistake, such as a missing customer id, must not change the limit for all keys. */
+function readChangedKey(input: Input): { key?: string | undefined } {
+  const options = readKeyOption(input);
+  if (options.key === undefined && isPlainObject(input.value) && 'key' in input.value)
+    input.at('key').refuse('is undefined. Pass a key, or leave out the option to change the whole limit.');
+  return options;
+}
 
 const DEFAULT_KEY_COUNT = 20;
 const MAX_KEY_COUNT = 1_000;
@@ -70,6 +83,8 @@ const MAX_KEY_COUNT = 1_000;
  */
 export class RatchetLimits {
   readonly #parts: RatchetLimitsParts;
+  /** Which settings of each limit were last seen to have keys. */
+  readonly #keyed = new Map<string, Pick<LimitInfo, 'keyed'>>();
 
   /** @internal Inject this service instead of constructing it. */
   constructor(parts: RatchetLimitsParts) {
@@ -82,22 +97,44 @@ export class RatchetLimits {
     return await this.#parts.store.list();
   }
 
-  /** Returns the settings and the current usage of one limit, summed over all of its keys. */
-  async get(limit: LimitName): Promise<LimitInfo> {
+  /**
+   * Returns the settings and the current usage of one limit, summed over all of its keys.
+   *
+   * @param options - `key`: returns the values, the usage and the breaker that apply to this key. `changed` then has
+   * the values that were set for the key.
+   */
+  async get(limit: LimitName, options?: LimitKeyOption): Promise<LimitInfo> {
+    const { key } = read('get', 'options', options, readKeyOption);
     const name = await this.#requireKnown('get', limit);
-    const [info] = await this.#parts.store.list(name);
+    const { store } = this.#parts;
+    const [info] = await store.list(name);
     if (!info) throw new LimitNotFoundError(name, []);
-    return info;
+    const [ofKey] = key === undefined ? [] : await store.keys(name, { most: 1, key });
+    if (!ofKey) return info;
+    const { running, waiting, approximate, heldUntil, nextFreeAt, changed } = ofKey;
+    return {
+      ...info,
+      concurrency: changed?.concurrency ?? info.concurrency,
+      rateLimit: changed?.rateLimit ?? info.rateLimit,
+      changed,
+      breaker: info.breaker && { ...info.breaker, ...ofKey.breaker },
+      running,
+      waiting,
+      approximate,
+      heldUntil,
+      nextFreeAt,
+    };
   }
 
   /**
-   * Returns the keys of a limit that have the most jobs.
+   * Returns the keys of a limit that have the most jobs. Keys without jobs follow, if they are stopped or have their own
+   * values.
    *
    * @param options - `key`: returns only this key. `limit`: the number of keys to return, from 1 to 1000 (default 20).
    */
   async keys(
     limit: LimitName,
-    options?: { key?: string | number | undefined; limit?: number | undefined },
+    options?: LimitKeyOption & { limit?: number | undefined },
   ): Promise<readonly LimitKeyInfo[]> {
     const { key, limit: most = DEFAULT_KEY_COUNT } = read('keys', 'options', options, (input) =>
       input.orEmpty().fields({ key: readLimitKey, limit: accept.integer(1, MAX_KEY_COUNT) }),
@@ -114,12 +151,12 @@ export class RatchetLimits {
   }
 
   /**
-   * Lets the jobs of a limit start again after `pause` or `hold`. Returns false if the limit was neither paused nor
-   * held.
+   * Lets the jobs of a limit start again after `pause` or `hold`, and closes its circuit breakers. Returns false if
+   * nothing was stopping the limit.
    *
-   * @param options - `key`: ends only the hold of this key. A pause or a hold of the whole limit stays in effect.
+   * @param options - `key`: affects only the hold and breaker of this key. A pause or a hold of the whole limit stays in effect.
    */
-  async resume(limit: LimitName, options?: { key?: string | number | undefined }): Promise<boolean> {
+  async resume(limit: LimitName, options?: LimitKeyOption): Promise<boolean> {
     const { key } = read('resume', 'options', options, readKeyOption);
     return await this.#change('resume', limit, { kind: 'resume', key });
   }
@@ -131,11 +168,7 @@ export class RatchetLimits {
    * @param options - `key`: stops only the jobs with this key. If the rate limit is counted per key, pass one of its
    * keys. Otherwise, pass a key of the concurrency limit.
    */
-  async hold(
-    limit: LimitName,
-    duration: Duration,
-    options?: { key?: string | number | undefined },
-  ): Promise<void> {
+  async hold(limit: LimitName, duration: Duration, options?: LimitKeyOption): Promise<void> {
     const forMs = read('hold', 'duration', duration, LIMIT_RULES.hold);
     const { key = '' } = read('hold', 'options', options, readKeyOption);
     const name = await this.#requireKnown('hold', limit);
@@ -154,22 +187,31 @@ export class RatchetLimits {
    * Overrides the concurrency or the rate of a limit. A value that you leave out stays unchanged. Returns false if the
    * same values were already set.
    *
+   * @param options - `key`: sets the values only for this key. They take precedence over the values of the whole limit.
+   *
    * @example
    * await limits.set('stripe', { concurrency: 5, rateLimit: { max: 10, duration: '1s' } });
+   * await limits.set('tenant', { concurrency: 50 }, { key: customer.id });
    */
-  async set(limit: LimitName, numbers: LimitOverride): Promise<boolean> {
-    return await this.#change('set', limit, {
-      kind: 'set',
-      numbers: read('set', 'numbers', numbers, readNumbers),
-    });
+  async set(limit: LimitName, numbers: LimitOverride, options?: LimitKeyOption): Promise<boolean> {
+    const values = read('set', 'numbers', numbers, readNumbers);
+    const { key } = read('set', 'options', options, readChangedKey);
+    return await (key === undefined
+      ? this.#change('set', limit, { kind: 'set', numbers: values })
+      : this.#changeKey('set', limit, key, values));
   }
 
   /**
-   * Removes the values from {@link RatchetLimits.set}, so that the values in your code apply again. Returns false if no
-   * values were set.
+   * Removes the values from {@link RatchetLimits.set}, so that the values in your code apply again. Keys keep their own
+   * values. Returns false if no values were set.
+   *
+   * @param options - `key`: removes only the values of this key, so that the values of the whole limit apply to it.
    */
-  clear(limit: LimitName): Promise<boolean> {
-    return this.#change('clear', limit, { kind: 'clear' });
+  async clear(limit: LimitName, options?: LimitKeyOption): Promise<boolean> {
+    const { key } = read('clear', 'options', options, readChangedKey);
+    return await (key === undefined
+      ? this.#change('clear', limit, { kind: 'clear' })
+      : this.#changeKey('clear', limit, key, undefined));
   }
 
   /**
@@ -190,6 +232,43 @@ export class RatchetLimits {
     const key = 'key' in change ? change.key : '';
     this.#parts.events?.emit('limit_changed', { limit: name, change: change.kind, ...(key && { key }) });
     return true;
+  }
+
+  async #changeKey(
+    call: 'set' | 'clear',
+    limit: LimitName,
+    key: string,
+    numbers: LimitNumbers | undefined,
+  ): Promise<boolean> {
+    const { store, events } = this.#parts;
+    const name = await this.#requireKnown(call, limit);
+    if (!store.changeKey) throw new LimitsUnsupportedError(`RatchetLimits.${call}`, 'values for single keys');
+    if (numbers) await this.#requireKeyed(name, key, numbers);
+    if (!(await store.changeKey(name, key, numbers))) return false;
+    this.#wakeNodes();
+    events?.emit('limit_changed', { limit: name, change: call, key });
+    return true;
+  }
+
+  /** Rejects a value for one key if all keys share that setting, because the value would have no effect. */
+  async #requireKeyed(name: string, key: string, numbers: LimitNumbers): Promise<void> {
+    const findShared = ({ keyed }: Pick<LimitInfo, 'keyed'>) =>
+      (['concurrency', 'rateLimit'] as const).find((setting) => numbers[setting] && !keyed[setting]);
+    // Reading a limit counts its jobs. That is too slow for an app that sets the values of thousands of keys.
+    const known = this.#keyed.get(name);
+    if (known && !findShared(known)) return;
+    const info = await this.get(name);
+    const { keyed } = info;
+    // A job's own limit without any key function gets both keys from the enqueue option `limitKey`.
+    const takesLimitKey = !keyed.concurrency && !keyed.rateLimit && info.jobs.includes(name);
+    const usable = { keyed: takesLimitKey ? { concurrency: true, rateLimit: true } : keyed };
+    this.#keyed.set(name, usable);
+    const shared = findShared(usable);
+    if (!shared) return;
+    const why =
+      `cannot be used, because all jobs share the ${shared} of the limit ${showValue(name)}. ` +
+      `Give ${shared} a key function, or leave key out to change the whole limit.`;
+    throw new InvalidLimitError('RatchetLimits.set', 'options.key', key, why);
   }
 
   #wakeNodes(): void {

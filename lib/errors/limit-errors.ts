@@ -112,11 +112,16 @@ export class DuplicateLimitError extends RatchetError {
 export class LimitsUnsupportedError extends RatchetError {
   override readonly code = 'LIMITS_UNSUPPORTED';
 
-  /** @param who - The name of the job, handler or service that uses limits. The message starts with this name. */
-  constructor(who: string) {
+  /**
+   * @param who - The name of the job, handler or service that uses limits. The message starts with this name.
+   * @param feature - What the store lacks, if it supports limits in general.
+   */
+  constructor(who: string, feature?: string) {
     super(
-      `LIMITS_UNSUPPORTED: ${who}: Cluster-wide limits need a store with limits, but this app's store or jobStore ` +
-        'has none. Use another store, or leave out concurrency, rateLimit, limits and limitKey.',
+      feature
+        ? `LIMITS_UNSUPPORTED: ${who}: This app's store does not support ${feature}. Use another store.`
+        : `LIMITS_UNSUPPORTED: ${who}: Cluster-wide limits need a store with limits, but this app's store or jobStore ` +
+            'has none. Use another store, or leave out concurrency, rateLimit, limits and limitKey.',
     );
   }
 }

@@ -13,6 +13,8 @@ import type {
   JobUndoingEvent,
   JobUnsavedEvent,
   LaneBlockedEvent,
+  BreakerEvent,
+  BreakerOpenedEvent,
   LimitChangedEvent,
   LimitHeldEvent,
   OperatorActedEvent,
@@ -235,6 +237,8 @@ export interface EngineEventMap {
   lane_blocked: LaneBlockedEvent;
   limit_changed: LimitChangedEvent;
   limit_held: LimitHeldEvent;
+  breaker_opened: BreakerOpenedEvent;
+  breaker_closed: BreakerEvent;
   operator_acted: OperatorActedEvent;
   /** Claims are skipping due jobs because this node has no handler for them. */
   passed_over: { readonly lane: string; readonly names: readonly string[]; readonly jobs: number };

@@ -52,6 +52,10 @@ export interface RatchetEventMap {
   'limit.changed': LimitChangedEvent;
   /** This process put a limit on hold, with `RatchetLimits.hold` or `ctx.limit().hold()`. */
   'limit.held': LimitHeldEvent;
+  /** A failure on this node opened the circuit breaker of a limit, or a failed trial job kept the breaker open. */
+  'breaker.opened': BreakerOpenedEvent;
+  /** A trial job on this node succeeded, and closed a circuit breaker. `RatchetLimits.resume` emits `limit.changed`. */
+  'breaker.closed': BreakerEvent;
   /**
    * This node created the job for an occurrence of a recurring schedule, or started a run of a schedule with scope
    * `node`.
@@ -130,7 +134,7 @@ export interface LimitChangedEvent {
   readonly limit: string;
   /** The method of `RatchetLimits` that was called. */
   readonly change: 'pause' | 'resume' | 'set' | 'clear' | 'unblock';
-  /** The key that was passed to `unblock` or `resume`. Absent if the call had no key. */
+  /** The key that was passed to the method. Absent if the call had no key. */
   readonly key?: string;
 }
 
@@ -145,6 +149,24 @@ export interface LimitHeldEvent {
   readonly key?: string;
   /** The requested length of the hold, in milliseconds. A longer hold may already be in effect. */
   readonly forMs: number;
+}
+
+/** The data of `breaker.closed`. */
+export interface BreakerEvent {
+  /** The name of the limit. */
+  readonly limit: string;
+  /** The limit key that the breaker belongs to. Absent if all jobs of the limit share the breaker. */
+  readonly key?: string;
+  /** The job whose failure or success changed the breaker. */
+  readonly jobId: string;
+}
+
+/** The data of `breaker.opened`. */
+export interface BreakerOpenedEvent extends BreakerEvent {
+  /** The milliseconds until a trial job may start. */
+  readonly forMs: number;
+  /** True if the breaker was already open, and its trial job failed. */
+  readonly afterTrial: boolean;
 }
 
 /** An action that a person performed in the dashboard or on the command line. This is the data of `operator.acted`. */
@@ -272,6 +294,8 @@ export interface JobUndoingEvent extends JobEvent {
   readonly cause: 'failed' | 'canceled';
   /** The stored error text of the job. Present only if `cause` is `failed`. */
   readonly error?: string;
+  /** The reason that the job's handler passed to `ctx.cancel`. Absent in every other case. */
+  readonly reason?: string;
 }
 
 /** The fields that identify a step of a job in an event. */
@@ -340,6 +364,8 @@ export interface JobCanceledEvent {
   /** The name of the job's definition. Absent if the job was replaced by an enqueue with `onConflict: 'replace'`. */
   readonly name?: string;
   readonly lane?: string;
-  /** True if the job was running at the time of the cancel. The node that ran the job then emits `job.lost`. */
+  /** True if the job was canceled from outside while it ran. The node that ran the job then emits `job.lost`. */
   readonly running: boolean;
+  /** The reason that the job's handler passed to `ctx.cancel`. Absent in every other case. */
+  readonly reason?: string;
 }

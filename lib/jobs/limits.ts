@@ -67,6 +67,34 @@ export interface RateLimit<Payload = unknown> {
   key?: LimitKey<Payload> | undefined;
 }
 
+/**
+ * A circuit breaker for the whole cluster. When too many jobs under the limit fail, the breaker opens, and the other
+ * jobs wait without using retries. After `hold`, one trial job starts. The breaker closes if the trial succeeds, and
+ * holds the limit again if the trial fails.
+ */
+export interface BreakerOptions<Payload = unknown> {
+  /**
+   * The number of failures within `window` that opens the breaker, from 1 to 1000. Each attempt of a job or step that
+   * throws or times out is a failure, unless the error is an `UnrecoverableError`.
+   */
+  failures: number;
+  /** The sliding time window in which the failures of all nodes are counted. */
+  window: Duration;
+  /** How long the open breaker waits before each trial job. */
+  hold: Duration;
+  /**
+   * Gives each key that this function returns its own breaker. This is for a limit that has no other setting. Otherwise
+   * the breaker uses the key of the limit's `rateLimit` or `concurrency`.
+   */
+  key?: LimitKey<Payload> | undefined;
+  /**
+   * Whether each key of the limit has its own breaker (`'key'`), or all keys share one (`'all'`).
+   *
+   * @defaultValue `'all'` if the limit has a rate without a key, and otherwise `'key'`
+   */
+  scope?: 'key' | 'all' | undefined;
+}
+
 /** The settings of a limit. `defineLimit` takes them for a shared limit, and `defineJob` for the job's own limit. */
 export interface LimitPolicy<Payload = unknown> {
   /**
@@ -76,6 +104,8 @@ export interface LimitPolicy<Payload = unknown> {
   concurrency?: number | ConcurrencyLimit<Payload> | undefined;
   /** How many jobs may start in the whole cluster within a time window. */
   rateLimit?: RateLimit<Payload> | undefined;
+  /** Stops starting jobs, in the whole cluster, while too many of them fail. */
+  breaker?: BreakerOptions<Payload> | undefined;
 }
 
 /**
@@ -96,6 +126,14 @@ export interface LimitDefinition<Payload = unknown> {
   readonly rateLimit:
     | { readonly max: number; readonly durationMs: number; readonly key: LimitKey<Payload> | undefined }
     | undefined;
+  readonly breaker?: (BreakerNumbers & Readonly<Pick<BreakerOptions<Payload>, 'key' | 'scope'>>) | undefined;
+}
+
+/** A breaker opens after `failures` failures within `windowMs`, and waits for `holdMs` before each trial job. */
+export interface BreakerNumbers {
+  readonly failures: number;
+  readonly windowMs: number;
+  readonly holdMs: number;
 }
 
 /**
@@ -107,6 +145,8 @@ export function isInternalLimit(name: string): boolean {
 }
 
 const MAX_LIMITS = 10;
+/** The store keeps the time of each failure that a breaker counts. */
+const MAX_BREAKER_FAILURES = 1_000;
 export const YEAR_MS = 366 * 86_400_000;
 
 const readKey = accept.when(
@@ -125,6 +165,7 @@ export const LIMIT_RULES = {
 export const LIMIT_POLICY_RULES = {
   concurrency: readConcurrency,
   rateLimit: readRateLimit,
+  breaker: readBreaker,
 } satisfies RulesFor<LimitPolicy>;
 
 const definedLimits = new WeakSet();
@@ -149,23 +190,34 @@ export function defineLimit<Payload = unknown>(
       ...fault,
     );
   readInput(name, 'name', refusal, readName);
-  return readInput(
-    policy,
-    'policy',
-    refusal,
-    (input) =>
+  return readInput(policy, 'policy', refusal, (input) => {
+    const limit =
       limitOf(name, input.fields(LIMIT_POLICY_RULES, { refuseUndefined: 'unknown keys' })) ??
-      input.refuse('an object with concurrency, rateLimit or both'),
-  );
+      input.refuse('an object with concurrency, rateLimit or breaker');
+    const { concurrency, rateLimit, breaker } = limit;
+    if (breaker?.scope === 'key' && !(concurrency?.key ?? rateLimit?.key ?? breaker.key))
+      input.at('breaker').at('scope').refuse("cannot be 'key', because the limit has no key function.");
+    return limit;
+  });
 }
 
-/** Builds a frozen limit definition. Returns undefined if neither `concurrency` nor `rateLimit` is set. */
+/**
+ * Builds a frozen limit definition. Returns undefined if it would have no settings.
+ *
+ * @throws InvalidLimitError if the breaker has a key although the limit has other settings.
+ */
 export function limitOf(
   name: string,
-  { concurrency, rateLimit }: Partial<LimitDefinition>,
+  { concurrency, rateLimit, breaker }: Partial<LimitDefinition>,
 ): LimitDefinition | undefined {
-  if (!concurrency && !rateLimit) return undefined;
-  const limit = Object.freeze({ name, concurrency, rateLimit });
+  if (!concurrency && !rateLimit && !breaker) return undefined;
+  if (breaker?.key && (concurrency ?? rateLimit)) {
+    const why =
+      'cannot be combined with concurrency or rateLimit, because the breaker then uses their key. ' +
+      'For a different key, give the breaker a limit of its own.';
+    throw new InvalidLimitError(`Limit ${JSON.stringify(name)}`, 'breaker.key', breaker.key, why);
+  }
+  const limit = Object.freeze({ name, concurrency, rateLimit, ...(breaker && { breaker }) });
   definedLimits.add(limit);
   return limit;
 }
@@ -186,10 +238,11 @@ export function readLimits(input: Input): readonly LimitDefinition[] {
  * different payloads.
  */
 export function areSameLimit(first: LimitDefinition, other: LimitDefinition): boolean {
-  const text = ({ concurrency, rateLimit }: LimitDefinition): string =>
+  const text = ({ concurrency, rateLimit, breaker }: LimitDefinition): string =>
     [
       concurrency && [concurrency.limit, concurrency.order, !concurrency.key].join(),
       rateLimit && [rateLimit.max, rateLimit.durationMs, !rateLimit.key].join(),
+      breaker && [breaker.failures, breaker.windowMs, breaker.holdMs, breaker.scope, !breaker.key].join(),
     ].join(';');
   return text(first) === text(other);
 }
@@ -238,6 +291,23 @@ function readRateLimit(input: Input): NonNullable<LimitDefinition['rateLimit']> 
   } satisfies RulesFor<RateLimit>;
   const { max, duration, key } = input.fields(rules, { required: ['max', 'duration'] });
   return Object.freeze({ max, durationMs: duration, key });
+}
+
+function readBreaker(input: Input): NonNullable<LimitDefinition['breaker']> {
+  const rules = {
+    failures: accept.integer(1, MAX_BREAKER_FAILURES),
+    window: LIMIT_RULES.duration,
+    hold: LIMIT_RULES.duration,
+    key: readKey,
+    scope: accept.oneOf(['key', 'all']),
+  } satisfies RulesFor<BreakerOptions>;
+  const { failures, window, hold, key, scope } = input.fields(rules, {
+    required: ['failures', 'window', 'hold'],
+    allowed: "an object such as { failures: 5, window: '1m', hold: '30s' }",
+  });
+  if (key && scope === 'all')
+    input.at('key').refuse("cannot be combined with scope: 'all'. Remove one of the two.");
+  return Object.freeze({ failures, windowMs: window, holdMs: hold, key, scope });
 }
 
 /** The options of `ctx.limit().hold()`. */

@@ -23,7 +23,7 @@ import type { Distribution, Value } from './series.js';
 /** The label value for all lanes, job names or limits beyond `maxLanes` or `maxNames`. */
 const OTHER = '_other';
 const OUTCOMES = ['succeeded', 'retried', 'failed', 'snoozed', 'released', 'lost'];
-const OUTCOMES_WITH_STEPS = ['waited', 'undoing', 'undone'];
+const OUTCOMES_WITH_STEPS = ['waited', 'undoing', 'undone', 'canceled'];
 const FAULT_KINDS: StoreFaultKind[] = [
   'rolled_back',
   'unknown',
@@ -183,9 +183,17 @@ export class EngineMeter implements JobMeter {
 
   /** @param limits - The limits of the cluster, or `undefined` if this process does not report them. */
   showLimits(limits: readonly LimitInfo[] | undefined): void {
-    const { limitJobs, limitConcurrency, limitStarts, limitWindow, limitPaused, limitHeld } =
+    const { limitJobs, limitConcurrency, limitStarts, limitWindow, limitPaused, limitHeld, limitBreakers } =
       this.instruments;
-    for (const gauge of [limitJobs, limitConcurrency, limitStarts, limitWindow, limitPaused, limitHeld])
+    for (const gauge of [
+      limitJobs,
+      limitConcurrency,
+      limitStarts,
+      limitWindow,
+      limitPaused,
+      limitHeld,
+      limitBreakers,
+    ])
       gauge.reset(limits !== undefined);
     for (const limit of limits ?? []) {
       const label = this.#limit(limit.name);
@@ -198,6 +206,8 @@ export class EngineMeter implements JobMeter {
       limitWindow.of(label).value = seconds(limit.rateLimit?.durationMs) ?? 0;
       limitPaused.of(label).value = Number(limit.pausedAt !== undefined);
       limitHeld.of(label).value = Number(limit.heldUntil !== undefined);
+      const { breaker } = limit;
+      if (breaker) limitBreakers.of(label).value = breaker.openKeys + Number(breaker.state !== 'closed');
     }
   }
 

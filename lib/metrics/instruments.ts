@@ -121,6 +121,11 @@ export function makeInstruments() {
       help: '1 if the limit is paused, otherwise 0.',
       labels: LIMIT_LABELS,
     }),
+    limitBreakers: new Gauge({
+      name: 'ratchet.limit.open_breakers',
+      help: 'Number of open or half-open circuit breakers of a limit. A limit with keys can have one for each key.',
+      labels: LIMIT_LABELS,
+    }),
     limitHeld: new Gauge({
       name: 'ratchet.limit.held',
       help: '1 if the whole limit is temporarily on hold, otherwise 0. Holds on single keys do not count.',

@@ -4,7 +4,8 @@
  */
 import { DuplicateLimitError } from '../errors/limit-errors.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
-import { areSameLimit, type LimitDefinition } from '../jobs/limits.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
+import { areSameLimit, type BreakerNumbers, type LimitDefinition } from '../jobs/limits.js';
 import type { PriorityRank } from '../jobs/priority.js';
 import { sharedKeysOf } from '../jobs/turns.js';
 import type { ClaimedJob, ClaimRef, HandlerFilter, StreamPlace } from './exchange.js';
@@ -34,6 +35,48 @@ export interface DeclaredLimit extends LimitNumbers {
     readonly name: string;
     readonly shared: { readonly key: boolean; readonly rateKey: boolean };
   }[];
+  readonly breaker?: DeclaredBreaker | undefined;
+}
+
+export interface DeclaredBreaker extends BreakerNumbers {
+  /** Whether all jobs share one breaker, or there is one for each concurrency key, or one for each rate key. */
+  readonly scope: 'all' | 'key' | 'rateKey';
+}
+
+/** Tells one breaker how an execution went. */
+export interface BreakerReport {
+  readonly limit: string;
+  /** The key of the breaker, which is empty if all jobs share the breaker. */
+  readonly key: string;
+  readonly breaker: BreakerNumbers;
+  readonly claim: ClaimRef;
+  readonly claimedAt: Date;
+  /** `none` means that a trial ended without showing whether the service works, for example with a snooze. */
+  readonly verdict: 'failed' | 'succeeded' | 'none';
+}
+
+/** What a report did to its breaker. `freed` means that the breaker stays open, and the next trial may start. */
+export interface BreakerChange {
+  readonly report: BreakerReport;
+  readonly change: 'opened' | 'reopened' | 'closed' | 'freed';
+}
+
+/** The state of one circuit breaker. */
+export interface BreakerState {
+  /**
+   * - `closed`: jobs start as usual.
+   * - `open`: no job starts before `heldUntil`.
+   * - `half-open`: the hold is over, and one trial job is running or may start.
+   */
+  readonly state: 'closed' | 'open' | 'half-open';
+  /** When the breaker opened. Undefined while it is closed. */
+  readonly openedAt: Date | undefined;
+}
+
+/** The settings of a limit's circuit breaker. `state` describes the breaker that holds all jobs of the limit. */
+export interface BreakerInfo extends BreakerNumbers, BreakerState {
+  /** The number of keys whose own breaker is open or half-open. */
+  readonly openKeys: number;
 }
 
 /** A request to claim jobs that are waiting for a concurrency or rate limit. */
@@ -42,7 +85,7 @@ export interface AdmissionRequest {
   /**
    * `want` and `wantAhead` mean the same as in {@link ExchangeRequest}, and both may be 0. `wantAhead` claims jobs for
    * the node's buffer. A job may be buffered only if each of its limits is a per-key concurrency limit without a rate
-   * limit.
+   * limit or a breaker.
    */
   readonly want: number;
   readonly wantAhead: number;
@@ -123,7 +166,11 @@ export interface LimitInfo extends LimitNumbers, LimitUse {
   readonly declared: LimitNumbers;
   /** The values that were set at run time. They override `declared`. */
   readonly changed: LimitNumbers | undefined;
+  /** The number of keys that have their own values. Undefined if there are none. */
+  readonly changedKeys?: number | undefined;
   readonly pausedAt: Date | undefined;
+  /** Undefined if the limit has no circuit breaker. */
+  readonly breaker?: BreakerInfo | undefined;
 }
 
 /** The current state of one key of a limit. */
@@ -131,12 +178,16 @@ export interface LimitKeyInfo extends LimitUse {
   readonly key: string;
   /** The id of the failed or paused job that blocks the other jobs of this key, because of `onFailure: 'hold'`. */
   readonly heldBy: string | undefined;
+  /** The values that were set for this key. They override the values of the whole limit. */
+  readonly changed?: LimitNumbers | undefined;
+  /** The state of the key's own circuit breaker. Undefined unless that breaker is open or half-open. */
+  readonly breaker?: BreakerState | undefined;
 }
 
 /** A change to a limit at run time. */
 export type LimitChange =
   | { readonly kind: 'pause' }
-  /** Resumes the limit and ends all of its holds. With `key`, it only ends the hold on that key. */
+  /** Resumes the limit, ends its holds and closes its breakers. With `key`, it only affects that key. */
   | { readonly kind: 'resume'; readonly key?: string | undefined }
   /** Overrides the concurrency, the rate or both. A value that is left out stays unchanged. */
   | { readonly kind: 'set'; readonly numbers: LimitNumbers }
@@ -196,6 +247,17 @@ export abstract class LimitStore {
   }
   /** Applies a change to a declared limit. Returns `false` if the limit was already in that state. */
   abstract change(name: string, change: LimitChange): Promise<boolean>;
+  /**
+   * Overrides the concurrency, the rate or both for one key of a declared limit. A value that is left out stays
+   * unchanged. Without `numbers`, the key's values are removed. Returns `false` if nothing changed.
+   */
+  changeKey?(name: string, key: string, numbers: LimitNumbers | undefined): Promise<boolean>;
+  /**
+   * Applies the reports in order, by the rules in `rules/breaker.ts`, and returns those that changed a breaker. A
+   * breaker that opens also puts its key on hold. After that hold, `admit` must claim only one job of the breaker at a
+   * time, and mark that job with `isTrial`.
+   */
+  reportToBreakers?(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]>;
 }
 
 /**
@@ -215,21 +277,51 @@ export function declaredLimits(
 ): DeclaredLimit[] {
   const found = new Map<
     string,
-    { limit: LimitDefinition; owner: string; jobs: DeclaredLimit['jobs'][number][] }
+    {
+      limit: LimitDefinition;
+      owner: string;
+      breaker: DeclaredBreaker | undefined;
+      jobs: DeclaredLimit['jobs'][number][];
+    }
   >();
   for (const { definition, owner } of handlers) {
     for (const limit of definition.limits ?? []) {
-      const first = found.get(limit.name) ?? { limit, owner, jobs: [] };
+      const first = found.get(limit.name) ?? {
+        limit,
+        owner,
+        breaker: declaredBreaker(definition, limit),
+        jobs: [],
+      };
       if (!areSameLimit(first.limit, limit)) throw new DuplicateLimitError(limit.name, first.owner, owner);
       first.jobs.push({ name: definition.name, shared: sharedKeysOf(definition, limit) });
       found.set(limit.name, first);
     }
   }
-  return [...found.values()].map(({ limit: { name, concurrency, rateLimit }, jobs }) => ({
-    name,
-    concurrency: concurrency?.limit,
-    rateLimit: rateLimit && { max: rateLimit.max, durationMs: rateLimit.durationMs },
-    keyed: { concurrency: !!(concurrency ?? rateLimit)?.key, rateLimit: !!(rateLimit ?? concurrency)?.key },
-    jobs,
-  }));
+  return [...found.values()].map(({ limit, breaker, jobs }) => {
+    const { name, concurrency, rateLimit } = limit;
+    return {
+      name,
+      concurrency: concurrency?.limit,
+      rateLimit: rateLimit && { max: rateLimit.max, durationMs: rateLimit.durationMs },
+      keyed: {
+        concurrency: !!(concurrency ?? rateLimit ?? limit.breaker)?.key,
+        rateLimit: !!(rateLimit ?? concurrency ?? limit.breaker)?.key,
+      },
+      jobs,
+      ...(breaker && { breaker }),
+    };
+  });
+}
+
+/** Returns the breaker of a job's limit. By default, a breaker stops the same jobs as `ctx.limit().hold()`. */
+export function declaredBreaker(
+  definition: JobDefinition,
+  limit: LimitDefinition,
+): DeclaredBreaker | undefined {
+  if (!limit.breaker) return undefined;
+  const { failures, windowMs, holdMs, scope } = limit.breaker;
+  const shared = sharedKeysOf(definition, limit);
+  const numbers = { failures, windowMs, holdMs };
+  if (scope !== 'all' && !shared.rateKey) return { ...numbers, scope: 'rateKey' };
+  return { ...numbers, scope: scope === 'key' && !shared.key ? 'key' : 'all' };
 }

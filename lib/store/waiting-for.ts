@@ -35,6 +35,8 @@ export interface TurnFacts extends Turn {
    */
   readonly keptBy?: readonly string[] | undefined;
   readonly keptUntil?: Date | undefined;
+  /** Set if the job's circuit breaker is open. `trialId` is the trial job that is running. */
+  readonly breaker?: { readonly key: string; readonly trialId?: string | undefined } | undefined;
 }
 
 export interface WaitingFacts {
@@ -78,10 +80,14 @@ export function waitingForOf(facts: WaitingFacts): WaitingForLimit | undefined {
   const isInOrder = order !== 'none' && first.concurrency === 1 && ahead.length > 0;
   if (freeMs(latest) > (isInOrder ? (headDueAt?.getTime() ?? 0) : 0)) {
     const until = new Date(freeMs(latest));
-    return latest.heldUntil?.getTime() === until.getTime()
-      ? because('hold', latest.limit, holdKeyOf(latest), [], until)
-      : because('rate', latest.limit, latest.rateKey, ahead, until);
+    if (latest.heldUntil?.getTime() !== until.getTime())
+      return because('rate', latest.limit, latest.rateKey, ahead, until);
+    return latest.breaker
+      ? because('breaker', latest.limit, latest.breaker.key, [], until)
+      : because('hold', latest.limit, holdKeyOf(latest), [], until);
   }
+  for (const { limit, breaker } of turns)
+    if (breaker?.trialId) return because('breaker', limit, breaker.key, [breaker.trialId]);
 
   if (isInOrder) {
     // Remove duplicates, because a job that waits for its retry can both hold the permit and be first in the queue.

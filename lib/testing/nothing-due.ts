@@ -62,6 +62,9 @@ function limitObstacle(
   const why = {
     paused: 'The limit is paused until you call RatchetLimits.resume()',
     hold: `The limit is on hold${time}`,
+    breaker: until
+      ? `The circuit breaker is open${time}`
+      : `The circuit breaker waits for the trial job ${jobs}`,
     rate: `The rate limit is used up${time}`,
     blocked:
       `The key queue is blocked by a failed or paused job (${jobs}). ` +

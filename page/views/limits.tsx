@@ -2,7 +2,7 @@
  * The list of all limits, and the view of a single limit with its keys. Both show the numbers of running and waiting
  * jobs, and buttons for actions.
  */
-import { numbersText, rateText, statesOf } from '../../lib/admin/operator/limit-words.js';
+import { breakerText, numbersText, rateText, statesOf } from '../../lib/admin/operator/limit-words.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, NONE } from '../format.js';
 import { ActionButton } from '../parts/actions.js';
@@ -38,9 +38,14 @@ export function Limit({ query: { name, key } }: ViewProps) {
             title={<Name text={limit.name} />}
             note="The current usage of this limit, in total and per key."
           >
-            {!limit.pausedAt && !limit.heldUntil && keys.some(({ heldUntil }) => heldUntil) && (
-              <ActionButton label="End all holds" action={{ kind: 'resume_limit', limit: limit.name }} />
-            )}
+            {!limit.pausedAt &&
+              !limit.heldUntil &&
+              keys.some(({ heldUntil, breaker }) => heldUntil ?? breaker) && (
+                <ActionButton
+                  label={limit.breaker?.openKeys ? 'Close all breakers' : 'End all holds'}
+                  action={{ kind: 'resume_limit', limit: limit.name }}
+                />
+              )}
           </Heading>
           <Card>
             <LimitTable limits={[limit]} />
@@ -49,7 +54,7 @@ export function Limit({ query: { name, key } }: ViewProps) {
             title={key === undefined ? 'Busiest keys' : 'Selected key'}
             aside={<KeySearch key={key} limit={limit.name} shown={key} />}
           >
-            <KeyTable limit={limit.name} keys={keys} />
+            <KeyTable info={limit} keys={keys} />
           </Card>
         </>
       )}
@@ -72,7 +77,7 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
         {
           title: 'Limit',
           kind: 'main',
-          cell: ({ name, jobs, changed, declared }) => (
+          cell: ({ name, jobs, changed, changedKeys, declared, breaker }) => (
             <>
               <a href={linkTo('limit', { name })}>
                 <Name text={name} />
@@ -80,18 +85,19 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
               <small>
                 <Name text={`for ${jobs.join(', ')}`} />
               </small>
-              {changed && <p class="muted">Declared in code: {numbersText(declared)}.</p>}
+              {changed && <p class="muted">Declared in code: {numbersText(declared) || 'no maximum'}.</p>}
+              {changedKeys && (
+                <small class="waits">
+                  {changedKeys === 1 ? '1 key has its' : `${count(changedKeys)} keys have their`} own values
+                </small>
+              )}
+              {breaker && <small class="waits">Circuit breaker: {breakerText(breaker)}</small>}
             </>
           ),
         },
         {
           title: 'Status',
-          cell: (limit) =>
-            statesOf(limit).map((state) => (
-              <div key={state}>
-                <Badge status={state} />
-              </div>
-            )),
+          cell: (limit) => <States states={statesOf(limit)} />,
         },
         { title: 'Concurrency', kind: 'number', cell: (one) => each(one.concurrency, one.keyed.concurrency) },
         { title: 'Rate', kind: 'number', cell: (one) => each(rateText(one.rateLimit), one.keyed.rateLimit) },
@@ -107,21 +113,44 @@ function LimitTable({ limits }: { limits: readonly Row[] }) {
   );
 }
 
-function LimitActions({ limit: { name: limit, ...now } }: { limit: Row }) {
-  // The form's fields start empty, with the limit's current values as placeholders. If a field stays empty, that
-  // setting is not overridden.
-  const numbers = [
-    { name: 'concurrency', label: 'Concurrency', hint: String(now.concurrency ?? 'no limit') },
-    { name: 'rate', label: 'Rate', hint: rateText(now.rateLimit) ?? 'none (e.g. 100/1m)' },
-  ] as const;
+function States({ states }: { states: readonly string[] }) {
   return (
     <>
-      {(now.pausedAt ?? now.heldUntil) && <ActionButton action={{ kind: 'resume_limit', limit }} />}
+      {states.map((state) => (
+        <div key={state}>
+          <Badge status={state} />
+        </div>
+      ))}
+    </>
+  );
+}
+
+/**
+ * The form's fields start empty, with the current values as placeholders. If a field stays empty, that setting is not
+ * overridden.
+ */
+function numberFields({ concurrency, rateLimit }: Pick<Row, 'concurrency' | 'rateLimit'>) {
+  return [
+    { name: 'concurrency', label: 'Concurrency', hint: String(concurrency ?? 'no limit') },
+    { name: 'rate', label: 'Rate', hint: rateText(rateLimit) ?? 'none (e.g. 100/1m)' },
+  ] as const;
+}
+
+function LimitActions({ limit: { name: limit, ...now } }: { limit: Row }) {
+  const isOpen = now.breaker?.openedAt !== undefined;
+  return (
+    <>
+      {(isOpen || (now.pausedAt ?? now.heldUntil)) && (
+        <ActionButton
+          label={isOpen && !now.pausedAt ? 'Close breaker' : undefined}
+          action={{ kind: 'resume_limit', limit }}
+        />
+      )}
       {!now.pausedAt && <ActionButton action={{ kind: 'pause_limit', limit }} />}
       {!now.pausedAt && !now.heldUntil && (
         <ActionButton action={{ kind: 'hold_limit', limit }} fields={HOLD_FIELDS} />
       )}
-      <ActionButton action={{ kind: 'set_limit', limit }} fields={numbers} />
+      <ActionButton action={{ kind: 'set_limit', limit }} fields={numberFields(now)} />
       {now.changed && <ActionButton action={{ kind: 'clear_limit', limit }} />}
     </>
   );
@@ -166,7 +195,15 @@ function KeySearch({ limit, shown }: { limit: string; shown: string | undefined 
   );
 }
 
-function KeyTable({ limit, keys }: { limit: string; keys: readonly KeyRow[] }) {
+function KeyTable({ info, keys }: { info: Row; keys: readonly KeyRow[] }) {
+  const { name: limit, keyed } = info;
+  // A job's own limit has no key function if its keys come from the enqueue option `limitKey`.
+  const takesAny = !keyed.concurrency && !keyed.rateLimit;
+  const fieldsOf = ({ changed }: KeyRow) =>
+    numberFields({
+      concurrency: changed?.concurrency ?? info.concurrency,
+      rateLimit: changed?.rateLimit ?? info.rateLimit,
+    }).filter(({ name }) => takesAny || keyed[name === 'rate' ? 'rateLimit' : name]);
   return (
     <Table
       rows={keys}
@@ -175,9 +212,10 @@ function KeyTable({ limit, keys }: { limit: string; keys: readonly KeyRow[] }) {
         {
           title: 'Key',
           kind: 'main',
-          cell: ({ key, heldBy }) => (
+          cell: ({ key, heldBy, changed }) => (
             <>
               {key ? <Name text={key} /> : <span class="muted">Jobs without a key</span>}
+              {changed && <small>Own values: {numbersText(changed)}</small>}
               {heldBy && (
                 <small>
                   Blocked by job <JobLink id={heldBy} />
@@ -188,20 +226,29 @@ function KeyTable({ limit, keys }: { limit: string; keys: readonly KeyRow[] }) {
         },
         {
           title: 'Status',
-          cell: ({ heldBy, heldUntil }) =>
-            (heldBy ?? heldUntil) && <Badge status={heldBy ? 'blocked' : 'held'} />,
+          cell: (row) => <States states={statesOf(row).filter((state) => state !== 'active')} />,
         },
         ...columnsOfUse<KeyRow>(({ key }) => ({ under: limit, limitKey: key })),
         {
           title: 'Actions',
           kind: 'buttons',
-          cell: ({ key, heldBy, heldUntil }) => (
-            <>
-              {heldBy && <ActionButton action={{ kind: 'unblock_limit', limit, key: key || undefined }} />}
-              {key && heldUntil && <ActionButton action={{ kind: 'resume_limit', limit, key }} />}
-              {key && <ActionButton action={{ kind: 'hold_limit', limit, key }} fields={HOLD_FIELDS} />}
-            </>
-          ),
+          cell: (row) => {
+            const { key, heldBy, heldUntil, breaker, changed } = row;
+            return (
+              <>
+                {heldBy && <ActionButton action={{ kind: 'unblock_limit', limit, key: key || undefined }} />}
+                {key && (heldUntil ?? breaker) && (
+                  <ActionButton
+                    label={breaker && 'Close breaker'}
+                    action={{ kind: 'resume_limit', limit, key }}
+                  />
+                )}
+                {key && <ActionButton action={{ kind: 'hold_limit', limit, key }} fields={HOLD_FIELDS} />}
+                {key && <ActionButton action={{ kind: 'set_limit', limit, key }} fields={fieldsOf(row)} />}
+                {changed && <ActionButton action={{ kind: 'clear_limit', limit, key }} />}
+              </>
+            );
+          },
         },
       ]}
     >

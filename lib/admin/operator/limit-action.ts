@@ -22,10 +22,10 @@ export const LIMIT_FIELDS = ['limit', 'key', 'duration', 'concurrency', 'rate'] 
 export type LimitActionKind = (typeof LIMIT_KINDS)[number];
 
 export type LimitAction = { readonly limit: string } & (
-  | { readonly kind: 'pause_limit' | 'clear_limit' }
+  | { readonly kind: 'pause_limit' }
   | { readonly kind: 'hold_limit'; readonly durationMs: number; readonly key?: string }
-  | { readonly kind: 'set_limit'; readonly numbers: LimitNumbers }
-  | { readonly kind: 'resume_limit' | 'unblock_limit'; readonly key?: string }
+  | { readonly kind: 'set_limit'; readonly numbers: LimitNumbers; readonly key?: string }
+  | { readonly kind: 'resume_limit' | 'clear_limit' | 'unblock_limit'; readonly key?: string }
 );
 
 /** An action on a limit as the command line or the dashboard sends it, before its values are parsed. */
@@ -47,12 +47,16 @@ export function parseLimitAction(kind: LimitActionKind, input: Input): LimitActi
       return { kind, limit, durationMs: duration, ...key };
     }
     case 'set_limit': {
-      const { concurrency, rate } = input.fields({ concurrency: readCount, rate: readRate }, form);
+      const { concurrency, rate, ...key } = input.fields(
+        { concurrency: readCount, rate: readRate, key: readLimitKey },
+        form,
+      );
       if (!concurrency && !rate)
         input.at('concurrency').refuse('is required unless rate is given. Pass concurrency, rate or both.');
-      return { kind, limit, numbers: { concurrency, rateLimit: rate } };
+      return { kind, limit, numbers: { concurrency, rateLimit: rate }, ...key };
     }
     case 'resume_limit':
+    case 'clear_limit':
     case 'unblock_limit':
       return { kind, limit, ...input.fields({ key: readLimitKey }, form) };
     default:

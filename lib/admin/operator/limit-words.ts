@@ -3,7 +3,7 @@
  * The page bundles this file for the browser, so only `import type` is allowed here.
  */
 import type { WaitingForLimit } from '../../store/job-control.js';
-import type { LimitNumbers } from '../../store/limit-store.js';
+import type { BreakerInfo, BreakerState, LimitNumbers } from '../../store/limit-store.js';
 
 const UNITS = [
   ['d', 86_400_000],
@@ -16,6 +16,7 @@ const UNITS = [
 export const CAUSE_LABELS: Readonly<Record<WaitingForLimit['cause'], string>> = {
   paused: 'paused',
   hold: 'on hold',
+  breaker: 'circuit breaker open',
   blocked: 'blocked by an earlier job',
   rate: 'maximum rate reached',
   order: 'behind earlier jobs',
@@ -46,11 +47,31 @@ export function numbersText({ concurrency, rateLimit }: LimitNumbers): string {
     .join(' and ');
 }
 
+/** Describes the settings of a circuit breaker, and for how many keys it is open. */
+export function breakerText({ failures, windowMs, holdMs, openKeys }: Omit<BreakerInfo, 'openedAt'>): string {
+  const open = openKeys > 0 ? `; open for ${openKeys} ${openKeys === 1 ? 'key' : 'keys'}` : '';
+  const count = `${failures} ${failures === 1 ? 'failure' : 'failures'}`;
+  return `opens for ${durationText(holdMs)} after ${count} in ${durationText(windowMs)}${open}`;
+}
+
 /**
- * Lists the manual changes to a limit that are in effect (`paused`, `held`, `changed`), or `active` if there are none.
+ * Lists what is unusual about a limit or one of its keys, such as `paused` or `breaker open`. Returns `active` if
+ * nothing is.
  */
-export function statesOf(limit: Partial<Record<'pausedAt' | 'heldUntil' | 'changed', unknown>>): string[] {
-  const states = Object.entries({ paused: limit.pausedAt, held: limit.heldUntil, changed: limit.changed });
-  const found = states.filter(([, value]) => value).map(([state]) => state);
+export function statesOf(
+  limit: Partial<Record<'pausedAt' | 'heldUntil' | 'heldBy' | 'changed', unknown>> & {
+    readonly breaker?: (Pick<BreakerState, 'state'> & { readonly openKeys?: number }) | undefined;
+  },
+): string[] {
+  const { state = 'closed', openKeys = 0 } = limit.breaker ?? {};
+  const states = Object.entries({
+    paused: limit.pausedAt,
+    blocked: limit.heldBy,
+    held: state === 'closed' && limit.heldUntil,
+    [`breaker ${state}`]: state !== 'closed',
+    'key breakers open': openKeys > 0,
+    changed: limit.changed,
+  });
+  const found = states.filter(([, value]) => value).map(([name]) => name);
   return found.length > 0 ? found : ['active'];
 }

@@ -5,7 +5,7 @@
 import { LimitNotFoundError } from '../../errors/limit-errors.js';
 import { readAction } from '../../admin/operator/action.js';
 import type { LimitActionText } from '../../admin/operator/limit-action.js';
-import { numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
+import { breakerText, numbersText, rateText, statesOf } from '../../admin/operator/limit-words.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { asPositional } from '../../store/findings/fixes.js';
 import type { LimitInfo, LimitKeyInfo, LimitUse } from '../../store/limit-store.js';
@@ -51,7 +51,10 @@ async function showLimit({ flags, session }: CommandContext, typed: string): Pro
       facts({
         jobs: limit.jobs.join(', '),
         'declared in code': limit.changed && numbersText(limit.declared),
+        'keys with own values': limit.changedKeys,
         'paused since': limit.pausedAt,
+        breaker: limit.breaker && breakerText(limit.breaker),
+        'breaker open since': limit.breaker?.openedAt,
       }),
       section(options.key === undefined ? 'Busiest keys' : 'Key', keyTable(keys)),
     ),
@@ -89,6 +92,10 @@ function keyTable(keys: readonly LimitKeyInfo[]): string[] {
     key: (keyInfo) => keyInfo.key || '(none)',
     ...USE_COLUMNS,
     'blocked by': (keyInfo) => keyInfo.heldBy,
+    ...(keys.some(({ changed }) => changed) && {
+      'own values': ({ changed }: LimitKeyInfo) => changed && numbersText(changed),
+    }),
+    ...(keys.some(({ breaker }) => breaker) && { breaker: ({ breaker }: LimitKeyInfo) => breaker?.state }),
   });
 }
 
@@ -101,10 +108,10 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
     run: (call) => actOnLimit(call, { kind: 'pause_limit' }, 'resume-limit'),
   },
   'resume-limit': {
-    summary: 'Resume a limit that is paused or on hold',
+    summary: 'Resume a limit that is paused, on hold or stopped by its breaker',
     usages: [
-      ['NAME', 'end the pause and all holds, including the holds on single keys'],
-      ['NAME --key KEY', 'end only the hold on that key'],
+      ['NAME', 'end the pause and all holds, and close all circuit breakers of the limit'],
+      ['NAME --key KEY', 'end only the hold on that key, and close its breaker'],
     ],
     flags: ['key', 'yes'],
     maxWords: 1,
@@ -130,8 +137,9 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
     summary: 'Change the concurrency or rate of a limit on all nodes',
     usages: [
       ['NAME [--concurrency N] [--rate RATE]', 'override the values in your code until you run clear-limit'],
+      ['NAME --key KEY [--concurrency N] [--rate RATE]', 'give that key its own values'],
     ],
-    flags: ['concurrency', 'rate', 'yes'],
+    flags: ['concurrency', 'rate', 'key', 'yes'],
     // A rate may be typed as several arguments without quotes, such as `--rate 100 / 1m`.
     maxWords: Infinity,
     run(call) {
@@ -141,17 +149,20 @@ export const LIMIT_ACTIONS: Readonly<Record<string, Command>> = {
       const rate = flags.has('rate') ? [flags.text('rate'), ...words.slice(1)].join(' ') : undefined;
       return actOnLimit(
         call,
-        { kind: 'set_limit', concurrency: flags.text('concurrency'), rate },
+        { kind: 'set_limit', concurrency: flags.text('concurrency'), rate, key: flags.text('key') },
         'clear-limit',
       );
     },
   },
   'clear-limit': {
     summary: 'Remove the values that set-limit has set',
-    usages: [['NAME', 'use the concurrency and rate from your code again']],
-    flags: ['yes'],
+    usages: [
+      ['NAME', 'use the concurrency and rate from your code again; keys keep their own values'],
+      ['NAME --key KEY', 'remove the own values of that key'],
+    ],
+    flags: ['key', 'yes'],
     maxWords: 1,
-    run: (call) => actOnLimit(call, { kind: 'clear_limit' }),
+    run: (call) => actOnLimit(call, { kind: 'clear_limit', key: call.flags.text('key') }),
   },
   'unblock-limit': {
     summary: 'Unblock the jobs that wait behind a failed job under a limit',
@@ -184,14 +195,19 @@ async function actOnLimit(
       ? [`To undo this, run: ${session.suggest(undo, ...keyFlags, ...asPositional(limit))}`]
       : [];
     if (action.kind === 'set_limit') {
-      const { concurrency, keyed } = (await app.get(Operator).limit(limit, { limit: 1 })).limit;
-      const { numbers } = action;
+      const { numbers, key } = action;
+      const { limit: info, keys } = await app.get(Operator).limit(limit, { key, limit: 1 });
+      const { keyed } = info;
+      const concurrency = (key === undefined ? undefined : keys[0]?.changed?.concurrency) ?? info.concurrency;
       if (concurrency === 1 && (numbers.concurrency ?? 1) > 1 && !call.flags.has('yes'))
         misused(
           'With a concurrency above 1, the jobs of this limit will no longer run in order. ' +
             'Add --yes to confirm the change.',
         );
-      if ((numbers.concurrency && keyed.concurrency) ?? (numbers.rateLimit && keyed.rateLimit))
+      if (
+        key === undefined &&
+        ((numbers.concurrency && keyed.concurrency) ?? (numbers.rateLimit && keyed.rateLimit))
+      )
         hints.unshift(
           'This limit applies to each key separately. ' +
             `To see its keys, run: ${session.suggest('limits', ...asPositional(limit))}`,

@@ -88,6 +88,16 @@ function describeCause(
             ? ''
             : ` To end only the hold of this key, run ${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`),
       };
+    case 'breaker':
+      return {
+        sentence:
+          `The job is waiting, because too many jobs have failed and the circuit breaker of ${where} is open. ` +
+          (time ? `One trial job may start in ${time}.` : `Job ${first} is running as a trial.`) +
+          ' Waiting uses no retries.',
+        fix:
+          'Wait until a trial job succeeds. To close the breaker now, run ' +
+          `${commandOn('resume-limit', limit, ...keyFlag(waitingFor))}.`,
+      };
     case 'blocked':
       return {
         sentence: `The job is waiting, because the queue for ${where} is blocked by job ${first}, which has failed or is paused.`,
@@ -96,7 +106,7 @@ function describeCause(
     case 'rate':
       return {
         sentence: `The job is waiting, because ${where} has reached its maximum rate.${others}${time ? ` The rate allows the next start in ${time}.` : ''}`,
-        fix: `Wait, or raise the rate with ${commandOn('set-limit', limit, '--rate', 'MAX/DURATION')}.`,
+        fix: `Wait, or raise the rate with ${commandOn('set-limit', limit, '--rate', 'MAX/DURATION')}.${ownNumbersAdvice(waitingFor, '--rate', 'MAX/DURATION')}`,
       };
     case 'order':
       return {
@@ -107,7 +117,7 @@ function describeCause(
       return {
         sentence: `The job is waiting, because ${where} has reached its maximum concurrency.${others}`,
         fix:
-          `Wait, or raise the concurrency with ${commandOn('set-limit', limit, '--concurrency', 'N')}. ` +
+          `Wait, or raise the concurrency with ${commandOn('set-limit', limit, '--concurrency', 'N')}.${ownNumbersAdvice(waitingFor, '--concurrency', 'N')} ` +
           `To see the current usage, run ${commandOn('limits', limit, ...keyFlag(waitingFor))}.`,
       };
     case 'claim':
@@ -144,6 +154,11 @@ export const limitNamed = ({ limit, key }: LimitAndKey): string =>
   `${key === undefined ? '' : `key ${quoted(key)} of `}limit ${quoted(limit)}`;
 
 const keyFlag = ({ key }: LimitAndKey): string[] => (key === undefined ? [] : [`--key=${key}`]);
+
+const ownNumbersAdvice = (line: LimitAndKey, ...setting: string[]): string =>
+  line.key === undefined
+    ? ''
+    : ` To change only this key, or if the key has its own values, run ${commandOn('set-limit', line.limit, ...keyFlag(line), ...setting)}.`;
 
 const resumeAdvice = (limit: string): string =>
   `To resume the limit, run ${commandOn('resume-limit', limit)}.`;

@@ -26,7 +26,7 @@ const CONFIRMATION_MS = 20;
  * or a pause or hold must be over.
  */
 export interface Permit {
-  readonly kind: 'pause' | 'hold' | 'rate' | 'concurrency' | 'suspect';
+  readonly kind: 'pause' | 'hold' | 'rate' | 'concurrency' | 'breaker' | 'suspect';
   /** All jobs that compete for this permit use the same id. */
   readonly id: string;
   /** The number of jobs that can get this permit now. */
@@ -59,12 +59,14 @@ export interface LimitKeyState extends LimitNumbers {
    */
   readonly allHeldUntilMs: number;
   readonly keyHeldUntilMs: number;
+  /** The key of the job's circuit breaker, and how many jobs that breaker lets start once its hold is over. */
+  readonly breaker?: { readonly key: string; readonly capacity: number } | undefined;
 }
 
 /** Lists the permits that a job needs from one limit. */
 export function permitsOf(turn: Turn, state: LimitKeyState, nowMs: number): Permit[] {
   const { limit, key, rateKey } = turn;
-  const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs } = state;
+  const { concurrency, rateLimit, running, starts, allHeldUntilMs, keyHeldUntilMs, breaker } = state;
   const permits: Permit[] = [];
   const add = (kind: Permit['kind'], permitKey: string, fields: Omit<Permit, 'kind' | 'id'>): void =>
     void permits.push({ kind, id: `${kind} ${limit}\t${permitKey}`, isShared: permitKey === '', ...fields });
@@ -74,6 +76,8 @@ export function permitsOf(turn: Turn, state: LimitKeyState, nowMs: number): Perm
   if (rateLimit) add('rate', rateKey, { ...rateCapacity(starts, rateLimit, nowMs), needsSlot: true });
   if (concurrency)
     add('concurrency', key, { capacity: Math.max(0, concurrency - running), needsSlot: key === '' });
+  // A job in a node's buffer would still start after the breaker has opened.
+  if (breaker) add('breaker', breaker.key, { capacity: breaker.capacity, needsSlot: true });
   return permits;
 }
 

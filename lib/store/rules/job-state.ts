@@ -14,6 +14,8 @@ export interface JobState {
   readonly status: Exclude<JobStatus, 'waiting'>;
   readonly lane: string;
   readonly scheduledAt: Date;
+  /** When the job was first due. Only set once a retry, a snooze or a crash has moved `scheduledAt`. */
+  readonly firstDueAt?: Date | undefined;
   /**
    * The claim number. A worker's write is accepted only if it carries the current number. The number increases with
    * each claim, and whenever the job is taken away from its worker.

@@ -4,10 +4,12 @@
 import type { LimitStore } from '../../store/limit-store.js';
 import { admit } from './limits/admit.js';
 import {
+  changeKey,
   changeLimit,
   declareLimits,
   holdLimit,
   releasePermits,
+  reportToBreakers,
   waitingNames,
 } from './limits/change-limits.js';
 import { limitKeys, limitNames, listLimits } from './limits/read-limits.js';
@@ -25,6 +27,8 @@ export function postgresLimitStore(session: PostgresSession): LimitStore {
     list: (name) => listLimits(session, name),
     keys: (name, which) => limitKeys(session, name, which),
     change: (name, change) => changeLimit(session, name, change),
+    changeKey: (name, key, numbers) => changeKey(session, name, key, numbers),
+    reportToBreakers: (reports) => reportToBreakers(session, reports),
     async startableNames(lane) {
       const { startable } = await readBacklog(session.byService, session);
       return [...new Set(startable.filter((jobs) => jobs.lane === lane).map(({ name }) => name))];

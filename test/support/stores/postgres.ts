@@ -24,7 +24,7 @@ export const postgresEntry: StoreEntry = {
 const TABLES_TO_EMPTY = [
   ...['job_payload', 'job_history', 'dead_letter', 'execution', 'idempotency_key'],
   ...['bucket', 'node', 'notice', 'failure_handler', 'lease', 'lane'],
-  ...['occurrence', 'schedule', 'limit_rule', 'line', 'line_change'],
+  ...['occurrence', 'schedule', 'limit_rule', 'limit_key', 'limit_breaker', 'line', 'line_change'],
 ];
 
 /** Registers what `drop` must end before it drops the database. */

@@ -86,6 +86,11 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
     ]),
     slots: 0,
   });
+  const { breakers } = data.limits;
+  breakers.noteEndedTrials(({ id, claimSeq }) => {
+    const state = data.jobs.get(id)?.state;
+    return state?.status === 'running' && String(state.claimSeq) === claimSeq;
+  }, now);
   const search = new CandidateSearch(data, request, now);
   let choice = search.choose(() => rivalsOf(data, own, now));
   for (
@@ -108,7 +113,11 @@ export function admit(data: MemoryData, request: AdmissionRequest, now: Date): A
       wokenInARow.set(turn.limit, isResumed(job) ? (wokenInARow.get(turn.limit) ?? 0) + 1 : 0);
     }
     if (queue && turns.some(({ key, rateKey }) => key || rateKey)) queue.served = served;
-    return data.jobs.claim(job, ref, now, { isAhead: !begun });
+    const claim = data.jobs.claim(job, ref, now, { isAhead: !begun });
+    const trials = turns.filter((turn) =>
+      breakers.beginTrial(turn, search.declared(turn.limit)?.breaker, claim),
+    );
+    return trials.length > 0 ? { ...claim, isTrial: true } : claim;
   });
 
   const hasLeftPermits = search.leftPermits.size > 0;

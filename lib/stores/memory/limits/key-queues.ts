@@ -8,6 +8,7 @@
  * permit. A claim then checks each missing permit only once, however many queues are waiting.
  */
 import type { PriorityRank } from '../../../jobs/priority.js';
+import type { Turn } from '../../../jobs/turns.js';
 import { byPosition, orderedPositionMs, type Permit, type Position } from '../../../store/rules/admission.js';
 import { compareIds } from '../../../store/rules/claims.js';
 import { SortedList } from '../../../support/collections/sorted-list.js';
@@ -109,12 +110,12 @@ export class KeyQueues {
   readonly #entries = new Map<MemoryJob, Entry>();
 
   /**
-   * @param isStrict - Returns `true` if a limit allows only one job at a time. Under any other limit, later jobs may
+   * @param isStrict - Returns `true` if a limit key allows only one job at a time. Under any other key, later jobs may
    * overtake a first job that is not due yet.
    */
   constructor(
     jobs: JobTable,
-    private readonly isStrict: (limit: string) => boolean,
+    private readonly isStrict: (turn: Turn) => boolean,
   ) {
     jobs.watch((job, before, change) => {
       if (!job.state.limits && !before?.limits) return;
@@ -170,7 +171,8 @@ export class KeyQueues {
     const key = JSON.stringify([name, version, lane, priority, isResumed(head)]);
     const stream = this.streams.get(key) ?? new QueueStream(key, { name, version, lane, priority });
     this.streams.set(key, stream);
-    const mayBeOvertaken = !this.isStrict(limits?.turns[0]?.limit ?? '');
+    const first = limits?.turns[0];
+    const mayBeOvertaken = first !== undefined && !this.isStrict(first);
     const due = {
       atMs: Math.min(scheduledAt.getTime(), mayBeOvertaken ? positionMs : Infinity),
       id: head.id,

@@ -9,12 +9,14 @@ import type { ClaimRef } from '../../../store/exchange.js';
 import type { WaitingForLimit } from '../../../store/job-control.js';
 import type { DeclaredLimit, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
 import { type Permit, permitsOf, type Start, UNCONFIRMED_MS } from '../../../store/rules/admission.js';
+import { breakerKeyOf } from '../../../store/rules/breaker.js';
 import { NEVER_DUE } from '../../../store/rules/outcomes.js';
 import { startableJobs } from '../../../store/startable-jobs.js';
 import { MAX_BEHIND, waitingForOf } from '../../../store/waiting-for.js';
 import { ageMs, type ClusterTable } from '../cluster-table.js';
 import type { JobTable } from '../job-table.js';
 import type { MemoryJob } from '../memory-job.js';
+import { BreakerTable } from './breaker-table.js';
 import { blockerOf, KeyQueues, limitKeyId } from './key-queues.js';
 
 export interface MemoryLimit {
@@ -23,6 +25,8 @@ export interface MemoryLimit {
   readonly jobNames: readonly string[];
   readonly seenAt: Date;
   changed?: LimitNumbers | undefined;
+  /** The values that were set for single keys, by key. */
+  readonly changedKeys: Map<string, LimitNumbers>;
   pausedAt?: Date | undefined;
 }
 
@@ -47,6 +51,7 @@ export class LimitTable {
   readonly starts = new Map<string, { readonly list: Start[]; readonly keepMs: number }>();
   /** For each limit, how many suspended jobs in a row have resumed since a new job last started. */
   readonly wokenInARow = new Map<string, number>();
+  readonly breakers = new BreakerTable();
   kept: KeptPermits[] = [];
   readonly #holders = new Map<string, Set<string>>();
 
@@ -54,7 +59,7 @@ export class LimitTable {
     jobs: JobTable,
     private readonly cluster: ClusterTable,
   ) {
-    this.queues = new KeyQueues(jobs, (name) => this.isStrict(name));
+    this.queues = new KeyQueues(jobs, (turn) => this.isStrict(turn));
     jobs.watch(({ id }, before, change) => {
       for (const { limit, key } of (before?.status === 'running' && before.limits?.turns) || []) {
         const holders = this.#holders.get(limitKeyId(limit, key));
@@ -81,18 +86,24 @@ export class LimitTable {
    * Returns the concurrency and rate that apply to one permit, or undefined if its limit is not declared. The limit of a
    * debounced job needs no declaration.
    */
-  numbersAt({ limit }: Turn, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
+  numbersAt({ limit, key, rateKey }: Turn, declared: DeclaredLimit | undefined): LimitNumbers | undefined {
     if (limit.endsWith(DEBOUNCE_SUFFIX)) return { concurrency: 1 };
-    return declared && this.numbersOf(declared);
+    if (!declared) return undefined;
+    const { concurrency, rateLimit } = this.numbersOf(declared);
+    const changedKeys = this.byName.get(limit)?.changedKeys;
+    return {
+      concurrency: changedKeys?.get(key)?.concurrency ?? concurrency,
+      rateLimit: changedKeys?.get(rateKey)?.rateLimit ?? rateLimit,
+    };
   }
 
   /**
-   * True if the limit allows only one job at a time. A limit that no node has declared counts as strict, because an
+   * True if the permit's key allows only one job at a time. A limit that no node has declared counts as strict, because an
    * ordered job is always enqueued with a concurrency of 1.
    */
-  isStrict(name: string): boolean {
-    const declared = this.byName.get(name)?.declared;
-    return !declared || this.numbersOf(declared).concurrency === 1;
+  isStrict(turn: Turn): boolean {
+    const numbers = this.numbersAt(turn, this.byName.get(turn.limit)?.declared);
+    return !numbers || numbers.concurrency === 1;
   }
 
   /** Lists the permits that a job needs from one limit. A limit that has no numbers requires no permits. */
@@ -100,6 +111,7 @@ export class LimitTable {
     const numbers = this.numbersAt(turn, declared);
     if (!numbers) return [];
     const { limit, key, rateKey } = turn;
+    const breakerKey = declared?.breaker && breakerKeyOf(declared.breaker, turn);
     const keyState = {
       ...numbers,
       isPaused: this.byName.get(limit)?.pausedAt !== undefined,
@@ -107,6 +119,10 @@ export class LimitTable {
       starts: this.starts.get(limitKeyId(limit, rateKey))?.list ?? [],
       allHeldUntilMs: this.holdsMs.get(limitKeyId(limit, '')) ?? 0,
       keyHeldUntilMs: this.holdsMs.get(limitKeyId(limit, holdKeyOf(turn))) ?? 0,
+      breaker:
+        breakerKey === undefined
+          ? undefined
+          : { key: breakerKey, capacity: this.breakers.capacity(limit, breakerKey, now) },
     };
     return permitsOf(turn, keyState, now.getTime());
   }
@@ -116,10 +132,12 @@ export class LimitTable {
    * overridden at run time, starts are still kept long enough for the rate in the code. That rate applies again when
    * the override is cleared.
    */
-  countStart({ limit, rateKey }: Turn, declared: DeclaredLimit | undefined, start: Start): boolean {
-    const rate = declared && this.numbersOf(declared).rateLimit;
-    if (!rate) return false;
-    const keepMs = Math.max(rate.durationMs, declared.rateLimit?.durationMs ?? 0) + UNCONFIRMED_MS;
+  countStart(turn: Turn, declared: DeclaredLimit | undefined, start: Start): boolean {
+    const { limit, rateKey } = turn;
+    const rate = this.numbersAt(turn, declared)?.rateLimit;
+    if (!declared || !rate) return false;
+    const rates = [rate, this.numbersOf(declared).rateLimit, declared.rateLimit];
+    const keepMs = Math.max(...rates.map((one) => one?.durationMs ?? 0)) + UNCONFIRMED_MS;
     const list = this.starts.get(limitKeyId(limit, rateKey))?.list ?? [];
     list.push(start);
     list.splice(
@@ -128,6 +146,12 @@ export class LimitTable {
     );
     this.starts.set(limitKeyId(limit, rateKey), { list, keepMs });
     return true;
+  }
+
+  /** Puts a key on hold, unless it already has a longer hold. */
+  hold(limit: string, key: string, untilMs: number): void {
+    const id = limitKeyId(limit, key);
+    this.holdsMs.set(id, Math.max(untilMs, this.holdsMs.get(id) ?? 0));
   }
 
   /** Lets a running job keep its permits for `forMs`, even though the claim is about to end. */
@@ -197,6 +221,7 @@ export class LimitTable {
           holders,
           keptBy,
           keptUntil: kept[0]?.until,
+          breaker: this.breakers.factsOf(turn, limit?.declared.breaker, now),
         };
       }),
     });
@@ -216,7 +241,7 @@ export class LimitTable {
       const { turns: [first] = [], order } = listed?.head.state.limits ?? {};
       if (!listed || !first) return [];
       const queued =
-        order !== 'none' && this.isStrict(first.limit) ? [listed.head] : [...jobs].map(({ job }) => job);
+        order !== 'none' && this.isStrict(first) ? [listed.head] : [...jobs].map(({ job }) => job);
       return queued
         .filter(({ state }) => state.status === 'pending' && state.scheduledAt <= now)
         .map((job) => {

@@ -9,12 +9,17 @@ import type { ClaimRef } from '../../../store/exchange.js';
 import {
   type AdmissionAnswer,
   type AdmissionRequest,
+  type BreakerChange,
+  type BreakerInfo,
+  type BreakerReport,
   type DeclaredLimit,
   type LimitChange,
   type LimitInfo,
   type LimitKeyInfo,
+  type LimitNumbers,
   LimitStore,
 } from '../../../store/limit-store.js';
+import { breakerState } from '../../../store/rules/breaker.js';
 import { ageMs } from '../cluster-table.js';
 import { deepCopy } from '../copy.js';
 import type { MemorySession } from '../memory-session.js';
@@ -67,13 +72,15 @@ export class MemoryLimits extends LimitStore {
         const others = known?.jobNames.filter((name) => served.includes(name)) ?? [];
         const jobNames = [...new Set([...others, ...declared.jobs.map(({ name }) => name)])].sort();
         hasChanged ||= !isDeepStrictEqual({ ...known?.declared, jobs: [] }, { ...declared, jobs: [] });
-        byName.set(declared.name, { ...known, declared, jobNames, seenAt: now });
+        byName.set(declared.name, { changedKeys: new Map(), ...known, declared, jobNames, seenAt: now });
       }
-      for (const [name, { seenAt, changed, pausedAt }] of byName)
-        if (!changed && !pausedAt && ageMs(seenAt, now) > FORGET_AFTER_MS) byName.delete(name);
+      for (const [name, { seenAt, changed, changedKeys, pausedAt }] of byName)
+        if (!changed && changedKeys.size === 0 && !pausedAt && ageMs(seenAt, now) > FORGET_AFTER_MS)
+          byName.delete(name);
       for (const [turn, untilMs] of holdsMs) if (untilMs < now.getTime()) holdsMs.delete(turn);
       for (const [turn, { list, keepMs }] of starts)
         if ((list.at(-1)?.atMs ?? 0) + keepMs < now.getTime()) starts.delete(turn);
+      this.#table.breakers.deleteExpired(now);
       if (hasChanged) queues.relistAll();
     });
   }
@@ -97,13 +104,18 @@ export class MemoryLimits extends LimitStore {
   }
 
   override hold(name: string, key: string, forMs: number): Promise<void> {
-    return this.session.run((now) => {
-      const { holdsMs } = this.#table;
-      holdsMs.set(
-        limitKeyId(name, key),
-        Math.max(now.getTime() + forMs, holdsMs.get(limitKeyId(name, key)) ?? 0),
-      );
-    });
+    return this.session.run((now) => this.#table.hold(name, key, now.getTime() + forMs));
+  }
+
+  override reportToBreakers(reports: readonly BreakerReport[]): Promise<readonly BreakerChange[]> {
+    return this.session.run((now) =>
+      reports.flatMap((report) => {
+        const change = this.#table.breakers.report(report, now);
+        if (change === 'opened' || change === 'reopened')
+          this.#table.hold(report.limit, report.key, now.getTime() + report.breaker.holdMs);
+        return change ? [{ report, change }] : [];
+      }),
+    );
   }
 
   override names(): Promise<readonly string[]> {
@@ -115,12 +127,14 @@ export class MemoryLimits extends LimitStore {
       const counts = this.#count(now, ({ limit }) => [limit]);
       return [...this.#table.byName.values()]
         .filter(({ declared }) => name === undefined || declared.name === name)
-        .map(({ declared, jobNames, changed, pausedAt }) => ({
+        .map(({ declared, jobNames, changed, changedKeys, pausedAt }) => ({
           name: declared.name,
           jobs: [...jobNames],
           keyed: declared.keyed,
           changed,
+          changedKeys: changedKeys.size || undefined,
           pausedAt,
+          breaker: this.#breakerOf(declared, now),
           ...this.#table.numbersOf(declared),
           declared: { concurrency: declared.concurrency, rateLimit: declared.rateLimit },
           running: 0,
@@ -150,18 +164,32 @@ export class MemoryLimits extends LimitStore {
         ),
         ...[...queues.byId.values()].flatMap(({ id, failed }) => (failed.size > 0 ? id : [])),
       ].flatMap((turn) => (turn.startsWith(prefix) ? [turn.slice(prefix.length)] : []));
-      const keyed = byName.get(limit)?.declared.keyed;
-      return [...new Set(which.key === undefined ? [...counts.keys(), ...stopped] : [which.key])]
+      const { declared, changedKeys } = byName.get(limit) ?? {};
+      const keyed = declared?.keyed;
+      const openedAt = declared?.breaker && this.#table.breakers.openedAt(limit);
+      openedAt?.delete('');
+      const needAttention = new Set([...stopped, ...(openedAt?.keys() ?? [])]);
+      const all = [...counts.keys(), ...needAttention, ...(changedKeys?.keys() ?? [])];
+      const rankOf = (key: string): number => Number(needAttention.has(key));
+      return [...new Set(which.key === undefined ? all : [which.key])]
         .map((key) => ({ key, running: 0, waiting: 0, approximate: false, ...counts.get(key) }))
-        .sort((a, b) => b.running + b.waiting - a.running - a.waiting || (a.key < b.key ? -1 : 1))
+        .sort(
+          (a, b) =>
+            b.running + b.waiting - a.running - a.waiting ||
+            (a.running + a.waiting === 0 ? rankOf(b.key) - rankOf(a.key) : 0) ||
+            (a.key < b.key ? -1 : 1),
+        )
         .slice(0, which.most)
         .map((use) => {
           const { key } = use;
           const queue = queues.ordered(limit, use.key);
           const rateKey = keyed?.concurrency && !keyed.rateLimit ? '' : key;
+          const times = this.#table.timesOf({ limit, key, rateKey }, now);
           return {
             ...use,
-            ...this.#table.timesOf({ limit, key, rateKey }, now),
+            ...times,
+            changed: deepCopy(changedKeys?.get(key)),
+            breaker: openedAt?.has(key) ? breakerState(openedAt.get(key), times.heldUntil) : undefined,
             heldBy: queue && blockerOf(queue)?.id,
           };
         });
@@ -185,6 +213,31 @@ export class MemoryLimits extends LimitStore {
     });
   }
 
+  override changeKey(name: string, key: string, numbers: LimitNumbers | undefined): Promise<boolean> {
+    return this.session.run(() => {
+      const changedKeys = this.#table.byName.get(name)?.changedKeys;
+      const before = changedKeys?.get(key);
+      const { concurrency = before?.concurrency, rateLimit = before?.rateLimit } = deepCopy<LimitNumbers>(
+        numbers ?? {},
+      );
+      const after = numbers && { concurrency, rateLimit };
+      if (!changedKeys || isDeepStrictEqual(before, after)) return false;
+      if (after) changedKeys.set(key, after);
+      else changedKeys.delete(key);
+      this.#table.queues.relistAll();
+      return true;
+    });
+  }
+
+  #breakerOf({ name: limit, breaker }: DeclaredLimit, now: Date): BreakerInfo | undefined {
+    if (!breaker) return undefined;
+    const { failures, windowMs, holdMs } = breaker;
+    const openedAt = this.#table.breakers.openedAt(limit);
+    const { heldUntil } = this.#table.timesOf({ limit, key: '', rateKey: '' }, now);
+    const openKeys = openedAt.size - Number(openedAt.has(''));
+    return { failures, windowMs, holdMs, ...breakerState(openedAt.get(''), heldUntil), openKeys };
+  }
+
   #change(limit: MemoryLimit, change: Exclude<LimitChange, { kind: 'unblock' }>, now: Date): boolean {
     const { pausedAt, changed } = limit;
     switch (change.kind) {
@@ -194,10 +247,14 @@ export class MemoryLimits extends LimitStore {
       case 'resume': {
         const { holdsMs } = this.#table;
         const id = limitKeyId(limit.declared.name, change.key ?? '');
-        const ended = [...holdsMs].filter(([turn]) => (change.key ? turn === id : turn.startsWith(id)));
+        const isAffected = (turn: string): boolean => (change.key ? turn === id : turn.startsWith(id));
+        const hasClosed = this.#table.breakers.close(isAffected);
+        const ended = [...holdsMs].filter(([turn]) => isAffected(turn));
         for (const [turn] of ended) holdsMs.delete(turn);
         if (!change.key) limit.pausedAt = undefined;
-        return limit.pausedAt !== pausedAt || ended.some(([, untilMs]) => untilMs > now.getTime());
+        return (
+          hasClosed || limit.pausedAt !== pausedAt || ended.some(([, untilMs]) => untilMs > now.getTime())
+        );
       }
       case 'set': {
         const { concurrency = changed?.concurrency, rateLimit = changed?.rateLimit } = change.numbers;

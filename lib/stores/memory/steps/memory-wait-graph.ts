@@ -47,7 +47,7 @@ export class MemoryWaitGraph implements WaitGraph {
     const head = limits.queues.of(job)?.jobs.first?.job;
     const [turn] = job.state.limits?.turns ?? [];
     if (!head || !turn || head === job || job.state.status !== 'pending') return [];
-    if (job.state.limits?.order === 'none' || !limits.isStrict(turn.limit) || !awaitsOnlyChildren(head, now))
+    if (job.state.limits?.order === 'none' || !limits.isStrict(turn) || !awaitsOnlyChildren(head, now))
       return [];
     const holds = head.state.limits?.order === 'held';
     const { limit, key } = turn;

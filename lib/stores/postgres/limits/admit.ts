@@ -15,15 +15,24 @@ const inMs = (time: string): string => `date_part('epoch', ${time} - a.clock) * 
  * Calls the SQL function `admit`. The outer query must not read jobs from the tables, because its snapshot is older
  * than the snapshots inside the function.
  */
-const admitJobs: MakeStatement = (schema) => ({
-  name: 'ratchet-admit',
+const admitJobs = (schema: string, name: string, trials: string): ReturnType<MakeStatement> => ({
+  name,
   text: `
 select a.bucket_status as status, a.counted, a.cut_off, a.busy, ${inMs('a.next_at')} as due, ${inMs('a.pending_at')} as pending,
-       (select ${claimedJobs(claimedJob('a.large_payloads -> j.id::text'), 'a.clock')} from unnest(a.jobs) j) as jobs
+       (select ${claimedJobs(claimedJob('a.large_payloads -> j.id::text'), 'a.clock')} from unnest(a.jobs) j) as jobs${trials}
   from ${schema}.admit($1::float8, $2::uuid, $3::int, $4::smallint[], $5::timestamptz[], $6::int, $7::int, $8::text[], $9::int[],
          $10::jsonb, $11::float8, $12::boolean, $13::boolean, $14::uuid[]) a
  where ${requireGeneration(schema)}`,
 });
+
+const admitWithoutBreakers: MakeStatement = (schema) => admitJobs(schema, 'ratchet-admit', '');
+
+const admitWithBreakers: MakeStatement = (schema) =>
+  admitJobs(
+    schema,
+    'ratchet-admit-trials',
+    `,\n       case when a.jobs is not null then ${schema}.begin_trials($10::jsonb -> 'breakers', a.jobs)::text end as trials`,
+  );
 
 interface AnswerRow {
   /** The status of the bucket, or null if this node no longer owns the bucket. */
@@ -34,6 +43,8 @@ interface AnswerRow {
   readonly due: number | null;
   readonly pending: number | null;
   readonly jobs: string | null;
+  /** The ids of the claimed jobs that are trials of a circuit breaker, as a JSON array. */
+  readonly trials?: string | null;
 }
 
 export async function admit(session: PostgresSession, request: AdmissionRequest): Promise<AdmissionAnswer> {
@@ -55,11 +66,16 @@ export async function admit(session: PostgresSession, request: AdmissionRequest)
     request.alone ?? false,
     request.only ?? null,
   ];
+  const statement = request.limits.some(({ breaker }) => breaker) ? admitWithBreakers : admitWithoutBreakers;
   const [row] = await session.engine.loops.claim(() => [
-    { statement: session.statement(admitJobs), parameters },
+    { statement: session.statement(statement), parameters },
   ]);
-  const { status, counted, cut_off: cutOff, busy, due, pending, jobs } = row as unknown as AnswerRow;
+  const { status, counted, cut_off: cutOff, busy, due, pending, jobs, trials } = row as unknown as AnswerRow;
   const claimed = decodeClaimedJobs(jobs, bucket.lane, priorityBoostMs);
+  if (trials) {
+    const ids = JSON.parse(trials) as string[];
+    for (const job of claimed) if (ids.includes(job.id)) Object.assign(job, { isTrial: true });
+  }
   session.recentWrites.claimed(claimed);
   return {
     owned: status !== null,
@@ -99,7 +115,14 @@ function limitsText(limits: readonly DeclaredLimit[]): string {
         })),
       ),
       hashed_keys: true,
+      breakers: scopesOf(limits),
     });
   texts.set(limits, text);
   return text;
+}
+
+/** Returns the scope of each breaker by the name of its limit, or undefined if there is no breaker. */
+function scopesOf(limits: readonly DeclaredLimit[]): Record<string, string> | undefined {
+  const scopes = limits.flatMap(({ name, breaker }) => (breaker ? [[name, breaker.scope] as const] : []));
+  return scopes.length > 0 ? Object.fromEntries(scopes) : undefined;
 }

@@ -1,15 +1,22 @@
 /**
- * The writes of the limit store. They declare limits, put limits on hold, release permits, and apply changes by
- * operators.
+ * The writes of the limit store. They declare limits, put limits on hold, release permits, report to
+ * circuit breakers, and apply changes by operators.
  *
  * If a change may let a job start sooner, it must also insert a row into `line_change` with a null `line`. That row
  * makes the next claim check again all jobs that were postponed because a limit had no free permit.
  */
-import { jsonText } from '../../../jobs/json-writer.js';
+import { isoText, jsonText } from '../../../jobs/json-writer.js';
 import { isInternalLimit } from '../../../jobs/limits.js';
 import type { ClaimRef } from '../../../store/exchange.js';
-import type { DeclaredLimit, LimitChange } from '../../../store/limit-store.js';
+import type {
+  BreakerChange,
+  BreakerReport,
+  DeclaredLimit,
+  LimitChange,
+  LimitNumbers,
+} from '../../../store/limit-store.js';
 import { holdsLine } from '../migrations/0010-limits.js';
+import { isOfLimit } from '../migrations/0014-breakers.js';
 import type { PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import { orderedLine, turnText } from './stored-turns.js';
@@ -26,7 +33,7 @@ const noteChange = (schema: string, cte: string): string =>
  * Stores the limits that a node declares. `$1` is the clock offset, and `$2` is the limits as a JSON array. Nodes with
  * different handlers declare different jobs for the same limit, so the job names are merged.
  *
- * The statement also deletes unused limits and three kinds of expired rows: holds, permits of hung handlers, and job
+ * The statement also deletes unused limits and four kinds of expired rows: holds, breakers, permits of hung handlers, and job
  * starts that counted against a rate.
  */
 const upsertLimits: MakeStatement = (schema) => ({
@@ -41,11 +48,17 @@ forgotten as (
   delete from ${schema}.limit_rule where name = any (array(
     select r.name from ${schema}.limit_rule r cross join clock c
      where r.seen_at < c.now - ${FORGET_AFTER} and num_nonnulls(r.concurrency, r.rate_max, r.paused_at) = 0
+       and not exists (select from ${schema}.limit_key k where ${isOfLimit('k.turn', 'r.name')})
        and r.name not in (select name from given) for update of r skip locked))
 ),
 over as (
   delete from ${schema}.limit_hold where turn = any (array(
     select h.turn from ${schema}.limit_hold h cross join clock c where h.until < c.now for update of h skip locked))
+),
+idle as (
+  delete from ${schema}.limit_breaker where turn = any (array(
+    select b.turn from ${schema}.limit_breaker b cross join clock c
+     where b.keep_until < c.now and (b.trial_job is null or b.trial_ended_at is not null) for update of b skip locked))
 ),
 expired as (
   delete from ${schema}.kept_permit where ctid = any (array(
@@ -146,6 +159,38 @@ export async function holdLimit(
     : session.app(upsertHold, parameters));
 }
 
+/** `$1` is the clock offset, and `$2` is the reports as a JSON array. */
+const applyReports: MakeStatement = (schema) => ({
+  text: `select no, change from ${schema}.report_to_breakers($1::float8, $2::jsonb)`,
+});
+
+export async function reportToBreakers(
+  session: PostgresSession,
+  reports: readonly BreakerReport[],
+): Promise<BreakerChange[]> {
+  const stored = reports.map(({ limit, key, breaker, claim, claimedAt, verdict }) => ({
+    turn: turnText(limit, key),
+    job: claim.id,
+    seq: claim.claimSeq,
+    claimed_at: isoText(claimedAt),
+    verdict,
+    failures: breaker.failures,
+    window_ms: breaker.windowMs,
+    hold_ms: breaker.holdMs,
+  }));
+  const parameters = [session.offsetMs, jsonText(stored)];
+  const rows = await (session.engine.service.isOpen
+    ? session.service(applyReports, parameters)
+    : session.app(applyReports, parameters));
+  return rows.map(({ no, change }) => ({ report: reports[Number(no) - 1], change }) as BreakerChange);
+}
+
+/** Returns the CTE `closed`, which closes the open breakers `b` that meet the condition. */
+const closeBreakers = (schema: string, condition: string): string =>
+  `closed as (
+  update ${schema}.limit_breaker b set is_open = false, trial_job = null, trial_seq = null, trial_ended_at = null
+   where b.is_open and ${condition} returning 1)`;
+
 /**
  * Returns the CTE `changed`, which applies `assignments` to the limit named `$1` if the condition `differs` is true.
  */
@@ -160,13 +205,14 @@ const CHANGES: Readonly<Record<LimitChange['kind'], MakeStatement>> = {
   /** Pauses the limit `$1`. `$2` is the clock offset. */
   pause: (schema) =>
     withChangeNote(schema, changeRule(schema, `paused_at = ${storeClock('$2')}`, 'r.paused_at is null')),
-  /** Resumes the limit `$1`, and ends the holds on all of its keys. `$2` is the clock offset. */
+  /** Resumes the limit `$1`, ends the holds on all of its keys, and closes its breakers. `$2` is the clock offset. */
   resume: (schema) =>
     withChangeNote(
       schema,
       `resumed as (update ${schema}.limit_rule set paused_at = null where name = $1::text and paused_at is not null returning 1),
 freed as (delete from ${schema}.limit_hold h where starts_with(h.turn, $1::text || E'\\t') returning h.until),
-changed as (select from resumed union all select from freed where until > ${storeClock('$2')})`,
+${closeBreakers(schema, isOfLimit('b.turn', '$1::text'))},
+changed as (select from closed union all select from resumed union all select from freed where until > ${storeClock('$2')})`,
     ),
   /**
    * Overrides the concurrency and the rate of the limit `$1`. `$2` is the concurrency, and the rate is `$3` job starts
@@ -198,12 +244,13 @@ insert into ${schema}.line_change (line, name) select line, name from changed re
   }),
 };
 
-/** Ends the hold on the limit key `$1`, as formatted by `turnText`. `$2` is the clock offset. */
+/** Ends the hold and closes the breaker of the limit key `$1`, as formatted by `turnText`. `$2` is the clock offset. */
 const endHoldOfKey: MakeStatement = (schema) =>
   withChangeNote(
     schema,
     `freed as (delete from ${schema}.limit_hold h where h.turn = $1::text returning h.until),
-changed as (select from freed where until > ${storeClock('$2')})`,
+${closeBreakers(schema, 'b.turn = $1::text')},
+changed as (select from closed union all select from freed where until > ${storeClock('$2')})`,
   );
 
 export async function changeLimit(
@@ -217,15 +264,51 @@ export async function changeLimit(
   return rows.length > 0;
 }
 
+/**
+ * Overrides the numbers of the limit key `$1`, whose limit is `$5`. `$2` is the concurrency, and the rate is `$3` job
+ * starts in `$4` milliseconds. A null keeps the current value.
+ */
+const setKey: MakeStatement = (schema) => {
+  const wanted =
+    'coalesce($2::int, k.concurrency), coalesce($3::int, k.rate_max), coalesce($4::float8, k.rate_ms)';
+  return withChangeNote(
+    schema,
+    `marked as (update ${schema}.limit_rule set has_key_numbers = true where name = $5::text and not has_key_numbers),
+changed as (
+  insert into ${schema}.limit_key as k (turn, concurrency, rate_max, rate_ms) values ($1::text, $2::int, $3::int, $4::float8)
+  on conflict (turn) do update set (concurrency, rate_max, rate_ms) = (${wanted})
+   where (k.concurrency, k.rate_max, k.rate_ms) is distinct from (${wanted})
+  returning 1)`,
+  );
+};
+
+const clearKey: MakeStatement = (schema) =>
+  withChangeNote(schema, `changed as (delete from ${schema}.limit_key where turn = $1::text returning 1)`);
+
+export async function changeKey(
+  session: PostgresSession,
+  name: string,
+  key: string,
+  numbers: LimitNumbers | undefined,
+): Promise<boolean> {
+  const turn = turnText(name, key);
+  const rows = await (numbers
+    ? session.app(setKey, [turn, ...columnsOf(numbers), name])
+    : session.app(clearKey, [turn]));
+  return rows.length > 0;
+}
+
+function columnsOf({ concurrency, rateLimit }: LimitNumbers): (number | null)[] {
+  return [concurrency ?? null, rateLimit?.max ?? null, rateLimit?.durationMs ?? null];
+}
+
 function parametersOf({ offsetMs }: PostgresSession, name: string, change: LimitChange): unknown[] {
   switch (change.kind) {
     case 'pause':
     case 'resume':
       return [name, offsetMs];
-    case 'set': {
-      const { concurrency, rateLimit } = change.numbers;
-      return [name, concurrency ?? null, rateLimit?.max ?? null, rateLimit?.durationMs ?? null];
-    }
+    case 'set':
+      return [name, ...columnsOf(change.numbers)];
     case 'clear':
       return [name];
     case 'unblock':

@@ -4,6 +4,7 @@
  * a tab, and a key.
  */
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
+import { breakerTurnOf, hasActiveTrial } from '../migrations/0014-breakers.js';
 import { keptPermits } from '../migrations/0014-candidates.js';
 import { isForDebounce } from '../migrations/0014-permit-rules.js';
 import { STATUS } from '../job-codes.js';
@@ -66,6 +67,22 @@ export function freeTimes(
   return `${held} as "heldUntil",
   greatest(${held}, (select free_at from ${schema}.rate_room(${rateTurn}, ${rate}, ${now}))) as "nextFreeAt"`;
 }
+
+/** Returns SQL for the scope of the breaker that the row `r` of `limit_rule` declares, or null. */
+export const breakerScopeOf = (r: string): string => `(${r}.declared #>> '{breaker,scope}')`;
+
+/**
+ * Returns a query for the open breaker that applies to a job's permit, with the columns `key` and `"trialId"`. The query
+ * has no row if the breaker is closed.
+ */
+export const openBreakerOf = (
+  schema: string,
+  scope: string,
+  [turn, rateTurn]: readonly [string, string],
+  now: string,
+): string => `
+  select substr(b.turn, strpos(b.turn, E'\\t') + 1) as key, case when ${hasActiveTrial('b', now)} then b.trial_job end as "trialId"
+    from ${schema}.limit_breaker b where b.is_open and b.turn = ${breakerTurnOf(scope, turn, rateTurn)}`;
 
 /**
  * Returns a query for the first jobs in one queue (`line`) of jobs that wait for the same permits. It reads up to

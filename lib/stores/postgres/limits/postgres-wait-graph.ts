@@ -9,7 +9,7 @@ import { batchOf } from '../migrations/0011-steps.js';
 import { askedAt } from '../query/live-status.js';
 import { type RunQuery, ownTransaction, type PostgresSession } from '../session.js';
 import { isInBatch } from '../steps/batches.js';
-import { concurrencyOf, frontOf, limitOfTurn } from './limit-facts.js';
+import { concurrencyOfKey, frontOf, limitOfTurn } from './limit-facts.js';
 import { LINE_ORDERS, splitTurn } from './stored-turns.js';
 import { LINE_ORDER, STATUS, UNDO } from '../job-codes.js';
 
@@ -65,7 +65,8 @@ const awaitsOnlyChildren = (schema: string, j: string): string =>
 const parentAhead = (schema: string, j: string): string => `
   select h.id, h.line_order from (${frontOf(schema, `${j}.line`, 1)}) f join ${schema}.job h on h.id = any (array[f.id])
    where ${j}.line_order > ${LINE_ORDER.none} and ${j}.status = ${STATUS.waiting} and h.id <> ${j}.id and ${awaitsOnlyChildren(schema, 'h')}
-     and (select ${concurrencyOf('r')} = 1 from ${schema}.limit_rule r where r.name = ${limitOfTurn(`${j}.turns[1]`)})
+     and (select ${concurrencyOfKey(schema, 'r', `${j}.turns[1]`)} = 1
+            from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfTurn(`${j}.turns[1]`)})
    limit 1`;
 
 /**

@@ -4,7 +4,9 @@
  * are counted on request, and each count reads a bounded number of rows.
  */
 import type { LimitInfo, LimitKeyInfo, LimitNumbers, LimitUse } from '../../../store/limit-store.js';
+import { breakerState } from '../../../store/rules/breaker.js';
 import { holdsLine, placeOf, standsInLine } from '../migrations/0010-limits.js';
+import { isOfLimit } from '../migrations/0014-breakers.js';
 import { askedAt, isWaiting } from '../query/live-status.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
@@ -12,6 +14,7 @@ import { IS_ESTIMATED, survey, DEFAULT_READ_BUDGET } from '../statistics/sample.
 import type { StoredDeclaration } from './change-limits.js';
 import {
   blockerOf,
+  breakerScopeOf,
   freeTimes,
   frontOf,
   limitOfTurn,
@@ -36,8 +39,8 @@ const MAX_QUEUED_JOBS_READ = 20_000;
  */
 const MIN_SAMPLED_JOBS = 100;
 /**
- * The list of a limit's keys includes keys that are on hold, and keys that a failed job blocks. At most this many
- * holds, and this many failed jobs, are read to find those keys.
+ * The list of a limit's keys includes keys that are on hold, have an open breaker, or are blocked by a failed job. At
+ * most this many keys of each kind are read.
  */
 const MAX_STOPPED_KEYS = 1_000;
 
@@ -112,6 +115,10 @@ const COUNTED = `coalesce(c.running, 0) as running, coalesce(c.waiting, 0) as wa
 const isKeyed = (part: keyof StoredDeclaration['keyed']): string =>
   `(r.declared #>> '{keyed,${part}}')::boolean`;
 
+/** Returns SQL for when the breaker `turn` of the limit `r` has opened. Null if it is closed or no longer declared. */
+const openedAtOf = (schema: string, turn: string): string =>
+  `(select b.opened_at from ${schema}.limit_breaker b where b.turn = ${turn} and b.is_open and ${breakerScopeOf('r')} is not null)`;
+
 /**
  * Lists the limit named `$2`, or all limits if `$2` is null. `$1` is the clock offset. `nextFreeAt` is the time when
  * the limit lets the next job start. It ignores per-key rates, because that time then differs for each key.
@@ -121,18 +128,28 @@ const selectLimits: MakeStatement = (schema) => ({
 with recursive ${counting(schema, `select ${limitOfTurn('turn')} from unnest(j.turns) as turn`)}
 select json_strip_nulls(to_json(f))::text as row from (
   select r.name, r.declared, r.concurrency, r.rate_max as max, r.rate_ms as "durationMs", r.paused_at as "pausedAt", ${COUNTED},
+         case when r.has_key_numbers then (select nullif(count(*), 0) from ${schema}.limit_key k where ${isOfLimit('k.turn', 'r.name')}) end as "changedKeys",
+         ${openedAtOf(schema, sharedTurn('r.name'))} as "openedAt",
+         (select count(*) from ${schema}.limit_breaker b where b.is_open and ${isOfLimit('b.turn', 'r.name')} and b.turn <> ${sharedTurn('r.name')}) as "openKeys",
          ${freeTimes(schema, 'r', [sharedTurn('r.name'), sharedTurn('r.name')], NOW, `case when not ${isKeyed('rateLimit')} then ${rateMaxOf('r')} end`)}
     from ${schema}.limit_rule r left join counts c on c.subject = r.name
    where $2::text is null or r.name = $2::text
 ) f order by f.name`,
 });
 
-interface LimitRow extends LimitUse {
-  readonly name: string;
-  readonly declared: StoredDeclaration;
+/** The columns that a limit and a key have in common. The numbers are those that were set at run time. */
+interface UseRow extends LimitUse {
   readonly concurrency?: number;
   readonly max?: number;
   readonly durationMs: number;
+  readonly openedAt?: Date;
+}
+
+interface LimitRow extends UseRow {
+  readonly name: string;
+  readonly declared: StoredDeclaration;
+  readonly changedKeys?: number;
+  readonly openKeys: number;
   readonly pausedAt?: Date;
 }
 
@@ -140,20 +157,25 @@ export async function listLimits(session: PostgresSession, name?: string): Promi
   // Skip the expensive count if there are no limits. Metrics call this repeatedly, even in apps that use no limits.
   if (name === undefined && (await limitNames(session)).length === 0) return [];
   return (await read<LimitRow>(session, selectLimits, [name ?? null])).map((row) => {
-    const { jobs, keyed, concurrency, rateLimit } = row.declared;
-    const changed: LimitNumbers = {
-      concurrency: row.concurrency,
-      rateLimit: row.max === undefined ? undefined : { max: row.max, durationMs: row.durationMs },
-    };
+    const { jobs, keyed, concurrency, rateLimit, breaker } = row.declared;
+    const changed = changedOf(row);
     return {
       name: row.name,
       jobs,
       keyed,
-      concurrency: changed.concurrency ?? concurrency,
-      rateLimit: changed.rateLimit ?? rateLimit,
+      concurrency: changed?.concurrency ?? concurrency,
+      rateLimit: changed?.rateLimit ?? rateLimit,
       declared: { concurrency, rateLimit },
-      changed: (changed.concurrency ?? changed.rateLimit) ? changed : undefined,
+      changed,
+      changedKeys: row.changedKeys,
       pausedAt: row.pausedAt,
+      breaker: breaker && {
+        failures: breaker.failures,
+        windowMs: breaker.windowMs,
+        holdMs: breaker.holdMs,
+        ...breakerState(row.openedAt, row.heldUntil),
+        openKeys: row.openKeys,
+      },
       ...useOf(row),
     };
   });
@@ -161,8 +183,8 @@ export async function listLimits(session: PostgresSession, name?: string): Promi
 
 /**
  * Lists the `$3` busiest keys of the limit `$2`, or only the key `$4` if that is not null. `$1` is the clock offset. A
- * job counts under both its concurrency key and its rate key. Keys that are on hold or blocked by a failed job are
- * listed even if they have no live jobs.
+ * job counts under both its concurrency key and its rate key. Keys that are stopped or have their own numbers are
+ * listed even if they have no live jobs. Among keys without jobs, the stopped keys come first.
  */
 const selectKeys: MakeStatement = (schema) => {
   const shared = sharedTurn('$2::text');
@@ -180,20 +202,26 @@ stopped (turn) as (
   union
   (select h.turn from ${schema}.limit_hold h
     where starts_with(h.turn, ${shared}) and h.turn <> ${shared} and h.until > ${NOW} order by h.turn limit ${MAX_STOPPED_KEYS})
+  union
+  (select b.turn from ${schema}.limit_breaker b
+    where b.is_open and ${isOfLimit('b.turn', '$2::text')} and b.turn <> ${shared} order by b.turn limit ${MAX_STOPPED_KEYS})
 ),
 chosen as materialized (
-  select k.turn, ${COUNTED} from (
+  select k.turn, ${COUNTED},
+         coalesce(c.running + c.waiting, 0) = 0 and k.turn not in (select turn collate "C" from stopped) as is_idle from (
     select subject collate "C" as turn from counts where $4::text is null and running + waiting > 0
     union select turn collate "C" from stopped where $4::text is null and starts_with(turn, ${shared})
+    union (select turn from ${schema}.limit_key where $4::text is null and ${isOfLimit('turn', '$2::text')} order by turn limit $3::int)
     union select ${asked} where $4::text is not null
   ) k left join counts c on c.subject collate "C" = k.turn
-   order by coalesce(c.running + c.waiting, 0) desc, k.turn limit $3::int
+   order by coalesce(c.running + c.waiting, 0) desc, is_idle, k.turn limit $3::int
 )
 select json_strip_nulls(to_json(f))::text as row from (
-  select substr(k.turn, length(${shared}) + 1) as key, k.running, k.waiting, k.approximate,
+  select substr(k.turn, length(${shared}) + 1) as key, k.running, k.waiting, k.approximate, k.is_idle,
+         n.concurrency, n.rate_max as max, n.rate_ms as "durationMs", ${openedAtOf(schema, `nullif(k.turn, ${shared})`)} as "openedAt",
          ${blockerOf(schema, orderedLineOf('k.turn'))} as "heldBy", ${freeTimes(schema, 'r', ['k.turn', rateTurn], NOW)}
-    from chosen k left join ${schema}.limit_rule r on r.name = $2::text
-) f order by f.running + f.waiting desc, f.key collate "C"`,
+    from chosen k left join ${schema}.limit_rule r on r.name = $2::text left join ${schema}.limit_key n on n.turn = k.turn
+) f order by f.running + f.waiting desc, f.is_idle, f.key collate "C"`,
   };
 };
 
@@ -202,8 +230,23 @@ export async function limitKeys(
   name: string,
   which: { readonly most: number; readonly key?: string },
 ): Promise<LimitKeyInfo[]> {
-  const rows = await read<LimitKeyInfo>(session, selectKeys, [name, which.most, which.key ?? null]);
-  return rows.map((row) => ({ key: row.key, ...useOf(row), heldBy: row.heldBy }));
+  const rows = await read<UseRow & Pick<LimitKeyInfo, 'key' | 'heldBy'>>(session, selectKeys, [
+    name,
+    which.most,
+    which.key ?? null,
+  ]);
+  return rows.map((row) => ({
+    key: row.key,
+    ...useOf(row),
+    heldBy: row.heldBy,
+    changed: changedOf(row),
+    breaker: row.openedAt && breakerState(row.openedAt, row.heldUntil),
+  }));
+}
+
+function changedOf({ concurrency, max, durationMs }: UseRow): LimitNumbers | undefined {
+  const rateLimit = max === undefined ? undefined : { max, durationMs };
+  return (concurrency ?? rateLimit) ? { concurrency, rateLimit } : undefined;
 }
 
 function useOf({ running, waiting, approximate, heldUntil, nextFreeAt }: LimitUse): LimitUse {

@@ -8,6 +8,7 @@ import { STEPS_MARK } from '../../../jobs/steps.js';
 import { nextClaimSeq } from '../failover/generation.js';
 import { placeOf, standsInLine } from './0010-limits.js';
 import { isResumed } from './0013-woken-jobs.js';
+import { NOTE_ENDED_TRIALS, OPEN_BREAKERS, READ_BREAKERS } from './0014-breakers.js';
 import {
   ASSIGN_SLOTS,
   COUNT_PERMITS,
@@ -166,8 +167,9 @@ const ADMIT = `
 -- Claims jobs that wait for limits. This is a function for two reasons: permits must be counted in a snapshot that is
 -- taken after the lock, and the lock must not be held across a round trip.
 -- "limits" holds the limits that the node declares:
---   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true}
--- Nodes of schema 10 and 11 leave out "hashed_keys".
+--   {"rules": [{name, concurrency, max, ms}], "uses": [{job, no, shared, shared_rate}], "hashed_keys": true,
+--    "breakers": {name: scope}}
+-- Nodes of schema 10 and 11 leave out "hashed_keys". Nodes without a breaker leave out "breakers".
 create or replace function $schema$.admit(
   offset_ms float8, bucket_id uuid, bucket_epoch integer, priorities smallint[], floors timestamptz[], want integer, free integer,
   handlers text[], versions integer[], limits jsonb, boost_ms float8, suspect boolean, alone boolean, among uuid[],
@@ -251,7 +253,7 @@ ${READ_LIMITS}
 
   -- Count the permits before reading the first jobs of the key queues. A job that is released in between is then seen
   -- as running, as first in its queue, or as both, but is never missed.
-${COUNT_PERMITS}
+${COUNT_PERMITS}${NOTE_ENDED_TRIALS}${READ_BREAKERS}
 ${OPEN_NAMES}
   has_due_lines := next_at is not null;
 ${HELD_KEYS}
@@ -292,4 +294,4 @@ end
 $ratchet$;
 `;
 
-export const ADMISSION = `${PERMIT_FUNCTIONS}${LOOK_AT_LINES}${WOULD_ADMIT}${ADMIT}`;
+export const ADMISSION = `${PERMIT_FUNCTIONS}${OPEN_BREAKERS}${LOOK_AT_LINES}${WOULD_ADMIT}${ADMIT}`;

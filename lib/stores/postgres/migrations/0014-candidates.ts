@@ -105,7 +105,7 @@ export const OPEN_NAMES = `
     with due as materialized (${firstKeyQueues('l.due_at <= clock')}
     ),
     uses as materialized (
-      select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared as needs_slot, r.free_at,
+      select u.job, paused[u.no] as is_paused, rates[u.no] is not null or u.shared or (breakers ? limit_names[u.no]) is true as needs_slot, r.free_at,
              least(r.room, case when u.shared and full_turns ? (limit_names[u.no] || E'\\t') then 0
                                 when u.shared then numbers[u.no] - coalesce((running ->> (limit_names[u.no] || E'\\t'))::int, 0) end) as room
         from jsonb_to_recordset(limits -> 'uses') as u (job text, no int, shared boolean, shared_rate boolean)
@@ -170,12 +170,14 @@ const FIRST_AT = 'case when c.is_resumed then f.first_at end';
 const FAIR_AT = `coalesce(${FIRST_AT}, greatest(c.scheduled_at, f.served_at))`;
 
 /**
- * Selects a row `(sort, turn, room)` for each permit that the candidate `c` needs. `sort` is 0 for a concurrency limit
- * and 1 for a rate limit. `room` is the number of free permits, or null if unlimited.
+ * Selects a row `(sort, turn, room)` for each permit that the candidate `c` needs. `sort` is 0 for a concurrency limit,
+ * 1 for a rate limit, and 3 for the trial of an open breaker. `room` is the number of free permits, or null if unlimited.
  */
 export const FREE_PERMITS = `select 0 as sort, t as turn, ${concurrencyAt('t')} - coalesce((running ->> t)::int, 0) as room from unnest(c.turns) t
             union all
-            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates`;
+            select 1, t, ((select room from rated) ->> t)::int from unnest(coalesce(c.rate_turns, c.turns)) t where has_rates
+            union all
+            select 3, open_breakers(breakers, c.turns, c.rate_turns), 1 where has_open_breakers`;
 
 /**
  * The clauses from FROM onward that select the first job `j` of the strictly ordered queue `f`. They select nothing if
@@ -232,7 +234,7 @@ export const findCandidates = (lock: string): string => `
     kind as materialized (
       -- is_simple marks the usual case, in which no permits need to be counted: every queue runs one job per key at a
       -- time, and has no other limit.
-      select not has_rates and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
+      select not has_rates and breakers is null and true <> all (paused) and bool_and(f.is_strict and cardinality(f.turns) = 1) as is_simple from fronts f
     ),
     rated as materialized (
       select jsonb_object_agg(t.turn, r.room) as room, jsonb_object_agg(t.turn, r.free_at) as free_at
@@ -241,11 +243,12 @@ export const findCandidates = (lock: string): string => `
     ),
     needs as materialized (
       -- The permits that each key queue needs, and how many are free ("room", null if unlimited). A job cannot be
-      -- claimed ahead (needs_slot) if it has a rate limit, or a concurrency limit without a key.
+      -- claimed ahead (needs_slot) if it has a rate limit, a breaker, or a concurrency limit without a key.
       select t.rank, t.turn, t.rate_turn, ((select room from rated) ->> t.rate_turn)::int as rate_room,
              ((select free_at from rated) ->> t.rate_turn)::timestamptz as free_at,
              case when paused[t.no] then 0 else ${concurrencyAt('t.turn', 't.no')} - coalesce((running ->> t.turn)::int, 0) end as room,
-             ${rateAt('t.rate_turn', 't.no')} is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\\t') as needs_slot
+             ${rateAt('t.rate_turn', 't.no')} is not null or (numbers[t.no] is not null and right(t.turn, 1) = E'\\t')
+               or (breakers ? limit_names[t.no]) is true as needs_slot
         from (select t.*, ${limitOf('t.turn')} as no
                 from (select f.rank, unnest(f.turns) as turn, unnest(coalesce(f.rate_turns, f.turns)) as rate_turn from fronts f
                        where not (select is_simple from kind)) t offset 0) t
@@ -348,6 +351,9 @@ export const SHARED_VARIABLES = `
   -- True if a key of one of these limits has its own numbers.
   has_key_numbers boolean := false;
   features text[];
+  breakers constant jsonb := limits -> 'breakers';
+  has_open_breakers boolean := false;
+  trial record;
   -- Both are keyed by permit. "running" counts the holders where permits are still free, and "full_turns" lists the
   -- permits that are used up.
   running jsonb;

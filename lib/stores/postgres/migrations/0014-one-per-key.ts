@@ -90,8 +90,9 @@ const CLAIM_HEADS = `
 /** The part of `admit` that tries the shortcut. It sets `is_done` if the general search is not needed. */
 export const ONE_PER_KEY = `
   if open_names is not null and strict_limits <> '{}' and among is null and not has_rivals and (pending_at <= clock) is not true then
-    -- Every job name that may start must have only limits of one job at a time, without a rate or a hold.
-    select case when count(*) = count(distinct u.job) and bool_and(numbers[u.no] is not distinct from 1 and rates[u.no] is null)
+    -- Every job name that may start must have only limits of one job at a time, without a rate, a hold or a breaker.
+    select case when count(*) = count(distinct u.job) and bool_and(numbers[u.no] is not distinct from 1 and rates[u.no] is null
+                                                                    and (breakers ? limit_names[u.no]) is not true)
                 then array_agg(limit_names[u.no] || E'\\t') end
       into simple_prefixes
       from jsonb_to_recordset(limits -> 'uses') as u (job text, no int)

@@ -3,13 +3,14 @@
  *
  * - When several buckets compete for one limit, the priority and age of their jobs decide which job starts first.
  * - A handler that keeps running after a timeout or cancel can still count against its limits.
- * - A key of a limit can have its own numbers.
+ * - A key of a limit can have its own numbers, and a limit can have a circuit breaker.
  * - A job can be reserved for the nodes that know a feature.
  *
  * The migration adds tables and columns, adds and replaces functions, and rewrites no rows. Its SQL must not change once
  * it is released.
  */
 import { ADMISSION } from './0014-admission.js';
+import { BREAKER_TABLE } from './0014-breakers.js';
 import { carryGrants, type Migration } from './migration.js';
 
 const TABLES = `
@@ -56,8 +57,8 @@ create table $schema$.limit_key (
   constraint limit_key_whole_rate check ((rate_max is null) = (rate_ms is null))
 );
 create index limit_key_rate on $schema$.limit_key (turn) where rate_max is not null;
-
-${carryGrants(['kept_permit', 'contender', 'limit_key'])}
+${BREAKER_TABLE}
+${carryGrants(['kept_permit', 'contender', 'limit_key', 'limit_breaker'])}
 
 -- True once a key of the limit has had its own numbers. Admissions read "limit_key" only for such limits.
 alter table $schema$.limit_rule add column has_key_numbers boolean not null default false;

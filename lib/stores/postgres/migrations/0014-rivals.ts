@@ -5,6 +5,7 @@
  * change once it is released.
  */
 import { columnsOf } from '../sql.js';
+import { READ_BREAKERS } from './0014-breakers.js';
 import {
   ASSIGN_SLOTS,
   canRun,
@@ -126,7 +127,7 @@ begin
   select min(l.due_at) into next_at from (${firstKeyQueues('true')}) l;
   if next_at is null then return null; end if;
   if next_at > clock then return '[]'; end if;
-${READ_LIMITS}${COUNT_PERMITS}${OPEN_NAMES}
+${READ_LIMITS}${COUNT_PERMITS}${READ_BREAKERS}${OPEN_NAMES}
   if open_names is null then return '[]'; end if;
 ${HELD_KEYS}${FIND_PENDING}
   return (

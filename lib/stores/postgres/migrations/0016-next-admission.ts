@@ -6,6 +6,7 @@
  *
  * The function does not reuse the statements of `admit`, because starting them costs more than the claim itself.
  */
+import { hasActiveTrial, hasUnnotedEnd, isOfLimit } from './0014-breakers.js';
 import { canRun, PERMITS_IN_USE } from './0014-candidates.js';
 import { featuresOf, isForDebounce, knowsFeaturesOf } from './0014-permit-rules.js';
 import { ACTIVE_RIVALS } from './0014-rivals.js';
@@ -33,6 +34,15 @@ const APPLY_RULE = `
       free_at := (rate_room(shared_turn, most, coalesce(override.rate_ms, (rule ->> 'ms')::float8), clock)).free_at;
       next_at := least(next_at, free_at);
       continue streams when free_at is not null;
+
+      scope := own.declared -> 'breakers' ->> limit_name;
+      if scope is not null then
+        select coalesce(jsonb_object_agg(b.turn, true), '{}') into trials from limit_breaker b
+         where ${isOfLimit('b.turn', 'limit_name')} and ${hasActiveTrial('b', 'clock')} and not (${hasUnnotedEnd('b')});
+        continue streams when scope = 'all' and trials ? shared_turn;
+        if scope = 'key' then full_turns := full_turns || trials; end if;
+        if scope = 'rateKey' then spent_rates := spent_rates || trials; end if;
+      end if;
 
       -- As in "admit", a key on hold counts as full if the limit has a concurrency per key but one shared rate.
       if (use -> 'shared_rate')::boolean and not (use -> 'shared')::boolean then
@@ -63,6 +73,9 @@ declare
   most integer;
   counted_limits text[] := '{}';
   full_turns jsonb := '{}';
+  spent_rates jsonb := '{}';
+  scope text;
+  trials jsonb;
   free_at timestamptz;
   next_at timestamptz;
 begin
@@ -103,7 +116,8 @@ ${APPLY_RULE}
 
     loop
       select l.due_at, l.turns[1] into free_at, first_turn from line l
-       where l.stream = last_stream and ${canRun('l')} and ${knowsFeaturesOf('l')} and (l.due_at > clock or not full_turns ?| l.turns)
+       where l.stream = last_stream and ${canRun('l')} and ${knowsFeaturesOf('l')}
+         and (l.due_at > clock or not (full_turns ?| l.turns or spent_rates ?| coalesce(l.rate_turns, l.turns)))
        order by l.stream, l.due_at limit 1;
       -- The limit of a debounced job applies even if the node does not declare it.
       limit_name := split_part(first_turn, E'\\t', 1);

@@ -16,10 +16,12 @@ import {
 import { NEVER_DUE } from '../exchange/settle.js';
 import {
   blockerOf,
+  breakerScopeOf,
   concurrencyOfKey,
   freeTimes,
   frontOf,
   limitOfTurn,
+  openBreakerOf,
   reviveTimes,
   turnHolders,
 } from '../limits/limit-facts.js';
@@ -53,6 +55,7 @@ select json_strip_nulls(to_json(f))::text as facts from (
          case when a.line_order = ${LINE_ORDER.held} then ${blockerOf(schema, 'a.line')} end as "blockedBy",
          (select json_agg((select to_jsonb(s) || coalesce((select turns from held) -> t.turn, '{}') from (
                     select ${concurrencyOfKey(schema, 'r', 't.turn')} as concurrency, r.paused_at is not null as paused,
+                           (select to_jsonb(o) from (${openBreakerOf(schema, breakerScopeOf('r'), ['t.turn', 't.rate_turn'], NOW)}) o) as breaker,
                            ${freeTimes(schema, 'r', ['t.turn', 't.rate_turn'], NOW)}
                       from (select) one left join ${schema}.limit_rule r on r.name = ${limitOfTurn('t.turn')}
                      where r.name is not null or ${isForDebounce('t.turn')}) s) order by t.no)

@@ -13,11 +13,13 @@ import { type ReadyJobs, startableJobs } from '../../../store/startable-jobs.js'
 import { WAITING } from '../cluster/lanes.js';
 import {
   blockerOf,
+  breakerScopeOf,
   concurrencyOf,
   heldUntil,
   holdTurnOf,
   limitOfTurn,
   ofKey,
+  openBreakerOf,
   rateMaxOf,
   rateMsOf,
   turnHolders,
@@ -123,16 +125,18 @@ const selectFronts: MakeStatement = (schema) => {
     `case when ${ruleOf(turn, 'hasKeyNumbers', 'boolean')} then ${ofKey(schema, turn, column)} end`;
   const concurrency = (turn: string): string =>
     `coalesce(${ownNumber(turn, 'concurrency')}, ${ruleOf(turn, 'concurrency')}, case when ${isForDebounce(turn)} then 1 end)`;
+  const scope = ruleOf('t.turn', 'breaker', 'text');
   const isStopped = `exists (
     select from unnest(q.turns, q.rate_turns) as t (turn, rate_turn)
      where ${ruleOf('t.turn', 'paused', 'boolean')}
-        or ((select has_holds from rules) and ${heldUntil(schema, holdTurnOf('t.turn', 't.rate_turn'), NOW)} is not null))`;
+        or ((select has_holds from rules) and ${heldUntil(schema, holdTurnOf('t.turn', 't.rate_turn'), NOW)} is not null)
+        or (${scope} is not null and (select "trialId" from (${openBreakerOf(schema, scope, ['t.turn', 'coalesce(t.rate_turn, t.turn)'], NOW)}) o) is not null))`;
   return {
     text: `
 with recursive rules as materialized (
   select $5::jsonb || coalesce(jsonb_object_agg(r.name, jsonb_build_object(
            'concurrency', ${concurrencyOf('r')}, 'max', ${rateMaxOf('r')}, 'ms', ${rateMsOf('r')}, 'paused', r.paused_at is not null,
-           'hasKeyNumbers', r.has_key_numbers)), '{}') as by_name,
+           'hasKeyNumbers', r.has_key_numbers, 'breaker', ${breakerScopeOf('r')})), '{}') as by_name,
          exists (select from ${schema}.limit_hold h where h.until > ${NOW}) as has_holds
     from ${schema}.limit_rule r
 ),

@@ -5,11 +5,8 @@
 import { keyOf } from '../../job-store/subject.js';
 import { type Cases, DAY_MS, HOUR_MS, idsOf, JOB_NAME, LANE, MINUTE_MS } from '../scene.js';
 import { LIMIT, Limited, limitOf } from './helpers.js';
-import { describeInternalLimits } from './internal-limits.js';
 
-export function describeChanges(cases: Cases): void {
-  const { it, expect } = cases;
-  describeInternalLimits(cases);
+export function describeChanges({ it, expect }: Cases): void {
   it('a hold on a key stops only that key, until the hold expires', async (scene) => {
     const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true });
     const [a, b] = [await limited.insert(1, 'a'), await limited.insert(1, 'b')];

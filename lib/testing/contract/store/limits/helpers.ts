@@ -5,6 +5,7 @@ import type { ClaimedJob } from '../../../../store/exchange.js';
 import type {
   AdmissionAnswer,
   AdmissionRequest,
+  DeclaredBreaker,
   DeclaredLimit,
   LimitNumbers,
 } from '../../../../store/limit-store.js';
@@ -21,6 +22,7 @@ export interface LimitShape extends LimitNumbers {
   readonly name?: string;
   readonly isKeyed?: boolean;
   readonly order?: LimitOrder;
+  readonly breaker?: DeclaredBreaker;
 }
 
 export function limitOf({
@@ -28,6 +30,7 @@ export function limitOf({
   isKeyed = false,
   concurrency,
   rateLimit,
+  breaker,
 }: LimitShape): DeclaredLimit {
   const keyed = { concurrency: isKeyed, rateLimit: isKeyed };
   return {
@@ -35,6 +38,7 @@ export function limitOf({
     concurrency,
     rateLimit,
     keyed,
+    ...(breaker && { breaker }),
     jobs: [{ name: JOB_NAME, shared: { key: !isKeyed, rateKey: !isKeyed } }],
   };
 }

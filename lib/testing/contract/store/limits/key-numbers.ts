@@ -1,0 +1,87 @@
+/** Cases of `describeStoreContract` for the concurrency and rate that are set for one key of a limit. */
+import type { LimitNumbers } from '../../../../store/limit-store.js';
+import { type Cases, DAY_MS, HOUR_MS, MINUTE_MS, type Scene } from '../scene.js';
+import { required } from '../subject.js';
+import { LIMIT, Limited } from './helpers.js';
+
+export function describeKeyNumbers({ it, expect }: Cases): void {
+  const setKey = ({ limits }: Scene, key: string, numbers?: LimitNumbers): Promise<boolean> =>
+    required(limits.changeKey?.(LIMIT, key, numbers), 'changeKey');
+
+  it('the concurrency of a key takes precedence over that of the limit, until the key is cleared', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 4, isKeyed: true });
+    const [a, b, c] = [
+      await limited.insert(5, 'a'),
+      await limited.insert(5, 'b'),
+      await limited.insert(5, 'c'),
+    ];
+    const set = () => setKey(scene, 'a', { concurrency: 3 });
+    expect([await set(), await set(), await setKey(scene, 'b', { concurrency: 1 })]).toEqual([
+      true,
+      false,
+      true,
+    ]);
+    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 2 } });
+    expect(await limited.admitIds()).toEqual([...a.slice(0, 3), b[0], ...c.slice(0, 2)]);
+    expect((await scene.view({ id: b[1] ?? '' })).waitingFor).toMatchObject({
+      cause: 'concurrency',
+      key: 'b',
+    });
+    expect([await setKey(scene, 'b'), await setKey(scene, 'b')]).toEqual([true, false]);
+    expect(await limited.admitIds()).toEqual([b[1]]);
+  });
+
+  it('a key of an ordered limit runs several jobs at once if its concurrency is raised', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
+    const [a, b] = [await limited.insert(4, 'a'), await limited.insert(2, 'b')];
+    expect(await limited.admitIds()).toEqual([a[0], b[0]]);
+    await setKey(scene, 'a', { concurrency: 3 });
+    expect((await scene.view({ id: a[2] ?? '' })).waitingFor).toMatchObject({ cause: 'claim' });
+    expect(await limited.admitIds()).toEqual(a.slice(1, 3));
+  });
+
+  it('a key whose concurrency is set to 1 keeps its order, although the limit was raised', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 1, isKeyed: true, order: 'kept' });
+    await scene.limits.change(LIMIT, { kind: 'set', numbers: { concurrency: 5 } });
+    await setKey(scene, 'a', { concurrency: 1 });
+    await limited.insert(2, 'a');
+    await scene.node.settle(await limited.admitOne(), { outcome: 'retried', error: 'no', delayMs: HOUR_MS });
+    expect(await limited.admitIds()).toEqual([]);
+  });
+
+  for (const shape of [
+    { rateLimit: { max: 3, durationMs: MINUTE_MS } },
+    { concurrency: 1, order: 'kept' as const },
+  ]) {
+    it(`the rate of a key applies with its own window if the limit has ${shape.rateLimit ? 'another' : 'no'} rate`, async (scene) => {
+      const limited = await Limited.declare(scene, { ...shape, isKeyed: true });
+      await setKey(scene, 'a', { rateLimit: { max: 1, durationMs: HOUR_MS } });
+      const a = await limited.insert(2, 'a');
+      await scene.node.settle(await limited.admitOne(), { outcome: 'succeeded' });
+      scene.travel(HOUR_MS / 2);
+      await Limited.declare(scene, { ...shape, isKeyed: true });
+      const b = await limited.insert(1, 'b');
+      expect(await limited.admitIds()).toEqual(b);
+      expect((await scene.view({ id: a[1] ?? '' })).waitingFor).toMatchObject({ cause: 'rate', key: 'a' });
+      scene.travel(HOUR_MS / 2 + MINUTE_MS);
+      expect(await limited.admitIds()).toEqual([a[1]]);
+    });
+  }
+
+  it('a key with its own numbers is listed without jobs, and keeps an undeclared limit from being forgotten', async (scene) => {
+    const { limits } = scene;
+    const rateLimit = { max: 5, durationMs: MINUTE_MS };
+    await Limited.declare(scene, { concurrency: 1, isKeyed: true });
+    await setKey(scene, 'a', { concurrency: 2 });
+    await setKey(scene, 'a', { rateLimit });
+    await limits.change(LIMIT, { kind: 'clear' });
+    scene.travel(8 * DAY_MS);
+    await limits.declare([]);
+    await limits.hold(LIMIT, 'b', HOUR_MS);
+    expect(await limits.list()).toMatchObject([{ concurrency: 1, changedKeys: 1 }]);
+    expect((await limits.keys(LIMIT, { most: 5 })).map(({ key, changed }) => [key, changed])).toEqual([
+      ['b', undefined],
+      ['a', { concurrency: 2, rateLimit }],
+    ]);
+  });
+}

@@ -1,0 +1,159 @@
+/**
+ * Reports the failures of jobs, and the results of trial jobs, to the circuit breakers of their limits. `Execution`
+ * calls this for jobs with limits. The store counts the failures of all nodes, and decides when a breaker opens or
+ * closes. A job that succeeds sends nothing, unless it is a trial.
+ */
+import { LimitsUnsupportedError } from '../errors/limit-errors.js';
+import { RatchetError } from '../errors/ratchet-error.js';
+import { counted, showValue } from '../errors/wording.js';
+import type { EngineEvents } from '../events/engine-events.js';
+import type { JobDefinition } from '../jobs/job-definition.js';
+import { isUnrecoverable } from '../jobs/retry-policy.js';
+import type { ClaimedJob, Settlement } from '../store/exchange.js';
+import { roundedDuration } from '../store/findings/words.js';
+import {
+  type BreakerChange,
+  type BreakerReport,
+  declaredBreaker,
+  type LimitStore,
+} from '../store/limit-store.js';
+import { breakerKeyOf } from '../store/rules/breaker.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { inOwnContext } from '../support/timing/clock.js';
+
+export interface BreakersParts {
+  readonly store: Pick<LimitStore, 'reportToBreakers'>;
+  readonly events: Pick<EngineEvents, 'emit'>;
+  /** Called after reports were sent. `hasChanged` is true if other nodes may now start more or fewer jobs. */
+  readonly onSent?: (hasChanged: boolean) => void;
+}
+
+/** Tells the breakers of one execution how the execution went. The methods never throw. */
+export interface BreakerWatch {
+  /** Notes that the handler, or an attempt of one of its steps, has thrown or timed out. */
+  failed(error: unknown): void;
+  /** Notes the outcome. An execution that was aborted has none. Later calls of both methods are ignored. */
+  ended(settlement?: Settlement): void;
+}
+
+const logger = loggerOf('RatchetLimits');
+
+export class Breakers {
+  #queued: BreakerReport[] = [];
+  #sending: Promise<void> | undefined;
+
+  constructor(private readonly parts: BreakersParts) {}
+
+  /**
+   * Returns undefined if none of the definitions has a breaker.
+   *
+   * @throws LimitsUnsupportedError if the store does not support breakers.
+   */
+  static for(
+    handlers: readonly { readonly definition: JobDefinition; readonly owner: string }[],
+    parts: Omit<BreakersParts, 'store'> & { readonly store: BreakersParts['store'] | undefined },
+  ): Breakers | undefined {
+    const user = handlers.find(({ definition }) => definition.limits?.some(({ breaker }) => breaker));
+    if (!user) return undefined;
+    const { store } = parts;
+    if (!store?.reportToBreakers) throw new LimitsUnsupportedError(user.owner, 'circuit breakers');
+    return new Breakers({ ...parts, store });
+  }
+
+  /**
+   * Resolves when all reports have been sent, or is undefined if there are none. Until then, the node must not claim
+   * jobs with limits, because a report may open a breaker. The promise never rejects.
+   */
+  get sending(): Promise<void> | undefined {
+    return this.#sending;
+  }
+
+  /** Returns undefined if no limit of the job has a breaker. */
+  watch(job: ClaimedJob, definition: JobDefinition): BreakerWatch | undefined {
+    const targets = (definition.limits ?? []).flatMap((limit) => {
+      const breaker = declaredBreaker(definition, limit);
+      const turn = breaker && job.turns?.find((candidate) => candidate.limit === limit.name);
+      return breaker && turn ? [{ limit: limit.name, key: breakerKeyOf(breaker, turn), breaker }] : [];
+    });
+    if (targets.length === 0) return undefined;
+
+    const claim = { id: job.id, claimSeq: job.claimSeq };
+    const claimedAt = new Date(job.scheduledAt.getTime() + Math.ceil(job.waitedMs));
+    let owesVerdict = job.isTrial === true;
+    let hasEnded = false;
+    const report = (verdict: BreakerReport['verdict']): void => {
+      owesVerdict = false;
+      for (const target of targets) this.#queued.push({ ...target, claim, claimedAt, verdict });
+      this.#sending ??= inOwnContext(() => this.#send());
+    };
+    return {
+      failed: (error) => {
+        if (!hasEnded && countsAsFailure(error)) report('failed');
+      },
+      ended: (settlement) => {
+        hasEnded = true;
+        if (owesVerdict) report(settlement?.outcome === 'succeeded' ? 'succeeded' : 'none');
+      },
+    };
+  }
+
+  /**
+   * Sends the queued reports. A failed request is not repeated, because a repeat could count a failure twice. A breaker
+   * then opens one failure later, or lets another trial through.
+   */
+  async #send(): Promise<void> {
+    const { store, onSent } = this.parts;
+    let hasChanged = false;
+    // Wait for the other jobs that end in this tick, such as the jobs of one chunk.
+    await Promise.resolve();
+    while (this.#queued.length > 0) {
+      const reports = this.#queued;
+      this.#queued = [];
+      try {
+        for (const change of (await store.reportToBreakers?.(reports)) ?? []) {
+          hasChanged = true;
+          this.#announce(change);
+        }
+      } catch (error) {
+        logger.warn(
+          `The results of ${counted(reports.length, 'job')} could not be reported to their circuit breakers, ` +
+            `so a breaker may open or close later than it should. Cause: ${redactedMessage(error)}`,
+        );
+      }
+    }
+    this.#sending = undefined;
+    onSent?.(hasChanged);
+  }
+
+  #announce({ report: { limit, key, breaker, claim }, change }: BreakerChange): void {
+    if (change === 'freed') return;
+    const { events } = this.parts;
+    const subject = `The circuit breaker of ${key ? `key ${showValue(key)} of ` : ''}limit ${showValue(limit)}`;
+    const event = { limit, ...(key && { key }), jobId: claim.id };
+    if (change === 'closed') {
+      logger.log(`${subject} has closed, because the trial job ${claim.id} succeeded. Jobs start again.`);
+      events.emit('breaker_closed', event);
+      return;
+    }
+    const afterTrial = change === 'reopened';
+    const why = afterTrial
+      ? `stays open, because the trial job ${claim.id} failed`
+      : `has opened after ${counted(breaker.failures, 'failure')} within ${roundedDuration(breaker.windowMs)}`;
+    logger.warn(
+      `${subject} ${why}. One trial job may start in ${roundedDuration(breaker.holdMs)}. ` +
+        'The other jobs wait, and use no retries. To close the breaker yourself, resume the limit.',
+    );
+    events.emit('breaker_opened', { ...event, forMs: breaker.holdMs, afterTrial });
+  }
+}
+
+/**
+ * True if the error suggests that the service behind the limit is failing. An unrecoverable error is a fault of the one
+ * job. Apart from timeouts, so are Ratchet's own errors, such as an invalid payload. The error of a step that has no
+ * retries left is one of those, so the step's last attempt counts only once.
+ */
+function countsAsFailure(error: unknown): boolean {
+  if (isUnrecoverable(error)) return false;
+  return !(error instanceof RatchetError) || error.code === 'JOB_TIMEOUT';
+}
