@@ -46,6 +46,8 @@ async function drain(serverUrl, count, chunk) {
   const { url } = await freshDatabase(serverUrl, 'bench_chunks');
   await fill(url, count);
   const pool = new pg.Pool({ connectionString: url, max: slots });
+  // The server can close a connection that the pool is still ending.
+  pool.on('error', () => {});
   let [beganMs, saved, calls, finish] = [undefined, 0, 0, undefined];
   const finished = new Promise((resolve) => (finish = resolve));
   class Handlers {

@@ -192,8 +192,9 @@ export class TestExecutions {
   /** Calls the handler of a chunk immediately, and resolves when the outcomes of all its jobs are recorded. */
   startChunk({ handler, jobs, isAlone }: Chunk): Promise<RanJob[]> {
     const call = new ChunkCall(handler);
-    const ran = jobs.map(({ job, payload }) =>
-      this.start(job, isAlone ? undefined : call.standInFor(job, payload)),
+    const nowMs = this.parts.clock.monotonicMs();
+    const ran = jobs.map(({ job, payload, sinceMs }) =>
+      this.start(job, isAlone ? undefined : call.standInFor(job, payload), nowMs - sinceMs),
     );
     call.start(this.parts.settings.context);
     return Promise.all(ran);
@@ -205,7 +206,7 @@ export class TestExecutions {
    * @param standIn - For a job of a chunk, the handler through which the job joins the call.
    * @throws TestingNeedsDatabaseError if the handler reaches a transactional step and there is no database.
    */
-  async start(job: ClaimedJob, standIn?: RegisteredHandler): Promise<RanJob> {
+  async start(job: ClaimedJob, standIn?: RegisteredHandler, gatheredMs = 0): Promise<RanJob> {
     const { source, clock, settings, handlers, children, retryPolicy, transactions, nodeId, logs } =
       this.parts;
     const thrown = new ThrownErrors(retryPolicy, handlers, settings.limits.errorBytes);
@@ -248,7 +249,7 @@ export class TestExecutions {
         this.runExclusive(async () => source.store.limits?.hold(name, key, forMs)),
     });
     emitStarted(this.parts.events, job, job.waitedMs, this.#holder);
-    const execution = executor.start(job, progressed, standIn && thrown.watched(standIn));
+    const execution = executor.start(job, progressed, standIn && thrown.watched(standIn), gatheredMs);
     const cut = new Promise<'canceled' | 'released'>((resolve) => {
       this.#running.set(keyOf(job.id, job.claimSeq), { execution, cut: resolve });
     });
@@ -408,7 +409,7 @@ function ranJob(
     execution: job.executions,
     outcome,
     ...keptResult(settlement?.result === undefined ? undefined : JSON.parse(settlement.result)),
-    error: failed ? error : undefined,
+    error: failed && !settlement?.byHandler ? error : undefined,
     againInMs: outcome === 'waited' ? undefined : settlement?.delayMs,
   };
 }

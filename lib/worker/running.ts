@@ -5,7 +5,9 @@
  * Each claim must get at most one outcome, and a slot stays taken until the handler has ended.
  */
 import type { JobContextHooks } from '../jobs/job-hooks.js';
+import { defined } from '../support/collections/defined.js';
 import { RenewedMap } from '../support/collections/renewed-map.js';
+import { cancelReasonOf } from '../jobs/cancel-reason.js';
 import { recurrenceOf } from '../jobs/recurrence.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ExecutionEvent } from '../events/ratchet-event-map.js';
@@ -301,7 +303,7 @@ export function emitLost(
  * Logs and emits the outcome of an execution. Call it only after the outcome is committed, because a crash before the
  * commit would make the events untrue.
  *
- * @param beginsUndo - True if the job has failed, but stays live to run the compensations of its steps.
+ * @param beginsUndo - True if the job has failed or was canceled, but stays live to run the compensations of its steps.
  */
 export function emitSettled(
   events: EngineEvents,
@@ -312,7 +314,7 @@ export function emitSettled(
 ): void {
   const { error, delayMs, advanced } = settlement;
   const outcome = beginsUndo ? 'undoing' : outcomeOf(settlement);
-  const failed = outcome === 'failed' || outcome === 'retried' || beginsUndo;
+  const failed = outcome === 'failed' || outcome === 'retried' || (beginsUndo && !settlement.byHandler);
   const failures = (advanced ? 0 : job.failures) + (failed ? 1 : 0);
   const begun = job.begun || beganMs !== undefined;
   if (failed) logFailure(job, settlement, outcome, failures);
@@ -332,9 +334,13 @@ export function emitSettled(
     );
   }
   const { id: jobId, name, lane } = job;
-  if (beginsUndo) events.emit('undoing', { jobId, name, lane, cause: 'failed', error: error ?? '' });
-  if (outcome === 'undone') events.emit('job_canceled', { jobId, name, lane, running: false });
-  if (!job.metadata || (outcome !== 'succeeded' && outcome !== 'failed' && outcome !== 'undone')) return;
+  const isCancel = settlement.steps === 'canceled';
+  if (isCancel) {
+    const canceled = { jobId, name, lane, ...defined({ reason: cancelReasonOf(error) }) };
+    if (beginsUndo) events.emit('undoing', { ...canceled, cause: 'canceled' });
+    else events.emit('job_canceled', { ...canceled, running: false });
+  } else if (beginsUndo) events.emit('undoing', { jobId, name, lane, cause: 'failed', error: error ?? '' });
+  if (!job.metadata || beginsUndo || (outcome !== 'succeeded' && outcome !== 'failed' && !isCancel)) return;
   const scheduleId = recurrenceOf(job.metadata)?.scheduleId;
   if (scheduleId !== undefined) events.emit('schedule_job_ended', { scheduleId, jobId });
 }

@@ -77,7 +77,7 @@ describe('the options of @Job', () => {
   it.each([
     [
       { maxRetries: 3 },
-      /Job "write": maxRetries 3 cannot be passed to @Job .*The only option there is transactional/,
+      /Job "write": maxRetries 3 cannot be passed to @Job .*The only options there are transactional and chunk/,
     ],
     [{ transactional: false }, /Job "write": transactional must be true, or \{ isolation.*, but it is false/],
     [{ transactional: { isolation: 'READ UNCOMMITTED' } }, /Job "write": transactional must be/],
