@@ -117,7 +117,7 @@ export class TransactionNotActiveError extends RatchetError {
     what: string,
     problem = 'has no active transaction',
     mend = 'Pass the manager that dataSource.transaction() gives to its callback, or a transaction of Prisma, ' +
-      'Drizzle, Kysely, Knex, MikroORM or pg. To work without a transaction, leave the option out.',
+      'Drizzle, Kysely, Knex, MikroORM, Sequelize or pg. To work without a transaction, leave the option out.',
   ) {
     super(
       `TRANSACTION_NOT_ACTIVE: options.transaction: The ${what} ${withFullStop(problem)} ${asSentence(mend)}`,

@@ -30,25 +30,64 @@ export interface TransactionHandles {
   kysely: KyselyHandle;
   knex: KnexHandle;
   mikroOrm: MikroOrmHandle;
+  sequelize: SequelizeHandle;
   pg: QueryHandle;
   postgresJs: { unsafe(text: string): unknown };
 }
 
 /**
- * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, pg, pg-promise or postgres.js. In most of these
- * libraries, a plain client has the same type as a transaction. Passing a plain client therefore compiles, but is
- * rejected at run time.
+ * A transaction of TypeORM, Prisma, Drizzle, Kysely, Knex, MikroORM, Sequelize, pg, pg-promise or postgres.js. In most
+ * of these libraries, a plain client has the same type as a transaction. Passing a plain client therefore compiles, but
+ * is rejected at run time.
  */
 export type AnyTransaction = TransactionHandles[keyof TransactionHandles];
+
+/**
+ * The types that an app declares once for all of its jobs. `transaction` is the type that transactional handlers, steps
+ * and compensations receive. Ratchet does not check that the type matches the module option `handlerTransactions`.
+ *
+ * @example
+ * declare module 'nestjs-ratchet' {
+ *   interface RatchetTypes {
+ *     transaction: Prisma.TransactionClient;
+ *   }
+ * }
+ */
+// eslint-disable-next-line @typescript-eslint/no-empty-object-type -- apps add the members
+export interface RatchetTypes {}
+
+/** The transaction type that the app has declared in {@link RatchetTypes}, or else `Otherwise`. */
+export type DeclaredTransaction<Otherwise = EntityManager> = RatchetTypes extends {
+  transaction: infer Declared;
+}
+  ? Declared
+  : Otherwise;
+
+/**
+ * The field `transaction` of `TransactionalJobContext`. The field is optional until the app declares its type, so that
+ * apps' existing contexts without the field still compile.
+ */
+export type TransactionField = RatchetTypes extends { transaction: infer Declared }
+  ? {
+      /** The transaction that also commits the job's outcome. Await every query, and do not end the transaction. */
+      readonly transaction: Declared;
+    }
+  : {
+      /**
+       * The handler's transaction. This is the same object as `manager`, unless the module option `handlerTransactions`
+       * selects another database client. Declare its type in {@link RatchetTypes}.
+       */
+      readonly transaction?: unknown;
+    };
 
 /**
  * The default type of the option `transaction`, used when you name an options type without a type argument. Methods
  * such as `enqueue` accept the wider {@link AnyTransaction}.
  */
-export type DefaultTransaction = IfTypeOrm<EntityManager | QueryRunner, AnyTransaction>;
+export type DefaultTransaction = IfTypeOrm<EntityManager | QueryRunner | DeclaredTransaction, AnyTransaction>;
 
 /** The default type of the transaction that the module option `transaction` returns. */
-export type DefaultAmbient = IfTypeOrm<EntityManager, AnyTransaction>;
+export type DefaultAmbient = IfTypeOrm<EntityManager | DeclaredTransaction, AnyTransaction>;
 
 /** A Prisma client or transaction. */
 export interface PrismaHandle {
@@ -76,6 +115,18 @@ export interface KnexHandle {
 /** A MikroORM `EntityManager`. */
 export interface MikroOrmHandle {
   getTransactionContext(): unknown;
+}
+
+/** A Sequelize `Transaction`. */
+export interface SequelizeHandle {
+  readonly LOCK: object;
+  afterCommit(hook: never): void;
+}
+
+/** An instance of `Sequelize`. */
+export interface SequelizeInstance {
+  getDialect(): string;
+  getQueryInterface(): unknown;
 }
 
 /** A pg client, or a transaction of an SQL executor. `query` resolves to the rows, or to an object with `rows`. */

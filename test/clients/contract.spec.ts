@@ -136,6 +136,8 @@ beforeAll(async () => {
   database = await createTestDatabase();
   await database.query('create table note (text text unique deferrable initially deferred)');
 });
+// Sequelize writes to the console when a commit or a rollback fails.
+beforeEach(() => void jest.spyOn(console, 'warn').mockImplementation(() => undefined));
 afterEach(() =>
   database.query(
     'delete from note; delete from ratchet.schedule; delete from ratchet.job; delete from ratchet.idempotency_key',

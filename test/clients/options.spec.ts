@@ -7,6 +7,7 @@ import {
   fromMikroOrm,
   fromPg,
   fromPrisma,
+  fromSequelize,
   Job,
   RatchetModule,
   RatchetMonitor,
@@ -49,7 +50,7 @@ function accelerateOn(own: pg.Pool) {
 }
 
 describe('the option handlerTransactions', () => {
-  it.each([fromDrizzle, fromKnex, fromKysely, fromMikroOrm, fromPg, fromPrisma])(
+  it.each([fromDrizzle, fromKnex, fromKysely, fromMikroOrm, fromPg, fromPrisma, fromSequelize])(
     '%p rejects an argument that is not its client, and says what it expects',
     (from) => {
       for (const wrong of [undefined, null, {}, connection])
@@ -197,6 +198,7 @@ it.each([
     'Prisma with its own engine',
     { code: 'P2010', message: 'wrapped', meta: { code: '40001', message: 'no' } },
   ],
+  ['Sequelize', { message: 'Validation error', original: { code: '40001', message: 'no' } }],
   ['an executor on Drizzle', { message: 'params: secret', cause: { code: '40001', message: 'no' } }],
 ])("driverErrorOf finds the server's code and message in an error of %s", (_, thrown) => {
   expect(driverErrorOf(thrown)).toMatchObject({ code: '40001', message: 'no' });

@@ -16,10 +16,12 @@ import {
   fromMikroOrm,
   fromPg,
   fromPrisma,
+  fromSequelize,
   type HandlerTransactionSource,
 } from 'nestjs-ratchet';
 import pg from 'pg';
 import postgres from 'postgres';
+import { QueryTypes, Sequelize, type Transaction } from 'sequelize';
 import { type EntityManager, type QueryRunner } from 'typeorm';
 import { TYPEORM_VERSIONS } from '../intake/typeorm-versions.js';
 import { type PrismaClient, prismaOn } from './prisma-client.js';
@@ -174,6 +176,23 @@ export const SOURCES = [
       nested: (em, work) => em.transactional(work),
       query: (em, text) => em.execute(text),
       close: () => orm.close(),
+    };
+  }),
+  setUp<Transaction>('Sequelize', async (url) => {
+    const root = new Sequelize(url, {
+      pool: { max: POOL_SIZE },
+      logging: false,
+      timezone: '+05:30',
+      minifyAliases: true,
+      query: { nest: true },
+    });
+    return {
+      root: root as never,
+      source: fromSequelize(root),
+      transaction: (work) => root.transaction(work),
+      nested: (transaction, work) => root.transaction({ transaction }, work),
+      query: (transaction, text) => root.query(text, { transaction, type: QueryTypes.SELECT }),
+      close: () => root.close(),
     };
   }),
 ];

@@ -15,13 +15,14 @@ import { pg } from './pg.js';
 import { pgPromise } from './pg-promise.js';
 import { postgresJs } from './postgres-js.js';
 import { prisma } from './prisma.js';
+import { sequelize } from './sequelize.js';
 import { isEntityManager, isQueryRunner } from './typeorm.js';
 
 /**
  * Each adapter recognizes its database client by the properties of an object. The first match wins, so the adapters
  * with the loosest checks come last.
  */
-const CLIENTS = [prisma, drizzle, kysely, knex, mikroOrm, postgresJs, pgPromise, pg, executor];
+const CLIENTS = [prisma, drizzle, kysely, knex, mikroOrm, sequelize, postgresJs, pgPromise, pg, executor];
 
 /**
  * Returns the adapter for the database client that created `handle`, such as a Prisma transaction. Returns `undefined`

@@ -86,7 +86,7 @@ export interface FirstInsertOptions {
 
 /**
  * The value of the module option `handlerTransactions`. It begins the transactions of transactional handlers and steps.
- * Create it with `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm` or `fromPg`.
+ * Create it with `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm`, `fromSequelize` or `fromPg`.
  */
 export interface HandlerTransactionSource {
   /** The maximum number of connections in the client's pool. */
@@ -119,7 +119,7 @@ export interface HandlerTransactionSource {
   flush?(transaction: unknown): Promise<unknown>;
 }
 
-/** The options of `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm` and `fromPg`. */
+/** The options of `fromPrisma`, `fromDrizzle`, `fromKysely`, `fromKnex`, `fromMikroOrm`, `fromSequelize` and `fromPg`. */
 export interface HandlerTransactionOptions {
   /**
    * The maximum number of connections in the client's pool. Ratchet leaves two connections free for other queries, so

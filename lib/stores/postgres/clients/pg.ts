@@ -1,6 +1,6 @@
 /**
  * The adapter for node-postgres, used by `any-client.ts`. The app passes a client on which it has sent `BEGIN`.
- * Drizzle, Knex, pg-promise and TypeORM have a pg client inside, so the code for those clients reuses these helpers.
+ * Drizzle, Knex, pg-promise, Sequelize and TypeORM have a pg client inside, so their adapters reuse these helpers.
  */
 import type { EventEmitter } from 'node:events';
 import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';

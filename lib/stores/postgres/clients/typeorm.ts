@@ -63,6 +63,8 @@ export function isEntityManager(
     typeof value.transaction === 'function' &&
     'getRepository' in value &&
     !('subscribers' in value) &&
+    // The `Sequelize` of sequelize-typescript has the two methods above as well.
+    !('getDialect' in value) &&
     (!('queryRunner' in value) || value.queryRunner === undefined || isQueryRunner(value.queryRunner))
   );
 }

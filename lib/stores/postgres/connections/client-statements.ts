@@ -124,9 +124,12 @@ export function faultIn(thrown: unknown): TransactionFault | undefined {
 
 /**
  * Returns the error that a wrapper error contains. Prisma keeps the inner error in `meta`, either as the error of the
- * driver adapter, or as a code and a message from Prisma's own query engine.
+ * driver adapter, or as a code and a message from Prisma's own query engine. Sequelize keeps it in `original`.
  */
 function causeOf(error: unknown): unknown {
   const meta = at(error, 'meta');
-  return at(meta, 'driverAdapterError') ?? (at(meta, 'code') ? meta : at(error, 'cause'));
+  return (
+    at(meta, 'driverAdapterError') ??
+    (at(meta, 'code') ? meta : (at(error, 'cause') ?? at(error, 'original')))
+  );
 }

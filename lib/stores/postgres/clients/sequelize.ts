@@ -1,0 +1,127 @@
+/**
+ * The adapter for Sequelize 6, used by `any-client.ts`. Ratchet sends its statements directly to the transaction's
+ * connection, because `sequelize.query()` would rewrite the `$` in the SQL, and its log would show job payloads.
+ */
+import { ForeignTransactionError, TransactionNotActiveError } from '../../../errors/enqueue-errors.js';
+import { TransactionEndedByHandlerError } from '../../../errors/execution-errors.js';
+import type { SequelizeInstance } from '../../../jobs/transaction-types.js';
+import { at, hasMethods } from '../../../support/input/shapes.js';
+import type { WithStrings } from '../../../support/input/with-strings.js';
+import { loggerOf } from '../../../support/logging/line-logger.js';
+import { redactedMessage } from '../../../support/logging/redact-error.js';
+import {
+  type Client,
+  type HandlerTransactionOptions,
+  type HandlerTransactionSource,
+  poolSizeOf,
+  requireRoot,
+  withMethods,
+} from './client.js';
+import { guardedQuery, type PgClient, queryOn, whenEnded } from './pg.js';
+
+interface Sequelize extends SequelizeInstance {
+  transaction(options: object, work: (transaction: Transaction) => Promise<void>): Promise<unknown>;
+}
+
+interface Transaction {
+  readonly sequelize: Sequelize;
+  /** Each transaction and each savepoint has an object of its own here. */
+  readonly options: object;
+  readonly connection: PgClient;
+  /** Only a savepoint has a parent. */
+  readonly parent?: Transaction | null;
+  /** Sequelize sets this field before it sends the COMMIT or ROLLBACK. */
+  readonly finished?: 'commit' | 'rollback';
+}
+
+const isInstance = (handle: unknown): handle is Sequelize =>
+  hasMethods(handle, 'getDialect', 'getQueryInterface', 'transaction');
+
+/** Sequelize does not mark a savepoint as finished when the transaction around the savepoint ends. */
+const hasEnded = ({ finished, parent }: Transaction): boolean =>
+  finished !== undefined || (parent ? hasEnded(parent) : false);
+
+export const sequelize: Client = {
+  name: 'Sequelize instance',
+  transactionHint: 'the transaction of sequelize.transaction()',
+  owns: (handle) =>
+    isInstance(handle) || (hasMethods(handle, 'afterCommit') && isInstance(at(handle, 'sequelize'))),
+  open(transaction: Transaction | Sequelize) {
+    if (isInstance(transaction)) return undefined;
+    const { connection, options, sequelize: database } = transaction;
+    if (database.getDialect() !== 'postgres')
+      throw new ForeignTransactionError(`${database.getDialect()} database`);
+    return {
+      key: options,
+      database,
+      async query(text, parameters, firstInsert) {
+        // The connection of an ended transaction is back in the pool, and may be in another transaction.
+        if (hasEnded(transaction)) throw TransactionNotActiveError.ended();
+        return queryOn(connection, text, parameters, firstInsert);
+      },
+      onEnd: (listener) => whenEnded(connection, listener),
+      discardOnRelease() {
+        // Mark the connection as broken in the same way as Sequelize does, so that Sequelize's pool replaces it.
+        Object.assign(connection, { _invalid: true });
+        return true;
+      },
+    };
+  },
+};
+
+/**
+ * Creates the module option `handlerTransactions` for Sequelize. `ctx.transaction` is then a Sequelize `Transaction`.
+ *
+ * @throws InvalidOptionError if `db` is not an instance of Sequelize with the dialect `postgres`, or if an option is
+ * invalid.
+ */
+export function fromSequelize(
+  db: SequelizeInstance,
+  options?: WithStrings<HandlerTransactionOptions>,
+): HandlerTransactionSource {
+  const isRoot = isInstance(db) && db.getDialect() === 'postgres';
+  requireRoot('fromSequelize', isRoot, 'an instance of Sequelize with the dialect "postgres"');
+  return {
+    poolSize: poolSizeOf(options, at(db, 'connectionManager', 'config', 'pool', 'max')),
+    run: (work, isolation) => runManaged(db as Sequelize, work, isolation),
+    guard: guarded,
+  };
+}
+
+async function runManaged(
+  db: Sequelize,
+  work: (transaction: unknown) => Promise<void>,
+  isolation: string | undefined,
+): Promise<void> {
+  const commit = { isDone: false };
+  try {
+    // An `isolationLevel` of `undefined` would override the default in the options of the instance.
+    await db.transaction(
+      isolation ? { isolationLevel: isolation.toUpperCase() } : {},
+      async (transaction) => {
+        await work(transaction);
+        whenEnded(transaction.connection, (_, isCommitted) => (commit.isDone = isCommitted));
+      },
+    );
+  } catch (error) {
+    // Sequelize also rejects when an `afterCommit` hook throws. The committed work must not be repeated then.
+    if (!commit.isDone) throw error;
+    loggerOf('RatchetTransaction').error(
+      'An afterCommit hook of a transactional handler or step has failed. The transaction is committed, and is not ' +
+        `repeated. The cause: ${redactedMessage(error)}`,
+    );
+  }
+}
+
+/** Wraps a transaction so that a handler can neither end it, nor send statements once `requireOpen` throws. */
+function guarded(transaction: Transaction, requireOpen: (statement: unknown) => void): Transaction {
+  const { connection } = transaction;
+  const refuse = (call: string) => () =>
+    Promise.reject(new TransactionEndedByHandlerError('ctx.transaction', call));
+  return withMethods(transaction, {
+    // A savepoint takes the connection from its parent, so this wrapper also stops the statements of savepoints.
+    connection: withMethods(connection, { query: guardedQuery(connection, requireOpen) }),
+    commit: refuse('commit()'),
+    rollback: refuse('rollback()'),
+  });
+}
