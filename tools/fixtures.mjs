@@ -99,6 +99,12 @@ async function tryClients(tarball, url) {
     await node(folder, [TSC, '-p', 'tsconfig.typings.json']),
     '',
   );
+  await cp(join(ROOT, 'test/types/declared/app.ts'), join(folder, 'declared.cts'));
+  checks.equal(
+    'clients: a CommonJS app can declare its transaction type',
+    await node(folder, [TSC, '-p', 'tsconfig.declared.json']),
+    '',
+  );
   checks.equal('clients: the apps compile', await node(folder, [TSC]), '');
   const pool = new pg.Pool({ connectionString: url });
   await pool.query('create table note (text text primary key)').finally(() => pool.end());

@@ -3,7 +3,7 @@
  * This file also defines the version markers that keep older releases from running jobs with steps.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec';
-import type { EntityManager } from './transaction-types.js';
+import type { DeclaredTransaction } from './transaction-types.js';
 import { InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, type InputRule, readInput } from '../support/input/reader.js';
 import type { Duration } from '../support/input/values.js';
@@ -57,8 +57,13 @@ export interface StepContext {
   readonly signal: AbortSignal;
 }
 
-/** The context of a step with the option `transactional`. */
-export interface TransactionalStepContext<Transaction = EntityManager> extends StepContext {
+/**
+ * The context of a step with the option `transactional`.
+ *
+ * @typeParam Transaction - By default, the type that the app has declared in `RatchetTypes`, or else TypeORM's
+ * `EntityManager`.
+ */
+export interface TransactionalStepContext<Transaction = DeclaredTransaction> extends StepContext {
   /**
    * The step's transaction, from the module option `dataSource` or `handlerTransactions`. Your writes in it are
    * committed together with the step's result.
@@ -80,10 +85,10 @@ export interface StepOptions<Result = unknown, Step = StepContext> extends WithR
 }
 
 /** The options of a step that runs in a transaction. */
-export interface TransactionalStepOptions<Result = unknown, Transaction = EntityManager> extends StepOptions<
-  Result,
-  TransactionalStepContext<Transaction>
-> {
+export interface TransactionalStepOptions<
+  Result = unknown,
+  Transaction = DeclaredTransaction,
+> extends StepOptions<Result, TransactionalStepContext<Transaction>> {
   /**
    * Runs the step in a transaction of the app's database client. The same transaction records the step, so its writes
    * are committed exactly once.

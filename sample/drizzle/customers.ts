@@ -14,7 +14,7 @@ import {
   type PayloadOf,
   RecurringScheduler,
 } from 'nestjs-ratchet';
-import { customers, DB, type Db, type Tx } from './database.js';
+import { customers, DB, type Db } from './database.js';
 
 const Welcome = defineJob<{ name: string }>('customer.welcome', {
   backoff: { type: 'fixed', delay: '100ms' },
@@ -47,7 +47,7 @@ export class Customers {
    * job's success.
    */
   @Job(Welcome, { transactional: true })
-  async welcome({ name }: PayloadOf<typeof Welcome>, ctx: JobTransactionContext<Tx>): Promise<void> {
+  async welcome({ name }: PayloadOf<typeof Welcome>, ctx: JobTransactionContext): Promise<void> {
     await ctx.transaction
       .update(customers)
       .set({ credit: sql`${customers.credit} + 10` })
@@ -56,7 +56,17 @@ export class Customers {
   }
 
   @Job(Report)
-  report({ name }: PayloadOf<typeof Report>, ctx: JobContext): void {
+  async report({ name }: PayloadOf<typeof Report>, ctx: JobContext): Promise<void> {
+    await ctx.step(
+      'charge one credit',
+      async ({ transaction }) => {
+        await transaction
+          .update(customers)
+          .set({ credit: sql`${customers.credit} - 1` })
+          .where(eq(customers.name, name));
+      },
+      { transactional: true },
+    );
     ctx.logger.log(`the monthly report of ${name}`);
   }
 }

@@ -1,10 +1,17 @@
-/** Defines the app's own table, and a provider for the Drizzle database. */
+/** Defines the app's own table, a provider for the Drizzle database, and the type of its transactions. */
 import { type NodePgDatabase } from 'drizzle-orm/node-postgres';
 import { integer, pgSchema, text } from 'drizzle-orm/pg-core';
 
 export const DB = Symbol('DB');
 export type Db = NodePgDatabase;
 export type Tx = Parameters<Parameters<Db['transaction']>[0]>[0];
+
+// Every transactional handler, step and compensation of the app gets this type.
+declare module 'nestjs-ratchet' {
+  interface RatchetTypes {
+    transaction: Tx;
+  }
+}
 
 /** The only schemas that this sample touches. */
 export const APP_SCHEMA = 'ratchet_sample_customers';

@@ -59,6 +59,22 @@ export const ACCEPTED_CHANGES = [
     now: 'TransactionHandles[keyof TransactionHandles]',
     reason: 'The union has the same members. A store can add its own handle to that interface.',
   },
+  ...[
+    ['JobContext', 'Transaction = EntityManager', 'Transaction = DeclaredTransaction'],
+    ['TransactionalStepContext', 'Transaction = EntityManager', 'Transaction = DeclaredTransaction'],
+    ['TransactionalStepOptions', 'Transaction = EntityManager', 'Transaction = DeclaredTransaction'],
+    ['JobTransactionContext', 'out Transaction,', 'out Transaction = DeclaredTransaction,'],
+    ['TransactionalJobContext', 'readonly transaction?: unknown;', ''],
+    ['OfferedContext', 'transaction: never', 'transaction: DeclaredTransaction<never>'],
+    ['DefaultAmbient', '<EntityManager,', '<EntityManager | DeclaredTransaction,'],
+  ].map(([declaration, was, now]) => ({
+    declaration,
+    was,
+    now,
+    reason:
+      'The type is the released one until an app declares `RatchetTypes`. ' +
+      '`TransactionalJobContext` gets its field `transaction` from `TransactionField`.',
+  })),
   {
     declaration: 'RatchetDatabase',
     was: "{ dataSource: string | DataSource | InjectionToken; connection?: undefined; database?: undefined; } | { connection: string | RatchetConnectionOptions | undefined; dataSource?: undefined; database?: undefined; } | { database: 'embedded' | { embedded: EmbeddedDatabaseOptions; }; dataSource?: undefined; connection?: undefined; }",

@@ -17,6 +17,9 @@ function pageLine(snippet: Snippet, line: number): number {
   return snippet.line + line - snippet.offset;
 }
 
+/** A snippet that declares the transaction type needs a program of its own, because that type holds for a whole program. */
+const declaresTypes = ({ source }: SnippetFile): boolean => source.includes('interface RatchetTypes');
+
 function compile(files: readonly SnippetFile[]): Map<string, string[]> {
   const { config } = ts.readConfigFile(join(ROOT, 'tsconfig.json'), (path) => ts.sys.readFile(path)) as {
     config: { compilerOptions: object };
@@ -27,7 +30,8 @@ function compile(files: readonly SnippetFile[]): Map<string, string[]> {
     { ...options, noEmit: true, isolatedModules: true, noUnusedLocals: false },
   );
   const faults = new Map<string, string[]>();
-  for (const diagnostic of ts.getPreEmitDiagnostics(program)) {
+  const only = files.length === 1 ? program.getSourceFile(files[0]!.path) : undefined;
+  for (const diagnostic of ts.getPreEmitDiagnostics(program, only)) {
     const path = diagnostic.file?.fileName ?? '';
     const snippet = files.find((file) => file.path === path);
     const text = ts.flattenDiagnosticMessageText(diagnostic.messageText, '\n');
@@ -42,7 +46,11 @@ describe('snippets of README and docs', () => {
   let faults: Map<string, string[]>;
 
   beforeAll(() => {
-    faults = compile(snippets);
+    const programs = [
+      snippets.filter((snippet) => !declaresTypes(snippet)),
+      ...snippets.filter(declaresTypes).map((snippet) => [snippet]),
+    ];
+    faults = new Map(programs.flatMap((files) => [...compile(files)]));
   }, 120_000);
 
   it('are there', () => {

@@ -58,6 +58,13 @@ describe('the public types', () => {
     expect(text(compile('option-strings.ts'))).toEqual([]);
   });
 
+  it.each(['declared/app.ts', '../../sample/drizzle/customers.ts', '../../sample/drizzle/story.ts'])(
+    'give %s the transaction type that its app has declared',
+    (file) => {
+      expect(text(compile(file))).toEqual([]);
+    },
+  );
+
   it('reject every mistake in must-fail.ts', () => {
     expect(text(compile('must-fail.ts'))).toEqual([]);
   });
