@@ -1,11 +1,22 @@
 /**
  * Tools for tests. Use {@link RatchetTestingModule}, {@link manualRatchet} and {@link RatchetTester} to test an
- * application. Use the contract suites to test a custom store or coordinator. This entry point imports no test runner.
+ * application, and {@link createJobContext} to call a handler directly. Use the contract suites to test a custom store
+ * or coordinator. This entry point imports no test runner.
  *
  * @packageDocumentation
  *
  * @module nestjs-ratchet/testing
  */
+export { createChunk, createJobContext } from './direct-calls/create-job-context.js';
+export type {
+  RecordedCalls,
+  TestChunk,
+  TestChunkItem,
+  TestContextOptions,
+  TestJobContext,
+  TestSignal,
+} from './direct-calls/context-types.js';
+export type { MockTransactionHooks } from './mock-transactions.js';
 export { manualRatchet, type ManualRatchetOptions, type OverridableBuilder } from './manual-ratchet.js';
 export { type EnqueuedJob, type RanJob } from './test-executions.js';
 export {

@@ -1,5 +1,6 @@
 /** The provider overrides that `manualRatchet` and `RatchetTestingModule` share, and the factory for their tester. */
 import type { FactoryProvider } from '@nestjs/common';
+import { FeatureActivator } from '../client/feature-activator.js';
 import { singleNode } from '../client/reasons/port-reason-store.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { factoryProvider } from '../nest/ports.js';
@@ -13,6 +14,7 @@ import type { HandlerTransactions } from '../worker/execution/handler-transactio
 import { JobSource } from './job-source.js';
 import { RatchetTester } from './ratchet-tester.js';
 import type { SharedStore } from './shared-store.js';
+import type { ScheduleFilter } from './test-schedules.js';
 import { TestSteps } from './test-steps.js';
 import { VirtualClock } from './virtual-clock.js';
 
@@ -25,6 +27,8 @@ import { VirtualClock } from './virtual-clock.js';
 export function manualProviders(baseMs: () => number): FactoryProvider[] {
   return [
     factoryProvider(Clock, [], () => new VirtualClock(baseMs)),
+    // A test has no nodes of an older release, so no job is reserved and no feature is activated.
+    factoryProvider<FeatureActivator | null, []>(FeatureActivator, [], () => null),
     factoryProvider(ClusterCoordinator, [], () => new NoCoordinator()),
     // The timeout of `result()` follows the tester's clock. Polling uses real time, so that `result()` notices a
     // finished job even if the test does not move the clock.
@@ -58,21 +62,29 @@ export const TESTER_SERVICES = [
   'nodeId',
 ] as const;
 
-/** Creates the tester. `shared` and `transactions` are left out if the app has a private memory store. */
+export interface TesterSetUp {
+  /** Left out if the app has a private memory store. */
+  readonly shared?: SharedStore;
+  /** Returns `undefined` if transactional handlers and steps cannot run. */
+  readonly transactionsOf: (source: JobSource) => HandlerTransactions | undefined;
+  readonly fires: ScheduleFilter;
+}
+
 export function testerOf(
   app: Services<typeof TESTER_SERVICES>,
-  shared?: SharedStore,
-  transactions?: HandlerTransactions,
+  { shared, transactionsOf, fires }: TesterSetUp,
 ): RatchetTester {
   const { jobs, queue, nodes, testing } = app.store;
   const store = { jobs, queue, nodes, testing, limits: unlessMissing(app.limits) };
   const settings = app.options.engine;
+  const source = new JobSource({ ...app, store, shared, settings });
   return new RatchetTester({
     ...app,
     settings,
-    transactions,
+    transactions: transactionsOf(source),
+    fires,
     clock: app.clock as VirtualClock,
-    source: new JobSource({ ...app, store, shared, settings }),
+    source,
     schedules: unlessMissing(app.schedules),
     steps: app.steps ? new TestSteps(app.steps, () => shared?.traces.batchIds ?? []) : undefined,
   });

@@ -9,12 +9,13 @@ import { INTAKE_SERVICES, intakeOptions, STEP_SERVICES, stepParts } from '../nes
 import { providerWithServices } from '../nest/services.js';
 import { missingLimits } from '../nest/store-providers.js';
 import { LimitStore } from '../store/limit-store.js';
-import { optionRefusal } from '../support/input/option-section.js';
+import { optionRefusal, readOption } from '../support/input/option-section.js';
 import { accept, readInput } from '../support/input/reader.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
 import { ManualRuntime } from './manual-runtime.js';
 import { SharedStore } from './shared-store.js';
+import { readScheduleFilter, type ScheduleFilter, type SchedulesOption } from './test-schedules.js';
 import { RecordingIntake, type Traces } from './traces.js';
 
 /** The part of `TestingModuleBuilder` from `@nestjs/testing` that {@link manualRatchet} uses. */
@@ -35,6 +36,13 @@ export interface ManualRatchetOptions {
    * @defaultValue `'own'`
    */
   readonly jobs?: 'own' | 'all';
+  /**
+   * Which recurring schedules fire when the tester moves the clock: `false` for none, a list of ids, or a function that
+   * is called with each id. `RatchetTester.fire` works for every schedule.
+   *
+   * @defaultValue `true`, so all schedules fire
+   */
+  readonly schedules?: SchedulesOption | undefined;
 }
 
 /**
@@ -44,7 +52,7 @@ export interface ManualRatchetOptions {
  *
  * @param builder - The testing module builder of an application that imports `RatchetModule`.
  * @returns The same builder.
- * @throws InvalidOptionError if `jobs` is neither `'own'` nor `'all'`.
+ * @throws InvalidOptionError if an option is invalid.
  *
  * @example
  * ```ts
@@ -56,15 +64,16 @@ export interface ManualRatchetOptions {
  */
 export function manualRatchet<Builder extends OverridableBuilder>(
   builder: Builder,
-  { jobs = 'own' }: ManualRatchetOptions = {},
+  { jobs = 'own', schedules }: ManualRatchetOptions = {},
 ): Builder {
   readInput(jobs, 'manualRatchet.jobs', optionRefusal, accept.oneOf(['own', 'all'], '"own" or "all"'));
-  for (const { provide, inject, useFactory: factory } of overrides(jobs === 'own'))
+  const fires = readOption(schedules, 'manualRatchet.schedules', readScheduleFilter);
+  for (const { provide, inject, useFactory: factory } of overrides(jobs === 'own', fires))
     builder.overrideProvider(provide).useFactory({ factory, inject });
   return builder;
 }
 
-function overrides(ownOnly: boolean): FactoryProvider[] {
+function overrides(ownOnly: boolean, fires: ScheduleFilter): FactoryProvider[] {
   // An override cannot add a new provider, so the `Traces` object is kept as a field of the `Intake` provider.
   const tracesOf = (intake: Intake): Traces => (intake as RecordingIntake).traces;
   return [
@@ -78,7 +87,10 @@ function overrides(ownOnly: boolean): FactoryProvider[] {
     ),
     providerWithServices(RatchetRuntime, [...TESTER_SERVICES, 'transactions', 'worker'], (app) => {
       const shared = new SharedStore({ ...app, traces: tracesOf(app.intake), ownOnly });
-      return new ManualRuntime(app.worker, testerOf(app, shared, app.transactions));
+      return new ManualRuntime(
+        app.worker,
+        testerOf(app, { shared, fires, transactionsOf: () => app.transactions }),
+      );
     }),
   ];
 }

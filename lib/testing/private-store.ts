@@ -3,19 +3,23 @@
  * test may call `compile()` without `init()`, and may pass a mock as `transaction`. Nothing here may start a timer or
  * depend on real time.
  */
+import { ClaimLostError } from '../errors/execution-errors.js';
+import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { requireAccepted } from '../client/intake/insert-batcher.js';
 import { emitEnqueued, Intake, type IntakeOptions, type Submitted } from '../client/intake/intake.js';
 import type { Buffered } from '../client/intake/save-buffer.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { declaredLimits } from '../store/limit-store.js';
-import type { NewJob } from '../store/new-job.js';
+import type { Inserted, NewJob } from '../store/new-job.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
-import type { StepWrite } from '../store/step-store.js';
+import type { StepStore, StepWrite } from '../store/step-store.js';
 import type { StoreConnection } from '../store/store.js';
 import type { Clock } from '../support/timing/clock.js';
+import type { MemoryJobRecords } from '../stores/memory/memory-job-records.js';
 import { registerSchedules } from './job-source.js';
+import type { MockTransaction, MockTransactions } from './mock-transactions.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 import { viewOf, withMethods } from './traces.js';
 
@@ -46,7 +50,7 @@ export function privateConnection(
     locks,
     limits: limits && after(declare, limits),
     schedules: schedules && after(register, servedHere(schedules, handlers)),
-    steps: steps && withMethods(steps, { write: (writes) => steps.write(writes.map(withoutDurations)) }),
+    steps: steps && privateSteps(steps),
     waitGraph,
     testing,
     open: () => store.open(),
@@ -68,6 +72,19 @@ function after<Part extends object>(setUp: () => Promise<void>, part: Part): Par
       await setUp();
       return Reflect.apply(member, part, parameters);
     };
+  });
+}
+
+/** Adds the writes in mock transactions to the steps of the memory store. */
+function privateSteps(store: StepStore): StepStore {
+  const write: StepStore['write'] = (writes) => store.write(writes.map(withoutDurations));
+  const writeIn = async (transaction: unknown, work: () => Promise<void>): Promise<void> =>
+    transaction ? (transaction as MockTransaction).atCommit(work) : await work();
+  return withMethods(store, {
+    write,
+    writeWithin: async (_, step) => (await write([step])).lost.length === 0,
+    signal: (signal, transaction) => writeIn(transaction, () => store.signal(signal)),
+    closeBatch: (id, how, transaction) => writeIn(transaction, () => store.closeBatch(id, how)),
   });
 }
 
@@ -95,24 +112,39 @@ function servedHere(store: ScheduleStore, handlers: HandlerRegistry): ScheduleSt
   });
 }
 
-/** Inserts each job immediately, without batching or buffering. A transaction that the caller passes is ignored. */
+export interface ImmediateIntakeParts extends IntakeOptions {
+  readonly clock: Clock;
+  readonly mocks: MockTransactions;
+}
+
+/**
+ * Inserts each job immediately, without batching or buffering. Only the transaction of a transactional handler or step
+ * holds a write back. Any other transaction that the caller passes is ignored.
+ */
 export class ImmediateIntake extends Intake {
-  constructor(private readonly parts: IntakeOptions & { readonly clock: Clock }) {
+  readonly mocks: MockTransactions;
+
+  constructor(private readonly parts: ImmediateIntakeParts) {
     super(parts);
+    this.mocks = parts.mocks;
   }
 
-  override async submit(pendingJob: MaybePromise<NewJob>): Promise<Submitted> {
-    const [inserted] = await this.submitMany(Promise.resolve(pendingJob).then((job) => [job]));
+  override async submit(pendingJob: MaybePromise<NewJob>, transaction?: unknown): Promise<Submitted> {
+    const pendingJobs = Promise.resolve(pendingJob).then((job) => [job]);
+    const [inserted] = await this.submitMany(pendingJobs, transaction);
     if (!inserted) throw new TypeError('The job store returned no result for an inserted job.');
     return inserted;
   }
 
-  override async submitMany(pendingJobs: Promise<readonly NewJob[]>): Promise<readonly Submitted[]> {
-    const { store, events, clock } = this.parts;
-    const jobs = await pendingJobs;
-    const inserted = await store.insert(jobs);
-    emitEnqueued(events, jobs, inserted, clock.now().getTime());
-    return requireAccepted(jobs, inserted);
+  override async submitMany(
+    pendingJobs: Promise<readonly NewJob[]>,
+    transaction?: unknown,
+  ): Promise<readonly Submitted[]> {
+    const mock = this.mocks.find(transaction);
+    if (!mock) return await this.#insert(await pendingJobs);
+    // The promise is awaited only after the earlier calls, so it must not count as an unhandled rejection until then.
+    pendingJobs.catch(() => undefined);
+    return await mock.inTurn(async () => this.#insertAtCommit(await pendingJobs, mock));
   }
 
   override async submitBuffered(pendingJobs: Promise<readonly NewJob[]>): Promise<Buffered> {
@@ -120,11 +152,56 @@ export class ImmediateIntake extends Intake {
     return { saved: Promise.resolve() };
   }
 
-  override within<T>(
-    _: unknown,
-    work: (inside: undefined) => Promise<T>,
+  override async within<T>(
+    transaction: unknown,
+    work: (inside: unknown) => Promise<T>,
     afterCommit?: () => void,
   ): Promise<T> {
-    return work(undefined).finally(afterCommit);
+    const mock = this.mocks.find(transaction);
+    if (!mock) return await work(undefined).finally(afterCommit);
+    const result = await mock.inTurn(() => work(mock));
+    if (afterCommit) mock.afterCommit(afterCommit);
+    return result;
+  }
+
+  async #insert(jobs: readonly NewJob[]): Promise<readonly Submitted[]> {
+    const { store, events, clock } = this.parts;
+    const inserted = await store.insert(jobs);
+    emitEnqueued(events, jobs, inserted, clock.now().getTime());
+    return requireAccepted(jobs, inserted);
+  }
+
+  /** Returns the results that the insert would have now, and inserts the jobs when the transaction commits. */
+  async #insertAtCommit(jobs: readonly NewJob[], mock: MockTransaction): Promise<readonly Submitted[]> {
+    // The jobs of a batch have no keys, so nothing can reject them.
+    const tried = jobs[0]?.batch
+      ? jobs.map(({ id }): Inserted => ({ outcome: 'created', id }))
+      : await this.#tryInsert(jobs, mock);
+    const results = requireAccepted(jobs, tried);
+    if (results.every((result) => 'id' in result))
+      mock.atCommit(async () => requireInserted(jobs, await this.#insert(jobs)));
+    return results.map((result) => ({ ...result, within: mock.arrival }));
+  }
+
+  /** Checks the keys of jobs against the stored jobs, and against the earlier jobs of the transaction. */
+  async #tryInsert(jobs: readonly NewJob[], mock: MockTransaction): Promise<readonly Inserted[]> {
+    // Within one insert, a job cannot replace another. So the earlier jobs that these jobs replace are left out.
+    const replacedKeys = new Set(
+      jobs.flatMap((job) => (job.onConflict === 'replace' ? (job.businessKey ?? []) : [])),
+    );
+    const earlier = mock.keyedJobs.filter(({ businessKey = '' }) => !replacedKeys.has(businessKey));
+    const tried = await (this.parts.store as MemoryJobRecords).tryInsert([...earlier, ...jobs]);
+    const hasKey = (job: NewJob): boolean => Boolean(job.businessKey ?? job.idempotencyKey ?? job.debounce);
+    if (tried.every((result) => 'id' in result)) mock.keyedJobs = [...earlier, ...jobs.filter(hasKey)];
+    return tried.slice(earlier.length);
+  }
+}
+
+/** Fails a commit if the store no longer accepts a job that it accepted during the transaction. */
+function requireInserted(jobs: readonly NewJob[], inserted: readonly Inserted[]): void {
+  for (const [index, { businessKey = '', parent }] of jobs.entries()) {
+    const result = inserted[index];
+    if (result?.outcome === 'held') throw new BusinessKeyHeldError(businessKey, result.holder, false);
+    if (result?.outcome === 'fenced') throw new ClaimLostError(parent?.id ?? '', parent?.claimSeq ?? '');
   }
 }

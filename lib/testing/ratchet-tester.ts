@@ -8,6 +8,7 @@ import type { Duration } from '../support/input/values.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { jobInfo } from '../client/job-info.js';
 import { RatchetRuntime } from '../worker/runtime.js';
+import type { TestChunks } from './test-chunks.js';
 import { isWaitingToRun, nothingDue, obstacleOf, type RunnerFacts } from './nothing-due.js';
 import {
   type EnqueuedJob,
@@ -16,7 +17,7 @@ import {
   type RatchetTesterParts,
   TestExecutions,
 } from './test-executions.js';
-import { TestSchedules } from './test-schedules.js';
+import { type ScheduleFilter, TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 
 /**
@@ -92,7 +93,7 @@ export class RatchetTester {
   #tail: Promise<unknown> = Promise.resolve();
   #closing: Promise<void> | undefined;
 
-  constructor(parts: RatchetTesterParts) {
+  constructor(parts: RatchetTesterParts & { readonly fires: ScheduleFilter }) {
     this.#parts = parts;
     this.#executions = new TestExecutions(parts, (work) => this.#runExclusive(work));
     this.#schedules = new TestSchedules(parts);
@@ -153,14 +154,19 @@ export class RatchetTester {
    * Runs the next job that is due and allowed by its limits, and waits until the execution ends. If the handler throws,
    * this method does not reject. The result has the `outcome` and the `error` instead.
    *
+   * If the job's handler has the option `chunk`, the due jobs that fit into the same chunk run in the same call, without
+   * waiting for more. The result is that of the first job.
+   *
    * @param definition - Runs the next job of this definition. Leave it out to run the next job of any definition.
    * @throws NothingDueError if no job can run now. The message lists the waiting jobs and what they are waiting for.
    */
   async runNext<In = unknown, Out = unknown, Result = unknown>(
     definition?: JobDefinition<In, Out, Result>,
   ): Promise<RanJob<In, Result>> {
-    const started = await this.#start(definition?.name);
-    if (started.ran) return (await started.ran) as RanJob<In, Result>;
+    const ran = await this.#executions.withChunks(
+      async (chunks) => (await this.#start(chunks, 'at once', definition?.name)).ran,
+    );
+    if (ran) return ran[0] as RanJob<In, Result>;
     const { source } = this.#parts;
     const jobs = await source.jobs();
     throw nothingDue(jobs, await this.#facts(), definition?.name, await source.shared?.others(jobs));
@@ -168,6 +174,8 @@ export class RatchetTester {
 
   /**
    * Runs jobs one after another until no job is due. This includes jobs that the handlers enqueue.
+   *
+   * A chunk that is not full runs when no other job is due. If `within` allows it, the chunk first waits for its `wait`.
    *
    * @returns The executions in the order in which they ran. The array is empty if no job was due.
    * @throws EndlessDrainError if a job is still due after `limit` executions.
@@ -177,18 +185,28 @@ export class RatchetTester {
    * await tester.drain({ within: '1d' });
    */
   async drain({ limit = 1_000, within = 0 }: DrainJobsOptions = {}): Promise<RanJob[]> {
+    const withinMs = travelMs('drain.within', within);
+    return await this.#executions.withChunks((chunks) => this.#drain(chunks, limit, withinMs));
+  }
+
+  async #drain(chunks: TestChunks, limit: number, withinMs: number): Promise<RanJob[]> {
     const ran: RanJob[] = [];
-    let leftMs = travelMs('drain.within', within);
+    let leftMs = withinMs;
     for (;;) {
-      if (ran.length >= limit && (await this.#isAnyDue())) throw new EndlessDrainError(limit, busiest(ran));
-      const started = await this.#start();
+      if (ran.length >= limit && (await this.#isAnyDue())) throw this.#endless(limit, ran);
+      const started = await this.#start(chunks, 'when full');
       if (started.ran) {
-        ran.push(await started.ran);
+        ran.push(...(await started.ran));
         continue;
       }
       const { fired, nextInMs = Infinity } = leftMs > 0 ? await this.#fireDueSchedules() : NOTHING;
       if (fired) continue;
-      const waitMs = Math.ceil(Math.min(started.nextDueInMs ?? Infinity, nextInMs));
+      const waitMs = Math.ceil(Math.min(started.nextDueInMs ?? Infinity, nextInMs, chunks.dueInMs));
+      const chunk = waitMs > leftMs || chunks.dueInMs === 0 ? chunks.takeNext() : undefined;
+      if (chunk) {
+        ran.push(...(await this.#executions.startChunk(chunk)));
+        continue;
+      }
       if (waitMs > leftMs) return ran;
       leftMs -= waitMs;
       await this.#advance(waitMs);
@@ -304,10 +322,16 @@ export class RatchetTester {
    * Claims a job and starts its handler without releasing the mutex in between. If the test moves the clock right after
    * `runNext`, the handler is therefore already running.
    */
-  #start(name?: string): Promise<{ ran?: Promise<RanJob>; nextDueInMs: number | undefined }> {
+  #start(
+    chunks: TestChunks,
+    startsChunk: 'at once' | 'when full',
+    name?: string,
+  ): Promise<{ ran?: Promise<RanJob[]>; nextDueInMs: number | undefined }> {
     return this.#runExclusive(async () => {
       await this.#schedules.promote();
       for (let isSwept = false; ;) {
+        const complete = chunks.takeComplete();
+        if (complete) return { ran: this.#executions.startChunk(complete), nextDueInMs: undefined };
         const { job, nextDueInMs } = await this.#parts.source.claim(name);
         if (!job && !isSwept && (await this.#parts.steps?.sweep())) {
           isSwept = true;
@@ -316,11 +340,21 @@ export class RatchetTester {
         if (!job) return { nextDueInMs };
         const verdict = await this.#executions.sendToWait(job);
         if (verdict === 'waits') continue;
-        if (verdict !== 'run') return { ran: Promise.resolve(verdict), nextDueInMs };
+        if (verdict !== 'run') return { ran: Promise.resolve([verdict]), nextDueInMs };
         await this.#executions.requireRunnable(job);
-        return { ran: this.#executions.start(job), nextDueInMs };
+        const chunk = await chunks.gather(job);
+        if (!chunk) return { ran: this.#executions.start(job).then((ran) => [ran]), nextDueInMs };
+        if (startsChunk === 'when full') continue;
+        await this.#executions.fill(chunks, chunk);
+        if (chunks.take(chunk)) return { ran: this.#executions.startChunk(chunk), nextDueInMs };
       }
     });
+  }
+
+  #endless(limit: number, ran: readonly RanJob[]): EndlessDrainError {
+    const job = mostFrequent(ran.map(({ name }) => name));
+    const schedule = mostFrequent(ran.flatMap(({ id }) => this.#schedules.scheduleOf(id) ?? []));
+    return new EndlessDrainError(limit, job ? `${job.name} (${job.count})` : 'no job', schedule);
   }
 
   async #isAnyDue(): Promise<boolean> {
@@ -387,9 +421,9 @@ function travelMs(call: string, duration: Duration): number {
   return readInput(duration, call, refusal, accept.duration);
 }
 
-function busiest(ran: readonly RanJob[]): string {
+function mostFrequent(names: readonly string[]): { name: string; count: number } | undefined {
   const counts = new Map<string, number>();
-  for (const { name } of ran) counts.set(name, (counts.get(name) ?? 0) + 1);
+  for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
   const [most] = [...counts].sort(([, one], [, other]) => other - one);
-  return most ? `${most[0]} (${most[1]})` : 'no job';
+  return most && { name: most[0], count: most[1] };
 }

@@ -16,6 +16,7 @@ import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-c
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import { guardModuleGraph } from '../nest/boot-checks.js';
 import { BootReport } from '../nest/boot-report.js';
 import { type Discovered, DiscoveredHandlers } from '../nest/handlers/invoker.js';
@@ -41,8 +42,9 @@ import {
 } from '../nest/providers.js';
 import { CORE_EXPORTS } from '../nest/ratchet-core.module.js';
 import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
-import { providerWithServices } from '../nest/services.js';
+import { providerWithServices, type Services } from '../nest/services.js';
 import { BucketStore } from '../store/bucket-store.js';
+import type { Settlement } from '../store/exchange.js';
 import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
@@ -52,20 +54,27 @@ import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
 import { accept, isDate, isPlainObject } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
-import { Clock } from '../support/timing/clock.js';
+import { Clock, realTime } from '../support/timing/clock.js';
+import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
+import type { JobSource } from './job-source.js';
 import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
 import { ManualRuntime } from './manual-runtime.js';
+import { type MockTransactionOption, MockTransactions, readMockTransaction } from './mock-transactions.js';
 import { ImmediateIntake, privateConnection } from './private-store.js';
 import { RatchetTester } from './ratchet-tester.js';
+import { readScheduleFilter, type SchedulesOption } from './test-schedules.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
 
 /**
  * The options of `RatchetTestingModule.forRoot`. They include the settings of `RatchetModule`, so a test can reuse the
  * app's settings. Settings for connections, polling and shutdown are validated, but have no effect.
  */
-export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
+export type RatchetTestingOptions<Saved = unknown> = Omit<
+  RatchetSettings<DefaultAmbient, Saved>,
+  'transaction'
+> &
   Pick<RatchetExtras, 'isGlobal' | 'imports' | 'extraProviders' | 'retryPolicy'> & {
     /**
      * The time at which the clock starts. The clock then only moves when the tester moves it.
@@ -73,12 +82,34 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
      * @defaultValue the current real time
      */
     startAt?: Date | undefined;
+    /**
+     * Which recurring schedules fire when the tester moves the clock: `false` for none, a list of ids, or a function
+     * that is called with each id. `RatchetTester.fire` works for every schedule.
+     *
+     * @defaultValue `true`, so all schedules fire
+     */
+    schedules?: SchedulesOption | undefined;
+    /**
+     * The object that transactional handlers and steps get as their `transaction`, and handlers also as `ctx.manager`.
+     * A function is called for each transaction, and returns the object. Jobs and signals that are sent in the
+     * transaction exist only if the handler or step succeeds.
+     *
+     * @defaultValue none: transactional handlers and steps fail with `TESTING_NEEDS_DATABASE`
+     */
+    mockTransaction?: MockTransactionOption | undefined;
   };
 
 /** `RatchetTestingOptions`, but numbers, booleans and durations may also be strings. */
-type TestingOptionsInput = WithStrings<
-  RatchetTestingOptions,
-  'handlerTransactions' | 'imports' | 'extraProviders' | 'retryPolicy' | 'startAt'
+type TestingOptionsInput<Saved = unknown> = WithStrings<
+  RatchetTestingOptions<Saved>,
+  | 'context'
+  | 'handlerTransactions'
+  | 'imports'
+  | 'extraProviders'
+  | 'retryPolicy'
+  | 'startAt'
+  | 'schedules'
+  | 'mockTransaction'
 >;
 
 /**
@@ -89,8 +120,8 @@ type TestingOptionsInput = WithStrings<
  * letter and `redrive`, `cancel`, business and idempotency keys, children, progress, limits and `RatchetLimits`, steps,
  * signals, batches, and recurring schedules from `@Recurring` or `RecurringScheduler`.
  *
- * A job that is enqueued with `{ transaction }` is stored immediately, and a rollback does not remove it. Transactional
- * handlers and steps need a database, so they fail with `TESTING_NEEDS_DATABASE`. Test them with {@link manualRatchet}.
+ * A job that is enqueued in the app's own transaction is stored immediately, and a rollback does not remove it.
+ * Transactional handlers and steps need the option `mockTransaction`, or a database with {@link manualRatchet}.
  *
  * @example
  * ```ts
@@ -110,7 +141,7 @@ export class RatchetTestingModule {
    * @throws InvalidOptionError if an option is invalid.
    * @throws TestingNeedsDatabaseError if an option needs a database, such as `dataSource`.
    */
-  static forRoot(options?: TestingOptionsInput): DynamicModule;
+  static forRoot<Saved = unknown>(options?: TestingOptionsInput<Saved>): DynamicModule;
   /**
    * Creates the module. This overload does not accept strings for numbers or booleans. It comes last, so that
    * `Parameters<>` gives the exact option types.
@@ -150,6 +181,8 @@ const MODULE_ONLY_OPTIONS: readonly string[] = [
   'extraProviders',
   'retryPolicy',
   'startAt',
+  'schedules',
+  'mockTransaction',
 ] satisfies (keyof RatchetTestingOptions)[];
 
 /**
@@ -187,6 +220,9 @@ function providers(options: TestingOptionsInput): Provider[] {
 function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
   const startAt = readOption(options.startAt ?? new Date(), 'startAt', accept.when(isDate, 'a Date'));
   const startMs = startAt.getTime();
+  const fires = readOption(options.schedules, 'schedules', readScheduleFilter);
+  const { mockTransaction } = options;
+  if (mockTransaction !== undefined) readOption(mockTransaction, 'mockTransaction', readMockTransaction);
   return [
     ...manualProviders(() => startMs),
     factoryProvider(RESOLVED_OPTIONS, [ModulesContainer, Clock], (modules, clock) => {
@@ -202,7 +238,12 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     providerWithServices(
       Intake,
       [...INTAKE_SERVICES, 'clock'],
-      (given) => new ImmediateIntake({ ...intakeOptions(given), clock: given.clock }),
+      (given) =>
+        new ImmediateIntake({
+          ...intakeOptions(given),
+          clock: given.clock,
+          mocks: new MockTransactions(mockTransaction),
+        }),
     ),
     // In tests, `RecurringScheduler` has no access to transactions. It ignores a `transaction` that is passed to
     // `create`, `update` and similar methods.
@@ -220,13 +261,28 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
       [StatisticsStore, Clock],
       (store, clock) => new RatchetStatistics(store, clock),
     ),
-    providerWithServices(RatchetTester, TESTER_SERVICES, testerOf),
+    providerWithServices(RatchetTester, [...TESTER_SERVICES, 'debug'], (app) =>
+      testerOf(app, { fires, transactionsOf: (source) => mockHandlerTransactions(app, source) }),
+    ),
     factoryProvider(
       RatchetRuntime,
       [WORKER_PARTS, RatchetTester],
       (parts: WorkerParts, tester) => new ManualRuntime(parts, tester),
     ),
   ];
+}
+
+/** Returns `undefined` if the test has not set the option `mockTransaction`. */
+function mockHandlerTransactions(
+  { intake, handlers, events, debug }: Services<['intake', 'handlers', 'events', 'debug']>,
+  source: JobSource,
+): HandlerTransactions | undefined {
+  const settle = async (settlement: Settlement): Promise<boolean> =>
+    (await source.settle(settlement)) !== 'lost';
+  const forHandlers = (intake as ImmediateIntake).mocks.forHandlers(settle);
+  if (!forHandlers) return undefined;
+  const store = { name: 'memory', transactions: { ...intake.transactions, forHandlers } };
+  return new HandlerTransactions({ store, handlers, events, debug, worker: false, clock: realTime });
 }
 
 /** Provides a store class whose methods all fail with `TestingNeedsDatabaseError`. */

@@ -7,12 +7,31 @@ import { defined } from '../support/collections/defined.js';
 import { RecurringScheduleNotFoundError } from '../errors/recurring-errors.js';
 import { nearest } from '../errors/wording.js';
 import { type Recurrence, recurrenceMetadata } from '../jobs/recurrence.js';
-import { jitterOf } from '../schedules/occurrence-planner.js';
+import { jitterOf, maxJitterMs } from '../schedules/occurrence-planner.js';
 import { OccurrenceReport } from '../schedules/schedule-reports.js';
 import { RuleCache } from '../schedules/time/recurrence-rule.js';
 import type { NewJob } from '../store/new-job.js';
 import type { Firing, PlannedRun, ScheduleRow, ScheduleStore } from '../store/schedule-store.js';
+import type { Input } from '../support/input/reader.js';
 import type { RatchetTesterParts } from './test-executions.js';
+
+/**
+ * The option `schedules` of the test kit: `false` for no schedule, a list of ids, or a function that is called with each
+ * id.
+ */
+export type SchedulesOption = boolean | readonly string[] | ((scheduleId: string) => boolean);
+
+/** Returns true if the test clock fires the schedule. */
+export type ScheduleFilter = (scheduleId: string) => boolean;
+
+export function readScheduleFilter(input: Input): ScheduleFilter {
+  const { value = true } = input;
+  if (typeof value === 'function') return value as ScheduleFilter;
+  if (typeof value === 'boolean') return () => value;
+  return Array.isArray(value) && value.every((id) => typeof id === 'string')
+    ? (id) => value.includes(id)
+    : input.refuse('false, an array of schedule ids, or a function that returns true for the ids that fire');
+}
 
 /** A schedule that has a next due time. */
 type Timed = ScheduleRow & { readonly nextAt: Date };
@@ -33,11 +52,17 @@ const IF_BUSY = { allow: 'run', queue: 'wait', skip: 'skip' } as const;
 export class TestSchedules {
   readonly #rules = new RuleCache();
   readonly #report: OccurrenceReport;
-  #hasFired = false;
+  /** The id of the schedule that created a job, by job id. */
+  readonly #scheduleOfJob = new Map<string | undefined, string>();
 
-  constructor(private readonly parts: RatchetTesterParts) {
+  constructor(private readonly parts: RatchetTesterParts & { readonly fires: ScheduleFilter }) {
     this.#report = new OccurrenceReport(parts);
-    parts.events.on('schedule_fired', () => (this.#hasFired = true));
+    parts.events.on('schedule_fired', ({ jobId, scheduleId }) => this.#scheduleOfJob.set(jobId, scheduleId));
+  }
+
+  /** Returns the id of the schedule that created a job, if a schedule did. */
+  scheduleOf(jobId: string): string | undefined {
+    return this.#scheduleOfJob.get(jobId);
   }
 
   /** Fires the due schedules. `nextInMs` is the time until the next occurrence, or undefined if there is none. */
@@ -65,7 +90,7 @@ export class TestSchedules {
     const { schedules, handlers } = this.parts;
     // Skip the query if this app has no `@Recurring` method and has not fired a schedule yet. No run can be queued
     // then.
-    if (!schedules || (!this.#hasFired && handlers.schedules().length === 0)) return;
+    if (!schedules || (this.#scheduleOfJob.size === 0 && handlers.schedules().length === 0)) return;
     this.#report.fired(await schedules.promote(LIMIT, (held) => this.#report.held(held)));
   }
 
@@ -92,7 +117,8 @@ export class TestSchedules {
   }
 
   /**
-   * Returns this application's schedules that have a next due time, from both `@Recurring` and `RecurringScheduler`.
+   * Returns this application's schedules that have a next due time, from both `@Recurring` and `RecurringScheduler`,
+   * without those that the option `schedules` leaves out.
    * `ScheduleStore.due` is not used, because it takes the lease for firing schedules. If a test has moved the clock
    * forward, that lease would expire far in the future and block later tests.
    */
@@ -107,18 +133,21 @@ export class TestSchedules {
       after = page.at(-1)?.id;
       if (page.length < LIMIT) break;
     }
-    return { now, schedules: own.filter((row): row is Timed => row.nextAt !== undefined) };
+    return {
+      now,
+      schedules: own.filter((row): row is Timed => row.nextAt !== undefined && this.parts.fires(row.id)),
+    };
   }
 
   #plan(schedule: Timed, now: Date): Firing {
-    const { id, revision, nextAt, anchor, overlap, jitterMs } = schedule;
+    const { id, revision, nextAt, anchor, overlap } = schedule;
     const rule = this.#rules.of(schedule);
     const runs: PlannedRun[] = [];
     // Skip the occurrences that became due between an earlier test run and the start of this application.
     const from = this.parts.source.shared?.firesFrom(id) ?? nextAt;
     let at = nextAt < from ? rule.next(from, anchor) : this.#rules.dueAt(schedule, nextAt);
     while (at && at <= now && runs.length < MAX_RUNS) {
-      const delayMs = jitterOf(id, at, jitterMs);
+      const delayMs = jitterOf(id, at, maxJitterMs(schedule, at));
       runs.push({ at, jobId: uuidv7(), delayMs, missed: 0, ifBusy: IF_BUSY[overlap] });
       at = rule.next(at, anchor);
     }
@@ -161,7 +190,10 @@ function occurrenceJob(
     payload,
     delayMs: 0,
     tags,
-    metadata: recurrenceMetadata({ scheduleId, scheduledFor: scheduledFor ?? now, previous, missed }),
+    metadata: recurrenceMetadata(
+      { scheduleId, scheduledFor: scheduledFor ?? now, previous, missed },
+      template.extras,
+    ),
     maxRetries,
     backoff,
     timeoutMs,

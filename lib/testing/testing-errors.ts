@@ -1,7 +1,7 @@
-/** The errors that `RatchetTestingModule` and `RatchetTester` throw. */
+/** The errors that `RatchetTestingModule`, `RatchetTester` and `createJobContext` throw. */
 
 import { RatchetError } from '../errors/ratchet-error.js';
-import { counted, wrongValue } from '../errors/wording.js';
+import { counted, showValue, wrongValue } from '../errors/wording.js';
 
 /** A test used a feature that needs a database, but `RatchetTestingModule` has none. Use `manualRatchet` instead. */
 export class TestingNeedsDatabaseError extends RatchetError {
@@ -9,10 +9,12 @@ export class TestingNeedsDatabaseError extends RatchetError {
 
   constructor(readonly what: string) {
     // `what` names a method or an option, or says that a handler or step "is transactional".
-    const subject = what.endsWith(' is transactional') ? `${what}, so it` : what;
+    const isTransactional = what.endsWith(' is transactional');
+    const subject = isTransactional ? `${what}, so it` : what;
     super(
       `TESTING_NEEDS_DATABASE: ${subject} needs a database, but RatchetTestingModule has none. ` +
-        'Use RatchetModule with a real database, and wrap the builder: manualRatchet(Test.createTestingModule(…)).',
+        'Use RatchetModule with a real database, and wrap the builder: manualRatchet(Test.createTestingModule(…)).' +
+        (isTransactional ? ' To run it on a mock instead, set the option mockTransaction.' : ''),
     );
   }
 }
@@ -30,17 +32,23 @@ export class NothingDueError extends RatchetError {
 
 const SHOWN = 10;
 
-/** `drain` reached its `limit`, and a job was still due. Usually a job enqueues itself, or snoozes without a delay. */
+/** `drain` reached its `limit`, and a job was still due. Usually a job enqueues itself, or a schedule fires often. */
 export class EndlessDrainError extends RatchetError {
   override readonly code = 'TESTING_ENDLESS_DRAIN';
 
   constructor(
     readonly limit: number,
     busiest: string,
+    schedule?: { readonly name: string; readonly count: number },
   ) {
+    const ofSchedule = schedule
+      ? `The schedule ${showValue(schedule.name)} caused ${counted(schedule.count, 'execution')}. ` +
+        'To leave schedules out of the test, set the option schedules of RatchetTestingModule.forRoot or ' +
+        'manualRatchet to false, or to the ids of the schedules that should fire. '
+      : '';
     super(
       `TESTING_ENDLESS_DRAIN: drain: A job is still due after ${counted(limit, 'execution')}. ` +
-        `The job that ran most often is ${busiest}. ` +
+        `The job that ran most often is ${busiest}. ${ofSchedule}` +
         'Check for a job that enqueues itself, or snoozes without a delay. ' +
         'To allow more executions, use drain({ limit }).',
     );
@@ -66,5 +74,17 @@ export class NoTesterError extends RatchetError {
         'Import RatchetTestingModule.forRoot() instead of RatchetModule, ' +
         'or build the application with manualRatchet(Test.createTestingModule(…)).',
     );
+  }
+}
+
+/**
+ * A handler asked a context from `createJobContext` for something that the test has not supplied. Tests recognize this
+ * error by its `code`, so the package does not export the class.
+ */
+export class NotSuppliedError extends RatchetError {
+  override readonly code = 'TESTING_NOT_SUPPLIED';
+
+  constructor(call: string, needs: string, fix: string) {
+    super(`TESTING_NOT_SUPPLIED: ${call} needs ${needs}, but the test has not supplied that. ${fix}`);
   }
 }

@@ -1,0 +1,124 @@
+/** Declares the public types of `createJobContext` and `createChunk`, with which a unit test calls a handler directly. */
+import type { AbortKind } from '../../errors/execution-errors.js';
+import type { ChunkContext, ChunkItem } from '../../jobs/chunks.js';
+import type { ChildEnqueueOptions } from '../../jobs/enqueue-options.js';
+import type { JobDefinition, RecurringContext } from '../../jobs/job-definition.js';
+import type { SignalDefinition } from '../../jobs/steps.js';
+import type { JobLogLevel } from '../../store/job-logs.js';
+
+/** The fields of a context that a test can set. */
+export type ContextFields<Payload = unknown> = Pick<
+  RecurringContext<Payload>,
+  | 'jobId'
+  | 'name'
+  | 'payload'
+  | 'execution'
+  | 'failures'
+  | 'claimSeq'
+  | 'lane'
+  | 'priority'
+  | 'tags'
+  | 'metadata'
+  | 'businessKey'
+  | 'idempotencyKey'
+  | 'traceId'
+  | 'scheduledFor'
+  | 'deadline'
+  | 'signal'
+  | 'scheduleId'
+  | 'previous'
+  | 'missed'
+>;
+
+/** The options of {@link createJobContext}. Every field of the context can be set, and all are optional. */
+export type TestContextOptions<Payload = unknown> = {
+  readonly [Key in keyof ContextFields]?: ContextFields<Payload>[Key] | undefined;
+} & {
+  /** The object for `ctx.transaction`, `ctx.manager`, and the `transaction` of transactional steps. */
+  readonly transaction?: unknown;
+  /**
+   * Results by step name, as if an earlier execution had recorded them. These steps do not run. This also works for
+   * `ctx.changed`.
+   */
+  readonly steps?: Readonly<Record<string, unknown>> | undefined;
+  /** The signals that have been sent. Each ends one wait. A wait without a matching signal ends by its timeout. */
+  readonly signals?: readonly TestSignal[] | undefined;
+  /**
+   * For each name of a `ctx.all` call, a function that returns the result of one child job. If the function throws, that
+   * child has failed.
+   */
+  readonly batches?: Readonly<Record<string, BatchStub>> | undefined;
+};
+
+/** Stands in for the handler of the children of `ctx.all`. This is a method type, so that it may declare the payload. */
+export type BatchStub = { run(payload: unknown, index: number): unknown }['run'];
+
+/** A signal for the option `signals`. Without `key`, the signal matches every key. */
+export interface TestSignal {
+  readonly signal: SignalDefinition;
+  readonly key?: string | number | undefined;
+  readonly payload?: unknown;
+}
+
+/** What a handler has done with its context so far. All lists are in the order of the calls. */
+export interface RecordedCalls {
+  /** The values of `ctx.progress`. */
+  readonly progress: readonly unknown[];
+  /** The delay of the last `ctx.snooze`, in milliseconds. */
+  readonly snoozeMs: number | undefined;
+  /** The reason that was passed to `ctx.cancel`. */
+  readonly cancelReason: string | undefined;
+  /** The jobs of `ctx.enqueue` and `ctx.all`, without the jobs of transactional steps that have failed. */
+  readonly children: readonly {
+    readonly id: string;
+    readonly name: string;
+    readonly payload: unknown;
+    readonly options: ChildEnqueueOptions<unknown>;
+  }[];
+  /** The lines of `ctx.logger`. They are not printed. */
+  readonly logs: readonly {
+    readonly level: JobLogLevel;
+    readonly message: unknown;
+    readonly parameters: readonly unknown[];
+  }[];
+  /** The names of the steps, sleeps, waits and batches that the handler has reached. */
+  readonly steps: readonly string[];
+  /** The duration of each `ctx.sleep`, in milliseconds, by name. */
+  readonly sleptMs: Readonly<Record<string, number>>;
+  /** The calls of `ctx.limit(limit).hold(duration)`. */
+  readonly holds: readonly { readonly limit: string; readonly duration: unknown }[];
+}
+
+/** The context that {@link createJobContext} returns. It fits every kind of handler. */
+export interface TestJobContext<Payload = unknown> extends RecurringContext<Payload> {
+  /** The option `transaction`. The type is `never`, so that the context fits a handler of any database client. */
+  readonly transaction: never;
+  /** The option `transaction`, for a handler that uses TypeORM. */
+  readonly manager: never;
+  readonly recorded: RecordedCalls;
+  /** Aborts `ctx.signal`, as Ratchet does for this reason. The default is `'canceled'`. */
+  abort(reason?: AbortKind): void;
+  /**
+   * Calls the handler so that `currentJob()` returns this context, and then runs the functions of `ctx.defer`. A handler
+   * that needs neither can be called without this method.
+   */
+  run<Result>(handler: () => Result): Promise<Awaited<Result>>;
+  /** Runs the compensations of the completed steps in reverse order, as Ratchet does after a cancel or a failure. */
+  undo(): Promise<void>;
+}
+
+/** One item of {@link TestChunk}. */
+export interface TestChunkItem<Payload = unknown> extends ChunkItem<Payload> {
+  readonly ctx: ChunkItem<Payload>['ctx'] & Pick<TestJobContext, 'recorded' | 'abort'>;
+  /** The first error that the handler has passed to `fail`. */
+  readonly error: unknown;
+}
+
+/** The two arguments of a handler with the option `chunk`. {@link createChunk} returns them. */
+export interface TestChunk<Payload = unknown> {
+  readonly items: TestChunkItem<Payload>[];
+  readonly chunk: ChunkContext & Pick<TestJobContext, 'recorded' | 'abort' | 'run'>;
+}
+
+/** A definition whose handler receives this payload. */
+export type DefinitionOf<Payload> = JobDefinition<unknown, Payload>;

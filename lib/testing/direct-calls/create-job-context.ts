@@ -1,0 +1,377 @@
+/**
+ * `createJobContext` and `createChunk`, which users call to test a handler without a Nest module. The context checks
+ * its arguments as the real context does, and records the handler's calls instead of writing to a store.
+ */
+import { setMaxListeners } from 'node:events';
+import type { LoggerService } from '@nestjs/common';
+import { uuidv7 } from 'uuidv7';
+import { JobMaker } from '../../client/job-maker.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { type AbortKind, InvalidSnoozeError, RatchetAbort } from '../../errors/execution-errors.js';
+import { LimitNotFoundError } from '../../errors/limit-errors.js';
+import { InvalidStepError } from '../../errors/step-errors.js';
+import { wrongValue } from '../../errors/wording.js';
+import type { BatchResult } from '../../jobs/batches.js';
+import { jobStorage } from '../../jobs/current-job.js';
+import type { JobHandle } from '../../jobs/enqueue-options.js';
+import { JobContext, type JobDefinition } from '../../jobs/job-definition.js';
+import { JOB_RULES } from '../../jobs/job-rules.js';
+import { runLazy } from '../../jobs/lazy-values.js';
+import type { JobLimit, LimitDefinition } from '../../jobs/limits.js';
+import { encodeProgress } from '../../jobs/payload-codec.js';
+import type { JobPriority } from '../../jobs/priority.js';
+import type { Recurrence } from '../../jobs/recurrence.js';
+import type { TimerWait } from '../../jobs/steps.js';
+import { DEFAULTS } from '../../settings/defaults.js';
+import type { JobLogLevel } from '../../store/job-logs.js';
+import {
+  accept,
+  type InputRefusal,
+  type InputRule,
+  isPlainObject,
+  readInput,
+  type RulesFor,
+} from '../../support/input/reader.js';
+import { hasMethods } from '../../support/input/shapes.js';
+import { type Duration, DURATION_WORDS, durationMs } from '../../support/input/values.js';
+import { readCancelReason, readCleanup, readTimer } from '../../worker/steps/step-arguments.js';
+import { NotSuppliedError } from '../testing-errors.js';
+import type {
+  DefinitionOf,
+  RecordedCalls,
+  TestChunk,
+  TestChunkItem,
+  TestContextOptions,
+  TestJobContext,
+  TestSignal,
+} from './context-types.js';
+import { type CallLists, DirectSteps } from './direct-steps.js';
+
+/**
+ * Creates a context for calling a handler directly in a unit test. Steps run once, sleeps return immediately, and
+ * `recorded` shows what the handler has done.
+ *
+ * @param definition - Supplies the type of the payload, and the defaults for the name, lane, priority and deadline.
+ * @throws InvalidOptionError if an option is unknown or invalid.
+ *
+ * @example
+ * ```ts
+ * const ctx = createJobContext(SendInvoice, { payload: { orderId: '7' }, failures: 1 });
+ * await new InvoiceJobs(mailer).send(ctx.payload, ctx);
+ * expect(ctx.recorded.progress).toEqual([100]);
+ * ```
+ */
+export function createJobContext<Payload>(
+  definition: DefinitionOf<Payload>,
+  options?: TestContextOptions<NoInfer<Payload>>,
+): TestJobContext<Payload>;
+/** Creates a context without a definition. If there is no `payload`, the context fits a handler of any payload. */
+export function createJobContext<Payload = never>(
+  options?: TestContextOptions<Payload>,
+): TestJobContext<Payload>;
+export function createJobContext(first?: object, second?: object): TestJobContext {
+  const [definition, options] = isDefinition(first) ? [first, second] : [undefined, first];
+  return new DirectContext(definition, readOptions('createJobContext', options));
+}
+
+/**
+ * Creates the two arguments for calling a handler with the option `chunk` directly in a unit test.
+ *
+ * @param options - The fields that the contexts of all items share.
+ * @throws InvalidOptionError if an argument is invalid.
+ *
+ * @example
+ * ```ts
+ * const { items, chunk } = createChunk(IndexProduct, [{ id: 1 }, { id: 2 }]);
+ * await new SearchJobs(index).index(items, chunk);
+ * expect(items.map((item) => item.error)).toEqual([undefined, undefined]);
+ * ```
+ */
+export function createChunk<Payload>(
+  definition: DefinitionOf<Payload>,
+  payloads: readonly NoInfer<Payload>[],
+  options?: Omit<TestContextOptions, 'jobId' | 'payload' | 'transaction' | 'steps' | 'signals' | 'batches'>,
+): TestChunk<Payload> {
+  readArgument('createChunk', 'definition', definition, accept.when(isDefinition, 'a job definition'));
+  readArgument('createChunk', 'payloads', payloads, accept.when(Array.isArray, 'an array'));
+  const shared = readOptions('createChunk', options);
+  const chunk = new DirectContext(definition, shared);
+  const items = payloads.map((payload) => {
+    const errors: unknown[] = [];
+    return {
+      payload,
+      ctx: new DirectContext(definition, { ...shared, payload, signal: chunk.signal }, true),
+      fail: (error: unknown) => void errors.push(error),
+      get error() {
+        return errors[0];
+      },
+    };
+  });
+  return { items: items as TestChunkItem<Payload>[], chunk };
+}
+
+/** `name` and `lane` are also options, but only a definition has a `version`. */
+const isDefinition = (value: unknown): value is JobDefinition => isPlainObject(value) && 'version' in value;
+
+const readString = accept.when((value): value is string => typeof value === 'string', 'a string');
+const isSignal = (value: unknown): value is TestSignal =>
+  isPlainObject(value) && hasMethods(value['signal'], 'for');
+
+const OPTION_RULES = {
+  jobId: readString,
+  name: readString,
+  payload: accept.anything,
+  execution: accept.integer(1, Number.MAX_SAFE_INTEGER),
+  failures: accept.integer(0, Number.MAX_SAFE_INTEGER),
+  claimSeq: readString,
+  lane: JOB_RULES.lane,
+  priority: JOB_RULES.priority,
+  tags: JOB_RULES.tags,
+  metadata: accept.anything,
+  businessKey: readString,
+  idempotencyKey: readString,
+  traceId: readString,
+  scheduledFor: accept.date,
+  deadline: accept.date,
+  signal: accept.when(
+    (value): value is AbortSignal => hasMethods(value, 'throwIfAborted'),
+    'an AbortSignal. For the signals of ctx.waitForSignal, use the option signals.',
+  ),
+  scheduleId: readString,
+  previous: accept.date,
+  missed: accept.integer(0, Number.MAX_SAFE_INTEGER),
+  transaction: accept.anything,
+  steps: accept.when(isPlainObject, 'an object with a result for each step name'),
+  signals: accept.when(
+    (value): value is TestSignal[] => Array.isArray(value) && value.every(isSignal),
+    'an array such as [{ signal: Approved, payload }]',
+  ),
+  batches: accept.when(
+    (value): value is TestContextOptions['batches'] =>
+      isPlainObject(value) && Object.values(value).every((stub) => typeof stub === 'function'),
+    'an object with a function for each name of a ctx.all call',
+  ),
+} satisfies RulesFor<TestContextOptions>;
+
+function readOptions(call: string, options: unknown): TestContextOptions {
+  return readArgument(call, 'options', options, (input) => input.orEmpty().fields(OPTION_RULES));
+}
+
+function readArgument<T>(call: string, name: string, given: unknown, rule: InputRule<T>): T {
+  const refusal: InputRefusal = (option, value, allowed) =>
+    new InvalidOptionError([{ option, problem: wrongValue(value, allowed) }], undefined, call);
+  return readInput(given, name, refusal, rule);
+}
+
+const LOG_LEVELS: readonly JobLogLevel[] = ['verbose', 'debug', 'log', 'warn', 'error', 'fatal'];
+
+class DirectContext extends JobContext implements TestJobContext {
+  override readonly jobId: string;
+  override readonly name: string;
+  override readonly payload: unknown;
+  override readonly execution: number;
+  override readonly failures: number;
+  override readonly claimSeq: string;
+  override readonly lane: string;
+  override readonly priority: JobPriority;
+  override readonly tags: readonly string[];
+  override readonly metadata: unknown;
+  override readonly businessKey: string | undefined;
+  override readonly idempotencyKey: string | undefined;
+  override readonly traceId: string | undefined;
+  override readonly scheduledFor: Date;
+  override readonly recurrence: Recurrence | undefined;
+  override readonly deadline: Date | undefined;
+  override readonly signal: AbortSignal;
+  override readonly logger: LoggerService;
+  readonly scheduleId: string;
+  readonly previous: Date | undefined;
+  readonly missed: number;
+  readonly recorded: CallLists = {
+    progress: [],
+    snoozeMs: undefined,
+    cancelReason: undefined,
+    children: [],
+    logs: [],
+    steps: [],
+    sleptMs: {},
+    holds: [],
+  };
+  readonly #definition: JobDefinition | undefined;
+  readonly #isChunkItem: boolean;
+  readonly #steps: DirectSteps;
+  readonly #controller = new AbortController();
+  readonly #cleanups: (() => unknown)[] = [];
+  readonly #maker = new JobMaker({ payloadBytes: DEFAULTS.limits.payloadBytes, idempotencyExpiryMs: 0 });
+
+  constructor(definition: JobDefinition | undefined, options: TestContextOptions, isChunkItem = false) {
+    super();
+    const { scheduleId, previous, missed = 0, scheduledFor = new Date(), signal } = options;
+    const timeoutMs = definition?.timeoutMs;
+    this.jobId = options.jobId ?? uuidv7();
+    this.name = options.name ?? definition?.name ?? 'test';
+    this.payload = options.payload;
+    this.failures = options.failures ?? 0;
+    this.execution = options.execution ?? this.failures + 1;
+    this.claimSeq = options.claimSeq ?? String(this.execution);
+    this.lane = options.lane ?? definition?.lane ?? 'default';
+    this.priority = options.priority ?? definition?.priority ?? 'normal';
+    this.tags = options.tags ?? [];
+    this.metadata = options.metadata;
+    this.businessKey = options.businessKey;
+    this.idempotencyKey = options.idempotencyKey;
+    this.traceId = options.traceId;
+    this.scheduledFor = scheduledFor;
+    this.scheduleId = scheduleId ?? '';
+    this.previous = previous;
+    this.missed = missed;
+    this.recurrence = scheduleId === undefined ? undefined : { scheduleId, scheduledFor, previous, missed };
+    this.deadline =
+      options.deadline ?? (timeoutMs === undefined ? undefined : new Date(Date.now() + timeoutMs));
+    this.signal = this.#controller.signal;
+    setMaxListeners(Infinity, this.signal);
+    const follow = (): void => this.#controller.abort(signal?.reason);
+    if (signal?.aborted) follow();
+    else signal?.addEventListener('abort', follow, { once: true });
+    this.logger = recordingLogger(this.recorded.logs);
+    this.#definition = definition;
+    this.#isChunkItem = isChunkItem;
+    this.#steps = new DirectSteps(this, options, this.recorded, isChunkItem);
+  }
+
+  get transaction(): never {
+    return this.#steps.transactionFor('ctx.transaction') as never;
+  }
+
+  get manager(): never {
+    return this.#steps.transactionFor('ctx.manager') as never;
+  }
+
+  abort(reason: AbortKind = 'canceled'): void {
+    this.#controller.abort(new RatchetAbort(reason, this.name, this.jobId));
+  }
+
+  async run<Result>(handler: () => Result): Promise<Awaited<Result>> {
+    return await jobStorage.run({ job: this, step: undefined }, async (): Promise<Awaited<Result>> => {
+      try {
+        return await handler();
+      } finally {
+        for (const cleanup of this.#cleanups.splice(0).reverse()) await this.#cleanUp(cleanup);
+      }
+    });
+  }
+
+  undo(): Promise<void> {
+    return this.#steps.undo();
+  }
+
+  override progress(value: unknown): void {
+    this.recorded.progress.push(JSON.parse(encodeProgress(value ?? null).text));
+  }
+
+  override snooze(delay: Duration): void {
+    const ms = durationMs(delay);
+    if (ms === undefined) throw new InvalidSnoozeError(this.name, delay, DURATION_WORDS);
+    const step = this.#steps.current();
+    const allowed = `cannot be set inside step "${step?.name}". Call ctx.snooze outside the step.`;
+    if (step) throw new InvalidStepError('ctx.snooze', 'delay', delay, allowed);
+    this.recorded.snoozeMs = ms;
+  }
+
+  override cancel(reason: string): never {
+    const text = readCancelReason(reason);
+    this.recorded.cancelReason ??= text;
+    this.abort();
+    // The handler of a chunk continues with its other jobs, so the call does not throw there.
+    if (this.#isChunkItem) return undefined as never;
+    throw new RatchetAbort('canceled', this.name, this.jobId);
+  }
+
+  override limit(limit: string | LimitDefinition): JobLimit {
+    const name = typeof limit === 'string' ? limit : limit.name;
+    // Without a definition, the job's limits are unknown, so every name is accepted.
+    const known = this.#definition && (this.#definition.limits ?? []).map((one) => one.name);
+    if (known && !known.includes(name)) throw new LimitNotFoundError(name, known, this.name);
+    return { hold: (duration) => Promise.resolve(void this.recorded.holds.push({ limit: name, duration })) };
+  }
+
+  override async enqueue<Result>(
+    definition: JobDefinition,
+    ...[payload, options = {}]: unknown[]
+  ): Promise<JobHandle<Result>> {
+    const step = this.#steps.current();
+    const {
+      id,
+      name,
+      payload: text,
+    } = await this.#maker.make(uuidv7(), definition, payload, options, ['transaction', 'durability']);
+    const stored: unknown = payload === undefined ? undefined : JSON.parse(text);
+    this.recorded.children.push({ id, name, payload: stored, options: options as object });
+    step?.childIds.add(id);
+    const fix = 'To run child jobs, use RatchetTestingModule.';
+    return {
+      id,
+      created: true,
+      saved: Promise.resolve(),
+      result: () => Promise.reject(new NotSuppliedError(`result() of "${name}"`, 'a worker', fix)),
+    };
+  }
+
+  override step(name: string, run: unknown, options?: unknown): Promise<never> {
+    return this.#steps.step(name, run, options) as Promise<never>;
+  }
+
+  override sleep(name: string, time: unknown): Promise<void> {
+    return this.#steps.sleep(name, time);
+  }
+
+  override waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
+    return this.#steps.waitForSignal(name, signal, options) as Promise<never>;
+  }
+
+  override waitForAny(name: string, waits: unknown): Promise<never> {
+    return this.#steps.waitForAny(name, waits) as Promise<never>;
+  }
+
+  override timer(time: unknown): TimerWait {
+    return readTimer('ctx.timer', time);
+  }
+
+  override commit(name: string): Promise<void> {
+    return this.#steps.commit(name);
+  }
+
+  override changed(name: string): Promise<boolean> {
+    return this.#steps.changed(name);
+  }
+
+  override all<Result>(
+    name: string,
+    definition: JobDefinition,
+    payloads: unknown,
+    options?: unknown,
+  ): Promise<BatchResult<Result>> {
+    return this.#steps.all(name, definition, payloads, options) as Promise<BatchResult<Result>>;
+  }
+
+  override defer(cleanup: unknown): void {
+    this.#cleanups.push(readCleanup(cleanup));
+  }
+
+  /** As in production, a cleanup that fails is logged, and does not change the result of the handler. */
+  async #cleanUp(cleanup: () => unknown): Promise<void> {
+    try {
+      await runLazy(cleanup(), { subject: 'A function given to ctx.defer', log: this.logger });
+    } catch (error) {
+      this.logger.error('A function given to ctx.defer failed.', error);
+    }
+  }
+}
+
+function recordingLogger(lines: RecordedCalls['logs'][number][]): LoggerService {
+  const methods = LOG_LEVELS.map((level) => [
+    level,
+    (message: unknown, ...parameters: unknown[]) => void lines.push({ level, message, parameters }),
+  ]);
+  return Object.fromEntries(methods) as LoggerService;
+}

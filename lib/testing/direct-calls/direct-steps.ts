@@ -1,0 +1,281 @@
+/**
+ * Implements steps, waits and batches for the context of `createJobContext`. Nothing is stored and nothing waits. A
+ * handler must see the same values and errors as in production, so results go through JSON and errors are wrapped.
+ */
+import { describeError, errorText } from '../../errors/describe-error.js';
+import {
+  BatchFailedError,
+  InvalidStepError,
+  StepFailedError,
+  StepsUnsupportedError,
+} from '../../errors/step-errors.js';
+import { showValue } from '../../errors/wording.js';
+import { type BatchItem, type BatchOptions, type BatchResult, newBatchId } from '../../jobs/batches.js';
+import { jobStorage } from '../../jobs/current-job.js';
+import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
+import { runLazy } from '../../jobs/lazy-values.js';
+import { encodeResult } from '../../jobs/payload-codec.js';
+import { readStepInput, readStepName } from '../../jobs/steps.js';
+import { DEFAULTS } from '../../settings/defaults.js';
+import {
+  type Branch,
+  readBranches,
+  readSignalBranches,
+  readStep,
+  readTimer,
+} from '../../worker/steps/step-arguments.js';
+import { encodeStepValue } from '../../worker/steps/step-value.js';
+import { NotSuppliedError } from '../testing-errors.js';
+import type { RecordedCalls, TestContextOptions, TestSignal } from './context-types.js';
+
+/** `RecordedCalls`, as the context writes it. */
+export type CallLists = {
+  -readonly [Key in keyof RecordedCalls]: RecordedCalls[Key] extends readonly (infer Item)[]
+    ? Item[]
+    : RecordedCalls[Key];
+};
+
+/** A step or compensation that is running. */
+interface RunningStep {
+  readonly name: string;
+  /** The jobs that the step has enqueued. A transactional step that fails takes them back. */
+  readonly childIds: Set<string>;
+  isOver: boolean;
+}
+
+const { resultBytes } = DEFAULTS.limits;
+const parsed = (json: string | undefined): unknown => (json === undefined ? undefined : JSON.parse(json));
+const afterJson = (value: unknown): unknown => parsed(encodeResult(value, Infinity)?.text);
+
+export class DirectSteps {
+  readonly #signals: TestSignal[];
+  readonly #compensations: (() => Promise<unknown>)[] = [];
+
+  constructor(
+    private readonly context: JobContext,
+    private readonly options: TestContextOptions,
+    private readonly recorded: CallLists,
+    private readonly isChunkItem: boolean,
+  ) {
+    this.#signals = [...(options.signals ?? [])];
+  }
+
+  /** Returns the step that the calling code runs in. */
+  current(): RunningStep | undefined {
+    const scope = jobStorage.getStore();
+    const step = scope?.job === this.context ? (scope.step as RunningStep | undefined) : undefined;
+    return step?.isOver ? undefined : step;
+  }
+
+  /** @throws NotSuppliedError if the test has not set the option `transaction`. */
+  transactionFor(call: string): unknown {
+    if (this.options.transaction !== undefined) return this.options.transaction;
+    throw new NotSuppliedError(
+      call,
+      'a transaction',
+      'Pass a mock, as in createJobContext({ transaction }).',
+    );
+  }
+
+  async step(givenName: unknown, run: unknown, options: unknown): Promise<unknown> {
+    const { name, call } = this.#reach('step', givenName);
+    const step = readStep(call, name, run, options, undefined);
+    const { compensate, transactional } = step;
+    const transactionOf = (): unknown => transactional && this.transactionFor(call);
+    const json = this.#isSupplied(name)
+      ? this.#encode(name, this.options.steps?.[name])
+      : await this.#attempt(name, transactionOf(), step.run);
+    if (compensate)
+      this.#compensations.push(() =>
+        this.#attempt(`@undo ${name}`, transactionOf(), (given) => compensate(parsed(json), given)),
+      );
+    return parsed(json);
+  }
+
+  sleep(givenName: unknown, time: unknown): Promise<void> {
+    return answer(() => {
+      const { name, call } = this.#reach('sleep', givenName);
+      this.recorded.sleptMs = { ...this.recorded.sleptMs, [name]: delayMsOf(readTimer(call, time)) };
+    });
+  }
+
+  waitForSignal(givenName: unknown, signal: unknown, options: unknown): Promise<unknown> {
+    return answer(() => {
+      const { call } = this.#reach('waitForSignal', givenName);
+      const { key, value } = this.#firstOf(call, readSignalBranches(call, signal, options));
+      return key === 'signal' ? (value ?? undefined) : null;
+    });
+  }
+
+  waitForAny(givenName: unknown, waits: unknown): Promise<unknown> {
+    return answer(() => {
+      const { call } = this.#reach('waitForAny', givenName);
+      return this.#firstOf(call, readBranches(call, waits));
+    });
+  }
+
+  commit(givenName: unknown): Promise<void> {
+    return answer(() => {
+      this.#reach('commit', givenName);
+      this.#compensations.length = 0;
+    });
+  }
+
+  changed(givenName: unknown): Promise<boolean> {
+    return answer(() => this.options.steps?.[this.#reach('changed', givenName).name] !== false);
+  }
+
+  async all(
+    givenName: unknown,
+    definition: JobDefinition,
+    payloads: unknown,
+    options: unknown,
+  ): Promise<BatchResult> {
+    const { name, call } = this.#reach('all', givenName);
+    const { batches = {} } = this.options;
+    const stub = Object.hasOwn(batches, name) ? batches[name] : undefined;
+    const fix = `Pass a function, as in createJobContext({ batches: { ${showValue(name)}: (payload) => result } }).`;
+    if (!stub) throw new NotSuppliedError(call, 'the results of its jobs', fix);
+    const { onFailure, maxFailures, ...shared } = (options ?? {}) as BatchOptions;
+    const allowed = onFailure === 'continue' ? Infinity : (maxFailures ?? 0);
+    const failsFast = onFailure === 'failFast' || maxFailures !== undefined;
+    const counts = { total: 0, succeeded: 0, failed: 0, canceled: 0 };
+    const items: BatchItem[] = [];
+    for await (const payload of payloads as AsyncIterable<unknown>) {
+      const { id } = await this.context.enqueue(definition, payload as never, shared);
+      const index = counts.total++;
+      const isStopped = failsFast && counts.failed > allowed;
+      const end = isStopped ? CANCELED : await endOf(() => stub(afterJson(payload), index));
+      counts[end.status] += 1;
+      items.push({ index, id, ...end });
+    }
+    const id = newBatchId();
+    if (counts.failed > allowed) throw new BatchFailedError(id, counts, name);
+    return {
+      id,
+      ...counts,
+      page: ({ from = 0, limit = 100 } = {}) =>
+        Promise.resolve({
+          items: items.slice(from, from + limit),
+          next: from + limit < items.length ? from + limit : undefined,
+        }),
+      // eslint-disable-next-line @typescript-eslint/require-await -- the items are already in memory
+      async *[Symbol.asyncIterator]() {
+        yield* items;
+      },
+    };
+  }
+
+  async undo(): Promise<void> {
+    for (const compensate of this.#compensations.splice(0).reverse()) await compensate();
+  }
+
+  /** Runs the checks that all steps and waits share, and records the name. */
+  #reach(method: string, givenName: unknown): { readonly name: string; readonly call: string } {
+    if (this.isChunkItem)
+      throw new StepsUnsupportedError(`ctx.${method}`, 'cannot be used in a handler with the option chunk.');
+    this.context.signal.throwIfAborted();
+    const name = readStepInput(`ctx.${method}`, 'name', givenName, readStepName);
+    const call = `ctx.${method}(${JSON.stringify(name)})`;
+    const outer = this.current();
+    const refuse = (problem: string): never => {
+      throw new InvalidStepError(call, 'name', name, problem);
+    };
+    if (outer)
+      refuse(`cannot be used inside the step "${outer.name}". Move this call into the handler itself.`);
+    if (this.recorded.steps.includes(name))
+      refuse(
+        'cannot be used twice in one job. In a loop, add the index or an id to the name. ' +
+          'To call the handler again, create a new context.',
+      );
+    this.recorded.steps.push(name);
+    return { name, call };
+  }
+
+  #isSupplied(name: string): boolean {
+    return Object.hasOwn(this.options.steps ?? {}, name);
+  }
+
+  /**
+   * Calls the function of a step or compensation once, and returns its result as JSON.
+   *
+   * @throws StepFailedError, as if the step had no retries left.
+   */
+  async #attempt(
+    name: string,
+    transaction: unknown,
+    run: (given: never) => unknown,
+  ): Promise<string | undefined> {
+    const { context, recorded } = this;
+    const isUndo = name.startsWith('@');
+    // A compensation runs in a later execution, whose signal the cancel has not aborted.
+    const signal = isUndo ? new AbortController().signal : context.signal;
+    const given = { idempotencyKey: `${context.jobId}:${name}`, attempt: 1, signal };
+    if (transaction !== undefined) Object.assign(given, { transaction });
+    const step: RunningStep = { name, childIds: new Set(), isOver: false };
+    const source = { subject: `Step "${name}"`, log: context.logger, abortedBy: given };
+    try {
+      const result = await jobStorage.run({ job: context, step }, () => runLazy(run(given as never), source));
+      return isUndo ? undefined : this.#encode(name, result);
+    } catch (error) {
+      if (transaction !== undefined)
+        recorded.children = recorded.children.filter(({ id }) => !step.childIds.has(id));
+      signal.throwIfAborted();
+      if (error instanceof NotSuppliedError) throw error;
+      const { name: kind, message, code } = describeError(error);
+      const failure = { name: kind, message, ...(code !== undefined && { code }), text: errorText(error) };
+      throw new StepFailedError(name, 1, failure);
+    } finally {
+      step.isOver = true;
+    }
+  }
+
+  #encode(name: string, result: unknown): string | undefined {
+    const { context } = this;
+    return encodeStepValue(name, result, { job: context, node: this, log: context.logger, resultBytes });
+  }
+
+  /** Ends a wait with the first matching signal of the test, or else with its earliest timer. */
+  #firstOf(call: string, branches: readonly Branch[]): { readonly key: string; readonly value: unknown } {
+    for (const [index, { signal, key, payload }] of this.#signals.entries()) {
+      const match = branches.find(
+        (branch) => branch.signal === signal.name && (key === undefined || String(key) === branch.key),
+      );
+      if (!match) continue;
+      this.#signals.splice(index, 1);
+      return { key: match.branch, value: afterJson(payload) ?? null };
+    }
+    const [timer] = branches
+      .filter(({ signal }) => signal === undefined)
+      .sort((one, other) => delayMsOf(one) - delayMsOf(other));
+    if (timer) return { key: timer.branch, value: null };
+    const wanted = branches.map(
+      ({ signal, key }) => `the signal ${showValue(signal)}${key ? ` with the key ${showValue(key)}` : ''}`,
+    );
+    const fix = 'Pass the signal, as in createJobContext({ signals: [{ signal, payload }] }).';
+    throw new NotSuppliedError(call, wanted.join(' or '), fix);
+  }
+}
+
+/** Turns an error of `work` into a rejection, as the methods of the real context do. */
+function answer<T>(work: () => T): Promise<T> {
+  return new Promise((resolve) => resolve(work()));
+}
+
+function delayMsOf({ delayMs = 0, until }: Pick<Branch, 'delayMs' | 'until'>): number {
+  return until ? Math.max(0, until.getTime() - Date.now()) : delayMs;
+}
+
+type ChildEnd = Pick<BatchItem, 'result' | 'error'> & {
+  readonly status: 'succeeded' | 'failed' | 'canceled';
+};
+
+const CANCELED: ChildEnd = { status: 'canceled', result: undefined, error: undefined };
+
+async function endOf(child: () => unknown): Promise<ChildEnd> {
+  try {
+    return { status: 'succeeded', result: afterJson(await child()), error: undefined };
+  } catch (error) {
+    return { status: 'failed', result: undefined, error: errorText(error) };
+  }
+}
