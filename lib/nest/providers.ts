@@ -382,10 +382,10 @@ function transactionsOf({ name, transactions }: StoreConnection): Transactions {
  * gets its data from the store's ordinary queries.
  */
 export function portReasons(
-  { store: { jobs, waitGraph }, buckets }: Services<['store', 'buckets']>,
+  { store: { jobs, waitGraph, reasons }, buckets }: Services<['store', 'buckets']>,
   nodes: ReturnType<typeof listedNodes>,
 ): ReasonStore {
-  return new PortReasonStore({ store: jobs, nodes, buckets: unlessMissing(buckets), waitGraph });
+  return new PortReasonStore({ store: jobs, nodes, buckets: unlessMissing(buckets), waitGraph, reasons });
 }
 
 /**

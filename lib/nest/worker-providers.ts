@@ -121,8 +121,15 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     drainsFirst: options.handlerTransactions !== undefined,
     resources: resources.filter((resource) => resource !== undefined),
     createBeater: () => createBeater(connection, clock, settings.heartbeat.stallMs),
-    createExecutor: (holdLimit) =>
-      new Executor({ ...execution, nodeId, outages, holdLimit, steps: steps ? nodeSteps(steps) : undefined }),
+    createExecutor: (holdLimit, breakers) =>
+      new Executor({
+        ...execution,
+        nodeId,
+        outages,
+        holdLimit,
+        breakers,
+        steps: steps ? nodeSteps(steps) : undefined,
+      }),
   });
 }
 

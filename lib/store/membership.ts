@@ -79,6 +79,8 @@ export type Reservations = 'likely' | 'none' | 'unused';
 export interface NodeProfile {
   /** The versions of the node's handlers, in the same order as `handlers` in the registration. */
   readonly versions: readonly number[];
+  /** The `expiresIn` of the node's job definitions in milliseconds, by job name. Absent if none has the option. */
+  readonly expiresInMs?: Readonly<Record<string, number>>;
   /** Set if the node's release supports steps. */
   readonly steps?: true;
   /** Set if the node's version of Ratchet supports steps whose idempotency keys contain a hash of the step name. */

@@ -64,6 +64,8 @@ export interface JobFacts {
     Pick<JobView, 'id' | 'status' | 'error' | 'node' | 'claimSeq' | 'pauseRequested'> &
     Pick<JobView, 'scheduledAt' | 'begunAt' | 'endedAt' | 'executions' | 'failures' | 'crashes'> &
     Pick<JobView, 'waitingFor' | 'undoing'>;
+  /** The key of a live job whose definition has `debounce`. The key is empty if all calls share one job. */
+  readonly debounceKey?: string | undefined;
   /** True if the job has finished undoing its steps. */
   readonly isUndone?: boolean | undefined;
   /**
@@ -77,6 +79,10 @@ export interface JobFacts {
     (Pick<ExecutionView, 'outcome' | 'node'> & { readonly error?: string | undefined }) | undefined;
   /** When the job was first snoozed because of the current outage of a service. */
   readonly outageAt?: Date;
+  /** When the job was first due, if a retry, a snooze or a crash has moved its due time since. */
+  readonly firstDueAt?: Date;
+  /** The `expiresIn` of the enqueue call. */
+  readonly expiresInMs?: number;
   /** True if the job is `running`, but the process that claimed it is no longer registered or has lost the bucket. */
   readonly orphaned?: boolean;
   /** The database session that keeps the row of this due job locked. */

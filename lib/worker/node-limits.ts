@@ -25,6 +25,7 @@ import type { NodeRegistry } from '../store/node-registry.js';
 import { Alarm, inOwnContext } from '../support/timing/clock.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
+import { Breakers } from './breakers.js';
 import type { NodeBasics } from './node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 
@@ -65,6 +66,8 @@ export class NodeLimits {
   /** True if each claim of this node also looks for jobs with limits, or for reserved jobs. */
   isActive: boolean;
   readonly reserved: ReservedJobs;
+  /** Undefined if no limit has a circuit breaker. */
+  readonly breakers: Breakers | undefined;
   readonly #task: PeriodicTask;
   readonly #declared: readonly DeclaredLimit[];
   readonly #limited = new Map<string, JobDefinition>();
@@ -96,6 +99,13 @@ export class NodeLimits {
       if (definition.limits) this.#limited.set(definition.name, definition);
     }
     this.#declared = declaredLimits(handlers);
+    this.breakers = Breakers.for(handlers, {
+      ...parts,
+      onSent: (hasChanged) => {
+        if (hasChanged) parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
+        parts.wake();
+      },
+    });
     this.#unlimitedNames = handlers.flatMap(({ definition }) => (definition.limits ? [] : definition.name));
     this.#hasLimits = this.#declared.length > 0;
     this.isActive = this.#hasLimits;
@@ -131,11 +141,11 @@ export class NodeLimits {
   }
 
   /**
-   * False while a handler's call of `ctx.limit().hold()` is being written. A request for jobs with limits could
-   * overtake that write, and start a job that the hold is meant to stop.
+   * False while a handler's call of `ctx.limit().hold()` or a report to a circuit breaker is being written. A request
+   * for jobs with limits could overtake that write, and start a job that the hold is meant to stop.
    */
   get mayAdmit(): boolean {
-    return this.#holdsInFlight === 0;
+    return this.#holdsInFlight === 0 && !this.breakers?.sending;
   }
 
   /**

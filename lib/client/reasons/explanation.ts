@@ -77,7 +77,8 @@ export interface ReasonData extends ObstacleData {
   not_found: object;
   succeeded: End;
   failed: End & { error?: string | undefined; failures: number; crashes: number; undoFailed?: true };
-  canceled: End;
+  /** `error` is set if the handler called `ctx.cancel`, and holds the reason. */
+  canceled: End & { error?: string | undefined };
   paused: { dueAt: Date };
   node_lost: { node?: string | undefined };
   node_silent: { node: string; silentMs: number };
@@ -125,7 +126,8 @@ export interface ReasonData extends ObstacleData {
    * of these consecutive delays, if the store knows it.
    */
   database_fault: Delay & { error: string; since?: Date | undefined };
-  not_due: Delay;
+  /** `debounceKey` is set if the job is debounced, so that further calls with this key are merged into it. */
+  not_due: Delay & { debounceKey?: string };
   /**
    * A limit holds the job back. The data is the same as in the job's `waitingFor`. A job whose limits would let it
    * start gets another reason.
@@ -163,7 +165,12 @@ export type Because<R extends Reason = Reason> = {
 }[R];
 
 /** Explains the current state of a job, such as why it is not running. Check `reason` to narrow the type. */
-export type Explanation = Because & { readonly id: string; readonly status?: JobStatus };
+export type Explanation = Because & {
+  readonly id: string;
+  readonly status?: JobStatus;
+  /** For a job with `expiresIn` that waits to start, the time after which it fails instead. */
+  readonly expiresAt?: Date;
+};
 
 export {
   type Finding,

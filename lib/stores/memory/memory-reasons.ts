@@ -3,6 +3,8 @@
  * database schema and no server, so the checks for those never report anything.
  */
 import { reservedFor } from '../../jobs/features.js';
+import { extrasOf } from '../../jobs/job-extras.js';
+import { DEBOUNCE_SUFFIX } from '../../jobs/job-rules.js';
 import { HASHED_KEYS_MARK } from '../../jobs/steps.js';
 import type { JobView } from '../../store/job-control.js';
 import type { LimitStore } from '../../store/limit-store.js';
@@ -63,10 +65,13 @@ export class MemoryReasons extends ReasonStore implements Examination {
       return defined({
         now,
         job: { ...view, ...workOf(job) },
+        debounceKey: job.state.limits?.turns.find(({ limit }) => limit.endsWith(DEBOUNCE_SUFFIX))?.key,
         isUndone: job.steps?.stored.has(NOTES.undone),
         steps: this.#stepFacts(job, view),
         lastExecution: view.status === 'pending' ? job.executions.at(-1) : undefined,
         outageAt,
+        firstDueAt: job.isLive ? job.state.firstDueAt : undefined,
+        expiresInMs: extrasOf(view.metadata)?.expiresInMs,
         orphaned: status === 'running' && !(owner && cluster.node(owner)),
         ahead: status === 'pending' && job.scheduledAt <= now ? this.#countAhead(job, now) : undefined,
         cluster: this.#clusterFacts([job.job.name], now),

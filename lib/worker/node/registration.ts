@@ -147,6 +147,9 @@ export function describeNode(
   handlers: readonly RegisteredHandler[],
   schedules: readonly AnnotatedSchedule[],
 ): NodeDescription {
+  const expiries = handlers.flatMap(({ definition: { name, expiresInMs } }) =>
+    expiresInMs === undefined ? [] : [[name, expiresInMs] as const],
+  );
   return {
     version,
     lanes: lanes.map(({ lane }) => lane),
@@ -161,6 +164,7 @@ export function describeNode(
       hashedKeys: true,
       permitGraceMs: settings.permitGraceMs,
       versions: handlers.map(({ definition }) => definition.version),
+      ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
       slots: settings.concurrency,
       lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
     },

@@ -69,7 +69,7 @@ begin
   if lacking is not null then
     raise exception 'Node "%" (nestjs-ratchet %) may not start, because the app uses features that this node lacks: %. '
       'The node would handle some jobs wrongly. Deploy a build that has these features. To roll back on purpose, stop the newer '
-      'processes, run "delete from %.feature", and start this node again. See "Rolling back" in docs/upgrading.md',
+      'processes, run "delete from %.feature", and start this node again. First read "Rolling back" in docs/upgrading.md',
       new.id, new.version, lacking, quote_ident(tg_table_schema);
   end if;
   new.features_epoch := new.epoch;

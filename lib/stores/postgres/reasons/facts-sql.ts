@@ -3,11 +3,13 @@
  * offset as `$1`, and returns its facts as one JSON string. The cost may grow with the number of nodes and lanes, but
  * never with the number of jobs. So jobs are read only by id, or from the start of an index up to a limit.
  */
+import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { FEATURE_WANTED_MS, MAX_COUNTED } from '../../../store/reason-store.js';
 import { NOTES } from '../../../store/step-store.js';
 import { PENDING, pendingLanes, WAITING } from '../cluster/lanes.js';
 import { frontOf, limitOfTurn } from '../limits/limit-facts.js';
 import { holdsLine } from '../migrations/0010-limits.js';
+import { isForDebounce } from '../migrations/0014-permit-rules.js';
 import { RESERVED_PREFIX } from '../migrations/0018-features.js';
 import { isAtWait, viewStatus } from '../query/live-status.js';
 import { type MakeStatement, storeClock } from '../sql.js';
@@ -53,7 +55,11 @@ select ${NOW} as now,
                      (select ${HASHED_VERSION} from ${schema}.job j where j.id = v.id) as "hashedVersion",
                      (select ${RESERVED_FOR} from ${schema}.job j where j.id = v.id) as features`)} as job,
        (select true from ${schema}.step s where s.job_id = v.id and s.name = '${NOTES.undone}') as "isUndone",
+       (select substr(j.turns[1], strpos(j.turns[1], E'\\t') + 1) from ${schema}.job j
+         where j.id = v.id and ${isForDebounce('j.turns[1]')}) as "debounceKey",
        (select j.outage_since from ${schema}.job j where j.id = v.id) as "outageAt",
+       (select j.first_due_at from ${schema}.job j where j.id = v.id) as "firstDueAt",
+       v.metadata -> '${EXTRAS_KEY}' -> 'expiresInMs' as "expiresInMs",
        case when shown.status = 'pending' and v.executions > 0 then ${jsonObject(`
          select e.outcome, e.node from ${schema}.execution e
           where e.job_id = v.id and e.ended_at >= $3::timestamptz and e.claim_seq >= v.claim_seq - 1 and e.number = v.executions

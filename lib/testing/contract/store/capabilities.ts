@@ -36,6 +36,8 @@ const CHECKS = {
   errorGroups: ({ jobs }) => jobs.features?.errorGroups,
   countWorkflows: ({ jobs }) => jobs.countWorkflows !== undefined,
   holderOf: ({ jobs }) => jobs.holderOf !== undefined,
+  discard: ({ jobs }) => jobs.discard !== undefined,
+  progressOfBatches: ({ jobs }) => jobs.progressOfBatches !== undefined,
   claimAhead: ({ queue }) => queue.features?.claimAhead,
   admissionCheck: ({ queue }) => queue.features?.admissionCheck,
   concurrentExchanges: ({ queue }) => queue.features?.concurrentExchanges,
