@@ -76,6 +76,18 @@ export const ACCEPTED_CHANGES = [
       '`TransactionalJobContext` gets its field `transaction` from `TransactionField`.',
   })),
   {
+    declaration: 'RatchetTester',
+    was: 'parts: RatchetTesterParts',
+    now: 'parts: RatchetTesterParts & { readonly fires: ScheduleFilter; }',
+    reason: 'Only Ratchet can construct a tester, because the parts are not exported.',
+  },
+  {
+    declaration: 'RatchetTestingOptions',
+    was: 'Omit<RatchetSettings,',
+    now: 'Omit<RatchetSettings<DefaultAmbient, Saved>,',
+    reason: 'The type arguments are the defaults, unless a test sets the new option `context`.',
+  },
+  {
     declaration: 'RatchetDatabase',
     was: "{ dataSource: string | DataSource | InjectionToken; connection?: undefined; database?: undefined; } | { connection: string | RatchetConnectionOptions | undefined; dataSource?: undefined; database?: undefined; } | { database: 'embedded' | { embedded: EmbeddedDatabaseOptions; }; dataSource?: undefined; connection?: undefined; }",
     now: '(PostgresStoreOptions & { store?: Store | undefined; }) | { store: Store; dataSource?: undefined; connection?: undefined; database?: undefined; }',
