@@ -193,7 +193,7 @@ export function defineLimit<Payload = unknown>(
   return readInput(policy, 'policy', refusal, (input) => {
     const limit =
       limitOf(name, input.fields(LIMIT_POLICY_RULES, { refuseUndefined: 'unknown keys' })) ??
-      input.refuse('an object with concurrency, rateLimit or breaker');
+      input.refuse('an object with concurrency, rateLimit or both, or with a breaker');
     const { concurrency, rateLimit, breaker } = limit;
     if (breaker?.scope === 'key' && !(concurrency?.key ?? rateLimit?.key ?? breaker.key))
       input.at('breaker').at('scope').refuse("cannot be 'key', because the limit has no key function.");

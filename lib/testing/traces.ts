@@ -64,7 +64,7 @@ export class Traces {
   }
 
   /**
-   * Records the holds (temporary pauses) that the app puts on limits, so that they can be erased. A hold outlives the
+   * Records the holds (temporary pauses) and breakers of the app's limits, so that they can be erased. A hold outlives the
    * app, and ends far in the future if the clock was moved.
    */
   watchLimits(limits: LimitStore): LimitStore {
@@ -72,6 +72,10 @@ export class Traces {
       hold: (name, key, forMs) => {
         this.noteLimitKey(name, key);
         return limits.hold(name, key, forMs);
+      },
+      reportToBreakers: async (reports) => {
+        for (const { limit, key } of reports) this.noteLimitKey(limit, key);
+        return (await limits.reportToBreakers?.(reports)) ?? [];
       },
     });
   }

@@ -19,9 +19,16 @@ const Charge = defineJob<Order>('charge', {
   limits: [Stripe],
   maxRetries: 0,
 });
+const Crm = defineLimit('crm', { breaker: { failures: 1, window: '1m', hold: '1h' } });
+const Sync = defineJob<Order>('sync', { limits: [Crm], maxRetries: 0 });
 const hanging = new Set<string>();
 
 class Till {
+  @Job(Sync)
+  sync({ does }: Order): void {
+    if (does === 'fail') throw new Error('down');
+  }
+
   @Job(Charge)
   async charge({ does }: Order, { jobId, signal }: JobContext): Promise<void> {
     if (does === 'fail') throw new Error('declined');
@@ -116,6 +123,25 @@ describe('the command line and limits', () => {
     await ratchet('clear-limit stripe');
     expect(await json('limits stripe')).toMatchObject({ limit: { concurrency: 20 } });
     expect(await out('clear-limit stripe')).toContain('Nothing to clear');
+  });
+
+  it('sets and clears the values of one key', async () => {
+    expect(await out('set-limit charge --key vip --concurrency 3 --yes')).toContain(
+      'key "vip" of limit "charge"',
+    );
+    expect(await out('limits charge')).toMatch(/vip .*concurrency 3/);
+    await ratchet('clear-limit charge --key vip');
+    expect(await out('clear-limit charge --key vip')).toContain('has no values of its own');
+  });
+
+  it('shows a circuit breaker that a node has opened, and closes it', async () => {
+    const scheduler = app.get(JobScheduler);
+    await scheduler.enqueue(Sync, { user: 'ann', does: 'fail' });
+    await until(async () => /^crm +breaker open /m.test(await out('limits')));
+    const { id } = await scheduler.enqueue(Sync, { user: 'bob' });
+    expect(await out(`explain ${id}`)).toContain('resume-limit crm');
+    await ratchet('resume-limit crm');
+    await ended(app, id);
   });
 
   it('puts only the given key on hold, even if the key contains special characters', async () => {

@@ -63,7 +63,7 @@ describe.each([new ListKit(), new StoreKit()])('a circuit breaker with $name', (
     const { app, tester, scheduler, drain, enqueue, state } = await boot();
     const events: unknown[] = [];
     for (const type of ['breaker.opened', 'breaker.closed'] as const)
-      app.get(RatchetEvents).on(type, (event) => void events.push(event));
+      app.get(RatchetEvents).on(type, (event) => void events.push({ type, ...event }));
     const handles = await enqueue(Call, 'a', 6);
     expect([await drain(down), await state()]).toEqual(['a0 a1', 'open']);
     expect(warnings.join()).toContain('The circuit breaker of limit "api" has opened after 2 failures');
