@@ -113,7 +113,9 @@ export interface JobTemplate {
   readonly backoff: ResolvedBackoff | undefined;
   readonly timeoutMs: number | undefined;
   readonly tags: readonly string[];
-  /** A JSON object that each job gets in its metadata, under the key `ratchet:extras`. It holds the captured context. */
+  /**
+   * A JSON object that each job gets in its metadata, under the key `ratchet:extras`. It holds the captured context.
+   */
   readonly extras?: string | undefined;
   /** The features that a node must know to run the job. Only a store that older releases can use needs them. */
   readonly features?: readonly string[] | undefined;

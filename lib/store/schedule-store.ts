@@ -40,8 +40,8 @@ export abstract class ScheduleStore<Tx = StoreTransaction> {
   /**
    * Set this to true if the store does all of the following. Otherwise Ratchet rejects the calls that need them.
    *
-   * - It keeps `from` and `until` of a schedule. A write that changes them skips the waiting occurrences outside the new
-   *   range, except for triggered ones.
+   * - It keeps `from` and `until` of a schedule. A write that changes them skips the waiting occurrences outside the
+   *   new range, except for triggered ones.
    * - It keeps `extras` and `features` of the job template, and copies `extras` into the metadata of each job.
    * - It applies {@link TriggerRequest.derived} and {@link ListSchedules.search}.
    */

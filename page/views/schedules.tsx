@@ -11,8 +11,8 @@ export function Schedules({ query: { after, search } }: ViewProps) {
   return (
     <>
       <Heading title="Schedules" note="Recurring jobs, with their last and next occurrences." />
+      <ScheduleSearch key={search} shown={search} />
       <Card>
-        <ScheduleSearch key={search} shown={search} />
         <Loaded from={useAnswer('schedules', { after, search })}>
           {(page) => (
             <>

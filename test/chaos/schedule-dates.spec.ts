@@ -40,7 +40,7 @@ const HOUR_MS = 3_600_000;
       try {
         const recurring = web.get(RecurringScheduler);
         const hasEnded = async (id: string) => (await recurring.get(id))?.ended === true;
-        const startMs = Date.now() + 1_500;
+        const startMs = Date.now() + 2_500;
         const at = (ms: number): Date => new Date(startMs + ms);
         const twice = { every: '1s', job: Work, from: at(0), until: at(1_000) } as const;
         const timesOf = async (id: string): Promise<unknown[]> =>

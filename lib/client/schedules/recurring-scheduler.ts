@@ -174,8 +174,8 @@ export class RecurringScheduler {
   }
 
   /**
-   * Adds an extra occurrence now, without changing the regular due times. This also works for a schedule that is paused,
-   * has not started or has ended. The job gets the schedule's context, and not the caller's.
+   * Adds an extra occurrence now, without changing the regular due times. This also works for a schedule that is
+   * paused, has not started or has ended. The job gets the schedule's context, and not the caller's.
    *
    * @throws RecurringScheduleNotFoundError
    * @throws NodeScheduleError if the schedule has `scope: 'node'`.

@@ -21,8 +21,8 @@ export interface RecurringScheduleInfo {
   /** The latest time at which the schedule is due, if the option `until` is set. */
   readonly until?: Date | undefined;
   /**
-   * True if the schedule has no occurrence left before its `until`. A later `until` lets the schedule continue. The value
-   * is `undefined` for a schedule without `until`.
+   * True if the schedule has no occurrence left before its `until`. A later `until` lets the schedule continue. The
+   * value is `undefined` for a schedule without `until`.
    */
   readonly ended?: boolean | undefined;
   /** `annotation` if the schedule was declared with `@Recurring`, or `api` if it was made with `create`. */

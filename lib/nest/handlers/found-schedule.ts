@@ -35,8 +35,8 @@ export interface FoundSchedule {
   readonly schedule: AnnotatedSchedule;
   readonly definition: JobDefinition;
   /**
-   * Validates the payload against the schema of the definition, and adds the definition's tags to the schedule. This is a separate step, because a schema may be
-   * asynchronous.
+   * Validates the payload against the schema of the definition, and adds the definition's tags to the schedule. This is
+   * a separate step, because a schema may be asynchronous.
    *
    * @throws RecurringPayloadError
    */

@@ -202,8 +202,8 @@ export function withinDates(rule: RecurrenceRule, { from, until }: ScheduleDates
 }
 
 /**
- * Returns the anchor with which an interval is first due exactly at `from`. Returns undefined for a cron expression, and
- * for a schedule without `from`.
+ * Returns the anchor with which an interval is first due exactly at `from`. Returns undefined for a cron expression,
+ * and for a schedule without `from`.
  */
 export function anchorFor({ everyMs }: RecurrenceRule, { from }: ScheduleDates): Date | undefined {
   return from && everyMs !== undefined ? new Date(from.getTime() - everyMs) : undefined;

@@ -84,8 +84,11 @@ begin
                                exists (select from node n where (f.name = any (n.features)) is not true)))
     into job_extras, permits from schedule s where s.id = new.schedule_id;
   if job_extras is not null then
-    update job j set metadata = j.metadata || jsonb_build_object('${EXTRAS_KEY}', job_extras), tags = coalesce(new.tags, j.tags)
+    update job j set metadata = j.metadata || jsonb_build_object('${EXTRAS_KEY}', job_extras)
      where j.id = new.job_id and not j.metadata ? '${EXTRAS_KEY}';
+  end if;
+  if new.tags is not null then
+    update job j set tags = nullif(new.tags, '{}') where j.id = new.job_id and coalesce(j.tags, '{}') <> new.tags;
   end if;
   if permits <> '{}' then
     update job j

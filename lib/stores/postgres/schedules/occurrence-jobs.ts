@@ -22,8 +22,8 @@ const isoText = (time: string): string =>
  * transaction that has taken the key, as it would for any other lock.
  *
  * @param source - A query with the columns `schedule_id`, `due_at`, `job_id`, `missed`, `delay_ms`, `payload`,
- * `tags`, `extras` and `previous`. A non-null `payload`, `tags` or `extras` replaces the template's value. `previous` is
- * the due time of the schedule's previous run in the same statement, or null.
+ * `tags`, `extras` and `previous`. A non-null `payload`, `tags` or `extras` replaces the template's value. `previous`
+ * is the due time of the schedule's previous run in the same statement, or null.
  */
 export function occurrenceJobs(schema: string, source: string, { waitsForKey = false } = {}): string {
   return `
@@ -55,8 +55,8 @@ large_payloads as (
 }
 
 /**
- * SQL for `occurrence.is_checked` of a job of the schedule `s`. If it is false, a trigger reserves the job for the nodes
- * that know its features (see migrations/0018-schedule-dates.ts).
+ * SQL for `occurrence.is_checked` of a job of the schedule `s`. If it is false, a trigger reserves the job for the
+ * nodes that know its features (see migrations/0018-schedule-dates.ts).
  */
 export const IS_CHECKED = '(s.features is null)';
 

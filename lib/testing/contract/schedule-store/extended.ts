@@ -52,7 +52,7 @@ export function describeExtendedSchedules(bench: ScheduleBench): void {
     await each.store.trigger({ id, jobId: uuidv7(), ifBusy: 'wait' });
     const derived = { tags: ['b'], extras: undefined };
     await each.store.trigger({ id, jobId: uuidv7(), ifBusy: 'wait', payload: '1', derived });
-    await each.jobs.travel(1_000);
+    each.jobs.travel(1_000);
     const seen: unknown[] = [];
     for (let round = 0; round < 3; round += 1) {
       const claimed = await each.claim();
