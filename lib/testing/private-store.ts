@@ -52,6 +52,7 @@ export function privateConnection(
     schedules: schedules && after(register, servedHere(schedules, handlers)),
     steps: steps && privateSteps(steps),
     waitGraph,
+    reasons: store.reasons,
     testing,
     open: () => store.open(),
     close: () => Promise.resolve(),

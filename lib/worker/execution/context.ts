@@ -8,7 +8,7 @@ import { setMaxListeners } from 'node:events';
 import { setImmediate } from 'node:timers';
 import type { LoggerService } from '@nestjs/common';
 import type { AppTransaction } from '../../store/transactions.js';
-import type { AnyTransaction, EntityManager } from '../../jobs/transaction-types.js';
+import type { AnyTransaction, DeclaredTransaction, EntityManager } from '../../jobs/transaction-types.js';
 import { describeError } from '../../errors/describe-error.js';
 import {
   InvalidSnoozeError,
@@ -471,7 +471,7 @@ export class ExecutionContext
 
 /** The context of an execution that runs in a transaction. */
 export class TransactionalExecutionContext extends ExecutionContext implements TransactionalJobContext {
-  transaction: unknown;
+  transaction: DeclaredTransaction<unknown>;
   declare manager: EntityManager;
   readonly #children = new HandlerChildren();
 

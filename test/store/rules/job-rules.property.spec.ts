@@ -78,7 +78,7 @@ type Outcome = Omit<Settlement, 'id' | 'claimSeq'> & {
   readonly hasRun?: boolean;
 };
 
-const endings = fc.oneof<fc.Arbitrary<Outcome>[]>(
+const endings = fc.oneof<fc.MaybeWeightedArbitrary<Outcome>[]>(
   fc.record({ outcome: fc.constant('succeeded'), result: maybe(fc.constant('{"sum":3}')) }),
   fc.record({
     outcome: fc.constant('failed'),
@@ -86,7 +86,7 @@ const endings = fc.oneof<fc.Arbitrary<Outcome>[]>(
     steps: fc.constantFrom('final', 'canceled'),
   }),
   fc.constant({ outcome: 'failed', error: 'declined', steps: 'canceled', byHandler: true }),
-  fc.constant({ outcome: 'snoozed', steps: 'waits' }),
+  { arbitrary: fc.constant({ outcome: 'snoozed', steps: 'waits' }), weight: 2 },
   fc.constant({ outcome: 'released', needsLimits: true, hasRun: false }),
 );
 const outcomes = fc
