@@ -41,17 +41,6 @@ export function Job<In, Out, Result>(
   options: { readonly chunk: ChunkOptions<NoInfer<Out>>; readonly transactional?: undefined },
 ): ChunkDecorator<Out, Result>;
 /**
- * Defines a job without a separate `defineJob`, and makes a provider method its handler for many jobs in each call.
- *
- * @param name - The name of the job. The name must be unique among all job definitions that use the database.
- * @param policy - The options of `defineJob`, and `chunk`.
- * @throws InvalidJobDefinitionError if the name or the policy is invalid.
- */
-export function Job(
-  name: string,
-  policy: JobPolicy & { readonly chunk: ChunkOptions<never>; readonly transactional?: undefined },
-): ChunkDecorator<never, unknown>;
-/**
  * Makes a provider method the handler of a job.
  *
  * The method receives the payload, as parsed by the schema of the definition, and a {@link JobContext}. The return
@@ -90,13 +79,19 @@ export function Job<In, Out, Result, T extends Transactional | undefined = undef
  * the same process enqueues and runs. Enqueue the job with `scheduler.enqueueNamed(name, payload)`.
  *
  * @param name - The name of the job. The name must be unique among all job definitions that use the database.
- * @param policy - The options of `defineJob`, and `transactional`.
+ * @param policy - The options of `defineJob`, and `transactional` or `chunk`.
  * @throws InvalidJobDefinitionError if the name or the policy is invalid.
  */
-export function Job<T extends Transactional | undefined = undefined>(
+export function Job<
+  T extends Transactional | undefined = undefined,
+  Chunk extends ChunkOptions<never> | undefined = undefined,
+>(
   name: string,
-  policy?: JobPolicy & JobOptions<T>,
-): JobDecorator<never, unknown, OfferedContext<T, never>>;
+  policy?: JobPolicy & JobOptions<T> & { readonly chunk?: Chunk },
+): [Chunk] extends [undefined]
+  ? JobDecorator<never, unknown, OfferedContext<T, never>>
+  : ChunkDecorator<never, unknown>;
+// Keep at most three overloads. With more, the compiler explains a wrong option only in terms of the last overload.
 export function Job(
   definitionOrName: JobDefinition | string,
   options?: object,
