@@ -218,14 +218,14 @@ describe('the dashboard in a browser', () => {
 
     // The page must use the UTC offset of the typed date, which differs between summer and winter.
     await go('jobs?tag=zone&createdFrom=2026-01-15');
-    await sees(/^2 jobs$/);
+    await sees(/^At least 2 jobs$/);
     expect(await page.getByLabel('Created since').inputValue()).toBe('2026-01-15T00:00-05:00');
     await page.getByLabel('Created since').fill('2026-02-30');
     await page.keyboard.press('Enter');
     await sees('2026-02-30', page.getByRole('alert'));
     await page.getByLabel('Created since').fill(' 2026-07-01 14:00 ');
     await page.keyboard.press('Enter');
-    await sees(/^1 job$/);
+    await sees(/^At least 1 job$/);
     expect(decodeURIComponent(page.url())).toContain('createdFrom=2026-07-01T14:00-04:00');
 
     await confirm(
@@ -339,8 +339,9 @@ describe('the dashboard in a browser', () => {
 
   it('offers the fix of a finding and of a waiting job as a button instead of a command', async () => {
     const lane = `-it's \`odd\` ${HOSTILE}`;
-    await shop.buckets.pauseLane(lane);
     await signIn();
+    // An action through the API also clears the cached findings.
+    await page.request.post(`${shop.url}/api/actions`, { data: { kind: 'pause_lane', lane } });
     await go('');
     const finding = await reveal('lane_paused', 'odd');
     expect(await page.locator('main').textContent()).not.toContain('npx');

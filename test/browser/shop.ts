@@ -149,7 +149,6 @@ export async function openShop() {
     url: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/outer/api/jobs`,
     database,
     scheduler,
-    buckets: app.get(RatchetBuckets),
     jobs,
     node,
     handlers: app.get(ShopJobs),

@@ -116,11 +116,12 @@ describe('a dashboard on its own server', () => {
       },
     });
     const { id } = await strict.get(JobScheduler).enqueue(Send, { to: 'annabel' });
-    const { url, close } = await serveDashboard(strict);
+    const own = await serveDashboard(strict);
+    const { url } = own;
     const [list, page] = await Promise.all([
       ask(`${url}api/jobs?id=${id}`),
       ask(`${url}api/job?id=${id}`),
-    ]).finally(close);
+    ]).finally(() => own.close());
     expect(list.json).toMatchObject({ jobs: [{ payloadPreview: '"[private payload]"' }] });
     expect(page.json).toMatchObject({ job: { context: '[private metadata]' } });
     expect(list.text + page.text).not.toContain('annabel');

@@ -118,7 +118,6 @@ export class MemoryStatistics extends StatisticsStore implements TallyStore {
   override payloads(ids: readonly string[], maxBytes: number): Promise<readonly ListedPayload[]> {
     return this.session.run((now) =>
       [...matchingJobs(this.session.data.jobs, { ids }, now)].flatMap(({ id, job }): ListedPayload[] => {
-        if (job.payload === undefined) return [];
         if (Buffer.byteLength(job.payload) > maxBytes) return [{ id, isTooLarge: true }];
         return [{ id, payload: JSON.parse(job.payload) }];
       }),
