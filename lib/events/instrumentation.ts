@@ -15,6 +15,8 @@ export interface MeasuredJob {
  */
 export interface JobMeter {
   enqueued(job: MeasuredJob): void;
+  /** Counts a debounced call that was merged into a waiting job. */
+  debounced?(job: MeasuredJob): void;
   started(job: MeasuredJob & { readonly priority: number }, waitedMs: number): void;
   /**
    * Counts an execution that had started and whose outcome is committed. `tookMs` is undefined if the job was released

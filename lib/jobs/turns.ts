@@ -28,6 +28,12 @@ export interface JobTurns {
   readonly turns: readonly Turn[];
   /** Whether the job must start in enqueue order. Only the job's first limit, `turns[0]`, enforces that order. */
   readonly order: LimitOrder;
+  /**
+   * Set if a debounced job gets its permits only at its first claim, because the enqueue had no definition. The store
+   * then postpones the job by this time, unless the job has run before. Otherwise the job would overtake the waiting job
+   * of its key, and the older payload would run last.
+   */
+  readonly delayMs?: number;
 }
 
 /**
@@ -106,14 +112,19 @@ export function turnsOf(
  */
 export async function turnsOfStored(
   definition: JobDefinition,
-  { payload, version, limitKey }: { payload: unknown; version: number; limitKey?: string | undefined },
+  job: {
+    payload: unknown;
+    version: number;
+    limitKey?: string | undefined;
+    turns?: readonly Turn[] | undefined;
+  },
 ): Promise<JobTurns | undefined> {
-  const needsPayload = needsPayloadForTurns(definition, limitKey);
-  return turnsOf(
-    definition,
-    needsPayload ? await decodePayload(definition, payload, version) : undefined,
-    limitKey,
-  );
+  const { debounce } = definition;
+  const needsPayload = needsPayloadForTurns(definition, job.limitKey);
+  const payload = needsPayload ? await decodePayload(definition, job.payload, job.version) : undefined;
+  const turns = turnsOf(definition, payload, job.limitKey);
+  const wasDebounced = job.turns?.[0]?.limit.endsWith(DEBOUNCE_SUFFIX);
+  return turns && debounce && !wasDebounced ? { ...turns, delayMs: debounce.periodMs } : turns;
 }
 
 /**

@@ -102,6 +102,10 @@ export class EngineMeter implements JobMeter {
     this.#job(job).enqueued.value += 1;
   }
 
+  debounced(job: MeasuredJob): void {
+    this.instruments.debounced.of(...this.#job(job).labels).value += 1;
+  }
+
   started(job: MeasuredJob & { readonly priority: PriorityRank }, waitedMs: number): void {
     const lane = this.#lane(job.lane);
     this.#named(lane, job.name).started.value += 1;

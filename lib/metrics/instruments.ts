@@ -20,6 +20,11 @@ export function makeInstruments() {
       labels: JOB_LABELS,
       messaging: { name: 'messaging.client.sent.messages', operation: 'send' },
     }),
+    debounced: new Counter({
+      name: 'ratchet.jobs.debounced',
+      help: 'Number of debounced calls of this process that were merged into a waiting job.',
+      labels: JOB_LABELS,
+    }),
     unsaved: new Counter({
       name: 'ratchet.jobs.unsaved',
       help: 'Number of buffered jobs that were lost because they could not be saved.',

@@ -167,6 +167,7 @@ export {
   type DeadLetterSummary,
   type JobCount,
   type LaneTally,
+  type ListedPayload,
   type SearchedJobs,
   type SeriesPoint,
   type SeriesRequest,

@@ -142,6 +142,15 @@ describe.each([new ListKit(), new StoreKit()])('debounce with $name', (kit) => {
     expect((await runAfter('11m')).sort()).toEqual(['a0', 'b0']);
   });
 
+  it('does not let a job that was enqueued without its definition overtake the waiting job of its key', async () => {
+    const { scheduler, call, runAfter } = await boot();
+    await call('a', 1);
+    await runAfter('1m');
+    await scheduler.enqueue(defineJob<Work>('index'), { key: 'a', no: 2 });
+    expect(await runAfter('1m')).toEqual([]);
+    expect(await runAfter('10m')).toEqual(['a1', 'a2']);
+  });
+
   it('merges child jobs', async () => {
     const { stage, tester, scheduler, runAfter } = await boot();
     await scheduler.enqueue(Parent, { key: 'p', no: 0 });

@@ -408,6 +408,7 @@ export function emitEnqueued(
   // others. `allOrNothing` corrects those results.
   allOrNothing(inserted).forEach((answer, index) => {
     const job = jobs[index];
+    if (job && 'mergedDueInMs' in answer) events.meter?.debounced?.(job);
     if (!job || answer.outcome !== 'created') return;
     events.meter?.enqueued(job);
     if (!hasListeners) return;

@@ -34,7 +34,9 @@ export function afterOutcome(
   if (limits) {
     // The handler was never called, so subtract the execution that the claim had counted.
     const executions = before.executions - (before.begunAt ? 1 : 0);
-    return { state: { ...released(before), claimSeq: before.claimSeq + 1, executions, limits } };
+    const delayMs = executions === 0 ? (limits.delayMs ?? 0) : 0;
+    const scheduledAt = new Date(before.scheduledAt.getTime() + delayMs);
+    return { state: { ...released(before), claimSeq: before.claimSeq + 1, executions, scheduledAt, limits } };
   }
   const begunAt = ranMs === undefined ? undefined : new Date(now.getTime() - ranMs);
   const job = started({ ...before, progress }, begunAt);

@@ -14,6 +14,7 @@ import { describeChanges, describeKeptPermits, describeListing } from './store/l
 import { describeBreakers } from './store/limits/breakers.js';
 import { describeInternalLimits } from './store/limits/internal-limits.js';
 import { describeKeyNumbers } from './store/limits/key-numbers.js';
+import { describeDebounce } from './store/limits/debounce.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
 import { describeCases } from './store/scene.js';
@@ -88,6 +89,7 @@ export function describeStoreContract(
     describeCases(suite, 'limits: numbers of one key', ['limits'], describeKeyNumbers);
     describeCases(suite, 'limits: breakers', ['limits'], describeBreakers);
     describeCases(suite, 'limits: kept permits', ['limits'], describeKeptPermits);
+    describeCases(suite, 'limits: debounce', ['limits'], describeDebounce);
     describeCases(suite, 'limits: listing', ['limits'], describeListing);
     describeCases(suite, 'features', ['limits', 'activateFeatures'], describeFeatures);
     describeCases(suite, 'statistics', ['statistics'], describeStatistics);

@@ -334,7 +334,7 @@ export function exchangeParameters(
     keepMs: () => sparseArray(sent, ({ keepPermitsMs }) => keepPermitsMs),
     outages: () => sparseArray(sent, ({ outage }) => outage),
     turns: () =>
-      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${turnFields(limits, limits)}}` : [])).join()}}`,
+      `{${sent.flatMap(({ id, limits }) => (limits ? `"${id}":{${turnFields(limits, limits)},"delay_ms":${limits.delayMs ?? 0}}` : [])).join()}}`,
     only: () => request.only,
     want: () => want + wantAhead,
     free: () => ahead?.beginNow ?? want,

@@ -170,8 +170,9 @@ function sentToWait(schema: string): string {
   update ${schema}.job j
      set status = case when j.pause_requested then ${STATUS.paused} else ${STATUS.waiting} end, pause_requested = false, bucket = null, begun_at = null,
          claim_seq = j.claim_seq + 1, executions = j.executions - (j.begun_at is not null)::int,
-         line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns
-    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${TURN_COLUMNS_TYPED})
+         line = t.line, line_order = t.line_order, turns = t.turns, rate_turns = t.rate_turns,
+         scheduled_at = j.scheduled_at + case when j.executions = (j.begun_at is not null)::int then t.delay_ms else 0 end * interval '1 millisecond'
+    from locked l cross join lateral jsonb_to_record(@turns::jsonb -> l.id::text) as t (${TURN_COLUMNS_TYPED}, delay_ms float8)
    where j.id = any (array[l.id]) and l.kind = ${TO_WAIT}
 ),
 `;

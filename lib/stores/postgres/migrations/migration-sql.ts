@@ -83,6 +83,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'generation.lost_commits_at': 15,
   'insert_job()': 16,
   '_enqueue_job()': 17,
+  'feature.activated_at': 18,
 };
 
 /** The sequences and functions that the migrations create, and that remain when the tables are dropped. */
@@ -109,6 +110,12 @@ const FUNCTIONS = [
   'has_features(text[], text[])',
   'key_numbers(text)',
   'merge_job(jsonb, float8)',
+  'check_node_features()',
+  'reserve_failure_job()',
+  'keep_due_time_in_range()',
+  'skip_waiting_out_of_range()',
+  'drop_occurrence_after_end()',
+  'complete_occurrence_job()',
 ];
 
 /**
