@@ -114,13 +114,13 @@ export class JobCompleter {
     const turns = turnsOf(definition, payload, job.limitKey);
     const limits = inactive.length > 0 ? reserveFor(inactive, turns) : turns;
 
-    return Object.assign(
-      job,
-      { tags },
-      limits && { limits },
-      extras !== undefined && { metadata: withExtras(job.metadata, extras) },
-      debounce && { debounce, delayMs: debounce.periodMs },
-    );
+    const added: Partial<NewJob> = {
+      tags,
+      ...(limits && { limits }),
+      ...(extras !== undefined && { metadata: withExtras(job.metadata, extras) }),
+      ...(debounce && { debounce, delayMs: debounce.periodMs }),
+    };
+    return Object.assign(job, added);
   }
 }
 

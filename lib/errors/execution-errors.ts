@@ -48,7 +48,7 @@ export class JobExpiredError extends RatchetError {
   /** @param lastError - The first line of the error of the job's last attempt, if there was one. */
   constructor(jobName: string, expiresIn: string, lastError: string | undefined) {
     super(
-      `JOB_EXPIRED: Job ${showValue(jobName)} was not started, because it was first due more than ${expiresIn} ago. ` +
+      `JOB_EXPIRED: Job ${showValue(jobName)} has expired, because it was first due more than ${expiresIn} ago. ` +
         'To run the job anyway, redrive it. To give such jobs more time, raise expiresIn.',
       lastError === undefined ? undefined : { cause: lastError },
     );

@@ -39,9 +39,15 @@ export class InvalidLimitKeyError extends RatchetError {
     problem: string,
     options?: { cause?: unknown },
   ) {
+    const [subject, fix] =
+      limit === `${jobName}#debounce`
+        ? ['The function debounce.key', 'Fix the payload or the function.']
+        : [
+            `The key function of the limit ${showValue(limit)}`,
+            'Fix the payload or the function, or enqueue the job with a limitKey.',
+          ];
     super(
-      `INVALID_LIMIT_KEY: Job ${showValue(jobName)}: The key function of the limit ${showValue(limit)} ` +
-        `${withFullStop(problem)} Fix the payload or the function, or enqueue the job with a limitKey.`,
+      `INVALID_LIMIT_KEY: Job ${showValue(jobName)}: ${subject} ${withFullStop(problem)} ${fix}`,
       options,
     );
   }

@@ -72,7 +72,8 @@ export abstract class ChunkContext {
  */
 type ChunkResults<Result> = unknown extends Result
   ? unknown
-  : [Result] extends [void]
+  : // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- a definition can declare the result void
+    [Result] extends [void]
     ? unknown
     : readonly (Result | undefined)[];
 

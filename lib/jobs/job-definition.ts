@@ -459,7 +459,7 @@ export abstract class TransactionalJobContext<out P = unknown> extends JobContex
 }
 
 // This interface adds the field `transaction`, because a class cannot make a field optional on a condition.
-// eslint-disable-next-line @typescript-eslint/no-unsafe-declaration-merging, @typescript-eslint/no-empty-object-type, @typescript-eslint/no-unused-vars
+// eslint-disable-next-line @typescript-eslint/no-empty-object-type, @typescript-eslint/no-unused-vars
 export interface TransactionalJobContext<out P = unknown> extends TransactionField {}
 
 /**

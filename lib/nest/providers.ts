@@ -248,7 +248,7 @@ function enqueueProviders(): Provider[] {
           idempotencyExpiryMs,
           handlers,
           refusesLimits: !acceptsLimits(store),
-          captureContext: engine.context?.capture,
+          captureContext: engine.context?.capture.bind(engine.context),
           features: features ?? undefined,
         }),
     ),

@@ -47,7 +47,7 @@ export interface RanJob<Payload = unknown, Result = unknown> {
    * - `retried`: The handler failed, and the job will run again.
    * - `failed`: The job failed permanently, and is in the dead letter.
    * - `snoozed`: The handler asked to run again later.
-   * - `canceled`: The job was canceled while it was running.
+   * - `canceled`: The job was canceled while it was running, from outside or by `ctx.cancel`.
    * - `released`: The application was closed or the tester was cleared while the job was running.
    * - `lost`: The job was no longer claimed when the handler ended, so the outcome was discarded.
    * - `waited`: The handler stopped at a wait, or to retry a step later.

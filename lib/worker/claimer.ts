@@ -307,7 +307,8 @@ export class Claimer extends Loop {
       bucket.accept(jobs.filter((job) => !alone.has(job)));
       isDry = alone.size > 0 || jobs.length === 0;
     };
-    let isDry = true;
+    // The assertion keeps TypeScript from assuming that `accept` never changes the value.
+    let isDry = true as boolean;
     bucket.beginRequest(1, false);
     const answer = fill.needsPermits
       ? await this.#admit(bucket, asked, accept)

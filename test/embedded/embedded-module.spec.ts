@@ -54,9 +54,10 @@ describe("database: 'embedded'", () => {
     release();
     await closed;
     const late = new pg.Client({ host: '127.0.0.1', port, user: 'postgres', password: 'ratchet' });
-    // Closing the app has a time limit, so on a slow disk the server may still be shutting down (57P03).
+    // Closing the app has a time limit, so on a slow disk the server may still be shutting down (57P03), or exit
+    // just while the client connects (ECONNRESET).
     await expect(late.connect()).rejects.toMatchObject({
-      code: expect.stringMatching(/^(ECONNREFUSED|57P03)$/),
+      code: expect.stringMatching(/^(ECONNREFUSED|ECONNRESET|57P03)$/),
     });
 
     const again = await boot();

@@ -258,7 +258,8 @@ describe('OpenTelemetry metrics', () => {
     const points = async (name: string): Promise<DataPoint<unknown>[]> =>
       (await collect()).find(({ descriptor }) => descriptor.name === name)!.dataPoints;
     const app = await workedApp(apps, { openTelemetry: { traces: false } });
-    expect(await collect()).toHaveLength((await scrape(app)).match(/^# TYPE/gm)!.length);
+    // OpenTelemetry leaves out a metric that has no series, such as that of circuit breakers in this app.
+    expect(await collect()).toHaveLength((await scrape(app)).match(/^# TYPE.*\n(?=[a-z])/gm)!.length);
     const attributes = {
       'messaging.system': 'ratchet',
       'messaging.operation.name': 'process',

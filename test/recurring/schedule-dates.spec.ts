@@ -152,7 +152,7 @@ describe.each([new ListKit(), new DatabaseKit()])('schedules in $name', (kit) =>
     expect(runs).toMatchObject([{ tags: ['tenant:own', 'given'], context: undefined }]);
   });
 
-  it("jobs carry the context of the last create or update, and never an operator's", async () => {
+  it("jobs carry the context of the call that last set the job or payload, and never an operator's", async () => {
     const at = await clock();
     const schedule = { id: 'a', every: '1h', job: Ping, overlap: 'queue', ifExists: 'replace' } as const;
     const upsert = (id: number) => request.run({ tenant: 'acme', id }, () => recurring.create(schedule));
@@ -163,12 +163,13 @@ describe.each([new ListKit(), new DatabaseKit()])('schedules in $name', (kit) =>
     await request.run({ user: 'operator' }, async () => {
       await recurring.pause('a');
       await recurring.resume('a');
+      await recurring.update('a', { name: 'renamed by an operator' });
       await recurring.trigger('a');
       expect((await recurring.trigger('a')).outcome).toBe('waiting');
     });
     await recurring.update('a', { name: 'changed outside a request' });
     await world.tester.drain({ within: '45m' });
-    await request.run({ tenant: 'globex' }, () => recurring.update('a', {}));
+    await request.run({ tenant: 'globex' }, () => recurring.update('a', { job: Ping }));
     await world.tester.drain({ within: '1h' });
     const acme = { tenant: 'acme', id: 1 };
     expect(runs.map((run) => run.context)).toEqual([acme, acme, acme, { tenant: 'globex' }]);

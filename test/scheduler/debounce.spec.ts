@@ -170,7 +170,7 @@ describe.each([new ListKit(), new StoreKit()])('debounce with $name', (kit) => {
         /combined with debounce/,
       );
     await expect(scheduler.enqueueBatch(Index, [payload])).rejects.toThrow(/cannot be debounced/);
-    await expect(scheduler.enqueue(Index, {} as Work)).rejects.toMatchObject({ code: 'INVALID_LIMIT_KEY' });
+    await expect(scheduler.enqueue(Index, {} as Work)).rejects.toThrow(/debounce\.key must return/);
     expect(await scheduler.count({})).toBe(0);
   });
 });

@@ -120,8 +120,8 @@ export class RecurringScheduler {
 
   /**
    * Changes the settings in `patch` and keeps all others. If the timing changes, the schedule is next due at the first
-   * new time from now. Otherwise its next due time stays the same. If this call has a context (module option
-   * `context`), later jobs get that context. Otherwise they keep the schedule's context.
+   * new time from now. Otherwise its next due time stays the same. If this call changes the job or the payload and
+   * has a context (module option `context`), later jobs get that context. Otherwise they keep the schedule's context.
    *
    * @throws RecurringScheduleNotFoundError
    * @throws AnnotatedScheduleError if the schedule was declared with `@Recurring`.

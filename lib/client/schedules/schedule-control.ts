@@ -167,7 +167,7 @@ export class ScheduleControl {
     throw new ScheduleContendedError('create', id, MAX_TRIES);
   }
 
-  /** @param context - The caller's context. If it is undefined, the schedule keeps its context. */
+  /** @param context - The caller's context. It replaces the schedule's context if the job or payload changes. */
   async update(id: string, patch: ReadPatch, context: unknown): Promise<ScheduleSnapshot> {
     this.#parts.events.emit('schedule_used', { scheduleId: id });
     for (let tries = 0; tries < MAX_TRIES; tries += 1) {
@@ -318,7 +318,8 @@ export class ScheduleControl {
       text === undefined
         ? combineTags(given, inheritedTags ?? [])
         : await maker.tagsOf(checkedBy, text, given);
-    const context = captured ?? storedContext;
+    // A change of the timing keeps the context, because it often comes from an operator who is not the tenant.
+    const context = payload ? (captured ?? storedContext) : (storedContext ?? captured);
     return { ...spec, template: withAdditions(spec.template, { ...tags, context, definition }) };
   }
 

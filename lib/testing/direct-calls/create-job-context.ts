@@ -16,6 +16,7 @@ import { jobStorage } from '../../jobs/current-job.js';
 import type { JobHandle } from '../../jobs/enqueue-options.js';
 import { JobContext, type JobDefinition } from '../../jobs/job-definition.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
+import { combineTags, derivedTags } from '../../jobs/job-tags.js';
 import { runLazy } from '../../jobs/lazy-values.js';
 import type { JobLimit, LimitDefinition } from '../../jobs/limits.js';
 import { encodeProgress } from '../../jobs/payload-codec.js';
@@ -216,7 +217,9 @@ class DirectContext extends JobContext implements TestJobContext {
     this.claimSeq = options.claimSeq ?? String(this.execution);
     this.lane = options.lane ?? definition?.lane ?? 'default';
     this.priority = options.priority ?? definition?.priority ?? 'normal';
-    this.tags = options.tags ?? [];
+    const derived =
+      options.payload === undefined ? [] : derivedTags(this.name, definition?.tags, options.payload);
+    this.tags = combineTags(options.tags ?? [], derived).tags;
     this.metadata = options.metadata;
     this.businessKey = options.businessKey;
     this.idempotencyKey = options.idempotencyKey;

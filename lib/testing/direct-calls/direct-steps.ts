@@ -142,7 +142,7 @@ export class DirectSteps {
     const counts = { total: 0, succeeded: 0, failed: 0, canceled: 0 };
     const items: BatchItem[] = [];
     for await (const payload of payloads as AsyncIterable<unknown>) {
-      const { id } = await this.context.enqueue(definition, payload as never, shared);
+      const { id } = await this.context.enqueue(definition, payload, shared);
       const index = counts.total++;
       const isStopped = failsFast && counts.failed > allowed;
       const end = isStopped ? CANCELED : await endOf(() => stub(afterJson(payload), index));

@@ -6,7 +6,7 @@
  */
 import { setMaxListeners } from 'node:events';
 import { isDeepStrictEqual } from 'node:util';
-import { Logger, type LoggerService } from '@nestjs/common';
+import type { LoggerService } from '@nestjs/common';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import type { ChunkContext } from '../../jobs/chunks.js';
 import { JobContext } from '../../jobs/job-definition.js';
@@ -16,6 +16,7 @@ import type { Recurrence } from '../../jobs/recurrence.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
 import { Cleanups } from '../execution/cleanups.js';
 import { guardListeners } from '../execution/guarded-signal.js';
+import { JobLogger } from '../execution/job-logger.js';
 import { ExecutionLog } from '../execution/outcome.js';
 import { readCleanup } from '../steps/step-arguments.js';
 import { NeedsChunkItemError } from './errors.js';
@@ -94,7 +95,7 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
   }
 
   override get logger(): LoggerService {
-    return (this.#logger ??= new Logger(`RatchetJob ${this.name} ${this.jobId} chunk=${this.#jobs.length}`));
+    return (this.#logger ??= new JobLogger(this, `chunk=${this.#jobs.length}`, undefined));
   }
 
   override defer(cleanup: () => unknown): void {

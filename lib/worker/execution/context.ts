@@ -235,7 +235,7 @@ export class ExecutionContext
   }
 
   override get logger(): LoggerService {
-    return (this.#logger ??= new JobLogger(this, this.#parts.nodeId, this.#keptLog, (write) => {
+    return (this.#logger ??= new JobLogger(this, `node=${this.#parts.nodeId}`, this.#keptLog, (write) => {
       const { steps } = this.#owner;
       if (steps && !this.currentStep()) steps.log(write);
       else write();

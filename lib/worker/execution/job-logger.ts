@@ -18,16 +18,17 @@ export class JobLogger extends Logger {
   readonly #keptLog: KeptLog | undefined;
   readonly #unlessRepeated: (write: () => void) => void;
 
-  /** @param unlessRepeated - calls `write`, except when a replay repeats a line that was already logged. */
+  /**
+   * @param scope - Names the node or the chunk in the logger's context, such as `node=web-1`.
+   * @param unlessRepeated - calls `write`, except when a replay repeats a line that was already logged.
+   */
   constructor(
     { name, jobId, execution, traceId }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId'>,
-    node: string,
+    scope: string,
     kept: KeptLog | undefined,
     unlessRepeated = (write: () => void): void => write(),
   ) {
-    super(
-      `RatchetJob ${name} ${jobId} execution=${execution} node=${node}${traceId ? ` trace=${traceId}` : ''}`,
-    );
+    super(`RatchetJob ${name} ${jobId} execution=${execution} ${scope}${traceId ? ` trace=${traceId}` : ''}`);
     this.#job = { id: jobId, name, executions: execution };
     this.#traceId = traceId;
     this.#keptLog = kept;

@@ -11,7 +11,7 @@ import { limitOf } from './0014-permit-rules.js';
 
 export const BREAKER_TABLE = `
 -- One row for each circuit breaker that has had a failure. "turn" is a limit's name, a tab, and the breaker's key.
-create table $schema$.limit_breaker (
+create table if not exists $schema$.limit_breaker (
   turn text collate "C" primary key,
   -- The times of the recent failures, while the breaker is closed.
   failures timestamptz[] not null default '{}',
@@ -24,8 +24,8 @@ create table $schema$.limit_breaker (
   trial_ended_at timestamptz,
   keep_until timestamptz not null
 ) with (fillfactor = 70);
-create index limit_breaker_open on $schema$.limit_breaker (turn) where is_open;
-create index limit_breaker_trial on $schema$.limit_breaker (turn) where trial_job is not null;
+create index if not exists limit_breaker_open on $schema$.limit_breaker (turn) where is_open;
+create index if not exists limit_breaker_trial on $schema$.limit_breaker (turn) where trial_job is not null;
 `;
 
 /** SQL for the `turn` of the breaker that applies to a job's permit. Null if `scope` is null. */

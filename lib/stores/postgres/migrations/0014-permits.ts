@@ -38,7 +38,6 @@ create table $schema$.contender (
   job_versions integer[] not null,
   declared jsonb not null,
   declared_names text[] not null,
-  features text[],
   aging_ms float8 not null,
   -- The number of free slots that the bucket had after its last admission.
   slots integer not null,
@@ -48,28 +47,37 @@ create table $schema$.contender (
   reserved_until timestamptz
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0);
 
+${carryGrants(['kept_permit', 'contender'])}
+`;
+
+/**
+ * The tables and functions that `admit` needs. This SQL can run twice, and migration 18 repeats it, because a build
+ * between two releases may have applied migration 14 without it.
+ */
+export const ADMISSION_PARTS = `
 -- The numbers that were set for one key of a limit. Each takes precedence over the same number of the whole limit.
-create table $schema$.limit_key (
+create table if not exists $schema$.limit_key (
   turn text collate "C" primary key,
   concurrency integer check (concurrency > 0),
   rate_max integer check (rate_max > 0),
   rate_ms float8 check (rate_ms > 0),
   constraint limit_key_whole_rate check ((rate_max is null) = (rate_ms is null))
 );
-create index limit_key_rate on $schema$.limit_key (turn) where rate_max is not null;
+create index if not exists limit_key_rate on $schema$.limit_key (turn) where rate_max is not null;
 ${BREAKER_TABLE}
-${carryGrants(['kept_permit', 'contender', 'limit_key', 'limit_breaker'])}
+${carryGrants(['limit_key', 'limit_breaker'])}
 
 -- True once a key of the limit has had its own numbers. Admissions read "limit_key" only for such limits.
-alter table $schema$.limit_rule add column has_key_numbers boolean not null default false;
+alter table $schema$.limit_rule add column if not exists has_key_numbers boolean not null default false;
 
 -- The features that the node knows. Null for a node of an older release.
-alter table $schema$.node add column features text[];
-`;
+alter table $schema$.node add column if not exists features text[];
+alter table $schema$.contender add column if not exists features text[];
+${ADMISSION}`;
 
 export const permits: Migration = {
   version: 14,
   name: 'permits',
   oldestNode: 3,
-  sql: `${TABLES}${ADMISSION}`,
+  sql: `${TABLES}${ADMISSION_PARTS}`,
 };

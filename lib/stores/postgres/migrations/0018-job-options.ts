@@ -1,4 +1,6 @@
 /** Assembles migration 18 from its parts. Each part is one topic, and explains its own tables and functions. */
+import { ADMISSION_PARTS } from './0014-permits.js';
+import { NEXT_ADMISSION } from './0016-next-admission.js';
 import { DEBOUNCE } from './0018-debounce.js';
 import { DISCARD } from './0018-discard.js';
 import { EXECUTIONS } from './0018-executions.js';
@@ -11,5 +13,14 @@ export const jobOptions: Migration = {
   version: 18,
   name: 'job options',
   oldestNode: 3,
-  sql: [FEATURES, KEY_LIMITS, SCHEDULE_DATES, EXECUTIONS, DEBOUNCE, DISCARD].join(''),
+  sql: [
+    ADMISSION_PARTS,
+    NEXT_ADMISSION,
+    FEATURES,
+    KEY_LIMITS,
+    SCHEDULE_DATES,
+    EXECUTIONS,
+    DEBOUNCE,
+    DISCARD,
+  ].join(''),
 };
