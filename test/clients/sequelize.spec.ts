@@ -135,7 +135,9 @@ it('a Sequelize of another dialect is rejected', async () => {
 it('with CLS, an enqueue joins the current transaction or savepoint, and stands alone in an afterCommit hook', async () => {
   await expect(db.transaction(() => later('undone').then(undo))).rejects.toThrow('undone');
   await db.transaction(async (transaction) => {
-    transaction.afterCommit(async () => void (await later('after the commit')));
+    transaction.afterCommit(async () => {
+      await later('after the commit');
+    });
     await expect(db.transaction({ transaction }, () => later('savepoint').then(undo))).rejects.toThrow();
     await later('kept');
   });
@@ -173,7 +175,9 @@ it('a step whose afterCommit hook fails stays committed and does not run again',
     ctx.step<number, Transaction>(
       'write',
       async ({ transaction }) => {
-        transaction.afterCommit(async () => void (await db.query('select 1 / 0')));
+        transaction.afterCommit(async () => {
+          await db.query('select 1 / 0');
+        });
         await note('once', transaction);
         return (calls += 1);
       },

@@ -67,7 +67,7 @@ describe.each([new ListKit(), new StoreKit()])('a circuit breaker with $name', (
     const handles = await enqueue(Call, 'a', 6);
     expect([await drain(down), await state()]).toEqual(['a0 a1', 'open']);
     expect(warnings.join()).toContain('The circuit breaker of limit "api" has opened after 2 failures');
-    expect((await scheduler.explain(handles[5]!.id))?.sentence).toContain(
+    expect((await scheduler.explain(handles[5]!.id)).sentence).toContain(
       'circuit breaker of limit "api" is open',
     );
 

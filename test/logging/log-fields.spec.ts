@@ -10,7 +10,7 @@ const write = (line: unknown): boolean => lines.push(String(line)) > 0;
 const parsed = () => lines.map((line): unknown => JSON.parse(line));
 
 function logEverything(): void {
-  const logger = new JobLogger({ name: 'mail.send', jobId: 'id-1', execution: 2 }, 'node', undefined);
+  const logger = new JobLogger({ name: 'mail.send', jobId: 'id-1', execution: 2 }, 'node=node', undefined);
   logger.log('sent');
   logger.log({ to: 'ada' });
   logger.error('refused', 'Error: refused\n    at send (mail.js:1:1)');

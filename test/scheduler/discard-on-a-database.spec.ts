@@ -28,7 +28,7 @@ class Failures {
 
 async function personal({ fails }: { fails?: boolean }, ctx: JobContext): Promise<string> {
   ctx.logger.log(MARK);
-  await ctx.progress(MARK);
+  ctx.progress(MARK);
   await ctx.step('load', () => MARK, { compensate: () => undefined });
   await ctx.waitForSignal('answer', Answered.for('key'));
   if (fails) throw new Error(MARK);

@@ -212,7 +212,7 @@ describe('the async context of a chunk', () => {
         run: (saved, _, next) => storage.run(saved as object, next),
       },
     });
-    for (const [no, tenant] of [...'aaab'].entries())
+    for (const [no, tenant] of ['a', 'a', 'a', 'b'].entries())
       await storage.run({ tenant, request: no }, () => scheduler.enqueue(Save, { no }));
     await storage.run({ tenant: 'caller' }, () => tester.drain());
     expect(seen).toEqual([

@@ -183,7 +183,7 @@ describe('the option mockTransaction', () => {
     };
     await boot({ mockTransaction }, Jobs);
     steps = async (ctx) => {
-      await ctx.step<void, string[]>(
+      await ctx.step<unknown, string[]>(
         'reserve',
         async ({ transaction, attempt }) => {
           transaction.push(`reserve ${attempt}`);

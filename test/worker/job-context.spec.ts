@@ -34,7 +34,7 @@ const context: JobContextHooks = {
 };
 const fail = (message = 'broken') => Promise.reject(new Error(message));
 
-async function runForAcme(handler: FlowHandler, run = context.run) {
+async function runForAcme(handler: FlowHandler, run = context.run.bind(context)) {
   const errors: [string, string, FailedAttempt][] = [];
   const onError = (error: Error, _: JobContext, attempt: FailedAttempt) => {
     errors.push([error.message, tenant(), attempt]);
@@ -72,7 +72,9 @@ describe('the option context', () => {
     class Jobs {
       @Job(Parent)
       async parent(_: unknown, ctx: JobContext) {
-        await ctx.step('one', async () => void (await ctx.enqueue(Child, 1)));
+        await ctx.step('one', async () => {
+          await ctx.enqueue(Child, 1);
+        });
         await ctx.all('more', Child, [2]);
         await fail();
       }

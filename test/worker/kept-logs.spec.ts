@@ -127,7 +127,7 @@ describe('LogKeeper', () => {
     keepIn(async () => {});
     const logger = new JobLogger(
       { name: 'work', jobId: 'a', execution: 1, traceId: 'abc' },
-      'one',
+      'node=one',
       open('a'),
     );
     logger.log('hello');

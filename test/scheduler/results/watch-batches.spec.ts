@@ -41,7 +41,7 @@ describe.each([new ListKit(), new StoreKit()])('watch during ctx.all, with $name
     const { states, counts } = await watched(async (ctx, { no }) => {
       if (no === 2) throw new UnrecoverableError('broken');
       if (ctx.name === 'row') return;
-      await ctx.progress('importing');
+      ctx.progress('importing');
       await ctx.all('first', Row, rows(3), { onFailure: 'continue' });
       await ctx.all('second', Row, rows(1));
     });
