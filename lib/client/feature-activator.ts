@@ -6,7 +6,8 @@
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
 import type { WaitingFeature } from '../events/ratchet-monitor.js';
-import { type Feature, FEATURE_LIMIT, type FeatureGate } from '../jobs/features.js';
+import type { Feature, FeatureGate } from '../jobs/features.js';
+import { FEATURE_LIMIT } from '../jobs/job-rules.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { rankOf } from '../jobs/priority.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';

@@ -3,6 +3,7 @@
  * its features. The client reserves jobs while an older node may still run. See "Rolling deploys" in
  * docs/architecture.md.
  */
+import { FEATURE_LIMIT } from './job-rules.js';
 import type { JobTurns, Turn } from './turns.js';
 
 /** Every node of this release registers with these features. The names are stored, so they must never change. */
@@ -19,12 +20,6 @@ export interface FeatureGate {
    */
   isActive(feature: Feature): boolean;
 }
-
-/**
- * A reserved job needs a permit of the limit with this name, whose key is a feature. The limit has no numbers, and only
- * nodes that know the feature get the permit. The name is also the lane of the wakeup that announces reserved jobs.
- */
-export const FEATURE_LIMIT = '#feature';
 
 /** Adds the permits that reserve a job for the nodes that know all of the features. These permits always come last. */
 export function reserveFor(features: readonly string[], limits: JobTurns | undefined): JobTurns {

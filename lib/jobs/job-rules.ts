@@ -27,6 +27,12 @@ export const JOB_LIMITS = Object.freeze({
 /** The hidden limit of a debounced definition has the name of the job, followed by this suffix. */
 export const DEBOUNCE_SUFFIX = '#debounce';
 
+/**
+ * A reserved job needs a permit of the limit with this name, whose key is a feature. The limit has no numbers, and only
+ * nodes that know the feature get the permit. The name is also the lane of the wakeup that announces reserved jobs.
+ */
+export const FEATURE_LIMIT = '#feature';
+
 /** The validation rules for the settings that definitions, enqueue options, schedules and filters share. */
 export const JOB_RULES = {
   lane: accept.text(JOB_LIMITS.laneLength),

@@ -13,8 +13,7 @@ import {
   textFault,
 } from '../support/input/reader.js';
 import { type Duration, DURATION_FORMS } from '../support/input/values.js';
-import { FEATURE_LIMIT } from './features.js';
-import { DEBOUNCE_SUFFIX, JOB_LIMITS } from './job-rules.js';
+import { FEATURE_LIMIT, DEBOUNCE_SUFFIX, JOB_LIMITS } from './job-rules.js';
 
 /**
  * Returns the key by which a limit groups its jobs, such as a customer id. The limit applies to each key separately.

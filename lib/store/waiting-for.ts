@@ -2,7 +2,7 @@
  * Computes the `waitingFor` field of a job: the limit, signal, timer or child jobs that it is waiting for. The
  * PostgreSQL store and the memory store read the data and pass it to this file, which does no I/O.
  */
-import { FEATURE_LIMIT } from '../jobs/features.js';
+import { FEATURE_LIMIT } from '../jobs/job-rules.js';
 import type { LimitOrder } from '../jobs/limits.js';
 import { holdKeyOf, type Turn } from '../jobs/turns.js';
 import type { StepWait, WaitingAtStep, WaitingForLimit } from './job-control.js';

@@ -7,7 +7,7 @@
  */
 import { setImmediate } from 'node:timers';
 import type { WakeupOrder } from '../cluster/wakeup-order.js';
-import { FEATURE_LIMIT } from '../jobs/features.js';
+import { FEATURE_LIMIT } from '../jobs/job-rules.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { Availability, Wakeup, WakeupHint } from '../store/cluster-coordinator.js';
 import type { JobQueue } from '../store/job-queue.js';

@@ -117,4 +117,46 @@ export const ACCEPTED_CHANGES = [
     now: '',
     reason: 'The same member is inherited from `PlainAttributes`.',
   },
+  {
+    declaration: 'Job',
+    was: '= undefined>(name: string, policy?: JobPolicy & JobOptions<T>): JobDecorator<never, unknown, OfferedContext<T, never>>',
+    now: '= undefined, Chunk extends ChunkOptions<never> | undefined = undefined>(name: string, policy?: JobPolicy & JobOptions<T> & { readonly chunk?: Chunk; }): [ Chunk ] extends [ undefined ] ? JobDecorator<never, unknown, OfferedContext<T, never>> : ChunkDecorator<never, unknown>',
+    reason: 'Without the option `chunk`, the result is the released decorator.',
+  },
+  {
+    declaration: 'Recurring',
+    was: 'RecurringDecorator<RecurringPayloadHandler<GivenPayload<P>>>',
+    now: 'RecurringDecorator<RecurringPayloadHandler<GivenPayload<P>> | ((items: ChunkItem<GivenPayload<P>>[], chunk: ChunkContext) => unknown)>',
+    reason: 'The decorator accepts the released handlers, and also handlers for chunks.',
+  },
+  {
+    declaration: 'RatchetLimits',
+    was: 'options?: { key?: string | number | undefined; limit?: number | undefined; }',
+    now: 'options?: LimitKeyOption & { limit?: number | undefined; }',
+    reason: '`LimitKeyOption` has the released field `key`.',
+  },
+  {
+    declaration: 'RatchetLimits',
+    was: 'duration: Duration, options?: { key?: string | number | undefined; }',
+    now: 'duration: Duration, options?: LimitKeyOption',
+    reason: '`LimitKeyOption` has the released field `key`.',
+  },
+  {
+    declaration: 'RatchetOptions',
+    was: '<Ambient = DefaultAmbient> = RatchetSettings<Ambient>',
+    now: '<Ambient = DefaultAmbient, Saved = unknown> = RatchetSettings<Ambient, Saved>',
+    reason: 'The new type parameter has a default, and types only the new option `context`.',
+  },
+  {
+    declaration: 'ReasonData',
+    was: 'canceled: End;',
+    now: 'canceled: End & { error?: string | undefined; };',
+    reason: 'The reason gains an optional field.',
+  },
+  {
+    declaration: 'ReasonData',
+    was: 'not_due: Delay;',
+    now: 'not_due: Delay & { debounceKey?: string; };',
+    reason: 'The reason gains an optional field.',
+  },
 ];

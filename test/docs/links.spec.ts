@@ -11,7 +11,8 @@ interface Link {
 }
 
 function linksOf(page: string): Link[] {
-  return [...readPage(page).matchAll(/\[([^\]]+)\]\((?!https?:)([^)#\s]*)(?:#([^)]*))?\)/g)].map(
+  const prose = readPage(page).replaceAll(/^```[\s\S]*?^```$/gm, '');
+  return [...prose.matchAll(/\[([^\]]+)\]\((?!https?:)([^)#\s]*)(?:#([^)]*))?\)/g)].map(
     ([, text = '', target = '', anchor = '']) => ({
       text,
       file: target === '' ? page : relative(ROOT, join(ROOT, dirname(page), target)),

@@ -49,7 +49,7 @@ describe('the recipe for tenants', () => {
       await app.init();
       const saveAs = async (tenant: string, fails: boolean): Promise<unknown> => {
         const enqueue = () => app.get(JobScheduler).enqueue(SaveNote, { fails });
-        return (await app.get(ClsService).runWith({ tenant }, enqueue)).result();
+        return (await app.get(ClsService).runWith({ tenant } as never, enqueue)).result();
       };
       await saveAs('acme', false);
       await expect(saveAs('globex', true)).rejects.toThrow('not this one');

@@ -386,7 +386,8 @@ export class ResultWaiter {
         ? store.watched(ids, everywhere, awaiters.marks)
         : store.ended(ids, everywhere));
       for (const job of reply.live ?? []) if (this.#isWatched(job.id)) this.#batches.note(job);
-      if (!this.#batches.isEmpty) await this.#batches.count(awaiters.marks.keys(), poll.isCatchUp === true);
+      if (awaiters.marks.size > 0 && !this.#batches.isEmpty)
+        await this.#batches.count(awaiters.marks.keys(), poll.isCatchUp === true);
       this.#failures = 0;
       this.#faults.worked(POLL_OPERATION);
       this.#applyReply(poll, reply, awaiters);

@@ -3,7 +3,7 @@
  * function from one state to the next. The memory store reads the state, calls a rule, and writes the result if the job
  * is still unchanged. PostgreSQL has the same rules in SQL, and `test/store/rules/` checks that the two agree.
  */
-import { FEATURE_LIMIT } from '../../jobs/features.js';
+import { FEATURE_LIMIT } from '../../jobs/job-rules.js';
 import type { JobStatus, TerminalJobStatus } from '../../jobs/job-status.js';
 import type { JobTurns } from '../../jobs/turns.js';
 import type { ExecutionView } from '../job-control.js';

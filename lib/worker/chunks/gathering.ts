@@ -9,6 +9,7 @@ import type { ChunkHandler, RegisteredHandler } from '../../jobs/handler-registr
 import { decodePayload, decodePayloadNow } from '../../jobs/payload-codec.js';
 import type { ClaimedJob } from '../../store/exchange.js';
 import { Alarm, type Clock, inTime, realTime } from '../../support/timing/clock.js';
+import { timeToExpiryMs } from '../execution/stored-extras.js';
 import { InvalidChunkKeyError } from './errors.js';
 
 /**
@@ -116,6 +117,7 @@ export class Gathering {
       this.#close(chunk);
       this.#markDue(chunk);
     } else if (handler.chunk.waitMs === 0) this.#markDue(chunk);
+    else this.#startBeforeExpiry(chunk, job, sinceMs);
     this.#makeRoom(handler);
     return chunk;
   }
@@ -176,11 +178,20 @@ export class Gathering {
     const alarm = new Alarm(this.clock, { background: true });
     this.#waiting.set(chunk, alarm);
     if (keyed) this.#chunksOf(handler).open.set(keyed.key, chunk);
-    alarm.set(handler.chunk.waitMs, () => {
-      this.#markDue(chunk);
-      this.onDue();
-    });
+    alarm.set(handler.chunk.waitMs, () => this.#endWait(chunk));
     return chunk;
+  }
+
+  /** Shortens the wait of a chunk to half of the time that a job has left, so that the job does not expire meanwhile. */
+  #startBeforeExpiry(chunk: Chunk, job: ClaimedJob, sinceMs: number): void {
+    const leftMs = timeToExpiryMs(job, chunk.handler) - (this.clock.monotonicMs() - sinceMs);
+    if (leftMs < Infinity)
+      this.#waiting.get(chunk)?.setIfSooner(Math.max(0, leftMs / 2), () => this.#endWait(chunk));
+  }
+
+  #endWait(chunk: Chunk): void {
+    this.#markDue(chunk);
+    this.onDue();
   }
 
   #roomOf(handler: HandlerWithChunk): number {

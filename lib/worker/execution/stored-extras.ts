@@ -2,7 +2,8 @@
  * Checks a job's expiry and stored context before its handler is called. `Execution` calls this only for a job that has
  * metadata, or whose definition has `expiresIn`. The age of a job is measured by the database's clock.
  */
-import { JobExpiredError } from '../../errors/execution-errors.js';
+import { RatchetError } from '../../errors/ratchet-error.js';
+import { showValue } from '../../errors/wording.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import type { ClaimedJob } from '../../store/exchange.js';
@@ -19,16 +20,39 @@ export function expiryOf(
   handler: RegisteredHandler,
   sinceClaimMs: number,
 ): Error | undefined {
-  // The job of a failure handler inherits the metadata of the failed job, but must run however late it is.
-  if (handler.failureOf) return undefined;
-  const expiresInMs = extrasOf(job.metadata)?.expiresInMs ?? handler.definition.expiresInMs;
-  if (expiresInMs === undefined) return undefined;
-  const { scheduledAt, firstDueAt = scheduledAt } = job;
-  const ageMs = scheduledAt.getTime() - firstDueAt.getTime() + job.waitedMs + sinceClaimMs;
-  if (ageMs <= expiresInMs) return undefined;
+  const expiresInMs = expiresInMsOf(job, handler);
+  if (ageAtClaimMs(job) + sinceClaimMs <= expiresInMs) return undefined;
   // After a redrive, the last error is from before the job's time began again.
   const lastError = job.firstDueAt && job.lastError?.split('\n', 1).join();
   return new JobExpiredError(job.name, roundedDuration(expiresInMs), lastError);
+}
+
+/** Returns how long after its claim the job expires. That is `Infinity` for a job that never expires. */
+export function timeToExpiryMs(job: ClaimedJob, handler: RegisteredHandler): number {
+  return expiresInMsOf(job, handler) - ageAtClaimMs(job);
+}
+
+function expiresInMsOf(job: ClaimedJob, { failureOf, definition }: RegisteredHandler): number {
+  // The job of a failure handler inherits the metadata of the failed job, but must run however late it is.
+  return failureOf ? Infinity : (extrasOf(job.metadata)?.expiresInMs ?? definition.expiresInMs ?? Infinity);
+}
+
+function ageAtClaimMs({ scheduledAt, firstDueAt = scheduledAt, waitedMs }: ClaimedJob): number {
+  return scheduledAt.getTime() - firstDueAt.getTime() + waitedMs;
+}
+
+/** The job was older than its `expiresIn` when an attempt was about to start. The job is not retried. */
+class JobExpiredError extends RatchetError {
+  override readonly code = 'JOB_EXPIRED';
+
+  /** @param lastError - The first line of the error of the job's last attempt, if there was one. */
+  constructor(jobName: string, expiresIn: string, lastError: string | undefined) {
+    super(
+      `JOB_EXPIRED: Job ${showValue(jobName)} has expired, because it was first due more than ${expiresIn} ago. ` +
+        'To run the job anyway, redrive it. To give such jobs more time, raise expiresIn.',
+      lastError === undefined ? undefined : { cause: lastError },
+    );
+  }
 }
 
 const warnedNodes = new WeakSet<ExecutionSettings>();

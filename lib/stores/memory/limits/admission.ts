@@ -8,7 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { uuidv7 } from 'uuidv7';
-import { FEATURE_LIMIT } from '../../../jobs/features.js';
+import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { FAIR_ROUND_EVERY } from '../../../jobs/turns.js';
 import type { AdmissionAnswer, AdmissionRequest, DeclaredLimit } from '../../../store/limit-store.js';
 import {

@@ -4,7 +4,7 @@
  * the statements of older releases. See "Rolling deploys" in docs/architecture.md.
  */
 import { FAILURE_SUFFIX } from '../../../jobs/define-job.js';
-import { FEATURE_LIMIT } from '../../../jobs/features.js';
+import { FEATURE_LIMIT } from '../../../jobs/job-rules.js';
 import { STATUS } from '../job-codes.js';
 import { carryGrants } from './migration.js';
 
