@@ -5,6 +5,7 @@ import {
   type JobDefinition,
   type JobScheduler,
   RatchetBuckets,
+  RatchetLimits,
   RatchetRuntime,
 } from 'nestjs-ratchet';
 import { z } from 'zod';
@@ -184,5 +185,30 @@ describe('a chunk that is running', () => {
     goOn.resolve();
     await sees('succeeded', 2);
     expect(await scheduler.get(first!.id)).toMatchObject({ status: 'canceled' });
+  });
+});
+
+describe('the wait of a chunk', () => {
+  it('ends before a job expires', async () => {
+    const { scheduler } = await boot({ size: 100, wait: '1h' });
+    const [job] = await scheduler.enqueueMany(Save, rows(1), { expiresIn: '3s' });
+    await expect(job?.result()).resolves.toBeUndefined();
+  });
+
+  it('does not start again when a limit changes', async () => {
+    const definition = defineJob<Row>('row.limited', { concurrency: 10 });
+    const { app, scheduler, calls } = await boot({ size: 100, wait: '1s' }, { definition });
+    await scheduler.enqueueMany(definition, rows(1));
+    let concurrency = 10;
+    const changes = setInterval(
+      () =>
+        void app
+          .get(RatchetLimits)
+          .set(definition, { concurrency: ++concurrency })
+          .catch(() => undefined),
+      400,
+    );
+    await until(() => calls.length > 0).finally(() => clearInterval(changes));
+    expect(sizesOf(calls)).toEqual([1]);
   });
 });

@@ -9,7 +9,9 @@ import {
   RatchetLimits,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { HandlerApps } from '../support/handler-app.js';
 import { StoreKit } from '../support/store-kit.js';
+import { until } from '../support/until.js';
 import { ListKit } from '../testing/app.js';
 import { Stage } from '../testing/limited-jobs.js';
 import { byKey, work, type Work } from './support.js';
@@ -156,5 +158,24 @@ describe('defineLimit', () => {
 
   it.each(['#feature', 'mail#debounce'])('rejects the reserved name %s', (name) => {
     expect(() => defineLimit(name, { concurrency: 1 })).toThrow('Ratchet uses such limits itself');
+  });
+});
+
+describe('a circuit breaker on a real node', () => {
+  const apps = new HandlerApps();
+
+  it('holds back even the immediate retry of a step', async () => {
+    const Charge = defineJob('charge', { breaker: { ...breaker, failures: 1 } });
+    let calls = 0;
+    const charge = (): never => {
+      calls += 1;
+      return down();
+    };
+    const handler = (_: unknown, ctx: JobContext) =>
+      ctx.step('charge', charge, { backoff: { type: 'fixed', delay: 100 } });
+    const { scheduler } = await apps.boot({ charge: [Charge, handler] });
+    const { id } = await scheduler.enqueue(Charge);
+    await until(async () => calls > 1 || (await scheduler.get(id))?.waitingFor?.cause === 'breaker');
+    expect(calls).toBe(1);
   });
 });

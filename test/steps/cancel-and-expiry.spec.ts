@@ -12,6 +12,7 @@ describe.each([new ListKit(), new DatabaseKit()])('in $name', (kit) => {
 
   it.each<[string, FlowHandler, string[]]>([
     ['without steps', (ctx) => ctx.cancel(REASON), []],
+    ['given as an error', (ctx) => ctx.cancel(new Error(REASON) as never), []],
     ['after a step', (ctx, did) => reserve(ctx, did).then(() => ctx.cancel(REASON)), ['reserve', 'release']],
     [
       'inside a step',

@@ -21,6 +21,8 @@ const MAX_GATHERED_JOBS = 2_000;
 const MAX_GATHERED_BYTES = 64_000_000;
 /** The share of a handler's jobs that starts early at those bounds. A larger share needs fewer claims to refill. */
 const EARLY_SHARE = 0.25;
+/** A released job may never return to this node, so the waits of at most this many such jobs are remembered. */
+const MAX_REMEMBERED_WAITS = 20_000;
 /** A job runs alone if decoding its payload takes longer than this, so that it does not hold up the other jobs. */
 const MAX_DECODE_MS = 5_000;
 
@@ -82,6 +84,8 @@ export class Gathering {
   readonly #waiting = new Map<Chunk, Alarm>();
   /** The due chunks, in the order in which they should start. */
   #due: Chunk[] = [];
+  /** For each job that was taken out of a chunk, when the wait of that chunk would have ended. */
+  readonly #earlierWaitEndsMs = new Map<string, number>();
   #size = 0;
 
   /** @param onDue - Called when the `wait` of a chunk is over. */
@@ -117,7 +121,7 @@ export class Gathering {
       this.#close(chunk);
       this.#markDue(chunk);
     } else if (handler.chunk.waitMs === 0) this.#markDue(chunk);
-    else this.#startBeforeExpiry(chunk, job, sinceMs);
+    else this.#shortenWait(chunk, job, sinceMs);
     this.#makeRoom(handler);
     return chunk;
   }
@@ -143,6 +147,8 @@ export class Gathering {
   /** Removes a chunk with its jobs, so that the caller can start it. */
   take(chunk: Chunk): void {
     this.#discount(chunk, chunk.jobs);
+    if (this.#earlierWaitEndsMs.size > 0)
+      for (const { job } of chunk.jobs) this.#earlierWaitEndsMs.delete(job.id);
     this.#remove(chunk);
     this.#makeRoom(chunk.handler);
   }
@@ -153,6 +159,7 @@ export class Gathering {
       const taken = chunk.jobs.filter(({ job }) => which(job));
       if (taken.length === 0) return [];
       this.#discount(chunk, taken);
+      this.#rememberWait(chunk, taken);
       chunk.jobs = chunk.jobs.filter(({ job }) => !which(job));
       if (chunk.jobs.length === 0) this.#remove(chunk);
       return taken.map(({ job }) => job);
@@ -182,11 +189,22 @@ export class Gathering {
     return chunk;
   }
 
-  /** Shortens the wait of a chunk to half of the time that a job has left, so that the job does not expire meanwhile. */
-  #startBeforeExpiry(chunk: Chunk, job: ClaimedJob, sinceMs: number): void {
-    const leftMs = timeToExpiryMs(job, chunk.handler) - (this.clock.monotonicMs() - sinceMs);
+  /**
+   * A job waits for at most half of the time until it expires. A job that was released while it waited, as after each
+   * change of a limit, continues its earlier wait. Otherwise frequent changes would keep the job from ever starting.
+   */
+  #shortenWait(chunk: Chunk, job: ClaimedJob, sinceMs: number): void {
+    const nowMs = this.clock.monotonicMs();
+    const untilExpiryMs = timeToExpiryMs(job, chunk.handler) - (nowMs - sinceMs);
+    const leftMs = Math.min(untilExpiryMs / 2, (this.#earlierWaitEndsMs.get(job.id) ?? Infinity) - nowMs);
     if (leftMs < Infinity)
-      this.#waiting.get(chunk)?.setIfSooner(Math.max(0, leftMs / 2), () => this.#endWait(chunk));
+      this.#waiting.get(chunk)?.setIfSooner(Math.max(0, leftMs), () => this.#endWait(chunk));
+  }
+
+  #rememberWait({ openedMs, handler }: Chunk, jobs: readonly GatheredJob[]): void {
+    const ends = this.#earlierWaitEndsMs;
+    if (ends.size > MAX_REMEMBERED_WAITS) ends.clear();
+    for (const { job } of jobs) if (!ends.has(job.id)) ends.set(job.id, openedMs + handler.chunk.waitMs);
   }
 
   #endWait(chunk: Chunk): void {

@@ -112,6 +112,10 @@ export class SettlementMaker {
     return { ...this.snoozed(delayMs), error: this.errorOf(error), outage: true };
   }
 
+  get hasBreaker(): boolean {
+    return this.breakers !== undefined;
+  }
+
   failed(error: unknown): Settlement {
     const text = this.errorOf(error);
     const delayMs = this.#nextDelayMs(error, this.hasAdvanced ? 0 : this.job.failures);

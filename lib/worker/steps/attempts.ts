@@ -27,7 +27,7 @@ import type { EnteredStep } from './surrounding-transactions.js';
 
 export interface AttemptParts extends StepTransactionParts {
   readonly node: NodeSteps;
-  readonly outcome: Pick<SettlementMaker, 'errorOf' | 'stepDelay'>;
+  readonly outcome: Pick<SettlementMaker, 'errorOf' | 'stepDelay' | 'hasBreaker'>;
   readonly hooks?: Pick<ExecutionHooks, 'stepFailed'> | undefined;
   readonly resultBytes: number;
   readonly stepBytes: number | undefined;
@@ -392,7 +392,10 @@ export class Attempts {
     const { delayMs } = next;
     const note: AttemptNote = { outageMs: next.isOutage ? outageMs + delayMs : undefined, earlier };
     const value = next.isOutage || earlier ? JSON.stringify(note) : undefined;
+    // Under a circuit breaker, a retry needs a new permit. Otherwise it would call the service while the breaker is open.
+    const needsPermit = this.parts.outcome.hasBreaker && step.surroundingTransaction === undefined;
     const leaves =
+      needsPermit ||
       delayMs > Math.min(node.inPlaceMs, timeoutMs * MAX_PAUSE_SHARE_OF_TIMEOUT - this.#pausedMs);
     if (!leaves) this.#pausedMs += delayMs;
     const wait = leaves

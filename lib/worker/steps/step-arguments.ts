@@ -3,6 +3,7 @@
  * `ctx.waitForSignal`. `JobSteps` and the job context call these functions, which throw `InvalidStepError` for an
  * invalid argument.
  */
+import { types } from 'node:util';
 import { cleanText } from '../../errors/wording.js';
 import { accept, type Input, isDate, isPlainObject, type RulesFor } from '../../support/input/reader.js';
 import { JOB_LIMITS, JOB_RULES } from '../../jobs/job-rules.js';
@@ -70,8 +71,10 @@ const readReason = accept.when(
   "a string, such as 'The card was declined.'",
 );
 
-export function readCancelReason(reason: unknown): string {
-  return cleanText(readStepInput('ctx.cancel', 'reason', reason, readReason), MAX_REASON_BYTES);
+/** Also accepts a caught error or no reason, because rejecting the call would send the job to the dead letter. */
+export function readCancelReason(reason: unknown = 'No reason was given.'): string {
+  const text = types.isNativeError(reason) ? reason.message : reason;
+  return cleanText(readStepInput('ctx.cancel', 'reason', text, readReason), MAX_REASON_BYTES);
 }
 
 export function readTimer(call: string, time: unknown): TimerWait {
