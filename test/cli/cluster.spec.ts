@@ -155,7 +155,7 @@ describe('the command line with a running node', () => {
   it('suggests commands that work for names with a comma or a leading dash', async () => {
     const { id } = await scheduler.enqueueNamed('send,fax', {}, { lane: '-x' });
     const follow = async (): Promise<string> => {
-      const [, line] = /`npx nestjs-ratchet (.*)`/.exec((await ratchet(['explain', id])).out)!;
+      const [, line] = /`npx nestjs-ratchet (.*?)`/.exec((await ratchet(['explain', id])).out)!;
       return (await ratchet(line!.replaceAll("'", ''))).out;
     };
     await ratchet('pause lane -- -x');
