@@ -372,7 +372,7 @@ export abstract class JobContext<out P = unknown> {
   waitForAny<Waits extends Record<string, Wait>>(name: string, waits: Waits): Promise<WaitAnswer<Waits>> {
     return noSteps('waitForAny');
   }
-  /** Creates a timer to pass to {@link JobContext.waitForAny}. */
+  /** Creates a timer to pass to `waitForAny`. */
   timer(time: SleepTime): TimerWait {
     throw new StepsUnsupportedError('ctx.timer', NEEDS_RATCHET_CONTEXT);
   }
