@@ -85,7 +85,7 @@ async function manual() {
   );
   const dead = [];
   for (const page of pages.filter(isPacked)) {
-    const text = await readFile(join(installed, page), 'utf8');
+    const text = (await readFile(join(installed, page), 'utf8')).replaceAll(/^```[\s\S]*?^```$/gm, '');
     for (const [, target] of text.matchAll(/\]\((?!https?:)([^)#\s]+)/g)) {
       const file = join(dirname(page), target);
       const isSource = ABOUT_SOURCE.includes(page) && existsSync(join(ROOT, file));

@@ -11,7 +11,7 @@ export async function typingsOf(entry) {
     seen.add(file);
     // An import that is allowed to fail is not needed: test/fixtures/clients compiles without it.
     const text = (await readFile(file, 'utf8')).replaceAll(/@ts-ignore.*\n.*/g, '');
-    for (const [, name] of text.matchAll(/(?:\bfrom|\bimport\(|^import)\s*['"]([^'"]+)['"]/gm)) {
+    for (const [, name] of text.matchAll(/(?:\sfrom|\bimport\(|^import)\s*['"]([^'"]+)['"]/gm)) {
       if (name.startsWith('.')) await visit(join(dirname(file), name.replace(/\.js$/, '.d.ts')));
       else if (!name.startsWith('node:'))
         modules.add(
