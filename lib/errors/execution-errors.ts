@@ -41,18 +41,6 @@ export class JobTimeoutError extends RatchetError {
   }
 }
 
-/** The module option `context.run` ended without calling `next`, so the handler did not run. */
-export class ContextRunError extends RatchetError {
-  override readonly code = 'CONTEXT_RUN_FAILED';
-
-  constructor(jobName: string) {
-    super(
-      `CONTEXT_RUN_FAILED: Job ${showValue(jobName)} did not run, because the option context.run ended without ` +
-        'calling next. Call next and return its promise, as in (saved, ctx, next) => storage.run(saved, next).',
-    );
-  }
-}
-
 const ABORT_EXPLANATIONS: Record<AbortKind, string> = {
   timeout: 'it ran longer than its timeout',
   canceled: 'the job was canceled',

@@ -6,12 +6,12 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { types } from 'node:util';
 import { describeError, errorText, propertyOf } from '../../errors/describe-error.js';
-import { ContextRunError } from '../../errors/execution-errors.js';
 import type { JobContext } from '../../jobs/job-definition.js';
 import type { FailedAttempt, HookContext, JobContextHooks } from '../../jobs/job-hooks.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import { redactedHeadline } from '../../support/logging/redact-error.js';
 import type { InContext } from '../steps/surrounding-transactions.js';
+import { ContextRunError } from './errors.js';
 import type { ExecutionLog } from './outcome.js';
 
 export class ExecutionHooks {

@@ -2,12 +2,11 @@
  * Checks a job's expiry and stored context before its handler is called. `Execution` calls this only for a job that has
  * metadata, or whose definition has `expiresIn`. The age of a job is measured by the database's clock.
  */
-import { RatchetError } from '../../errors/ratchet-error.js';
-import { showValue } from '../../errors/wording.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { extrasOf } from '../../jobs/job-extras.js';
 import type { ClaimedJob } from '../../store/exchange.js';
 import { roundedDuration } from '../../store/findings/words.js';
+import { JobExpiredError } from './errors.js';
 import type { ExecutionLog, ExecutionSettings } from './outcome.js';
 
 /**
@@ -39,20 +38,6 @@ function expiresInMsOf(job: ClaimedJob, { failureOf, definition }: RegisteredHan
 
 function ageAtClaimMs({ scheduledAt, firstDueAt = scheduledAt, waitedMs }: ClaimedJob): number {
   return scheduledAt.getTime() - firstDueAt.getTime() + waitedMs;
-}
-
-/** The job was older than its `expiresIn` when an attempt was about to start. The job is not retried. */
-class JobExpiredError extends RatchetError {
-  override readonly code = 'JOB_EXPIRED';
-
-  /** @param lastError - The first line of the error of the job's last attempt, if there was one. */
-  constructor(jobName: string, expiresIn: string, lastError: string | undefined) {
-    super(
-      `JOB_EXPIRED: Job ${showValue(jobName)} has expired, because it was first due more than ${expiresIn} ago. ` +
-        'To run the job anyway, redrive it. To give such jobs more time, raise expiresIn.',
-      lastError === undefined ? undefined : { cause: lastError },
-    );
-  }
 }
 
 const warnedNodes = new WeakSet<ExecutionSettings>();
