@@ -10,7 +10,8 @@ import type { DeclaredTransaction, DefaultAmbient } from './transaction-types.js
  * The module option `context`. It carries values such as the tenant, the user and the request id from the code that
  * enqueues a job to the job's handler.
  *
- * @typeParam Saved - The value that `capture` returns.
+ * @typeParam Saved - The value that `capture` returns. `forRoot` does not infer this type, so annotate the first
+ * parameter of `run`.
  */
 export interface JobContextHooks<Saved = unknown> {
   /**

@@ -67,7 +67,7 @@ export type RatchetDatabase =
     };
 
 /** All options of `RatchetModule`, except those that choose the database or replace a part of Ratchet. */
-export interface RatchetSettings<Ambient = DefaultAmbient, Saved = unknown> extends WithRetry {
+export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
   /**
    * The role of this process. Every process can enqueue jobs.
    *
@@ -481,7 +481,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient, Saved = unknown> exte
    *   run: (tenant, ctx, next) => tenants.run(tenant, next),
    * }
    */
-  context?: JobContextHooks<Saved> | undefined;
+  context?: JobContextHooks | undefined;
   /**
    * Called with the original error of each failed attempt of a job, a step or a compensation, for example to report the
    * error to Sentry. The hook runs in the job's async context, and cannot change the outcome of the job.
@@ -493,15 +493,14 @@ export interface RatchetSettings<Ambient = DefaultAmbient, Saved = unknown> exte
  * The options that `RatchetModule.forRoot` takes, and that the factory of `forRootAsync` returns. Invalid options fail
  * the boot with `INVALID_OPTION`. The error lists every invalid option, its value, and the allowed values.
  */
-export type RatchetOptions<Ambient = DefaultAmbient, Saved = unknown> = RatchetSettings<Ambient, Saved> &
-  RatchetDatabase;
+export type RatchetOptions<Ambient = DefaultAmbient> = RatchetSettings<Ambient> & RatchetDatabase;
 
 /**
  * {@link RatchetOptions} as they may come from environment variables. Each number, boolean and duration may also be a
  * string, such as `'20'`, `'false'` or `'5 min'`. An empty or invalid string fails the boot with `INVALID_OPTION`.
  */
-export type RatchetOptionsInput<Ambient = DefaultAmbient, Saved = unknown> = WithStrings<
-  RatchetOptions<Ambient, Saved>,
+export type RatchetOptionsInput<Ambient = DefaultAmbient> = WithStrings<
+  RatchetOptions<Ambient>,
   'store' | 'dataSource' | 'extra' | 'handlerTransactions' | 'context'
 >;
 

@@ -110,12 +110,10 @@ export class RatchetModule extends ConfigurableModuleClass {
    * @throws InvalidOptionError with a list of all invalid options. Most options are checked at boot. The call itself
    * throws if the module cannot be built, for example if `options` is missing or `coordinator` is not a provider.
    */
-  static override forRoot<Saved = unknown>(
-    options: RatchetOptionsInput<AnyTransaction, Saved> & RatchetExtrasInput,
-  ): DynamicModule;
+  static override forRoot(options: RatchetOptionsInput<AnyTransaction> & RatchetExtrasInput): DynamicModule;
   /** Configures Ratchet with a custom `jobStore`. Such an app does not need a database option. */
-  static override forRoot<Saved = unknown>(
-    options: RatchetSettings<AnyTransaction, Saved> & RatchetExtras & { jobStore: PortOverride<JobStore> },
+  static override forRoot(
+    options: RatchetSettings<AnyTransaction> & RatchetExtras & { jobStore: PortOverride<JobStore> },
   ): DynamicModule;
   /**
    * Configures Ratchet. This overload does not accept strings for numbers or booleans. The overload comes last, so that
@@ -134,11 +132,8 @@ export class RatchetModule extends ConfigurableModuleClass {
    *
    * @throws InvalidOptionError with a list of all invalid options, as {@link RatchetModule.forRoot} does.
    */
-  static override forRootAsync<Saved = unknown>(
-    options: ConfigurableModuleAsyncOptions<
-      RatchetOptionsInput<AnyTransaction, Saved>,
-      'createRatchetOptions'
-    > &
+  static override forRootAsync(
+    options: ConfigurableModuleAsyncOptions<RatchetOptionsInput<AnyTransaction>, 'createRatchetOptions'> &
       RatchetExtrasInput,
   ): DynamicModule;
   /**

@@ -16,7 +16,6 @@ import { LoneStartupCoordinator, StartupCoordinator } from '../cluster/startup-c
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import type { DefaultAmbient } from '../jobs/transaction-types.js';
 import { guardModuleGraph } from '../nest/boot-checks.js';
 import { BootReport } from '../nest/boot-report.js';
 import { type Discovered, DiscoveredHandlers } from '../nest/handlers/invoker.js';
@@ -71,10 +70,7 @@ import { TestingNeedsDatabaseError } from './testing-errors.js';
  * The options of `RatchetTestingModule.forRoot`. They include the settings of `RatchetModule`, so a test can reuse the
  * app's settings. Settings for connections, polling and shutdown are validated, but have no effect.
  */
-export type RatchetTestingOptions<Saved = unknown> = Omit<
-  RatchetSettings<DefaultAmbient, Saved>,
-  'transaction'
-> &
+export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
   Pick<RatchetExtras, 'isGlobal' | 'imports' | 'extraProviders' | 'retryPolicy'> & {
     /**
      * The time at which the clock starts. The clock then only moves when the tester moves it.
@@ -100,8 +96,8 @@ export type RatchetTestingOptions<Saved = unknown> = Omit<
   };
 
 /** `RatchetTestingOptions`, but numbers, booleans and durations may also be strings. */
-type TestingOptionsInput<Saved = unknown> = WithStrings<
-  RatchetTestingOptions<Saved>,
+type TestingOptionsInput = WithStrings<
+  RatchetTestingOptions,
   | 'context'
   | 'handlerTransactions'
   | 'imports'
@@ -141,7 +137,7 @@ export class RatchetTestingModule {
    * @throws InvalidOptionError if an option is invalid.
    * @throws TestingNeedsDatabaseError if an option needs a database, such as `dataSource`.
    */
-  static forRoot<Saved = unknown>(options?: TestingOptionsInput<Saved>): DynamicModule;
+  static forRoot(options?: TestingOptionsInput): DynamicModule;
   /**
    * Creates the module. This overload does not accept strings for numbers or booleans. It comes last, so that
    * `Parameters<>` gives the exact option types.

@@ -82,12 +82,6 @@ export const ACCEPTED_CHANGES = [
     reason: 'Only Ratchet can construct a tester, because the parts are not exported.',
   },
   {
-    declaration: 'RatchetTestingOptions',
-    was: 'Omit<RatchetSettings,',
-    now: 'Omit<RatchetSettings<DefaultAmbient, Saved>,',
-    reason: 'The type arguments are the defaults, unless a test sets the new option `context`.',
-  },
-  {
     declaration: 'RatchetDatabase',
     was: "{ dataSource: string | DataSource | InjectionToken; connection?: undefined; database?: undefined; } | { connection: string | RatchetConnectionOptions | undefined; dataSource?: undefined; database?: undefined; } | { database: 'embedded' | { embedded: EmbeddedDatabaseOptions; }; dataSource?: undefined; connection?: undefined; }",
     now: '(PostgresStoreOptions & { store?: Store | undefined; }) | { store: Store; dataSource?: undefined; connection?: undefined; database?: undefined; }',
@@ -140,12 +134,6 @@ export const ACCEPTED_CHANGES = [
     was: 'duration: Duration, options?: { key?: string | number | undefined; }',
     now: 'duration: Duration, options?: LimitKeyOption',
     reason: '`LimitKeyOption` has the released field `key`.',
-  },
-  {
-    declaration: 'RatchetOptions',
-    was: '<Ambient = DefaultAmbient> = RatchetSettings<Ambient>',
-    now: '<Ambient = DefaultAmbient, Saved = unknown> = RatchetSettings<Ambient, Saved>',
-    reason: 'The new type parameter has a default, and types only the new option `context`.',
   },
   {
     declaration: 'ReasonData',

@@ -189,7 +189,7 @@ describeWithTransactions('the option context with nestjs-cls', () => {
             transaction: () => txHost.tx as never,
             context: {
               capture: () => ({ tenant: store.get('tenant') }),
-              run: (saved, ctx, next) =>
+              run: (saved: { tenant?: string } | undefined, ctx, next) =>
                 store.runWith({ tenant: saved?.tenant ?? 'nobody' }, () => {
                   // eslint-disable-next-line @typescript-eslint/no-unsafe-call -- the method is private
                   txHost['setTxInstance'](ctx.transaction);
