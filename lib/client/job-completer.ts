@@ -31,7 +31,7 @@ export interface JobCompleterOptions {
 /** A job as the options of its call describe it. */
 export type DraftJob = NewJob & { readonly expiresInMs?: number };
 
-/** What a new job takes over from the code that enqueues it. */
+/** The context and tags that a new job inherits from its caller and its parent. */
 export interface JobOrigin {
   /** The captured context, as JSON text. */
   readonly context: string | undefined;

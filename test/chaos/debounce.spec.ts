@@ -15,7 +15,7 @@ const Index = defineJob<{ key: number; no: number }>('chaos.index', {
 
 describe('debounced jobs on three nodes', () => {
   it(
-    'never overlap, run within maxWait and end with the last value, while nodes are killed and stopped',
+    'never overlap, are due within maxWait and end with the last value, while nodes are killed and stopped',
     async () => {
       const { database, scheduler } = chaos;
       await database.query(
