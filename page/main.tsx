@@ -5,7 +5,7 @@
 import { type FunctionComponent, render } from 'preact';
 import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
 import { isConnected, isLive, refresh, useAnswer } from './api.js';
-import { Confirmations, MayAct } from './parts/actions.js';
+import { Confirmations, MayAct, RefusedActions } from './parts/actions.js';
 import { Icon, type IconName } from './parts/icon.js';
 import { Empty } from './parts/layout.js';
 import { Name } from './parts/values.js';
@@ -91,7 +91,9 @@ function App() {
       </aside>
       <main ref={main} tabIndex={-1}>
         <ConnectionLost />
-        <Content key={view} place={place} query={query} />
+        <RefusedActions.Provider value={session?.refusedActions ?? []}>
+          <Content key={view} place={place} query={query} />
+        </RefusedActions.Provider>
       </main>
       <Confirmations />
     </MayAct.Provider>

@@ -1,30 +1,40 @@
 /**
  * Defines the routes of the dashboard's JSON API. `DashboardHandler` calls them, and the page imports their types.
- * Anything that contains user data must be read through the `Operator`, which redacts secrets.
+ * Anything that contains user data must be read through the `Operator`, which redacts secrets. Each route also
+ * needs an entry in `hidden-values.ts`.
  */
 import type { INestApplicationContext } from '@nestjs/common';
 import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
 import { unknownKey } from '../errors/wording.js';
 import type { Duration } from '../support/input/values.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
-import { readAction } from '../admin/operator/action.js';
+import type { Action } from '../admin/operator/action.js';
 import { readFilterText } from '../admin/operator/filter-text.js';
 import { Operator } from '../admin/operator/operator.js';
+import { JobScheduler } from '../client/job-scheduler.js';
 import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { QueryCache } from '../admin/statistics/query-cache.js';
 import { StatusCounts } from '../admin/statistics/status-counts.js';
 import { realTime } from '../support/timing/clock.js';
+import type { DashboardAction } from './guard.js';
 import { Refusal } from './http.js';
 
 /** Anything that can look up a provider: a Nest app or a `ModuleRef`. */
 export type Providers = Pick<INestApplicationContext, 'get'>;
 
 /** The result type of each GET route, before it is serialized to JSON. */
-export type Answers = {
-  readonly [Route in keyof Reads]: Awaited<ReturnType<Reads[Route]>>;
-} & { readonly session: { readonly actor: string; readonly mayAct: boolean } };
+export type Answers = ReadAnswers & { readonly session: Session };
+
+export type ReadAnswers = { readonly [Route in keyof Reads]: Awaited<ReturnType<Reads[Route]>> };
+
+export interface Session {
+  readonly actor: string;
+  readonly mayAct: boolean;
+  /** The actions that the guard refuses whatever their target is. Absent if the guard refuses all actions, or none. */
+  readonly refusedActions?: readonly DashboardAction['kind'][];
+}
 
 type Reads = ReturnType<typeof readsOf>;
 
@@ -38,13 +48,14 @@ export type Api = ReturnType<typeof createApi>;
  */
 export function createApi(providers: Providers) {
   const services = servicesOf(providers);
-  const { operator, shared, statusCounts } = services;
+  const { operator, scheduler, recurring, statistics, shared, statusCounts } = services;
   return {
     reads: new Map<string, (query: URLSearchParams) => Promise<unknown>>(Object.entries(readsOf(services))),
-    // The end of a time range is exclusive, so add 1 ms to include jobs from the current millisecond.
-    preview: (body: unknown) => operator.preview(readAction(body, new Date(Date.now() + 1))),
-    act: (body: unknown, actor: string) =>
-      operator.act(readAction(body), { actor, via: 'dashboard' }).finally(() => {
+    // These services load the jobs that the guard is asked about. Their results are not redacted, and are never sent.
+    lookups: { scheduler, recurring, statistics },
+    preview: (action: Action) => operator.preview(action),
+    act: (action: Action, actor: string) =>
+      operator.act(action, { actor, via: 'dashboard' }).finally(() => {
         shared.clear();
         statusCounts.refresh();
       }),
@@ -56,6 +67,7 @@ function servicesOf(providers: Providers) {
   try {
     return {
       operator: providers.get(Operator, anywhere),
+      scheduler: providers.get(JobScheduler, anywhere),
       statistics: providers.get(RatchetStatistics, anywhere),
       buckets: providers.get(RatchetBuckets, anywhere),
       monitor: providers.get(RatchetMonitor, anywhere),

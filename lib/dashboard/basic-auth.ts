@@ -31,6 +31,11 @@ export interface BasicAuthUser {
    * @defaultValue `false`
    */
   readonly readOnly?: boolean | undefined;
+  /**
+   * If false, payloads, results, errors, logs and the other values of your app are hidden from the user.
+   * @defaultValue `true`
+   */
+  readonly reveal?: boolean | undefined;
 }
 
 /**
@@ -58,11 +63,12 @@ export function basicAuthGuard(
       all.refuse('users', 'must name at least one user, such as { ops: { password } }.');
     return new Map(all.keys().map((name) => [name, readUser(all, name)]));
   });
-  return ({ basic, access }) => {
+  return ({ basic, access, reveal }) => {
     const user = basic && known.get(basic.name);
     // Compare the password even if the name is unknown, so that the response time does not reveal which names exist.
     const fits = isSameSecret(basic?.password.trim() ?? '', user?.password ?? '');
     if (!user || !fits) return { challenge: 'basic' };
+    if (reveal && !user.reveal) return false;
     return (access === 'read' || !user.readOnly) && basic.name;
   };
 }
@@ -97,7 +103,7 @@ function readUser(all: OptionSection, name: string): BasicAuthUser | undefined {
           'It is used as it is written. Check your configuration, or choose a password that does not start with "$".',
       );
     }
-    return { password, readOnly: user.flag('readOnly', false) };
+    return { password, readOnly: user.flag('readOnly', false), reveal: user.flag('reveal', true) };
   });
 }
 

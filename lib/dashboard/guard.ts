@@ -17,6 +17,48 @@ export interface DashboardRequest {
   readonly headers: IncomingHttpHeaders;
 }
 
+/** An action that a user wants to run or to preview. */
+export interface DashboardAction {
+  /** What the action does. `abandon` is allowed only if the guard also allows `cancel`. */
+  readonly kind:
+    | 'cancel'
+    | 'abandon'
+    | 'redrive'
+    | 'pause'
+    | 'resume'
+    | 'run_now'
+    | 'discard'
+    | 'pause_schedule'
+    | 'resume_schedule'
+    | 'run_schedule'
+    | 'pause_lane'
+    | 'resume_lane'
+    | 'drain_lane'
+    | 'pause_limit'
+    | 'resume_limit'
+    | 'hold_limit'
+    | 'set_limit'
+    | 'clear_limit'
+    | 'unblock_limit'
+    | 'drain_node'
+    | 'undrain_node'
+    | 'drain_bucket'
+    | 'signal';
+  /** The name of the lane, limit or signal, or the id of the schedule, node or bucket. Undefined for actions on jobs. */
+  readonly target: string | undefined;
+  /** True if the action applies to a filter or to a list of ids. */
+  readonly bulk: boolean;
+}
+
+/** The job that a guard is asked about, as the store has it. */
+export interface DashboardJob {
+  /** Undefined for the job that a schedule creates. */
+  readonly id: string | undefined;
+  readonly name: string;
+  readonly lane: string;
+  readonly tags: readonly string[];
+}
+
 /**
  * The argument of a dashboard guard. To read the session or the user, pass your framework's request type as `Request`.
  */
@@ -26,6 +68,21 @@ export interface DashboardGuardContext<Request = DashboardRequest> {
    * when the page loads, to decide whether to show the action buttons.
    */
   readonly access: 'read' | 'act';
+  /** The action that is asked for. Ratchet sets this field whenever `access` is `act`. */
+  readonly action?: DashboardAction | undefined;
+  /**
+   * True if the guard is asked whether the user may see payloads, results, errors, logs and other values of your app.
+   * `access` is then `read`. If the guard refuses, the request succeeds with those values hidden.
+   */
+  readonly reveal?: boolean | undefined;
+  /**
+   * The job that the action would change, or whose values would be shown. Undefined for an action on a lane, a limit, a
+   * node, a bucket or a signal.
+   *
+   * The guard is first called with a blank job. If the guard reads none of its fields, the answer applies to all jobs.
+   * Otherwise Ratchet ignores that answer, and calls the guard for the real jobs.
+   */
+  readonly job?: DashboardJob | undefined;
   /**
    * The Express or Fastify request, after the app's middleware has run. On Fastify, Nest middleware writes to
    * `request.raw`.
@@ -52,8 +109,20 @@ export interface DashboardGuard<Request = DashboardRequest> {
   authorize(context: DashboardGuardContext<Request>): DashboardVerdict | Promise<DashboardVerdict>;
 }
 
-/** Returns the name of the user who sent a request. Throws a `Refusal` if that user does not have the given access. */
-export type Gate = (call: Call, access: DashboardGuardContext['access']) => string | Promise<string>;
+export type Question = Pick<DashboardGuardContext, 'access' | 'action' | 'reveal' | 'job'>;
+
+/**
+ * Returns the name of the user who sent a request. Throws a `Refusal` if the guard refuses.
+ * @param isIgnored - Returns true if the caller will not use the answer. A failure of the guard is then not logged.
+ */
+export type Gate = (call: Call, question: Question, isIgnored?: () => boolean) => string | Promise<string>;
+
+/** Rejects a request because the guard is broken, and not because the guard has refused. */
+export class GuardFailure extends Refusal {
+  constructor() {
+    super(403, "The dashboard's guard failed. See the app's log for the cause.");
+  }
+}
 
 const GUARD_TIMEOUT_MS = 10_000;
 /** Matches a user name that was built from missing fields, such as `"undefined undefined"`. */
@@ -62,29 +131,30 @@ const MISSING_NAME = /^\s*(?:(?:undefined|null)\b\s*)+$/;
 export function createGate(guard: DashboardGuardFunction): Gate {
   const logger = loggerOf('RatchetDashboard');
   const throttle = new Throttle({ clock: realTime, gapMs: 60_000 });
-  const guardFailure = (what: string, frames?: string): Refusal => {
-    if (throttle.allows(what)) {
-      logger.error(
-        `The dashboard guard ${what}, so the request was rejected. The guard must return the user's name or false.`,
-        frames,
-      );
-    }
-    return new Refusal(403, "The dashboard's guard failed. See the app's log for the cause.");
-  };
-  const ask = async (context: DashboardGuardContext): Promise<unknown> => {
-    try {
-      return await guard(context);
-    } catch (error) {
-      // Nest's UnauthorizedException and ForbiddenException are normal rejections, so they are not logged.
-      if (isPlainObject(error) && (error['status'] === 401 || error['status'] === 403)) return false;
-      // Leave out the error's message, because it may contain the credentials.
-      const { name, stack } = describeError(error);
-      throw guardFailure(`threw ${name}`, stack?.match(/^ +at .*/gm)?.join('\n'));
-    }
-  };
 
-  return async ({ request }, access) => {
-    const asked = ask({ access, request, basic: basicOf(request.headers) });
+  return async ({ request }, question, isIgnored) => {
+    const guardFailure = (what: string, frames?: string): Refusal => {
+      if (!isIgnored?.() && throttle.allows(what)) {
+        logger.error(
+          `The dashboard guard ${what}, so the request was rejected. The guard must return the user's name or false.`,
+          frames,
+        );
+      }
+      return new GuardFailure();
+    };
+    const ask = async (context: DashboardGuardContext): Promise<unknown> => {
+      try {
+        return await guard(context);
+      } catch (error) {
+        // Nest's UnauthorizedException and ForbiddenException are normal rejections, so they are not logged.
+        if (isPlainObject(error) && (error['status'] === 401 || error['status'] === 403)) return false;
+        // Leave out the error's message, because it may contain the credentials.
+        const { name, stack } = describeError(error);
+        throw guardFailure(`threw ${name}`, stack?.match(/^ +at .*/gm)?.join('\n'));
+      }
+    };
+
+    const asked = ask({ ...question, request, basic: basicOf(request.headers) });
     const verdict = await inTime(realTime, GUARD_TIMEOUT_MS, asked, () =>
       guardFailure(`took more than ${GUARD_TIMEOUT_MS} ms`),
     );
@@ -102,7 +172,7 @@ export function createGate(guard: DashboardGuardFunction): Gate {
       );
     throw new Refusal(
       403,
-      `You are not allowed to ${access === 'read' ? 'view' : 'run actions in'} this dashboard.`,
+      `You are not allowed to ${question.access === 'read' ? 'view' : 'run actions in'} this dashboard.`,
     );
   };
 }

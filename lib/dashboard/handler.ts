@@ -9,8 +9,11 @@ import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedHeadline, redactedMessage } from '../support/logging/redact-error.js';
 import { Throttle } from '../support/logging/throttle.js';
 import { inTime, realTime } from '../support/timing/clock.js';
-import { type Answers, type Api, createApi, type Providers } from './api.js';
+import { type Action, readAction } from '../admin/operator/action.js';
+import { ActionPermission } from './action-permission.js';
+import { type Api, createApi, type Providers, type ReadAnswers } from './api.js';
 import type { Gate } from './guard.js';
+import { HiddenValues } from './hidden-values.js';
 import { type Call, readJson, Refusal, refuseOtherOrigins, type Reply, reply } from './http.js';
 import { pageReply } from './page.js';
 
@@ -24,6 +27,9 @@ const STATUSES = [
   [/_NOT_FOUND$/, 404],
   [/^(JOB|BUSINESS_KEY|RECURRING|PRIORITY)_/, 409],
 ] as const;
+
+/** The errors with status 503 whose messages are known to quote no data. Any other may quote a database error. */
+const HARMLESS_CODES = ['BULK_INTERRUPTED', 'STORE_UNSUPPORTED'];
 
 export class DashboardHandler {
   readonly #throttle = new Throttle({ clock: realTime, gapMs: 60_000 });
@@ -50,7 +56,16 @@ export class DashboardHandler {
       const { status, message, headers } = this.#refusalOf(error);
       if (route === undefined) return reply(status, 'text/plain', message, headers);
       const code = error instanceof RatchetError ? error.code : undefined;
-      return reply(status, 'application/json', JSON.stringify({ error: message, code }), headers);
+      const mayQuoteData = code !== undefined && status === 503 && !HARMLESS_CODES.includes(code);
+      const isHidden =
+        mayQuoteData &&
+        !(await this.#hiddenValues(call)
+          .maySeeAll()
+          .catch(() => false));
+      const shown = isHidden
+        ? `${code}: The request failed. You are not allowed to see the error's message.`
+        : message;
+      return reply(status, 'application/json', JSON.stringify({ error: shown, code }), headers);
     }
   }
 
@@ -59,31 +74,25 @@ export class DashboardHandler {
    * no data and no URL triggers an action.
    */
   async #page(call: Call): Promise<Reply> {
-    await this.#gate(call, 'read');
+    await this.#gate(call, { access: 'read' });
     if (!isRead(call) || !/^\/*(\?|$)/.test(call.url))
       throw new Refusal(404, 'The dashboard has no such page.');
     return pageReply(call.raw.headers);
   }
 
   async #read(call: Call, route: string, search: string): Promise<unknown> {
-    const actor = await this.#gate(call, 'read');
-    if (route === 'session') return this.#session(call, actor);
+    const actor = await this.#gate(call, { access: 'read' });
+    if (route === 'session') return { actor, ...(await this.#permission(call).summarize()) };
     const read = this.#api.reads.get(route);
     if (!read)
       throw new Refusal(
         404,
         `This route does not exist. The GET routes are: session, ${[...this.#api.reads.keys()].join(', ')}.`,
       );
-    return this.#bounded(() => read(new URLSearchParams(search)));
-  }
-
-  async #session(call: Call, actor: string): Promise<Answers['session']> {
-    try {
-      await this.#gate(call, 'act');
-      return { actor, mayAct: true };
-    } catch {
-      return { actor, mayAct: false };
-    }
+    return this.#bounded(async () => {
+      const answer = (await read(new URLSearchParams(search))) as ReadAnswers[keyof ReadAnswers];
+      return this.#hiddenValues(call).hideIn(route as keyof ReadAnswers, answer);
+    });
   }
 
   /**
@@ -91,26 +100,38 @@ export class DashboardHandler {
    * action such as a redrive is not left half done.
    */
   async #act(call: Call, route: string): Promise<unknown> {
-    const actor = await this.#gate(call, 'act');
-    const takesPost = route === 'actions' || route === 'preview';
-    if (!takesPost || call.raw.method !== 'POST') {
-      throw new Refusal(
-        405,
-        'This method is not allowed. Use GET to read, or POST for the routes "preview" and "actions".',
-        {
-          allow: takesPost ? 'POST' : 'GET, HEAD',
-        },
-      );
-    }
-    const body = await readJson(call);
-    return route === 'preview' ? this.#bounded(() => this.#api.preview(body)) : this.#api.act(body, actor);
+    const permission = this.#permission(call);
+    const asked = await readRequestedAction(call, route).catch(async (error: unknown) => {
+      // A stranger gets the guard's refusal, and learns nothing about the API.
+      await permission.requireKnownUser();
+      throw error;
+    });
+    const permit = await permission.require(asked);
+    if (!permit)
+      return {
+        sentence: 'No job matches this filter.',
+        matched: 0,
+        ...(route === 'actions' && { changed: 0 }),
+      };
+    const { action, actor } = permit;
+    return route === 'preview'
+      ? this.#bounded(() => this.#api.preview(action))
+      : this.#api.act(action, actor);
+  }
+
+  #hiddenValues(call: Call): HiddenValues {
+    return new HiddenValues(this.#gate, call, this.#api.lookups);
+  }
+
+  #permission(call: Call): ActionPermission {
+    return new ActionPermission(this.#gate, call, this.#api.lookups, (read) => this.#bounded(read));
   }
 
   /**
    * Runs a read with a timeout, and caps the number of concurrent reads, so that polling pages do not pile up queries
    * while the database hangs. A read that timed out counts towards the cap until its query ends.
    */
-  #bounded(read: () => Promise<unknown>): Promise<unknown> {
+  #bounded<T>(read: () => Promise<T>): Promise<T> {
     if (this.#reads >= MAX_CONCURRENT_READS) {
       throw new Refusal(
         503,
@@ -146,6 +167,20 @@ export class DashboardHandler {
     }
     return new Refusal(500, "The request failed. See the app's log for the cause.");
   }
+}
+
+async function readRequestedAction(call: Call, route: string): Promise<Action> {
+  const takesPost = route === 'actions' || route === 'preview';
+  if (!takesPost || call.raw.method !== 'POST') {
+    throw new Refusal(
+      405,
+      'This method is not allowed. Use GET to read, or POST for the routes "preview" and "actions".',
+      { allow: takesPost ? 'POST' : 'GET, HEAD' },
+    );
+  }
+  const body = await readJson(call);
+  // The end of a time range is exclusive, so add 1 ms to include jobs from the current millisecond.
+  return readAction(body, route === 'preview' ? new Date(Date.now() + 1) : undefined);
 }
 
 function isRead({ raw: { method } }: Call): boolean {

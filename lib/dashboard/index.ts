@@ -8,9 +8,11 @@
  */
 export { basicAuthGuard, type BasicAuthUser } from './basic-auth.js';
 export type {
+  DashboardAction,
   DashboardGuard,
   DashboardGuardContext,
   DashboardGuardFunction,
+  DashboardJob,
   DashboardRequest,
   DashboardVerdict,
 } from './guard.js';

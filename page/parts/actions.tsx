@@ -76,6 +76,8 @@ const TYPING_MS = 250;
 const TOAST_MS = 8_000;
 
 export const MayAct = createContext(false);
+/** The actions that the guard refuses to a user who may run other actions. */
+export const RefusedActions = createContext<readonly Action['kind'][]>([]);
 const question = new Shared<Question | undefined>(undefined);
 const outcome = new Shared<{ sentence: string; failed?: boolean } | undefined>(undefined);
 route.listeners.add(() => question.set(undefined));
@@ -102,14 +104,21 @@ export function kindsFor(
   });
 }
 
-/** A button that opens the confirmation dialog for an action. It is hidden from read-only users. */
+/** A button that opens the confirmation dialog for an action. It is hidden from users who may never run that action. */
 export function ActionButton({ label, ...asked }: Question & { label?: string | undefined }) {
-  if (!useContext(MayAct)) return null;
+  if (!useMayRun()(asked.action.kind)) return null;
   return (
     <button aria-haspopup="dialog" onClick={() => question.set(asked)}>
       {label ?? verbOf(asked.action.kind)}
     </button>
   );
+}
+
+/** Returns a function that tells whether to offer an action. The guard may still refuse the action for its target. */
+export function useMayRun(): (kind: Action['kind']) => boolean {
+  const mayAct = useContext(MayAct);
+  const refused = useContext(RefusedActions);
+  return (kind) => mayAct && !refused.includes(kind);
 }
 
 export function verbOf(kind: Action['kind'], object = ''): string {
@@ -153,7 +162,10 @@ export function Confirmations() {
 function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [typed, setTyped] = useState<Query>({});
-  const [previewed, setPreviewed] = useState<{ of: Query; answer: ActionOutcome }>();
+  const [previewed, setPreviewed] = useState<{
+    of: Query;
+    answer: ActionOutcome & { isRefused?: boolean };
+  }>();
   const [isBusy, setBusy] = useState(false);
   const action = { ...wish, ...filled(typed) };
   const isBlank = fields.some(({ isOptional }) => !isOptional) && queryText(typed) === '';
@@ -167,6 +179,7 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
       const answer = await post<ActionOutcome>('preview', action).catch((fault: unknown) => ({
         sentence: (fault as Fault).message,
         matched: 0,
+        isRefused: (fault as Fault).status === 403,
       }));
       if (!isOutdated) setPreviewed({ of: typed, answer });
     };
@@ -219,11 +232,11 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
           ))}
         </div>
       )}
-      <p id="preview" aria-live="polite">
+      <p id="preview" class={preview?.isRefused ? 'notice red' : undefined} aria-live="polite">
         {(preview && inLocalTime(preview.sentence)) ??
           (isBlank ? 'Enter a value to see a preview.' : 'Loading the preview…')}
       </p>
-      {warning && <p class="red toned">{warning}</p>}
+      {warning && !preview?.isRefused && <p class="red toned">{warning}</p>}
       <div class="row">
         <button onClick={() => dialog.current?.close()}>
           {isBusy ? 'Continue in background' : 'Go back'}

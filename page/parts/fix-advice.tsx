@@ -1,15 +1,14 @@
 /**
  * Shows advice on how to fix a problem. The advice is written for the command line, so each command in it is replaced:
  * by a button if the command changes something, and by a link if it only shows something. A command stays as it is if
- * the dashboard has no equivalent, or if the user may not run actions.
+ * the dashboard has no equivalent, or if the user may not run that action.
  */
 import type { VNode } from 'preact';
-import { useContext } from 'preact/hooks';
 import type { JobActionKind } from '../../lib/admin/operator/action.js';
 import { type FixCommand, parseFixCommand } from '../../lib/admin/operator/fix-commands.js';
 import { isUuid } from '../../lib/support/input/values.js';
 import { linkTo } from '../route.js';
-import { ActionButton, MayAct, type Question, SIGNAL_FIELDS, titleOf } from './actions.js';
+import { ActionButton, type Question, SIGNAL_FIELDS, titleOf, useMayRun } from './actions.js';
 
 const JOB_KINDS = new Map<string, JobActionKind>([
   ['cancel', 'cancel'],
@@ -27,10 +26,10 @@ const NUMBER_FIELDS = [
 
 /** Do not use this for text that quotes an error, because a command in the error would become a button. */
 export function FixAdvice({ text }: { text: string }) {
-  const mayAct = useContext(MayAct);
+  const mayRun = useMayRun();
   // The parts at odd positions are the ones between backticks.
   const parts = text.split(/`([^`]+)`/);
-  const controls = parts.map((part, index) => (index % 2 ? controlFor(part, mayAct) : undefined));
+  const controls = parts.map((part, index) => (index % 2 ? controlFor(part, mayRun) : undefined));
   return (
     <>
       {parts.map((part, index) => {
@@ -43,7 +42,10 @@ export function FixAdvice({ text }: { text: string }) {
 }
 
 /** Returns the button or link that replaces a command, and the verb that replaces the word "run" before it. */
-function controlFor(code: string, mayAct: boolean): { element: VNode; verb: string } | undefined {
+function controlFor(
+  code: string,
+  mayRun: ReturnType<typeof useMayRun>,
+): { element: VNode; verb: string } | undefined {
   const command = parseFixCommand(code);
   if (!command) return undefined;
   const [text, href] = linkFor(command) ?? [];
@@ -55,8 +57,8 @@ function controlFor(code: string, mayAct: boolean): { element: VNode; verb: stri
     );
     return { element, verb: 'open' };
   }
-  const question = mayAct && questionFor(command);
-  if (!question) return undefined;
+  const question = questionFor(command);
+  if (!question || !mayRun(question.action.kind)) return undefined;
   return { element: <ActionButton label={labelOf(question)} {...question} />, verb: 'use' };
 }
 

@@ -18,6 +18,7 @@ const PATHS = {
   warning: 'M10 3 2 16.5h16zM10 8.5v3M10 14v.1',
   critical: `${CIRCLE}M10 6.5v4M10 13.5v.1`,
   info: `${CIRCLE}M10 9.5v4M10 6.5v.1`,
+  lock: 'M4.5 9h11v8h-11zM7 9V6a3 3 0 0 1 6 0v3',
   moon: 'M16.5 12A7 7 0 1 1 8 3.5a6.5 6.5 0 0 0 8.5 8.5',
   close: 'M6 6l8 8M14 6l-8 8',
 };

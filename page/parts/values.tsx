@@ -3,9 +3,11 @@
  * rendered only as text, never as HTML.
  */
 import { useState } from 'preact/hooks';
+import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { now } from '../api.js';
 import { count, headline, jsonOf, NONE, span } from '../format.js';
 import { linkTo } from '../route.js';
+import { Icon } from './icon.js';
 
 const TONES = {
   green: ['succeeded', 'alive', 'active', 'enqueued'],
@@ -113,7 +115,28 @@ export function Tags({
   );
 }
 
+/** Stands in for a value that the guard hides from this user. `what` names the value, such as "Payload". */
+export function Hidden({ what }: { what: string }) {
+  return (
+    <span class="hidden-value muted" title="You are not allowed to see this value.">
+      <Icon name="lock" />
+      {what} hidden
+    </span>
+  );
+}
+
+/** The content of a card whose value the guard hides from this user. */
+export function HiddenContent() {
+  return (
+    <p class="hidden-value muted">
+      <Icon name="lock" />
+      Hidden. You are not allowed to see this.
+    </p>
+  );
+}
+
 export function Stack({ error }: { error: string }) {
+  if (error === HIDDEN) return <HiddenContent />;
   return (
     <pre class="frames" tabIndex={0}>
       {error
@@ -125,6 +148,12 @@ export function Stack({ error }: { error: string }) {
 
 export function FoldedError({ error }: { error: string | undefined }) {
   if (!error) return null;
+  if (error === HIDDEN)
+    return (
+      <div>
+        <Hidden what="Error" />
+      </div>
+    );
   return (
     <details>
       <summary class="muted">{headline(error)}</summary>

@@ -1,9 +1,10 @@
 /** The Dead letter view: failed jobs grouped by error, so that the user can fix one cause and then redrive its jobs. */
+import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { count, counted, headline } from '../format.js';
 import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Table } from '../parts/layout.js';
-import { Name, Time } from '../parts/values.js';
+import { Hidden, Name, Time } from '../parts/values.js';
 import { linkTo, literal } from '../route.js';
 
 export function DeadLetter() {
@@ -41,7 +42,11 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
             cell: ({ name, error, errorGroup, exampleId }) => (
               <>
                 <a href={linkTo('jobs', { status: 'failed', errorGroup })}>
-                  <Name text={headline(error) || 'No message'} />
+                  {error === HIDDEN ? (
+                    <Hidden what="Error" />
+                  ) : (
+                    <Name text={headline(error) || 'No message'} />
+                  )}
                 </a>
                 <small>
                   <bdi>{name}</bdi> ·{' '}
@@ -66,7 +71,7 @@ function Groups({ total, estimated, groups }: Answer<'dead-letter'>) {
               (['redrive', 'discard'] as const).map((kind) => (
                 <ActionButton
                   key={kind}
-                  about={headline(error)}
+                  about={error === HIDDEN ? name : headline(error)}
                   action={{ kind, filter: { name: literal(name), errorGroup } }}
                 />
               )),

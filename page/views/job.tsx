@@ -1,5 +1,6 @@
 /** The view of a single job: an explanation of its current status, followed by its data, steps, executions and logs. */
 import { dueTime } from '../../lib/admin/operator/step-words.js';
+import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, count } from '../format.js';
 import { inLocalTime } from '../local-time.js';
@@ -7,7 +8,18 @@ import { ActionButton, kindsFor } from '../parts/actions.js';
 import { FixAdvice } from '../parts/fix-advice.js';
 import { Icon } from '../parts/icon.js';
 import { Card, Empty, Facts, Heading, Loaded, Table } from '../parts/layout.js';
-import { Badge, FoldedError, JobLink, JsonText, Name, Stack, Tags, Time, toneOf } from '../parts/values.js';
+import {
+  Badge,
+  FoldedError,
+  HiddenContent,
+  JobLink,
+  JsonText,
+  Name,
+  Stack,
+  Tags,
+  Time,
+  toneOf,
+} from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
 import { Timeline } from './timeline.js';
@@ -75,7 +87,7 @@ function JobPage(story: Found) {
           )}
           {job.cancelReason && (
             <Card title="Reason for canceling">
-              <pre tabIndex={0}>{job.cancelReason}</pre>
+              {job.cancelReason === HIDDEN ? <HiddenContent /> : <pre tabIndex={0}>{job.cancelReason}</pre>}
             </Card>
           )}
           <RunningBatches {...story} />
@@ -98,11 +110,7 @@ function JobPage(story: Found) {
 
 function Data({ title, value }: { title: string; value: unknown }) {
   if (value === undefined || value === null) return null;
-  return (
-    <Card title={title}>
-      <JsonText value={value} />
-    </Card>
-  );
+  return <Card title={title}>{value === HIDDEN ? <HiddenContent /> : <JsonText value={value} />}</Card>;
 }
 
 /** Shows a job's progress, which can be any JSON value. A number up to 100 or `{ done, total }` is shown as a bar. */
@@ -222,6 +230,7 @@ function Executions({ executions }: JobReport) {
 }
 
 function Logs({ logs }: JobReport) {
+  if (logs.every(({ message }) => message === HIDDEN)) return <Data title="Logs" value={HIDDEN} />;
   return (
     <Card title="Logs">
       <pre tabIndex={0}>

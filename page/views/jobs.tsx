@@ -5,12 +5,13 @@
 import { useContext, useState } from 'preact/hooks';
 import { splitList } from '../../lib/support/input/list-text.js';
 import { dueTime } from '../../lib/admin/operator/step-words.js';
+import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { between, counted, escapeDirection, headline, matches, sum } from '../format.js';
 import { TIME_ZONE } from '../local-time.js';
 import { ActionButton, kindsFor, MayAct, verbOf } from '../parts/actions.js';
 import { Card, type Column, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
-import { Badge, JobLink, Name, Tags, Time } from '../parts/values.js';
+import { Badge, Hidden, JobLink, Name, Tags, Time } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, queryText, type ViewProps } from '../route.js';
 import { JobFilters } from './job-filters.js';
@@ -217,7 +218,12 @@ function Summary({ job, filter }: { job: Row; filter: Query }) {
         </div>
         <small class="mono id">{id}</small>
       </div>
-      {payloadPreview !== undefined && (
+      {payloadPreview === HIDDEN && (
+        <small>
+          <Hidden what="Payload" />
+        </small>
+      )}
+      {payloadPreview !== undefined && payloadPreview !== HIDDEN && (
         <small class="mono payload" title={escapeDirection(payloadPreview)}>
           {escapeDirection(payloadPreview)}
         </small>
@@ -225,12 +231,16 @@ function Summary({ job, filter }: { job: Row; filter: Query }) {
       {hasLargePayload && <small>The payload is too large for a preview.</small>}
       {cancelReason && (
         <small>
-          <bdi>Canceled: {cancelReason}</bdi>
+          {cancelReason === HIDDEN ? (
+            <Hidden what="Reason for canceling" />
+          ) : (
+            <bdi>Canceled: {cancelReason}</bdi>
+          )}
         </small>
       )}
       {error && !cancelReason && status !== 'succeeded' && (
         <small>
-          <bdi class="red toned">{headline(error)}</bdi>
+          {error === HIDDEN ? <Hidden what="Error" /> : <bdi class="red toned">{headline(error)}</bdi>}
         </small>
       )}
       {waitingFor && (

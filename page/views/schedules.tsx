@@ -1,10 +1,11 @@
 /** The list of recurring schedules, and the view of a single schedule with the outcomes of its occurrences. */
 import { MAX_LIVE_COUNTED } from '../../lib/jobs/job-status.js';
+import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer, useAnswer } from '../api.js';
 import { counted, headline } from '../format.js';
 import { ActionButton } from '../parts/actions.js';
 import { Card, Empty, Heading, Loaded, Pager, Table } from '../parts/layout.js';
-import { Badge, JobLink, Name, Time } from '../parts/values.js';
+import { Badge, Hidden, JobLink, Name, Time } from '../parts/values.js';
 import { linkTo, type ViewProps } from '../route.js';
 
 export function Schedules({ query: { after, search } }: ViewProps) {
@@ -76,7 +77,9 @@ function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: st
                 {liveJobs > 0 &&
                   ` · ${liveJobs >= MAX_LIVE_COUNTED ? 'at least ' : ''}${counted(liveJobs, 'live job')}`}
               </small>
-              {fault && <p class="red toned">{headline(fault)}</p>}
+              {fault && (
+                <p class="red toned">{fault === HIDDEN ? <Hidden what="Error" /> : headline(fault)}</p>
+              )}
             </>
           ),
         },

@@ -3,11 +3,12 @@
  * If the steps are being undone, it also shows that progress.
  */
 import { countsText, remarkOn, shownState } from '../../lib/admin/operator/step-words.js';
+import { HIDDEN } from '../../lib/dashboard/hidden-mark.js';
 import { type Answer } from '../api.js';
 import { between, counted, jsonOf } from '../format.js';
 import { ActionButton, SIGNAL_FIELDS } from '../parts/actions.js';
 import { Card } from '../parts/layout.js';
-import { Badge, FoldedError, JsonText, Name, Time, toneOf } from '../parts/values.js';
+import { Badge, FoldedError, Hidden, JsonText, Name, Time, toneOf } from '../parts/values.js';
 import { Wait } from '../parts/waiting.js';
 import { linkTo } from '../route.js';
 
@@ -84,7 +85,12 @@ function Body(entry: Entry) {
           </a>
         </p>
       )}
-      {value !== undefined && kind !== 'changed' && (
+      {value === HIDDEN && (
+        <p>
+          <Hidden what={kind === 'wait' ? 'Payload' : 'Result'} />
+        </p>
+      )}
+      {value !== undefined && value !== HIDDEN && kind !== 'changed' && (
         <details>
           <summary class="mono muted">
             <bdi>{jsonOf(value).slice(0, PREVIEW_LENGTH)}</bdi>

@@ -127,6 +127,26 @@ describe('the dashboard in a browser', () => {
     }
   });
 
+  it('says which values are hidden, and why an action is refused', async () => {
+    await signIn('mailroom');
+    await go('jobs');
+    await sees('Payload hidden', row('import.row'));
+    await sees('Error hidden', row('import.row'));
+    await shoot('hidden-jobs');
+    await go('dead-letter');
+    await sees('Error hidden', row('invoice.send'));
+    expect(await page.locator('[aria-haspopup]').count()).toBe(0);
+    await shoot('hidden-dead-letter');
+    await go(`job?id=${shop.jobs.running.id}`);
+    for (const name of ['Payload', 'Progress', 'Logs'])
+      await sees('Hidden. You are not allowed to see this.', page.getByRole('region', { name }));
+    await shoot('hidden-job');
+    await button('Cancel').click();
+    await sees('You are not allowed to cancel this "report.export" job.', page.getByRole('dialog'));
+    expect(await button('Cancel job').isDisabled()).toBe(true);
+    await shoot('refused');
+  });
+
   it('keeps the filter and the page in the URL, and shows an error for an invalid filter', async () => {
     await signIn();
     await page.goto(`${shop.url}/#/lanes`);

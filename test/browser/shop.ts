@@ -21,7 +21,11 @@ import {
   RecurringScheduler,
   UnrecoverableError,
 } from 'nestjs-ratchet';
-import { basicAuthGuard, RatchetDashboardModule } from 'nestjs-ratchet/dashboard';
+import {
+  basicAuthGuard,
+  type DashboardGuardFunction,
+  RatchetDashboardModule,
+} from 'nestjs-ratchet/dashboard';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { until } from '../support/until.js';
 
@@ -113,10 +117,17 @@ export async function openShop() {
     class Shop {}
     return NestFactory.create(Shop, { logger: false, abortOnError: false, forceCloseConnections: true });
   };
-  const guard = basicAuthGuard({
+  const signIn = basicAuthGuard({
     ops: { password: PASSWORD },
     support: { password: PASSWORD, readOnly: true },
+    mailroom: { password: PASSWORD, reveal: false },
   });
+  const guard: DashboardGuardFunction = (context) => {
+    const { basic, action, job } = context;
+    const isRefused =
+      basic?.name === 'mailroom' && action && !(action.kind === 'cancel' && job?.lane === 'mail');
+    return !isRefused && signIn(context);
+  };
   const app = await node('web-1', RatchetDashboardModule.forRoot({ path: 'jobs', guard }));
   await app.setGlobalPrefix('api').use(helmet()).listen(0, '127.0.0.1');
   const proxy = await proxyTo(await app.getUrl());

@@ -49,7 +49,7 @@ export function fastifyAdapter(options?: object): Fastify.FastifyAdapter {
 
 interface Setup extends ModuleMetadata {
   readonly platform?: string;
-  readonly ratchet?: Pick<RatchetModuleOptions, 'redact' | 'context'>;
+  readonly ratchet?: Pick<RatchetModuleOptions, 'redact' | 'context' | 'worker' | 'keepLogs'>;
   readonly fastifyOptions?: object;
   readonly options?: NestApplicationOptions;
   readonly prepare?: (app: INestApplication) => unknown;

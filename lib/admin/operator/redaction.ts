@@ -34,6 +34,9 @@ const FIELD_OF_KEY = new Map<string, RedactContext['field']>([
   ['query', 'sentence'],
 ]);
 
+/** The properties that can hold user data. The dashboard hides them from users who may not see that data. */
+export const USER_DATA_KEYS: readonly string[] = [...FIELD_OF_KEY.keys()];
+
 /**
  * Matches the start of a `JobFailedError` message and captures the job name. The rest of that message quotes the failed
  * job's error.

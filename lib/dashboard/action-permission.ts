@@ -1,0 +1,206 @@
+/**
+ * Checks an action with the guard, before `DashboardHandler` previews or runs the action.
+ * An action must never change a job that the guard would refuse, however the request selects its jobs. The database is
+ * read only after the guard has accepted the user.
+ */
+import { type Action, type BulkAction, jobActionOf } from '../admin/operator/action.js';
+import { JobNotFoundError } from '../errors/control-errors.js';
+import { showValue } from '../errors/wording.js';
+import { statusesFor } from '../jobs/job-status.js';
+import type { Api, Session } from './api.js';
+import type { DashboardAction, DashboardJob, Gate } from './guard.js';
+import { type Decision, GuardInquiry, jobFacts, scheduleFacts } from './guard-inquiry.js';
+import { type Call, Refusal } from './http.js';
+
+/** An action that the guard has allowed. Its filter may be narrower than the filter of the request. */
+export interface Permit {
+  readonly action: Action;
+  readonly actor: string;
+}
+
+type Kind = DashboardAction['kind'];
+
+/** The words for each action in a refusal, and the kind of thing that the action applies to. */
+const WORDS: Readonly<Record<Kind, readonly [verb: string, thing: string]>> = {
+  cancel: ['cancel', 'job'],
+  abandon: ['abandon', 'job'],
+  redrive: ['redrive', 'job'],
+  pause: ['pause', 'job'],
+  resume: ['resume', 'job'],
+  run_now: ['bring forward', 'job'],
+  discard: ['discard', 'job'],
+  pause_schedule: ['pause', 'schedule'],
+  resume_schedule: ['resume', 'schedule'],
+  run_schedule: ['trigger', 'schedule'],
+  pause_lane: ['pause', 'lane'],
+  resume_lane: ['resume', 'lane'],
+  drain_lane: ['drain', 'lane'],
+  pause_limit: ['pause', 'limit'],
+  resume_limit: ['resume', 'limit'],
+  hold_limit: ['hold', 'limit'],
+  set_limit: ['set', 'limit'],
+  clear_limit: ['clear', 'limit'],
+  unblock_limit: ['unblock', 'limit'],
+  drain_node: ['drain', 'node'],
+  undrain_node: ['resume', 'node'],
+  drain_bucket: ['drain', 'bucket'],
+  signal: ['send', 'signal'],
+};
+const KINDS = Object.keys(WORDS) as Kind[];
+
+/** The maximum number of jobs that are checked one by one. A filter cannot list more ids than this. */
+const MAX_CHECKED_JOBS = 10_000;
+
+export class ActionPermission {
+  readonly #inquiry: GuardInquiry;
+
+  /** @param bounded - Runs a database read with the dashboard's timeout. */
+  constructor(
+    private readonly gate: Gate,
+    private readonly call: Call,
+    private readonly lookups: Api['lookups'],
+    private readonly bounded: <T>(read: () => Promise<T>) => Promise<T>,
+  ) {
+    this.#inquiry = new GuardInquiry(gate, call, { access: 'act' }, lookups.scheduler);
+  }
+
+  /**
+   * Returns the action that may run, or `undefined` if its filter matches no job that the guard could be asked about.
+   * @throws Refusal, JobNotFoundError
+   */
+  async require(action: Action): Promise<Permit | undefined> {
+    const described = describe(action);
+    const decision = await this.#inquiry.decide({ action: described, job: unknownJobOf(action.kind) });
+    if (decision.is !== 'undecided') return { action, actor: this.#actorOf(decision, described) };
+    // The guard may have read the job before it checked the login.
+    await this.gate(this.call, { access: 'read' });
+    if ('filter' in action)
+      return (await this.#permitByNames(action)) ?? (await this.bounded(() => this.#permitByJobs(action)));
+    const job = await this.bounded(() => this.#loadJob(action));
+    return {
+      action,
+      actor: this.#actorOf(await this.#inquiry.decide({ action: described, job }), described, job),
+    };
+  }
+
+  /** Throws the guard's refusal if the user may run no action, as far as that is known without an action. */
+  async requireKnownUser(): Promise<void> {
+    const decision = await this.#inquiry.decide({ action: {}, job: {} });
+    if (decision.is === 'refused') throw decision.refusal;
+    if (decision.is === 'undecided') await this.gate(this.call, { access: 'read' });
+  }
+
+  /** Tells the page which buttons to show. A button is shown if the guard may allow its action for some target. */
+  async summarize(): Promise<Omit<Session, 'actor'>> {
+    const refusedActions: Kind[] = [];
+    try {
+      for (const kind of KINDS) {
+        const decision = await this.#inquiry.decide({ action: { kind }, job: unknownJobOf(kind) });
+        if (decision.is === 'refused') refusedActions.push(kind);
+      }
+    } catch {
+      // The gate has logged the guard's failure. The user may still read.
+      return { mayAct: false };
+    }
+    if (refusedActions.length === KINDS.length) return { mayAct: false };
+    return { mayAct: true, ...(refusedActions.length > 0 && { refusedActions }) };
+  }
+
+  async #loadJob(action: Action): Promise<DashboardJob> {
+    const { id } = action as Extract<Action, { readonly id: string }>;
+    if (WORDS[action.kind][1] === 'schedule') {
+      const schedule = await this.lookups.recurring.get(id);
+      if (!schedule) throw new Refusal(404, `There is no schedule with the id ${showValue(id)}.`);
+      return scheduleFacts(schedule);
+    }
+    const job = await this.lookups.scheduler.get(id);
+    if (!job) throw new JobNotFoundError(id);
+    return jobFacts(job);
+  }
+
+  /** Checks a filter by the job names that it lists. Returns `undefined` if the names are not enough for the guard. */
+  async #permitByNames(action: BulkAction): Promise<Permit | undefined> {
+    const described = describe(action);
+    let permit: Permit | undefined;
+    for (const given of [action.filter.name ?? []].flat()) {
+      const job = { name: typeof given === 'string' ? given : given.name };
+      const decision = await this.#inquiry.decide({ action: described, job });
+      if (decision.is === 'undecided') return undefined;
+      permit = { action, actor: this.#actorOf(decision, described, job) };
+    }
+    return permit;
+  }
+
+  /**
+   * Checks each job that matches the filter. The permit's filter is narrowed to what was checked, because other jobs
+   * can start to match before the action runs.
+   */
+  async #permitByJobs(action: BulkAction): Promise<Permit | undefined> {
+    const { kind, filter } = action;
+    const described = describe(action);
+    // A filter by limit cannot be combined with the statuses of the history.
+    const status =
+      kind === 'discard' && filter.limit !== undefined ? 'failed' : statusesFor(jobActionOf(kind));
+    const ids: string[] = [];
+    const names = new Set<string>();
+    let actor: string | undefined;
+    for await (const found of this.lookups.scheduler.findAll({ status, ...filter })) {
+      if (ids.push(found.id) > MAX_CHECKED_JOBS) {
+        throw new Refusal(
+          403,
+          `Your permission is checked for each job, and this filter matches more than ${MAX_CHECKED_JOBS} jobs. ` +
+            'Add a job name or a time range to the filter.',
+        );
+      }
+      const job = jobFacts(found);
+      actor = this.#actorOf(await this.#inquiry.decide({ action: described, job }), described, job);
+      names.add(job.name);
+    }
+    if (actor === undefined) return undefined;
+    const needsIds = (['id', 'lane', 'tags'] as const).some((field) => this.#inquiry.hasRead(field));
+    return {
+      action: { ...action, filter: { ...filter, ...(needsIds ? { id: ids } : { name: [...names] }) } },
+      actor,
+    };
+  }
+
+  /** Returns the user's name if the action is allowed. Otherwise throws a refusal that says what was refused. */
+  #actorOf(
+    decision: Decision,
+    { kind, target, bulk }: DashboardAction,
+    job?: Pick<DashboardJob, 'name'>,
+  ): string {
+    if (decision.is === 'allowed') return decision.actor;
+    const isSpecific =
+      job !== undefined ||
+      (['kind', 'target', 'bulk'] as const).some((field) => this.#inquiry.hasRead(field));
+    if (decision.is === 'refused' && (decision.refusal.status !== 403 || !isSpecific)) throw decision.refusal;
+    const [verb, thing] = WORDS[kind];
+    const refused = `You are not allowed to ${verb}`;
+    if (target !== undefined) throw new Refusal(403, `${refused} the ${thing} ${showValue(target)}.`);
+    if (!job) throw new Refusal(403, `${refused} ${bulk ? 'these jobs' : 'this job'}.`);
+    const name = showValue(job.name);
+    throw new Refusal(
+      403,
+      bulk
+        ? `${refused} some of these jobs, such as ${name}. Nothing was changed. Select only jobs that you may ${verb}.`
+        : `${refused} this ${name} job.`,
+    );
+  }
+}
+
+function describe(action: Action): DashboardAction {
+  return { kind: action.kind, target: targetOf(action), bulk: 'filter' in action };
+}
+
+function targetOf(action: Action): string | undefined {
+  if ('filter' in action || WORDS[action.kind][1] === 'job') return undefined;
+  if (action.kind === 'signal') return action.signal;
+  if ('limit' in action) return action.limit;
+  return 'lane' in action ? action.lane : action.id;
+}
+
+/** Returns a job whose fields are all unknown, or `undefined` if this kind of action has no job. */
+function unknownJobOf(kind: Kind): Partial<DashboardJob> | undefined {
+  return ['job', 'schedule'].includes(WORDS[kind][1]) ? {} : undefined;
+}

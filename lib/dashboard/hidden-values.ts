@@ -1,0 +1,160 @@
+/**
+ * Hides payloads, results, errors, logs and the app's other values from a user whom the guard refuses `reveal`.
+ * `DashboardHandler` passes every answer through this file, after the caches. Cached answers are shared between users,
+ * so an answer is copied and never changed in place.
+ */
+import { USER_DATA_KEYS } from '../admin/operator/redaction.js';
+import type { Explanation, Finding } from '../client/reasons/explanation.js';
+import type { DeadLetterGroup } from '../store/statistics-store.js';
+import { isDate, isPlainObject } from '../support/input/reader.js';
+import type { Api, ReadAnswers } from './api.js';
+import type { Gate } from './guard.js';
+import { GuardInquiry, jobFacts, type KnownJob, scheduleFacts } from './guard-inquiry.js';
+import { HIDDEN } from './hidden-mark.js';
+import type { Call } from './http.js';
+
+/** A sentence is written by Ratchet, so only the error that the sentence quotes is hidden. */
+const HIDDEN_KEYS = new Set([...USER_DATA_KEYS.filter((key) => key !== 'sentence'), 'payloadPreview']);
+
+type Hiders = {
+  readonly [Route in keyof ReadAnswers]:
+    ((answer: ReadAnswers[Route]) => Promise<ReadAnswers[Route]>) | 'has no values';
+};
+
+export class HiddenValues {
+  readonly #inquiry: GuardInquiry;
+
+  /** Every route is listed, so that a new route does not compile until it says how its values are hidden. */
+  readonly #hiders: Hiders = {
+    job: (details) => this.#hideInJob(details),
+    jobs: async (page) => ({ ...page, jobs: await this.#hideInEach(page.jobs, jobFacts) }),
+    'dead-letter': async (summary) => ({
+      ...summary,
+      groups: await this.#hideInEach(summary.groups, await this.#jobsOfGroups(summary)),
+    }),
+    schedules: async (page) => ({
+      ...page,
+      schedules: await this.#hideInEach(page.schedules, scheduleFacts),
+    }),
+    findings: async (findings) =>
+      !findings.some(quotesValue) || (await this.maySeeAll()) ? findings : findings.map(hideInFinding),
+    actions: 'has no values',
+    batch: 'has no values',
+    count: 'has no values',
+    lanes: 'has no values',
+    limit: 'has no values',
+    limits: 'has no values',
+    names: 'has no values',
+    nodes: 'has no values',
+    occurrences: 'has no values',
+    series: 'has no values',
+    'status-counts': 'has no values',
+  };
+
+  constructor(
+    gate: Gate,
+    call: Call,
+    private readonly lookups: Api['lookups'],
+  ) {
+    this.#inquiry = new GuardInquiry(gate, call, { access: 'read', reveal: true }, lookups.scheduler);
+  }
+
+  /** Returns the answer of a route as this user may see it. */
+  async hideIn<Route extends keyof ReadAnswers>(
+    route: Route,
+    answer: ReadAnswers[Route],
+  ): Promise<ReadAnswers[Route]> {
+    const hide: Hiders[Route] = this.#hiders[route];
+    return typeof hide === 'function' ? await hide(answer) : answer;
+  }
+
+  /** True if the user may see text that belongs to no job, such as a database error. That text can quote any job. */
+  async maySeeAll(): Promise<boolean> {
+    return (await this.#maySee(undefined)) && (await this.#maySee({}));
+  }
+
+  async #maySee(job: KnownJob | undefined): Promise<boolean> {
+    return (await this.#inquiry.decide({ job })).is === 'allowed';
+  }
+
+  async #hideInEach<T>(records: readonly T[], jobOf: (record: T) => KnownJob): Promise<T[]> {
+    const shown: T[] = [];
+    for (const record of records)
+      shown.push((await this.#maySee(jobOf(record))) ? record : hideFields(record));
+    return shown;
+  }
+
+  /** A group shows the error of its example job. The examples are loaded only if the guard needs more than a name. */
+  async #jobsOfGroups({ groups }: ReadAnswers['dead-letter']): Promise<(group: DeadLetterGroup) => KnownJob> {
+    const id: string[] = [];
+    for (const { name, exampleId } of groups) {
+      if ((await this.#inquiry.decide({ job: { name } })).is === 'undecided') id.push(exampleId);
+    }
+    const examples =
+      id.length > 0 ? (await this.lookups.statistics.search({ id }, { limit: id.length })).jobs : [];
+    return ({ name, exampleId }) => examples.map(jobFacts).find((job) => job.id === exampleId) ?? { name };
+  }
+
+  async #hideInJob(details: ReadAnswers['job']): Promise<ReadAnswers['job']> {
+    const { job, explanation, steps } = details;
+    // Without a job, the explanation can still quote an error, if the job was deleted between the two reads.
+    if (job && (await this.#maySee(jobFacts(job)))) return details;
+    return hideFields({
+      ...details,
+      explanation: { ...explanation, sentence: sentenceWithoutError(explanation) },
+      // The value of a `changed` entry only says which code path the job uses.
+      steps: steps.map((step) =>
+        step.value === undefined || step.kind === 'changed' ? step : { ...step, value: HIDDEN },
+      ),
+    });
+  }
+}
+
+/** Returns a copy of a record in which the app's values are replaced, at any depth. A missing value stays missing. */
+function hideFields<T>(record: T): T {
+  if (Array.isArray(record)) return record.map(hideFields) as T;
+  if (!isPlainObject(record) || isDate(record)) return record;
+  return Object.fromEntries(
+    Object.entries(record).map(([key, value]) => [
+      key,
+      HIDDEN_KEYS.has(key) && value !== undefined && value !== null ? HIDDEN : hideFields(value),
+    ]),
+  ) as T;
+}
+
+function sentenceWithoutError(explanation: Explanation): string {
+  const { reason, sentence } = explanation;
+  const hasError = 'error' in explanation && Boolean(explanation.error);
+  // The explanation of an undo can also quote the error of a compensation, which is in none of its fields.
+  if (reason === 'undoing') {
+    return hasError || sentence.includes('(')
+      ? `The job will end when its steps have been undone. Errors are ${HIDDEN}.`
+      : sentence;
+  }
+  if (!hasError) return sentence;
+  return (
+    cutAtQuote(sentence) +
+    ('dueAt' in explanation || 'until' in explanation ? ' The job will run again.' : '')
+  );
+}
+
+function quotesValue({ data }: Finding): boolean {
+  return Object.entries(data).some(([key, value]) => HIDDEN_KEYS.has(key) && value !== undefined);
+}
+
+function hideInFinding(finding: Finding): Finding {
+  if (!quotesValue(finding)) return finding;
+  const { sentence, data } = finding;
+  if (data['query'] === undefined) return hideFields({ ...finding, sentence: cutAtQuote(sentence) });
+  const [start = ''] = /^.*? last query was: /.exec(sentence) ?? [];
+  return hideFields({ ...finding, sentence: `${start}${HIDDEN}.` });
+}
+
+/**
+ * Removes an error that a sentence quotes in parentheses. The rest of the sentence is removed too, because the error
+ * can contain parentheses, and the app's `redact` hook may have changed the place where the error ends.
+ */
+function cutAtQuote(sentence: string): string {
+  const start = sentence.indexOf('(');
+  return start < 0 ? HIDDEN : `${sentence.slice(0, start)}(${HIDDEN}).`;
+}
