@@ -130,7 +130,7 @@ describe('the dashboard in a browser', () => {
   it('says which values are hidden, and why an action is refused', async () => {
     await signIn('mailroom');
     await go('jobs');
-    await sees('Payload hidden', row('import.row'));
+    await sees('Payload hidden', row('report.export'));
     await sees('Error hidden', row('import.row'));
     await shoot('hidden-jobs');
     await go('dead-letter');
