@@ -9,6 +9,14 @@ import type { JobTurns, Turn } from './turns.js';
 /** Every node of this release registers with these features. The names are stored, so they must never change. */
 export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates'] as const;
 
+/** Only a node with the module option `encryption` registers with this feature. Jobs are never reserved for it. */
+export const ENCRYPTION_FEATURE = 'encryption';
+
+/** Returns the features that a node with these settings registers with. */
+export function featuresOf(settings: { readonly encryption?: unknown }): readonly string[] {
+  return settings.encryption ? [...FEATURES, ENCRYPTION_FEATURE] : FEATURES;
+}
+
 export type Feature = (typeof FEATURES)[number];
 
 /** Tells the client whether the cluster can still have nodes that do not know a feature. */

@@ -74,6 +74,7 @@ export type {
   WaitingFor,
   WaitingForLimit,
 } from './job-control.js';
+export type { DataKeyStore, StoredDataKey } from './data-key-store.js';
 export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './job-logs.js';
 export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './job-queue.js';
 export type { JobRecords } from './job-records.js';

@@ -16,6 +16,7 @@ import type { Clock } from '../support/timing/clock.js';
 import type { ActionLog } from './action-log.js';
 import type { BucketStore } from './bucket-store.js';
 import type { ClusterCoordinator } from './cluster-coordinator.js';
+import type { DataKeyStore } from './data-key-store.js';
 import type { HeartbeatThread, NoHeartbeatThread } from './heartbeat-thread.js';
 import type { JobQueue } from './job-queue.js';
 import type { JobRecords } from './job-records.js';
@@ -85,6 +86,8 @@ export interface StoreConnection<Tx = unknown> {
   readonly reasons?: ReasonStore | undefined;
   /** Logs the manual actions that operators take from the command line and the dashboard. */
   readonly actions?: ActionLog | undefined;
+  /** Needed for the module option `encryption`. */
+  readonly dataKeys?: DataKeyStore | undefined;
   /** Needed for the commands `migrate` and `status`. */
   readonly migrations?: Migrations | undefined;
   /** Needed for the option `transaction` and for transactional handlers. */

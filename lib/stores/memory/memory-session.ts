@@ -6,6 +6,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import type { LoggedAction } from '../../store/action-log.js';
+import type { StoredDataKey } from '../../store/data-key-store.js';
 import type { JobView } from '../../store/job-control.js';
 import { isAtWait } from '../../store/rules/job-state.js';
 import type { LaneTally } from '../../store/statistics-store.js';
@@ -41,6 +42,7 @@ export class MemoryData {
   readonly discardedAt = new Map<string, Date>();
   /** The logged operator actions, keyed by id, oldest first. */
   readonly actions = new Map<string, LoggedAction>();
+  readonly dataKeys = new Map<string, StoredDataKey>();
   /**
    * The time of the current request. The callbacks of `JobTable.watch` get no time argument, and read this field
    * instead.

@@ -6,6 +6,7 @@ import type { Store, StoreConnection, StoreContext } from '../../store/store.js'
 import type { Clock } from '../../support/timing/clock.js';
 import { MemoryLimits } from './limits/memory-limits.js';
 import { MemoryActionLog } from './memory-action-log.js';
+import { MemoryDataKeys } from './memory-data-keys.js';
 import { MemoryBuckets } from './memory-buckets.js';
 import { MemoryCoordinator } from './memory-coordinator.js';
 import { MemoryJobRecords } from './memory-job-records.js';
@@ -52,6 +53,7 @@ export class MemoryStore implements Store {
       queue: new MemoryQueue(session),
       nodes: new MemoryNodes(session),
       actions: new MemoryActionLog(session),
+      dataKeys: new MemoryDataKeys(session),
       locks: new MemoryLocks(session),
       buckets: new MemoryBuckets(session),
       schedules: new MemorySchedules(session),

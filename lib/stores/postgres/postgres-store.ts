@@ -11,6 +11,7 @@ import { loginOf } from './login.js';
 import { MIGRATIONS } from './migrations/index.js';
 import { Migrator } from './migrations/migrator.js';
 import { PostgresActionLog } from './postgres-action-log.js';
+import { PostgresDataKeys } from './postgres-data-keys.js';
 import { PostgresBucketStore } from './postgres-bucket-store.js';
 import { PostgresJobStore } from './postgres-job-store.js';
 import { postgresLimitStore } from './postgres-limit-store.js';
@@ -106,6 +107,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
       migrate: () => migrator.migrate(),
     },
     actions: new PostgresActionLog(session),
+    dataKeys: new PostgresDataKeys(session),
     testing: postgresTestSupport(jobStore, context.graceMs),
     ...workerSupportOf(jobStore),
     open: () => jobStore.open(),

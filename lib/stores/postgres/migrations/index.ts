@@ -20,6 +20,7 @@ import { generations } from './0015-generations.js';
 import { insertJob } from './0016-insert-job.js';
 import { sqlEnqueue } from './0017-sql-enqueue.js';
 import { jobOptions } from './0018-job-options.js';
+import { dataKeys } from './0019-data-keys.js';
 import type { Migration } from './migration.js';
 
 /** All migrations, in order. A new migration also needs an entry in `LANDMARKS` in migration-sql.ts. */
@@ -42,6 +43,7 @@ export const MIGRATIONS: readonly Migration[] = [
   insertJob,
   sqlEnqueue,
   jobOptions,
+  dataKeys,
 ];
 
 /** The schema version that this release needs, which is the number of its last migration. */

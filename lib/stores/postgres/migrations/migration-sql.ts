@@ -84,6 +84,7 @@ export const LANDMARKS: Readonly<Record<string, number>> = {
   'insert_job()': 16,
   '_enqueue_job()': 17,
   'feature.activated_at': 18,
+  'data_key.wrapped': 19,
 };
 
 /** The sequences and functions that the migrations create, and that remain when the tables are dropped. */
@@ -111,6 +112,7 @@ const FUNCTIONS = [
   'key_numbers(text)',
   'merge_job(jsonb, float8)',
   'check_node_features()',
+  'check_node_decrypts()',
   'reserve_failure_job()',
   'keep_due_time_in_range()',
   'skip_waiting_out_of_range()',
