@@ -6,7 +6,7 @@ const layers = [
   ['errors', 'support'],
   ['jobs', 'events'],
   ['store', 'settings'],
-  ['cluster', 'schedules'],
+  ['cluster', 'schedules', 'encryption'],
   ['client', 'worker', 'stores/postgres', 'stores/memory'],
   ['admin'],
   ['nest'],

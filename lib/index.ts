@@ -218,6 +218,13 @@ export {
   type LimitOverride,
   RatchetLimits,
 } from './client/ratchet-limits.js';
+export type { EncryptionOptions } from './encryption/encryption-options.js';
+export {
+  type KeyRotation,
+  RatchetEncryption,
+  type RotateKeyOptions,
+} from './encryption/ratchet-encryption.js';
+export type { EncryptionStatus } from './events/encryption-status.js';
 export type {
   BreakerInfo,
   BreakerState,

@@ -289,6 +289,7 @@ export class JobMaker {
       // may have `history: 'drop'`.
       if (definition.history === 'drop' || this.#placeholders.has(definition))
         settings = { ...settings, mayDropHistory: true };
+      if (definition.encrypted === false) settings = { ...settings, isPlain: true };
       this.#defaults.set(definition, settings);
     }
     return settings;

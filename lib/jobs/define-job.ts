@@ -40,6 +40,7 @@ const POLICY_RULES = {
   tags: readJobTags,
   history: accept.nullOr(accept.oneOf(['keep', 'drop'], "'keep' or 'drop'")),
   keepLogs: accept.flag,
+  encrypted: accept.flag,
   ...LIMIT_POLICY_RULES,
   limits: readLimits,
   version: accept.nullOr(accept.integer(1, JOB_LIMITS.version)),
@@ -117,6 +118,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
       ...(tags && { tags }),
       history: policy.history ?? 'keep',
       keepLogs: policy.keepLogs,
+      ...(policy.encrypted === false && { encrypted: false }),
       ...(limits.length > 0 && { limits: Object.freeze(limits) }),
       schema: policy.schema,
       upcast: policy.upcast,
@@ -186,6 +188,7 @@ export function differingKey(first: JobDefinition, other: JobDefinition): keyof 
     'expiresInMs',
     'history',
     'keepLogs',
+    'encrypted',
     'schema',
     'upcast',
   ] as const;

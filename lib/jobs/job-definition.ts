@@ -99,6 +99,13 @@ export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Pay
    */
   keepLogs?: boolean | undefined;
   /**
+   * With `false`, the job's values stay readable in the database although the module option `encryption` is set. Signals
+   * are always encrypted.
+   *
+   * @defaultValue `true`
+   */
+  encrypted?: boolean | undefined;
+  /**
    * The version of the payload's format. Raise it when the format changes. A node does not run jobs whose version is
    * newer than its own definition.
    *
@@ -168,6 +175,8 @@ export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly history: 'keep' | 'drop';
   /** Whether the lines of `ctx.logger` are stored with the job. If undefined, the module option `keepLogs` applies. */
   readonly keepLogs?: boolean | undefined;
+  /** False if the job's values are stored plain, even with the module option `encryption`. */
+  readonly encrypted?: boolean | undefined;
   /** The job's own limit and the limits that it shares with other jobs. Undefined if the job has no limits. */
   readonly limits?: readonly LimitDefinition[] | undefined;
   readonly schema: StandardSchemaV1 | undefined;

@@ -110,6 +110,7 @@ export function failureDefinition(definition: JobDefinition, policy: unknown = {
     ...own,
     lane: own['lane'] ?? definition.lane,
     keepLogs: own['keepLogs'] ?? definition.keepLogs,
+    encrypted: definition.encrypted,
   });
   return Object.freeze({ ...made, name, schema: FAILURE_SCHEMA });
 }

@@ -19,6 +19,9 @@ export const MAX_OUTAGE_MS = 86_400_000;
  */
 export const DATABASE_FAULT = 'Database fault: ';
 
+/** Works like `DATABASE_FAULT`, for a job that is snoozed because its node cannot use an encryption key. */
+export const KEY_FAULT = 'Encryption key unavailable: ';
+
 /**
  * The shortest snooze. With a backoff of 0, a job would call a service that is down in a tight loop for a whole day.
  */

@@ -119,6 +119,10 @@ export interface JobTemplate {
   readonly extras?: string | undefined;
   /** The features that a node must know to run the job. Only a store that older releases can use needs them. */
   readonly features?: readonly string[] | undefined;
+  /** Set if the job's definition has `encrypted: false`. A store ignores this field. */
+  readonly isPlain?: true;
+  /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
+  readonly unreadable?: Error;
 }
 
 /** The period in which a schedule is due. Both ends are included. */

@@ -8,6 +8,7 @@ import type { HandlerTransactionSource } from '../stores/postgres/clients/client
 import type { Duration } from '../support/input/values.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import type { Backoff } from '../jobs/backoff.js';
+import type { EncryptionOptions } from '../encryption/encryption-options.js';
 import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
 import type { WithRetry } from '../jobs/retry-option.js';
 import type { JobPriority } from '../jobs/priority.js';
@@ -482,6 +483,14 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * }
    */
   context?: JobContextHooks | undefined;
+  /**
+   * Encrypts payloads, metadata, context, results, progress, errors, kept logs, steps and signals in the database. Every
+   * process of the app needs this option. Read docs/security.md before you turn it on.
+   *
+   * @example
+   * encryption: { keys: { '2026-12': process.env.RATCHET_KEY }, current: '2026-12' }
+   */
+  encryption?: EncryptionOptions | undefined;
   /**
    * Called with the original error of each failed attempt of a job, a step or a compensation, for example to report the
    * error to Sentry. The hook runs in the job's async context, and cannot change the outcome of the job.

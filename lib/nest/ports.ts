@@ -240,6 +240,12 @@ export const STORE = 'ratchet: store';
  */
 export const OPEN_STORE = Symbol('ratchet: open store');
 
+/** The token of the `OPEN_STORE` connection with encryption around it. The engine's services use this connection. */
+export const ENCRYPTED_STORE = Symbol('ratchet: encrypted store');
+
+/** The token of the `ScheduleStore` port with encryption around it. */
+export const ENCRYPTED_SCHEDULES = Symbol('ratchet: encrypted schedules');
+
 export const NODE_ID = Symbol('ratchet: node id');
 
 /**

@@ -61,6 +61,7 @@ import {
   type RatchetPorts,
   RESOLVED_OPTIONS,
 } from './ports.js';
+import { encryptionProviders } from './encryption-providers.js';
 import { acceptsLimits } from './job-store-adapter.js';
 import { providerWithServices, type Services } from './services.js';
 import { storeProviders } from './store-providers.js';
@@ -85,6 +86,7 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     ...portProviders(ports),
     factoryProvider(NODE_ID, [NodeIdentityProvider], checkedNodeId),
     ...storeProviders(ports),
+    ...encryptionProviders(),
     ...eventProviders(),
     handlersProvider(),
     ...enqueueProviders(),
@@ -324,6 +326,7 @@ function featureActivator({
     ...rest,
     activate: nodes.activateFeatures.bind(nodes),
     settings: options.engine,
+    needsKeys: !options.encryption && !options.mayLackKeys,
     connectsLazily: options.migrations === 'off',
     // The activation waits for a real database, so it uses real time instead of the replaceable clock.
     clock: realTime,

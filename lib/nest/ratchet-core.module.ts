@@ -23,6 +23,7 @@ import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
 import { PORT_TOKENS, type RatchetExtras } from './ports.js';
+import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { engineProviders } from './providers.js';
 
 /**
@@ -55,6 +56,7 @@ export const CORE_EXPORTS = [
   RecurringScheduler,
   RatchetBuckets,
   RatchetLimits,
+  RatchetEncryption,
   Operator,
   RatchetEvents,
   RatchetMonitor,

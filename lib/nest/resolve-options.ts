@@ -5,6 +5,7 @@
 import { types } from 'node:util';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
+import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
@@ -43,6 +44,9 @@ export interface ResolvedOptions {
   /** Whether the app's guards and interceptors apply to handlers. */
   readonly enhancers: EnhancerSettings;
   readonly redact: Redact;
+  readonly encryption?: EncryptionSettings;
+  /** Set for the command line, which can show an encrypted database without its keys. See `WITHOUT_KEYS`. */
+  readonly mayLackKeys?: true;
   /** The time zone for schedules that do not set their own. */
   readonly recurringTimeZone: string;
   /** True if `@Cron` methods are turned into recurring schedules. */
@@ -139,8 +143,16 @@ function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
     convergenceMs: section.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d'),
     timeZone: readTimeZone(section),
   }));
+  const mayLackKeys = reader.peek('encryption') === WITHOUT_KEYS;
+  const encryption = mayLackKeys ? undefined : readEncryption(reader);
   return {
-    engine: { ...readEngine(reader, worker), recurring: { convergenceMs: recurring.convergenceMs } },
+    engine: {
+      ...readEngine(reader, worker),
+      ...(encryption && { encryption: true }),
+      recurring: { convergenceMs: recurring.convergenceMs },
+    },
+    ...(encryption && { encryption }),
+    ...(mayLackKeys && { mayLackKeys }),
     store: readStore(reader, hasJobStore),
     nodeId: reader.text(
       'nodeId',

@@ -17,6 +17,7 @@ import { StepParts } from '../client/step-parts.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
+import { KeyRing } from '../encryption/key-ring.js';
 import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
@@ -25,22 +26,30 @@ import { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ReasonStore } from '../store/reason-store.js';
-import { ScheduleStore } from '../store/schedule-store.js';
+import type { ScheduleStore } from '../store/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
 import { Clock } from '../support/timing/clock.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import type { WorkerParts } from '../worker/runtime.js';
-import { NODE_ID, OPEN_STORE, RESOLVED_OPTIONS, type Token, WORKER_PARTS } from './ports.js';
+import {
+  ENCRYPTED_SCHEDULES,
+  ENCRYPTED_STORE,
+  NODE_ID,
+  RESOLVED_OPTIONS,
+  type Token,
+  WORKER_PARTS,
+} from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 const TOKENS = {
   options: RESOLVED_OPTIONS as Token<ResolvedOptions>,
   nodeId: NODE_ID as Token<string>,
-  store: OPEN_STORE as Token<StoreConnection>,
+  store: ENCRYPTED_STORE as Token<StoreConnection>,
   locks: LockStore,
-  schedules: ScheduleStore,
+  schedules: ENCRYPTED_SCHEDULES as Token<ScheduleStore>,
+  keys: KeyRing,
   buckets: BucketStore,
   limits: LimitStore,
   reasons: ReasonStore,

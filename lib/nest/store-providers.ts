@@ -139,6 +139,8 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
         'the module option handlerTransactions',
         'transactions for handlers',
       );
+    if (options.encryption && !store.dataKeys)
+      throw new StoreCapabilityError(store.name, 'the module option encryption', 'data keys');
     await store.open();
     return store;
   } catch (error) {

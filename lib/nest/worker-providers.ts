@@ -57,6 +57,7 @@ const WORKER_SERVICES = [
   'logs',
   'steps',
   'features',
+  'keys',
 ] as const;
 
 /** Returns the providers of the worker. Only `RatchetRuntime` starts and stops the parts of the worker. */
@@ -92,6 +93,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     options,
     store: connection,
     features,
+    keys,
     steps,
     results,
     retryPolicy,
@@ -106,7 +108,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const ownCoordinator = isCreatedByModule(ports.coordinator) ? coordinator : undefined;
   const disconnect = { close: async () => connection.disconnect?.() };
   // These services may still write to the store while closing, so the store is closed after them.
-  const writers = [features ?? undefined, logs, results, transactions, intake, steps?.waker, tally];
+  const writers = [features ?? undefined, logs, results, transactions, intake, steps?.waker, tally, keys];
   const resources = [...writers, ownCoordinator, connection, disconnect];
   const outages = connection.queue.features?.outages;
   const execution = { settings, handlers, retryPolicy, clock, children, transactions, logs, events };

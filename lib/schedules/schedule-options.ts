@@ -247,6 +247,7 @@ export function templateOf(definition: JobDefinition, payload: string): JobTempl
     backoff: undefined,
     timeoutMs: undefined,
     tags: [],
+    ...(definition.encrypted === false && { isPlain: true }),
   };
 }
 

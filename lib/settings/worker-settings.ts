@@ -55,6 +55,8 @@ export interface WorkerSettings {
   };
   /** Whether log lines are stored for jobs whose definition does not set `keepLogs`. */
   readonly keepLogs?: boolean;
+  /** True if the process has the module option `encryption`. */
+  readonly encryption?: boolean | undefined;
   /** The module option `context`. Its functions are bound, so they can be passed on alone. */
   readonly context?: JobContextHooks | undefined;
   readonly onError?: JobErrorHook | undefined;

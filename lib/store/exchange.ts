@@ -287,6 +287,8 @@ export interface ClaimedJob extends JobAttributes {
   /** True if the job is the trial of an open circuit breaker. */
   readonly isTrial?: boolean | undefined;
   readonly limitKey?: string | undefined;
+  /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
+  readonly unreadable?: Error;
 }
 
 /**

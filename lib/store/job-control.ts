@@ -44,6 +44,8 @@ export interface JobView extends ShownAttributes {
    * ends.
    */
   readonly undoing?: true;
+  /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
+  readonly unreadable?: Error;
 }
 
 /** The reason why a job is `waiting`. Check `reason` first, because later releases may add more reasons. */
@@ -325,6 +327,8 @@ export interface EndedJob {
   readonly executions: number;
   readonly failures: number;
   readonly crashes: number;
+  /** Says why some values are only placeholders. Ratchet's encryption sets this field, and stores never do. */
+  readonly unreadable?: Error;
 }
 
 export interface EndedAnswer {

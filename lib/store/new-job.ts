@@ -70,6 +70,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
    * Set if the job's definition has `history: 'drop'` or is unknown. The job may then leave no row after it succeeds.
    */
   readonly mayDropHistory?: true;
+  /** Set if the job's definition has `encrypted: false`. A store ignores this field. */
+  readonly isPlain?: true;
   /**
    * The claim of the job that enqueues this one. The store inserts the job only while that claim is still held, and
    * records the parent's id.

@@ -9,7 +9,7 @@ import { hostname } from 'node:os';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
-import { FEATURES } from '../jobs/features.js';
+import { featuresOf } from '../jobs/features.js';
 import { failureHandlersOf } from '../jobs/job-failure.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { ScheduleRegistration } from '../schedules/schedule-registration.js';
@@ -323,7 +323,7 @@ export class JobSource {
       lanes: this.lanes,
       handlers: this.#handlers().map(({ name }) => name),
       failureHandlers: failureHandlersOf(handlers.all()),
-      features: FEATURES,
+      features: featuresOf(settings),
     });
     // Jobs that an earlier process with this node id left running belong to this application.
     const { jobs } = await store.jobs.find({ statuses: ['running'] }, { limit: MAX_RUNNING });

@@ -208,7 +208,8 @@ export class NodeLimits {
    */
   lacksPermits(job: ClaimedJob): boolean {
     const definition = this.#limited.get(job.name);
-    return definition !== undefined && !coversLimits(definition, job.turns);
+    // The permits of a job that cannot be decrypted are unknown. Its handler is not called, so it needs none.
+    return definition !== undefined && !job.unreadable && !coversLimits(definition, job.turns);
   }
 
   /**

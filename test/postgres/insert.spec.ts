@@ -55,6 +55,7 @@ describe('PostgresJobStore.insert', () => {
           | 'payload'
           | 'businessKey'
           | 'debounce'
+          | 'isPlain'
           | 'onConflict'
           | 'idempotencyKey'
           | 'limits'

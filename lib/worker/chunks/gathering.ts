@@ -263,10 +263,10 @@ export class Gathering {
  */
 export function keyedOf(
   { definition, chunk }: HandlerWithChunk,
-  { payload, version }: Pick<ClaimedJob, 'payload' | 'version'>,
+  { payload, version, unreadable }: Pick<ClaimedJob, 'payload' | 'version' | 'unreadable'>,
 ): Keyed | undefined | Promise<Keyed | undefined> {
   // Only a job with recorded steps has a higher version than its handler.
-  if (version > definition.version) return undefined;
+  if (version > definition.version || unreadable) return undefined;
   const withKey = (decoded: unknown): Keyed => ({
     payload: decoded,
     key: chunkKeyOf(definition.name, chunk, decoded),

@@ -9,6 +9,7 @@ import {
   JobTimeoutError,
   RatchetAbort,
 } from '../../errors/execution-errors.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { StepsUnsupportedError } from '../../errors/step-errors.js';
 import { hasRealLimit } from '../../jobs/features.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -37,7 +38,7 @@ import { ExecutionLog, outcomeOf, SettlementMaker } from './outcome.js';
 import { type Affected, Setbacks } from './setbacks.js';
 import { expiryOf, warnOfUnusedContext } from './stored-extras.js';
 import { TransactionalRun } from './transactional-run.js';
-import { missingHandler, whyNoSteps } from './unrunnable.js';
+import { endOfUnreadable, missingHandler, whyNoSteps } from './unrunnable.js';
 
 export type { ExecutorParts };
 export type ExecutionListener = ListenerOf<Execution>;
@@ -242,6 +243,8 @@ export class Execution {
     const context = this.#context;
     this.#trace = this.parts.events.tracer?.execute(this.job);
     context.traceId = this.#trace?.traceId;
+    const { unreadable } = this.job;
+    if (unreadable) return void Promise.resolve().then(() => this.#end(endOfUnreadable(unreadable)));
     if (transactional) {
       void this.#inJob(() => transactional.run())
         .finally(() => context.cleanUp())
@@ -541,7 +544,8 @@ export class Execution {
   }
 
   #threw(error: unknown): Settlement {
-    const { outages, clock } = this.parts;
+    const { outages, clock, setbacks } = this.parts;
+    if (isKeyUnavailable(error) && !this.handler.ofNode) return setbacks.missingKey(this.#affected(), error);
     return outages && !this.handler.ofNode
       ? this.#outcome.threw(error, clock.now().getTime())
       : this.#outcome.failed(error);

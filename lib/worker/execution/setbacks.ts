@@ -4,7 +4,8 @@
  * time, and the reason is logged. After a day of continuous setbacks, the next setback counts as a failure.
  */
 import { describeError } from '../../errors/describe-error.js';
-import { DATABASE_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
+import { DATABASE_FAULT, KEY_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import type { ClaimedJob, Settlement } from '../../store/exchange.js';
@@ -46,8 +47,16 @@ export class Setbacks {
    * @param what - a clause that says what failed, such as "the job's transaction could not be started".
    */
   outage(affected: Affected, what: string, cause: unknown): Settlement {
-    const pauseMs = Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, Math.round(outageMsOf(affected) / 2)));
-    return this.#pause(affected, `${what}: ${describeError(cause).message}`, pauseMs, cause);
+    if (isKeyUnavailable(cause)) return this.missingKey(affected, cause);
+    return this.#pause(affected, `${what}: ${describeError(cause).message}`, pauseMsOf(affected), cause);
+  }
+
+  /**
+   * Snoozes a job that needs a data key which this node cannot use. This never counts as a failure, however long it
+   * lasts, because the job's failure handler and compensations could not run either. `KeyRing` logs the cause.
+   */
+  missingKey(affected: Affected, cause: unknown): Settlement {
+    return affected.outcome.snoozedFor(KEY_FAULT + describeError(cause).message, pauseMsOf(affected));
   }
 
   /**
@@ -87,6 +96,10 @@ export class Setbacks {
       );
     return outcome.snoozedFor(DATABASE_FAULT + why, pauseMs);
   }
+}
+
+function pauseMsOf(affected: Affected): number {
+  return Math.min(MAX_PAUSE_MS, Math.max(MIN_PAUSE_MS, Math.round(outageMsOf(affected) / 2)));
 }
 
 function outageMsOf({ job, outcome }: Affected): number {

@@ -5,7 +5,7 @@
  */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
-import { FEATURES } from '../../jobs/features.js';
+import { featuresOf } from '../../jobs/features.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import { failureHandlersOf } from '../../jobs/job-failure.js';
 import type { AnnotatedSchedule } from '../../jobs/recurrence.js';
@@ -158,7 +158,7 @@ export function describeNode(
     schedules: schedules.map(({ spec }) => spec.id),
     disabled: disabledPriorities(lanes),
     graceMs: settings.heartbeat.graceMs,
-    features: FEATURES,
+    features: featuresOf(settings),
     profile: {
       steps: true,
       hashedKeys: true,

@@ -4,12 +4,14 @@
  * them. So a job with large results neither fills the heap nor delays the other jobs of its node.
  */
 import { getHeapStatistics } from 'node:v8';
+import { isDecryptionFailure, isKeyUnavailable } from '../../errors/encryption-error.js';
 import type { ClaimedJob } from '../../store/exchange.js';
 import type { StepRecord, StepStore } from '../../store/step-store.js';
 import { isOutage } from '../../store/store-fault.js';
 import { inOwnContext, realTime, Waiters, within } from '../../support/timing/clock.js';
 import { faultDelayMs, retry } from '../../support/timing/retry.js';
 import { KeyedMutex } from '../../support/timing/keyed-mutex.js';
+import { endOfUnreadable } from '../execution/unrunnable.js';
 import { StepsTooLargeError } from './errors.js';
 import { type Journal, LOST } from './journal.js';
 import { Halt, type Replay } from './replay.js';
@@ -203,6 +205,10 @@ export class RecordLoader {
     const answer = await retry(() => this.parts.node.largeReplays.runExclusive(unlessOver), {
       clock: realTime,
       delayMs: (error, failures) => (isOutage(error) ? faultDelayMs(failures) : undefined),
+    }).catch((error: Error) => {
+      if (!isKeyUnavailable(error) && !isDecryptionFailure(error)) throw error;
+      replay.end(endOfUnreadable(error), error);
+      throw new Halt();
     });
     return answer ?? replay.lose();
   }

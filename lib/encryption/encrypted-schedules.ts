@@ -1,0 +1,114 @@
+/**
+ * Wraps a `ScheduleStore`, so that the payload and the context of a schedule are stored encrypted. The engine compares
+ * the decrypted values, so a new nonce does not make a schedule look changed. The store copies the envelopes into the
+ * schedule's jobs, so firing needs no key.
+ */
+import type { JobTemplate } from '../jobs/recurrence.js';
+import type { DueSchedule, ScheduleRow, ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
+import type { EncryptedStoreParts } from './encrypted-store.js';
+import { override } from './override.js';
+import { readTemplate, storedTemplate } from './records.js';
+import { payloadLabel, PLAIN_WRITER, type ValueWriter } from './values.js';
+import { ENVELOPE_PREFIX } from './data-key.js';
+
+export function encryptedSchedules(store: ScheduleStore, parts: EncryptedStoreParts): ScheduleStore {
+  const { cipher, guardsWrites } = parts;
+  const wrapped = withValues(store, parts);
+  return override(wrapped, {
+    within: async (transaction) => withValues(await store.within(transaction), parts),
+    ...(guardsWrites && {
+      async trigger(request) {
+        const { id, payload, derived } = request;
+        const [row] = payload === undefined ? [] : (await wrapped.byIds([id])).schedules;
+        if (!row || payload === undefined) return store.trigger(request);
+        // The run would inherit the schedule's context, which must not be lost.
+        if (derived && row.template.unreadable) throw row.template.unreadable;
+        return cipher.write((forAll) => {
+          const writer = writerFor(row.template, forAll, parts);
+          return store.trigger({
+            ...request,
+            payload: writer.json(payloadLabel(row.template.name), payload),
+            ...(derived?.extras && { derived: { ...derived, extras: writer.extras(derived.extras) } }),
+          });
+        });
+      },
+    }),
+    ...(cipher.keys.isConfigured && {
+      async due(request) {
+        const answer = await store.due(request);
+        return (await encryptOlder(store, answer.due, parts)) ? store.due(request) : answer;
+      },
+    }),
+  });
+}
+
+function withValues<Store extends SchedulesWithin>(store: Store, parts: EncryptedStoreParts): Store {
+  const { cipher, guardsWrites } = parts;
+  const read = (rows: readonly ScheduleRow[]) =>
+    cipher.read((reader) => rows.map((row) => ({ ...row, template: readTemplate(reader, row.template) })));
+  const members: Partial<SchedulesWithin> = {
+    async byIds(ids) {
+      const found = await store.byIds(ids);
+      return { ...found, schedules: await read(found.schedules) };
+    },
+    list: async (request) => read(await store.list(request)),
+    async write(writes) {
+      // Such a template holds placeholders, which would replace the real payload and context.
+      for (const { spec } of writes) if (spec.template.unreadable) throw spec.template.unreadable;
+      if (!guardsWrites) return store.write(writes);
+      return cipher.write((forAll) => {
+        const stored = writes.map(({ spec, ...write }) => {
+          const template = storedTemplate(writerFor(spec.template, forAll, parts), spec.template);
+          return { ...write, spec: { ...spec, template } };
+        });
+        return store.write(stored);
+      });
+    },
+  };
+  return override(store, members as Partial<Store>);
+}
+
+function writerFor(
+  template: JobTemplate,
+  forAll: ValueWriter,
+  { handlers }: EncryptedStoreParts,
+): ValueWriter {
+  const isPlain = template.isPlain ?? handlers.find(template.name)?.definition.encrypted === false;
+  return isPlain ? PLAIN_WRITER : forAll;
+}
+
+/**
+ * Encrypts the due schedules that were stored before encryption started. They would otherwise create plain jobs for ever.
+ * Only a node with the job's handler does this, because no other node knows whether the definition opts out. Returns
+ * true if a schedule was written.
+ */
+async function encryptOlder(
+  store: ScheduleStore,
+  due: readonly DueSchedule[],
+  { cipher, handlers }: EncryptedStoreParts,
+): Promise<boolean> {
+  const older = due.filter(({ template }) => {
+    const definition = handlers.find(template.name)?.definition;
+    return definition !== undefined && definition.encrypted !== false && hasPlainValue(template);
+  });
+  const writer = older.length > 0 ? cipher.writerNow() : undefined;
+  if (!writer?.encrypts) return false;
+  const { schedules } = await store.byIds(older.map(({ id }) => id));
+  const rows = await cipher.read((reader) =>
+    schedules.map((row) => ({ ...row, template: readTemplate(reader, row.template) })),
+  );
+  const writes = rows
+    .filter(({ template, fault }) => !template.unreadable && fault === undefined)
+    .map((row) => ({
+      spec: { ...row, template: storedTemplate(writer, row.template) },
+      revision: row.revision,
+      anchor: row.anchor,
+      nextAt: 'keep' as const,
+    }));
+  return writes.length > 0 && (await store.write(writes)).includes('written');
+}
+
+function hasPlainValue({ payload, extras }: JobTemplate): boolean {
+  const isPayloadPlain = payload !== 'null' && !payload.startsWith(`"${ENVELOPE_PREFIX}`);
+  return isPayloadPlain || (extras !== undefined && 'context' in (JSON.parse(extras) as object));
+}

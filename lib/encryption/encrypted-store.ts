@@ -1,0 +1,178 @@
+/**
+ * Wraps a store, so that the engine sees plain values and the store sees envelopes. `nest/encryption-providers.ts`
+ * calls this. The wrappers here cover what clients read and write, and those in worker-store.ts cover running jobs.
+ *
+ * A process without the option `encryption` gets only the wrappers for reading, so that it never shows an envelope.
+ */
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { JobRecords } from '../store/job-records.js';
+import { unlessMissing } from '../store/missing-part.js';
+import type { ReasonStore } from '../store/reason-store.js';
+import type { StatisticsStore } from '../store/statistics-store.js';
+import type { StepStore } from '../store/step-store.js';
+import type { StoreConnection } from '../store/store.js';
+import type { Transactions } from '../store/transactions.js';
+import type { Cipher } from './cipher.js';
+import { ENVELOPE_OVERHEAD } from './data-key.js';
+import { override } from './override.js';
+import {
+  readEnded,
+  readExecution,
+  readFacts,
+  readJobView,
+  readPayload,
+  readStepInfo,
+  storedJob,
+} from './records.js';
+import { RESERVED } from './values.js';
+import { forWorker } from './worker-store.js';
+
+export interface EncryptedStoreParts {
+  readonly cipher: Cipher;
+  readonly handlers: Pick<HandlerRegistry, 'find'>;
+  /** True if new jobs, signals and schedules go through the cipher. Without keys, the cipher may then reject them. */
+  readonly guardsWrites: boolean;
+}
+
+export function encryptedStore(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
+  const readable = forReading(store, parts.cipher);
+  const writable = parts.guardsWrites ? forWriting(readable, parts.cipher) : readable;
+  return parts.cipher.keys.isConfigured ? forWorker(writable, parts) : writable;
+}
+
+function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
+  const { jobs, steps, reasons } = store;
+  const statistics = unlessMissing(store.statistics);
+  return override(store, {
+    jobs: readableJobs(jobs, cipher),
+    steps: steps && readableSteps(steps, cipher),
+    reasons: reasons && readableReasons(reasons, cipher),
+    ...(statistics && { statistics: readableStatistics(statistics, cipher) }),
+  });
+}
+
+function readableJobs(jobs: JobRecords, cipher: Cipher): JobRecords {
+  return override(jobs, {
+    async get(id) {
+      const job = await jobs.get(id);
+      return job && cipher.read((reader) => readJobView(reader, job));
+    },
+    async find(query, page) {
+      const found = await jobs.find(query, page);
+      return cipher.read((reader) => ({ ...found, jobs: found.jobs.map((job) => readJobView(reader, job)) }));
+    },
+    async executions(...request) {
+      const executions = await jobs.executions(...request);
+      return cipher.read((reader) => executions.map((execution) => readExecution(reader, execution)));
+    },
+    async ended(...request) {
+      const answer = await jobs.ended(...request);
+      return cipher.read((reader) => readEnded(reader, answer));
+    },
+    async watched(...request) {
+      const answer = await jobs.watched(...request);
+      return cipher.read((reader) => ({
+        ...readEnded(reader, answer),
+        live: answer.live.map((job) => ({
+          ...job,
+          progress: reader.json('progress', job.progress),
+          error: reader.headline(job.error),
+        })),
+      }));
+    },
+    async logs(id) {
+      const lines = await jobs.logs(id);
+      return cipher.read((reader) =>
+        lines.map((line) => ({ ...line, message: reader.text('log line', line.message) })),
+      );
+    },
+  });
+}
+
+function readableSteps(steps: StepStore, cipher: Cipher): StepStore {
+  return override(steps, {
+    async steps(...request) {
+      const listed = await steps.steps(...request);
+      return cipher.read((reader) => listed.map((step) => readStepInfo(reader, step)));
+    },
+  });
+}
+
+function readableReasons(reasons: ReasonStore, cipher: Cipher): ReasonStore {
+  return override(reasons, {
+    async job(id) {
+      const facts = await reasons.job(id);
+      return facts && cipher.read((reader) => readFacts(reader, facts));
+    },
+  });
+}
+
+function readableStatistics(statistics: StatisticsStore, cipher: Cipher): StatisticsStore {
+  return override(statistics, {
+    async deadLetter() {
+      const summary = await statistics.deadLetter();
+      return cipher.read((reader) => ({
+        ...summary,
+        groups: summary.groups.map((group) => ({ ...group, error: reader.headline(group.error) })),
+      }));
+    },
+    async search(query, page) {
+      const found = await statistics.search(query, page);
+      return cipher.read((reader) => ({
+        ...found,
+        jobs: found.jobs.map((job) => ({ ...job, error: reader.headline(job.error) })),
+      }));
+    },
+    ...(statistics.payloads && {
+      async payloads(ids, maxBytes) {
+        const maxStoredBytes = cipher.keys.isConfigured
+          ? Math.ceil((maxBytes * 4) / 3) + ENVELOPE_OVERHEAD
+          : maxBytes;
+        const listed = (await statistics.payloads?.(ids, maxStoredBytes)) ?? [];
+        if (!JSON.stringify(listed).includes(RESERVED)) return listed;
+        // A payload can be decrypted only together with its job's name.
+        const { jobs } = await statistics.search({ ids }, { limit: ids.length });
+        const names = new Map(jobs.map(({ id, name }) => [id, name]));
+        return cipher.read((reader) =>
+          listed.map((job) =>
+            job.isTooLarge
+              ? job
+              : { ...job, payload: readPayload(reader, names.get(job.id) ?? '', job.payload) },
+          ),
+        );
+      },
+    }),
+  });
+}
+
+function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
+  const { jobs, steps, transactions } = store;
+  return override(store, {
+    jobs: override(jobs, {
+      insert: (given, transaction) =>
+        cipher.write((writer) => {
+          const stored = given.map((job) => storedJob(writer, job));
+          return jobs.insert(stored, transaction);
+        }),
+    }),
+    steps:
+      steps &&
+      override(steps, {
+        signal: (signal, transaction) =>
+          cipher.write((writer) =>
+            steps.signal({ ...signal, payload: writer.json('signal', signal.payload) }, transaction),
+          ),
+      }),
+    transactions: transactions && writableTransactions(transactions, cipher),
+  });
+}
+
+function writableTransactions(transactions: Transactions, cipher: Cipher): Transactions {
+  return override(transactions, {
+    join(handle, job) {
+      // Joining cannot wait for a key. Without the job, the engine inserts it afterwards, through `insert`.
+      const writer = job && cipher.writerNow();
+      return transactions.join(handle, writer && storedJob(writer, job));
+    },
+  });
+}

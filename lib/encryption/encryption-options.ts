@@ -1,0 +1,143 @@
+/**
+ * Declares and validates the module option `encryption`, for `nest/resolve-options.ts`. A key may have been put in the
+ * wrong place, so no message in this file shows a value of the option.
+ */
+import { createSecretKey, type KeyObject } from 'node:crypto';
+import { types } from 'node:util';
+import { counted, listOf } from '../errors/wording.js';
+import type { OptionSection } from '../support/input/option-section.js';
+import { isPlainObject } from '../support/input/reader.js';
+import { KEY_BYTES } from './aes-gcm.js';
+
+/**
+ * The module option `encryption`. Set either `keys`, or `wrap` and `unwrap`. Your key or KMS never encrypts jobs. It
+ * only wraps (encrypts) the data keys, which Ratchet generates and stores in the database.
+ */
+export interface EncryptionOptions {
+  /**
+   * Your keys by name. A key has 32 random bytes, given as a Buffer, base64 or hex. The boot fails if a key is
+   * `undefined`, so you can pass an environment variable directly. The names are stored in the database.
+   */
+  keys?: Readonly<Record<string, Uint8Array | string | undefined>> | undefined;
+  /** The name of the key that wraps new data keys. It may be left out if there is only one key. */
+  current?: string | undefined;
+  /** Encrypts a data key of 32 bytes with your KMS. */
+  wrap?: ((dataKey: Buffer) => Uint8Array | string | PromiseLike<Uint8Array | string>) | undefined;
+  /**
+   * Decrypts what `wrap` returned, and returns the 32 bytes. The argument is a Buffer if `wrap` returned bytes, and a
+   * string if `wrap` returned a string. Each process calls this function once for each data key that it needs.
+   */
+  unwrap?: ((wrapped: Buffer & string) => Uint8Array | PromiseLike<Uint8Array>) | undefined;
+  /**
+   * With `false`, the process can read encrypted values, but stores new values plain. Use this in the first deploy,
+   * which can then still be rolled back. The strings `'true'` and `'false'` work too.
+   *
+   * @defaultValue `true`
+   */
+  write?: boolean | string | undefined;
+}
+
+/** The validated option. Exactly one of `current` and `wrap` is set. */
+export interface EncryptionSettings {
+  readonly keys: ReadonlyMap<string, KeyObject>;
+  readonly current: string | undefined;
+  readonly wrap: ((dataKey: Buffer) => unknown) | undefined;
+  readonly unwrap: ((wrapped: Buffer | string) => unknown) | undefined;
+  readonly write: boolean;
+}
+
+/**
+ * The command line passes this as the option `encryption` if it has no keys. It then starts on an encrypted database, shows
+ * placeholders instead of values, and rejects new jobs, signals and schedules.
+ */
+export const WITHOUT_KEYS = Symbol('ratchet: without keys');
+
+/** A name is shorter than any key in base64, so a key that is used as a name is rejected before it can be shown. */
+const KEY_NAME = /^[^\p{Cc}\p{Cs}]{1,40}$/u;
+
+const HOW_TO_GENERATE = 'Generate a key with: openssl rand -base64 32';
+
+export function readEncryption(options: OptionSection): EncryptionSettings | undefined {
+  const given = options.peek('encryption');
+  if (given === undefined) return undefined;
+  if (!isPlainObject(given) || ArrayBuffer.isView(given)) {
+    options.refuse('encryption', 'must be an object, either { keys, current } or { wrap, unwrap }.');
+    return undefined;
+  }
+  return options.section('encryption', (section) => {
+    const keys = readKeys(section);
+    const [wrap, unwrap] = ['wrap', 'unwrap'].map((name) => readFunction(section, name, given));
+    if (section.has('wrap') && !section.has('unwrap'))
+      section.refuse('unwrap', 'is missing. It must be a function that decrypts what wrap returned.');
+    if (!section.has('wrap') && !section.has('keys'))
+      section.refuse('keys', 'is missing. Set keys, such as { first: key }, or set wrap and unwrap.');
+    const current = readCurrent(section);
+    return { keys, current, wrap, unwrap, write: section.flag('write', true) };
+  });
+}
+
+function readKeys(section: OptionSection): Map<string, KeyObject> {
+  const keys = new Map<string, KeyObject>();
+  const given = section.peek('keys');
+  if (given === undefined) return keys;
+  if (!isPlainObject(given) || ArrayBuffer.isView(given) || Object.keys(given).length === 0) {
+    section.refuse('keys', 'must be an object that gives each key a name, such as { first: key }.');
+    return keys;
+  }
+  for (const [name, value] of Object.entries(given)) {
+    const key = keyOf(value);
+    if (!KEY_NAME.test(name))
+      section.refuse('keys', 'has an invalid name. A name has 1 to 40 characters, and the key is its value.');
+    else if (typeof key === 'string')
+      section.refuse(
+        `keys[${JSON.stringify(name)}]`,
+        `must have ${KEY_BYTES} bytes as a Buffer, base64 or hex, but ${key}. ${HOW_TO_GENERATE}`,
+      );
+    else keys.set(name, key);
+  }
+  return keys;
+}
+
+/** Returns the key, or a clause that says what is wrong with the value. */
+function keyOf(value: unknown): KeyObject | string {
+  if (value === undefined || value === null || value === '')
+    return 'it is not set. If the key comes from an environment variable, set that variable';
+  const bytes = typeof value === 'string' ? decode(value.trim()) : value;
+  if (!types.isUint8Array(bytes))
+    return typeof value === 'string' ? 'it is a string in neither encoding' : `its type is ${typeof value}`;
+  return bytes.length === KEY_BYTES ? createSecretKey(bytes) : `it has ${counted(bytes.length, 'byte')}`;
+}
+
+function decode(text: string): Buffer | undefined {
+  const hex = /^(?:0x)?((?:[0-9a-f]{2})+)$/i.exec(text)?.[1];
+  if (hex !== undefined) return Buffer.from(hex, 'hex');
+  return /^[\w+/-]+={0,2}$/.test(text) ? Buffer.from(text, 'base64') : undefined;
+}
+
+function readFunction(
+  section: OptionSection,
+  name: string,
+  owner: object,
+): ((argument: unknown) => unknown) | undefined {
+  const given = section.peek(name);
+  if (typeof given === 'function') return (argument) => given.call(owner, argument) as unknown;
+  if (given !== undefined) section.refuse(name, `must be a function, but its type is ${typeof given}.`);
+  return undefined;
+}
+
+function readCurrent(section: OptionSection): string | undefined {
+  const [current, keys] = [section.peek('current'), section.peek('keys')];
+  if (section.has('wrap')) {
+    if (current !== undefined)
+      section.refuse('current', 'cannot be combined with wrap. Keep the one that should wrap new data keys.');
+    return undefined;
+  }
+  const names = isPlainObject(keys) && !ArrayBuffer.isView(keys) ? Object.keys(keys) : [];
+  if (names.length === 0 || !names.every((name) => KEY_NAME.test(name))) return undefined;
+  if (current === undefined && names.length === 1) return names[0];
+  const name = typeof current === 'number' ? String(current) : current;
+  if (typeof name === 'string' && names.includes(name)) return name;
+  const quoted = names.map((each) => JSON.stringify(each));
+  section.refuse('current', `must be the name of one of the keys: ${listOf(quoted, 'or')}.`);
+  return undefined;
+}

@@ -1,0 +1,326 @@
+/**
+ * Holds the unwrapped data keys of this process, and decides whether new values are encrypted. `Cipher` asks it for keys.
+ *
+ * The first data key is created only when every node can decrypt (see "Rolling deploys" in docs/architecture.md). Until
+ * then, values are stored plain. Once a data key exists, a process that cannot unwrap it must not fall back to plain
+ * values. A key that has been unwrapped is kept, so a later outage of the KMS does not affect it.
+ */
+import type { OnApplicationBootstrap } from '@nestjs/common';
+import { describeError } from '../errors/describe-error.js';
+import { isKeyUnavailable, KeyUnavailableError } from '../errors/encryption-error.js';
+import type { EncryptionStatus } from '../events/encryption-status.js';
+import { ENCRYPTION_FEATURE } from '../jobs/features.js';
+import type { DataKeyStore, StoredDataKey } from '../store/data-key-store.js';
+import type { NodeRegistry } from '../store/node-registry.js';
+import type { LineLogger } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Alarm, type Clock, inOwnContext, within } from '../support/timing/clock.js';
+import { retryDelayMs } from '../support/timing/retry.js';
+import { DataKey } from './data-key.js';
+import type { EncryptionSettings } from './encryption-options.js';
+import { unwrapKey, wrapKey, type Wrapping } from './key-wrapping.js';
+
+/** The app's start, and a read that needs another key, wait at most this long for the KMS. */
+const MAX_WAIT_MS = 5_000;
+/** A process that writes reads the data keys again after this time, and so notices a rotation. */
+const REFRESH_MS = 2_000;
+/** An idle process without a worker polls more rarely, so that its pool can close and a finished script can exit. */
+const CLIENT_REFRESH_MS = 15_000;
+const KEY_RETRIES = { firstMs: 500, maxMs: 10_000, jitter: 0 };
+/** A key that nothing has needed for this long is no longer retried or reported. */
+const FORGET_FAULT_MS = 5 * 60_000;
+/** The key under which a failure to create the first data key is tracked. */
+const FIRST_KEY = 'first';
+
+export interface KeyRingParts {
+  /** Undefined if the process lacks the option `encryption`. */
+  readonly settings: EncryptionSettings | undefined;
+  readonly store: DataKeyStore;
+  readonly nodes: Pick<NodeRegistry, 'activateFeatures'>;
+  readonly isWorker: boolean;
+  readonly clock: Clock;
+  readonly logger: LineLogger;
+}
+
+interface KeyFault {
+  readonly error: Error;
+  readonly failures: number;
+  readonly retryAtMs: number;
+  neededAtMs: number;
+}
+
+export class KeyRing implements OnApplicationBootstrap {
+  readonly #keys = new Map<string, DataKey>();
+  readonly #faults = new Map<string, KeyFault>();
+  readonly #attempts = new Map<string, Promise<void>>();
+  readonly #alarm: Alarm;
+  #alarmAtMs = Infinity;
+  #refreshing: Promise<void> | undefined;
+  #writer: { readonly key: DataKey; readonly stored: StoredDataKey } | undefined;
+  /** The first data key, while it waits to be stored. */
+  #first: Wrapping | undefined;
+  #waitingFor: readonly string[] | undefined;
+  #blockedBy: Error | undefined;
+  #isStoreEmpty = false;
+  #isClosed = false;
+
+  constructor(private readonly parts: KeyRingParts) {
+    this.#alarm = new Alarm(parts.clock, { background: true });
+  }
+
+  get isConfigured(): boolean {
+    return this.parts.settings !== undefined;
+  }
+
+  /** True if the store had no data key when it was last read. Nothing is encrypted then. */
+  get isStoreEmpty(): boolean {
+    return this.#isStoreEmpty;
+  }
+
+  /**
+   * Returns the key for new values, or `'plain'` if they are not encrypted. Returns undefined if the caller must await
+   * `resolveWriteKey`.
+   */
+  writeKey(): DataKey | 'plain' | undefined {
+    if (this.parts.settings?.write === false) return 'plain';
+    if (this.isConfigured) this.#planRefresh(REFRESH_MS);
+    return this.#writer?.key ?? (this.#waitingFor && 'plain');
+  }
+
+  /** Works like `writeKey`, but reads the data keys first. Returns an error if there is no usable key. */
+  async resolveWriteKey(): Promise<DataKey | 'plain' | Error> {
+    await this.refresh();
+    return this.writeKey() ?? this.#blockedBy ?? (this.isConfigured ? notUnwrappedYet() : 'plain');
+  }
+
+  /** Works like `resolveWriteKey`, but waits only briefly, never rejects, and returns only the error. */
+  async writeKeyFault(): Promise<Error | undefined> {
+    await within(this.parts.clock, MAX_WAIT_MS, this.#refreshQuietly());
+    return this.writeKey() ? undefined : (this.#blockedBy ?? notUnwrappedYet());
+  }
+
+  /** Returns the key if it has been unwrapped. */
+  get(id: string): DataKey | undefined {
+    return this.#keys.get(id);
+  }
+
+  /** Tries to unwrap these keys. Never rejects: `faultOf` says why a key is still missing afterwards. */
+  async load(ids: Iterable<string>): Promise<void> {
+    const loads = [...ids].map((id) => this.#attempt(id, () => this.#findAndUnwrap(id)));
+    await within(this.parts.clock, MAX_WAIT_MS, Promise.all(loads));
+  }
+
+  faultOf(id: string): Error {
+    return this.#faults.get(id)?.error ?? notUnwrappedYet();
+  }
+
+  status(): EncryptionStatus {
+    const problems = [...new Set([...this.#faults.values()].map(({ error }) => error.message))];
+    return { writes: this.#writes(), waitingFor: this.#waitingFor ?? [], problems };
+  }
+
+  /** Finds the key for new values at boot. A failure does not stop the boot, and is retried in the background. */
+  async onApplicationBootstrap(): Promise<void> {
+    if (this.parts.settings?.write) await within(this.parts.clock, MAX_WAIT_MS, this.#refreshQuietly());
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true;
+    this.#alarm.clear();
+    return Promise.resolve();
+  }
+
+  /** Reads the data keys, and switches to the newest one. Rejects only if the store fails. */
+  refresh(): Promise<void> {
+    // The caller's async context may hold a transaction or a tenant, which the store and the KMS must not see.
+    return (this.#refreshing ??= inOwnContext(() =>
+      this.#refresh().finally(() => {
+        this.#refreshing = undefined;
+        this.#planRetry();
+      }),
+    ));
+  }
+
+  /** Adds a key that this process has generated or unwrapped, so that the KMS is not asked for it again. */
+  remember(key: DataKey): void {
+    this.#keys.set(key.id, key);
+  }
+
+  #writes(): EncryptionStatus['writes'] {
+    if (this.parts.settings?.write !== true) return 'plain';
+    if (this.#writer) return 'encrypted';
+    if (this.#waitingFor) return 'waiting';
+    return this.#blockedBy ? 'blocked' : 'starting';
+  }
+
+  async #refresh(): Promise<void> {
+    const { settings, store } = this.parts;
+    let stored = await this.#list();
+    if (!settings) {
+      this.#blockedBy = stored.length > 0 ? notConfigured() : undefined;
+      return;
+    }
+    if (settings.write) {
+      const own = this.#writer?.stored;
+      if (own && !stored.some(({ id }) => id === own.id)) {
+        // A failover can lose the row of a new key. Without that row, the values of this process could never be read.
+        await store.add({ ...own, generation: (stored.at(-1)?.generation ?? 0) + 1 });
+        stored = await this.#list();
+      } else if (stored.length === 0 && (await this.#addFirstKey(settings))) stored = await this.#list();
+      const newest = stored.at(-1);
+      if (newest) await this.#writeWith(newest);
+    }
+    this.#retryFaults();
+  }
+
+  async #list(): Promise<readonly StoredDataKey[]> {
+    const stored = await this.parts.store.list();
+    this.#isStoreEmpty = stored.length === 0;
+    return stored;
+  }
+
+  /** Returns true if the store now has a key. Another process may have been faster, and its key then wins. */
+  async #addFirstKey(settings: EncryptionSettings): Promise<boolean> {
+    const { store, nodes, logger } = this.parts;
+    // The key is wrapped before the activation, so that a deploy with a broken KMS can still be rolled back.
+    if (!this.#first) {
+      await this.#attempt(FIRST_KEY, async () => {
+        const key = DataKey.generate();
+        this.#first = await wrapKey(settings, key);
+        this.remember(key);
+      });
+    }
+    if (!this.#first) {
+      this.#blockedBy = this.faultOf(FIRST_KEY);
+      return false;
+    }
+    const states = (await nodes.activateFeatures?.([ENCRYPTION_FEATURE])) ?? [];
+    const feature = states.find(({ name }) => name === ENCRYPTION_FEATURE);
+    if (feature && !feature.isActive) {
+      if (!this.#waitingFor)
+        logger.warn(
+          'Values are not encrypted yet, because some nodes cannot decrypt them. ' +
+            'Encryption starts when the last of those nodes has stopped. This is normal during a deploy.',
+        );
+      this.#waitingFor = feature.lackedBy;
+      return false;
+    }
+    await store.add({ ...this.#first, generation: 1 });
+    return true;
+  }
+
+  /** If the key cannot be unwrapped, the process continues with its previous key, which the other nodes can still read. */
+  async #writeWith(stored: StoredDataKey): Promise<void> {
+    const { id } = stored;
+    this.#waitingFor = undefined;
+    if (!this.#keys.has(id)) await this.#attempt(id, () => this.#unwrap(stored));
+    const key = this.#keys.get(id);
+    if (key && this.#writer?.key.id !== id)
+      this.parts.logger.log(`New values are encrypted with the data key ${id}.`);
+    if (key) this.#writer = { key, stored };
+    this.#blockedBy = this.#writer ? undefined : this.faultOf(id);
+    this.#faults.delete(FIRST_KEY);
+  }
+
+  async #findAndUnwrap(id: string): Promise<void> {
+    const stored = (await this.#list()).find((key) => key.id === id);
+    if (!this.isConfigured) throw notConfigured();
+    if (stored) return await this.#unwrap(stored);
+    throw new KeyUnavailableError(
+      `The data key ${id} is not in the database. Restore the data keys from a backup.`,
+    );
+  }
+
+  async #unwrap(stored: StoredDataKey): Promise<void> {
+    if (this.parts.settings && !this.#keys.has(stored.id))
+      this.remember(await unwrapKey(this.parts.settings, stored));
+  }
+
+  /** Runs the work for one key, unless that work is already running or has just failed. Never rejects. */
+  #attempt(id: string, work: () => Promise<void>): Promise<void> {
+    const nowMs = this.parts.clock.monotonicMs();
+    const fault = this.#faults.get(id);
+    if (fault) fault.neededAtMs = nowMs;
+    return fault && nowMs < fault.retryAtMs ? Promise.resolve() : this.#run(id, work);
+  }
+
+  #run(id: string, work: () => Promise<void>): Promise<void> {
+    let attempt = this.#attempts.get(id);
+    if (!attempt) {
+      attempt = inOwnContext(work)
+        .then(
+          () => this.#noteSuccess(id),
+          (error: unknown) => this.#noteFault(id, error),
+        )
+        .finally(() => this.#attempts.delete(id));
+      this.#attempts.set(id, attempt);
+    }
+    return attempt;
+  }
+
+  #noteSuccess(id: string): void {
+    if (this.#faults.delete(id)) this.parts.logger.log('A missing data key is available again.');
+  }
+
+  #noteFault(id: string, thrown: unknown): void {
+    const { clock, logger } = this.parts;
+    const error = isKeyUnavailable(thrown)
+      ? (thrown as Error)
+      : new KeyUnavailableError(`The data key ${id} could not be read: ${redactedMessage(thrown)}`);
+    const nowMs = clock.monotonicMs();
+    const last = this.#faults.get(id);
+    const failures = (last?.failures ?? 0) + 1;
+    const retryAtMs = nowMs + retryDelayMs(KEY_RETRIES, failures);
+    this.#faults.set(id, { error, failures, retryAtMs, neededAtMs: last?.neededAtMs ?? nowMs });
+    if (!last && this.isConfigured && !this.#isClosed)
+      logger.error(
+        'A data key is not available. Jobs that need it are delayed, which does not use a retry. ' +
+          describeError(error).message,
+      );
+    this.#planRetry();
+  }
+
+  #retryFaults(): void {
+    const nowMs = this.parts.clock.monotonicMs();
+    for (const [id, { neededAtMs, retryAtMs }] of this.#faults) {
+      if (nowMs - neededAtMs > FORGET_FAULT_MS || this.#keys.has(id)) this.#faults.delete(id);
+      else if (id !== FIRST_KEY && nowMs >= retryAtMs) void this.#run(id, () => this.#findAndUnwrap(id));
+    }
+  }
+
+  #planRetry(): void {
+    const isUnsettled = !['encrypted', 'plain'].includes(this.#writes()) || this.#faults.size > 0;
+    if (this.isConfigured && isUnsettled)
+      this.#planRefresh(this.parts.isWorker ? REFRESH_MS : CLIENT_REFRESH_MS);
+  }
+
+  #planRefresh(inMs: number): void {
+    const atMs = this.parts.clock.monotonicMs() + inMs;
+    if (this.#isClosed || atMs >= this.#alarmAtMs) return;
+    this.#alarmAtMs = atMs;
+    inOwnContext(() =>
+      this.#alarm.set(inMs, () => {
+        this.#alarmAtMs = Infinity;
+        void this.#refreshQuietly();
+      }),
+    );
+  }
+
+  /** The worker and the app's own calls already report a failing store. */
+  #refreshQuietly(): Promise<void> {
+    return this.refresh().catch(() => this.#planRefresh(CLIENT_REFRESH_MS));
+  }
+}
+
+function notUnwrappedYet(): Error {
+  return new KeyUnavailableError(
+    'A data key has not been unwrapped yet, because the KMS or the database is slow.',
+  );
+}
+
+function notConfigured(): Error {
+  return new KeyUnavailableError(
+    "The jobs in this database are encrypted, but this process lacks the option encryption. Set the option as in the app's " +
+      'other processes. The command line reads it from the file that you pass with --config.',
+  );
+}

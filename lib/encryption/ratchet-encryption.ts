@@ -1,0 +1,126 @@
+/**
+ * Implements `RatchetEncryption`, which apps inject and the command `rotate-key` calls. A rotation can be interrupted at
+ * any point and then repeated, because every data key stays wrapped by either the old or the new key.
+ */
+import { describeError } from '../errors/describe-error.js';
+import { KeyRotationError } from '../errors/encryption-error.js';
+import type { EncryptionStatus } from '../events/encryption-status.js';
+import type { DataKeyStore, StoredDataKey } from '../store/data-key-store.js';
+import { OptionSection } from '../support/input/option-section.js';
+import { DataKey } from './data-key.js';
+import type { EncryptionSettings } from './encryption-options.js';
+import type { KeyRing } from './key-ring.js';
+import { unwrapKey, wrapKey } from './key-wrapping.js';
+
+export interface RotateKeyOptions {
+  /**
+   * Continues even if some data keys cannot be unwrapped, and leaves those keys unchanged. Use this only after a key has
+   * been lost, so that new jobs work again.
+   *
+   * @defaultValue `false`
+   */
+  skipUnreadable?: boolean | undefined;
+}
+
+/** The result of {@link RatchetEncryption.rotateKey}. */
+export interface KeyRotation {
+  /** The id of the new data key. */
+  readonly dataKey: string;
+  /** The name of your key that now wraps the data keys, or undefined if your function `wrap` was used. */
+  readonly wrappedBy: string | undefined;
+  /** The number of older data keys that were wrapped again. */
+  readonly rewrapped: number;
+  /** The ids of the data keys that were left unchanged because of `skipUnreadable`. */
+  readonly skipped: readonly string[];
+}
+
+/** @internal */
+export interface RatchetEncryptionParts {
+  readonly settings: EncryptionSettings | undefined;
+  readonly store: DataKeyStore;
+  readonly keys: KeyRing;
+}
+
+/** Rotates the keys of the module option `encryption`, and reports the state of encryption in this process. */
+export class RatchetEncryption {
+  readonly #parts: RatchetEncryptionParts;
+
+  /** @internal */
+  constructor(parts: RatchetEncryptionParts) {
+    this.#parts = parts;
+  }
+
+  /** Returns the state of this process, or undefined if it lacks the module option `encryption`. */
+  status(): EncryptionStatus | undefined {
+    return this.#parts.settings && this.#parts.keys.status();
+  }
+
+  /**
+   * Wraps all data keys with your current key or KMS, and starts a new data key. Afterwards, you can remove your older
+   * keys from the option `encryption`. No job is rewritten. Give the current key to every process before you rotate.
+   *
+   * @throws An error with the code `KEY_ROTATION_FAILED` if encryption has not started, or a data key cannot be wrapped
+   * or unwrapped. Keep the old key then, fix the cause, and call this method again.
+   */
+  async rotateKey(options: RotateKeyOptions = {}): Promise<KeyRotation> {
+    const mayLoseKeys = OptionSection.of('rotateKey', options, (given) =>
+      given.flag('skipUnreadable', false),
+    );
+    const { settings, store, keys } = this.#parts;
+    if (!settings)
+      throw new KeyRotationError(
+        'The key cannot be rotated, because this process lacks the option encryption. ' +
+          'The command line reads the option from the file that you pass with --config.',
+      );
+    let stored = await store.list();
+    if (stored.length === 0)
+      throw new KeyRotationError(
+        'There is no key to rotate, because encryption has not started. ' +
+          'It starts when the app runs with the option encryption on every node, and without write: false.',
+      );
+    const older = new Map<string, DataKey | undefined>();
+    let fresh: DataKey | undefined;
+    // The loop repeats if a concurrent rotation has taken the new key's generation.
+    for (;;) {
+      const unseen = stored.filter(({ id }) => !older.has(id));
+      for (const each of unseen) older.set(each.id, await this.#unwrap(settings, each, mayLoseKeys));
+      const readable = unseen.flatMap(({ id }) => older.get(id) ?? []);
+      for (const key of readable) await store.rewrap(await orFail(wrapKey(settings, key)));
+      const key = (fresh ??= DataKey.generate(readable.at(-1)));
+      const generation = (stored.at(-1)?.generation ?? 0) + 1;
+      keys.remember(key);
+      await store.add({ ...(await orFail(wrapKey(settings, key))), generation });
+      stored = await store.list();
+      if (stored.some(({ id }) => id === key.id)) break;
+    }
+    // A refresh that is already running may have read the keys too early, so a second one follows.
+    await keys.refresh().then(() => keys.refresh());
+    const skipped = [...older].flatMap(([id, key]) => (key ? [] : id));
+    return {
+      dataKey: fresh.id,
+      wrappedBy: settings.current,
+      rewrapped: older.size - skipped.length,
+      skipped,
+    };
+  }
+
+  async #unwrap(
+    settings: EncryptionSettings,
+    stored: StoredDataKey,
+    mayLoseKeys: boolean,
+  ): Promise<DataKey | undefined> {
+    const known = this.#parts.keys.get(stored.id);
+    if (known) return known;
+    const unwrapping = unwrapKey(settings, stored);
+    const key = await (mayLoseKeys ? unwrapping.catch(() => undefined) : orFail(unwrapping));
+    if (key) this.#parts.keys.remember(key);
+    return key;
+  }
+}
+
+function orFail<T>(work: Promise<T>): Promise<T> {
+  return work.catch((cause: unknown) => {
+    const message = `The key was not rotated, so keep the old key. ${describeError(cause).message}`;
+    throw new KeyRotationError(message, { cause });
+  });
+}

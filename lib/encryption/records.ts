@@ -1,0 +1,182 @@
+/**
+ * Lists, for each record of the `Store` interface, the fields that hold users' data, and converts them. The wrappers of
+ * the store call these functions. A new field with users' data must be added here, or it is stored plain.
+ */
+import { FAILURE_SUFFIX } from '../jobs/define-job.js';
+import type { StoredFailure } from '../jobs/job-failure.js';
+import type { JobTemplate } from '../jobs/recurrence.js';
+import type { StepInfo } from '../jobs/steps.js';
+import type { ClaimedJob, Settlement } from '../store/exchange.js';
+import type { EndedAnswer, ExecutionView, JobView } from '../store/job-control.js';
+import type { NewJob } from '../store/new-job.js';
+import type { JobFacts } from '../store/reason-store.js';
+import { NOTES, type StepRecord } from '../store/step-store.js';
+import { isPlainObject } from '../support/input/reader.js';
+import { payloadLabel, PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
+
+type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
+
+export function storedJob(forAll: ValueWriter, job: NewJob): NewJob {
+  const writer = job.isPlain ? PLAIN_WRITER : forAll;
+  const stored: Mutable<NewJob> = { ...job, payload: writer.json(payloadLabel(job.name), job.payload) };
+  if (job.metadata !== undefined) stored.metadata = writer.metadata(job.metadata);
+  return stored;
+}
+
+export function storedSettlement<Outcome extends Settlement>(
+  writer: ValueWriter,
+  settlement: Outcome,
+): Outcome {
+  const { result, error, progress } = settlement;
+  if ((result ?? error ?? progress) === undefined) return settlement;
+  return {
+    ...settlement,
+    ...(result !== undefined && { result: writer.json('result', result) }),
+    ...(error !== undefined && { error: writer.error(error) }),
+    ...(progress !== undefined && { progress: writer.json('progress', progress) }),
+  };
+}
+
+/** The value of a batch stays plain, because stores read the batch's id from it. It holds only that id and counts. */
+export function storedRecord(writer: ValueWriter, record: StepRecord): StepRecord {
+  const { kind, value, error } = record;
+  return {
+    ...record,
+    ...(value !== undefined && kind !== 'batch' && { value: writer.json('step value', value) }),
+    ...(error !== undefined && { error: writer.error(error) }),
+  };
+}
+
+export function storedTemplate(writer: ValueWriter, template: JobTemplate): JobTemplate {
+  const { name, payload, extras } = template;
+  return {
+    ...template,
+    payload: writer.json(payloadLabel(name), payload),
+    ...(extras !== undefined && { extras: writer.extras(extras) }),
+  };
+}
+
+/** Adds the field `unreadable` if the reader has failed to decrypt a value since the last record. */
+function withFault<Record extends object>(reader: ValueReader, record: Record): Record {
+  const unreadable = reader.takeFault();
+  return unreadable ? { ...record, unreadable } : record;
+}
+
+/** The payload of a failure handler's job is built by the store, from the stored values of the failed job. */
+export function readPayload(reader: ValueReader, name: string, stored: unknown): unknown {
+  if (!name.endsWith(FAILURE_SUFFIX) || !isPlainObject(stored))
+    return reader.json(payloadLabel(name), stored);
+  const { payload, error, job } = stored as Partial<StoredFailure>;
+  return {
+    ...stored,
+    payload: reader.json(payloadLabel(name.slice(0, -FAILURE_SUFFIX.length)), payload),
+    error: typeof error === 'string' ? reader.error(error) : error,
+    job: job && { ...job, metadata: reader.metadata(job.metadata) },
+  };
+}
+
+export function readClaimedJob(reader: ValueReader, job: ClaimedJob): ClaimedJob {
+  return withFault(reader, {
+    ...job,
+    payload: readPayload(reader, job.name, job.payload),
+    metadata: reader.metadata(job.metadata),
+    lastError: reader.error(job.lastError),
+  });
+}
+
+export function readJobView(reader: ValueReader, job: JobView): JobView {
+  return withFault(reader, {
+    ...job,
+    payload: readPayload(reader, job.name, job.payload),
+    metadata: reader.metadata(job.metadata),
+    result: reader.json('result', job.result),
+    progress: reader.json('progress', job.progress),
+    error: reader.error(job.error),
+  });
+}
+
+export function readEnded<Answer extends EndedAnswer>(reader: ValueReader, answer: Answer): Answer {
+  if (answer.ended.length === 0) return answer;
+  const ended = answer.ended.map((job) =>
+    withFault(reader, {
+      ...job,
+      result: reader.json('result', job.result),
+      error: reader.error(job.error),
+      ...(job.progress !== undefined && { progress: reader.json('progress', job.progress) }),
+    }),
+  );
+  return { ...answer, ended };
+}
+
+export function readExecution(reader: ValueReader, execution: ExecutionView): ExecutionView {
+  return { ...execution, error: reader.error(execution.error), lateError: reader.error(execution.lateError) };
+}
+
+export function readRecord(reader: ValueReader, record: StepRecord): StepRecord {
+  const { value, error } = record;
+  return {
+    ...record,
+    ...(value !== undefined && { value: readRecordValue(reader, record, value) }),
+    ...(error !== undefined && { error: reader.error(error) }),
+  };
+}
+
+/** The argument and the result are JSON text. */
+export function readRecordValue(
+  reader: ValueReader,
+  step: Pick<StepRecord, 'name' | 'kind'>,
+  stored: string,
+): string {
+  if (!isWrittenByStore(step) || !stored.startsWith('{')) return reader.jsonText('step value', stored);
+  const value: unknown = JSON.parse(stored);
+  const read = readStepValue(reader, step, value);
+  return read === value ? stored : JSON.stringify(read);
+}
+
+/** Works like `readRecordValue` if the record's kind is unknown. A store writes an ended wait as `{ key, value }`. */
+export function readResult(reader: ValueReader, name: string, stored: string): string {
+  return readRecordValue(reader, { name, kind: /^\{"key" ?:/.test(stored) ? 'wait' : 'step' }, stored);
+}
+
+export function readStepInfo(reader: ValueReader, step: StepInfo): StepInfo {
+  return { ...step, value: readStepValue(reader, step, step.value), error: reader.error(step.error) };
+}
+
+/** A store builds two kinds of value itself: it copies a signal into a wait, and a job's error into the note `@undo`. */
+function isWrittenByStore({ name, kind }: Pick<StepRecord, 'name' | 'kind'>): boolean {
+  return kind === 'wait' || name === NOTES.undo;
+}
+
+function readStepValue(
+  reader: ValueReader,
+  step: Pick<StepRecord, 'name' | 'kind'>,
+  stored: unknown,
+): unknown {
+  if (!isWrittenByStore(step) || !isPlainObject(stored)) return reader.json('step value', stored);
+  const field = step.kind === 'wait' ? 'value' : 'error';
+  const copied = stored[field];
+  if (typeof copied !== 'string') return stored;
+  return { ...stored, [field]: field === 'value' ? reader.json('signal', copied) : reader.error(copied) };
+}
+
+export function readTemplate(reader: ValueReader, template: JobTemplate): JobTemplate {
+  const { name, payload, extras } = template;
+  return withFault(reader, {
+    ...template,
+    payload: reader.jsonText(payloadLabel(name), payload),
+    ...(extras !== undefined && { extras: reader.extras(extras) }),
+  });
+}
+
+export function readFacts(reader: ValueReader, facts: JobFacts): JobFacts {
+  const withError = <Fact extends { readonly error?: string | undefined }>(fact: Fact): Fact =>
+    typeof fact.error === 'string' ? { ...fact, error: reader.error(fact.error) } : fact;
+  const { job, steps, lastExecution } = facts;
+  const undo = steps?.undo && { undo: withError(steps.undo) };
+  return {
+    ...facts,
+    job: withError(job),
+    ...(lastExecution && { lastExecution: withError(lastExecution) }),
+    ...(steps && { steps: { ...steps, ...undo, records: steps.records.map(withError) } }),
+  };
+}

@@ -1,0 +1,234 @@
+/**
+ * Converts each kind of value to its stored form and back. `Cipher` creates the writers and readers. Both are
+ * synchronous. A reader is given only the places in which Ratchet stores values, and never searches inside a value.
+ *
+ * - A JSON value is stored as a JSON string that holds the envelope. `null` reveals nothing, and stays as it is.
+ * - An error is stored as `[encrypted <hash>] <envelope>`. A long error has a second line, with an envelope for the rest.
+ *   Stores group errors by their first line and ignore words with digits, so they group by the hash. Stores also return
+ *   only the start of an error for lists, and the first envelope is short enough to fit.
+ * - Metadata is stored as an envelope in the job's extras, beside the extras that the stores read.
+ * - A plain value that starts like an envelope gets `ESCAPE` in front, so that no reader mistakes it for one.
+ */
+import { createHmac } from 'node:crypto';
+import { DecryptionFailedError, isDecryptionFailure } from '../errors/encryption-error.js';
+import { ERROR_GROUP } from '../jobs/error-group.js';
+import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/job-extras.js';
+import { type DataKey, ENVELOPE_PREFIX, isKeyId, keyIdOf } from './data-key.js';
+import type { KeyRing } from './key-ring.js';
+
+/** Is shown instead of a value that the process cannot decrypt. */
+export const UNREADABLE = '[encrypted]';
+
+/** Says what a value is. It is part of the authentication, so an envelope cannot be moved to another kind of value. */
+export type Label =
+  | `payload of ${string}`
+  | 'metadata'
+  | 'result'
+  | 'progress'
+  | 'error'
+  | 'rest of an error'
+  | 'log line'
+  | 'step value'
+  | 'signal';
+
+export const payloadLabel = (jobName: string): Label => `payload of ${jobName}`;
+
+/** Every envelope and every escaped value starts with this text. */
+export const RESERVED = 'ratchet.enc';
+const ESCAPE = `${RESERVED}0.`;
+
+/** The first envelope of an error holds this many bytes, so that the stored line stays below 500 characters. */
+const ERROR_HEAD_BYTES = 270;
+const HASH_LETTERS = 12;
+/** The first character inside the first envelope of an error says whether a second envelope follows. */
+const [HAS_REST, IS_WHOLE] = ['+', '.'];
+/** A store puts this text in front of the error of a failed compensation. */
+const STORE_PREFIX = /^(?:undo failed: )*/;
+const ERROR_START = /^\[encrypted [a-z]+\] (?=ratchet\.enc1\.)/;
+const VARYING = new RegExp(ERROR_GROUP.varying, 'g');
+
+type EncryptedExtras = JobExtras & { readonly encrypted?: unknown };
+
+export class ValueWriter {
+  /** Jobs of one call often share their metadata, and stores insert such jobs faster if the stored text is equal too. */
+  #lastMetadata: readonly [plain: string, stored: string] | undefined;
+
+  /** @param key - An error is thrown as soon as a value has to be encrypted. */
+  constructor(private readonly key: DataKey | 'plain' | Error) {}
+
+  get encrypts(): boolean {
+    return this.key !== 'plain';
+  }
+
+  /** The argument and the result are JSON text. */
+  json(label: Label, json: string): string {
+    if (this.encrypts) return json === 'null' ? json : `"${this.#key().encrypt(label, json)}"`;
+    return json.startsWith(RESERVED, 1) && json.startsWith('"') ? `"${ESCAPE}${json.slice(1)}` : json;
+  }
+
+  text(label: Label, text: string): string {
+    if (this.encrypts) return this.#key().encrypt(label, text);
+    return text.startsWith(RESERVED) ? ESCAPE + text : text;
+  }
+
+  error(text: string): string {
+    if (!this.encrypts) {
+      const body = text.replace(STORE_PREFIX, '');
+      const isAmbiguous = body.startsWith(RESERVED) || ERROR_START.test(body);
+      return isAmbiguous ? text.slice(0, -body.length) + ESCAPE + body : text;
+    }
+    const key = this.#key();
+    const { read } = new TextEncoder().encodeInto(text, new Uint8Array(ERROR_HEAD_BYTES));
+    const rest = text.slice(read);
+    const head = key.encrypt('error', (rest ? HAS_REST : IS_WHOLE) + text.slice(0, read));
+    const line = `[encrypted ${groupHashOf(key, text)}] ${head}`;
+    return rest ? `${line}\n${key.encrypt('rest of an error', rest)}` : line;
+  }
+
+  /** The argument and the result are JSON text. */
+  metadata(json: string): string {
+    if (!this.encrypts) return json;
+    if (this.#lastMetadata?.[0] !== json)
+      this.#lastMetadata = [json, `{"${EXTRAS_KEY}":${this.#extrasFor(json)}}`];
+    return this.#lastMetadata[1];
+  }
+
+  /** Converts the extras of a schedule, which the store copies into the metadata of each job. */
+  extras(json: string): string {
+    const hasContext = (JSON.parse(json) as JobExtras).context !== undefined;
+    return this.encrypts && hasContext ? this.#extrasFor(`{"${EXTRAS_KEY}":${json}}`) : json;
+  }
+
+  #extrasFor(metadata: string): string {
+    const { expiresInMs, inheritedTags } =
+      (metadata.includes(EXTRAS_KEY) ? extrasOf(JSON.parse(metadata)) : undefined) ?? {};
+    return JSON.stringify({
+      expiresInMs,
+      inheritedTags,
+      encrypted: this.#key().encrypt('metadata', metadata),
+    });
+  }
+
+  #key(): DataKey {
+    if (typeof this.key === 'object' && 'groupSecret' in this.key) return this.key;
+    throw this.key as Error;
+  }
+}
+
+export const PLAIN_WRITER = new ValueWriter('plain');
+
+/** Returns a keyed hash of the error's group. It has only letters, because the stores ignore words with digits. */
+function groupHashOf({ groupSecret }: DataKey, error: string): string {
+  const line = error.slice(0, ERROR_GROUP.readLength).split('\n', 1).join();
+  const compared = line.replace(VARYING, '#').slice(0, ERROR_GROUP.comparedLength);
+  const hash = createHmac('sha256', groupSecret).update(compared).digest().subarray(0, HASH_LETTERS);
+  return String.fromCharCode(...hash.map((byte) => 'a'.charCodeAt(0) + (byte % 26)));
+}
+
+/** Reads stored values. A value that cannot be decrypted becomes `UNREADABLE`, and `takeFault` returns the reason. */
+export class ValueReader {
+  /** The ids of the data keys that were needed, but have not been unwrapped. */
+  readonly missingKeys = new Set<string>();
+  #fault: Error | undefined;
+
+  constructor(private readonly keys: KeyRing) {}
+
+  /** Returns why a value was unreadable since the last call. A changed value takes precedence over a missing key. */
+  takeFault(): Error | undefined {
+    const fault = this.#fault;
+    this.#fault = undefined;
+    return fault;
+  }
+
+  /** Reads a value that the store has already parsed from JSON. */
+  json(label: Label, stored: unknown): unknown {
+    if (typeof stored !== 'string' || !stored.startsWith(RESERVED)) return stored;
+    if (!stored.startsWith(ENVELOPE_PREFIX)) return this.#unescape(stored);
+    const json = this.#decrypt(label, stored);
+    if (json !== undefined) return JSON.parse(json);
+    return this.#isPlain() ? stored : UNREADABLE;
+  }
+
+  jsonText(label: Label, stored: string): string {
+    if (!stored.startsWith(`"${RESERVED}`)) return stored;
+    if (stored.startsWith(ESCAPE, 1))
+      return this.keys.isConfigured ? `"${stored.slice(1 + ESCAPE.length)}` : stored;
+    if (!stored.startsWith(ENVELOPE_PREFIX, 1)) return stored;
+    return this.#decrypt(label, stored.slice(1, -1)) ?? (this.#isPlain() ? stored : `"${UNREADABLE}"`);
+  }
+
+  text(label: Label, stored: string): string {
+    if (!stored.startsWith(ENVELOPE_PREFIX)) return this.#unescape(stored);
+    return this.#decrypt(label, stored) ?? (this.#isPlain() ? stored : UNREADABLE);
+  }
+
+  error<Text extends string | undefined>(stored: Text): Text {
+    return (stored && this.#error(stored, false)) as Text;
+  }
+
+  /** Reads an error of which the store returned only the start. The result is at most the error's first line. */
+  headline<Text extends string | undefined>(stored: Text): Text {
+    return (stored && this.#error(stored, true)) as Text;
+  }
+
+  metadata(stored: unknown): unknown {
+    const { encrypted, ...readable }: EncryptedExtras = extrasOf(stored) ?? {};
+    if (encrypted === undefined) return stored;
+    const json = this.#decrypt('metadata', typeof encrypted === 'string' ? encrypted : '');
+    // The store adds its own keys to the metadata of a schedule's job.
+    const added = stored as object;
+    if (json === undefined) return { ...added, [EXTRAS_KEY]: { ...readable, metadata: UNREADABLE } };
+    const original: unknown = JSON.parse(json);
+    return Object.keys(added).length > 1 ? { ...added, ...(original as object) } : original;
+  }
+
+  /** Reads the extras of a schedule. The argument and the result are JSON text. */
+  extras(stored: string): string {
+    const extras = JSON.parse(stored) as EncryptedExtras;
+    if (extras.encrypted === undefined) return stored;
+    return JSON.stringify(extrasOf(this.metadata({ [EXTRAS_KEY]: extras })) ?? {});
+  }
+
+  #error(stored: string, isCut: boolean): string {
+    const body = stored.replace(STORE_PREFIX, '');
+    const prefix = stored.slice(0, stored.length - body.length);
+    if (!ERROR_START.test(body)) return prefix + this.#unescape(body);
+    const [first = '', second = ''] = body.replace(ERROR_START, '').split('\n');
+    const marked = this.#decrypt('error', first);
+    if (marked === undefined) return this.#isPlain() ? stored : prefix + UNREADABLE;
+    const [hasRest, head] = [marked.startsWith(HAS_REST), marked.slice(1)];
+    if (isCut) return prefix + firstLineOf(head, hasRest);
+    const rest = hasRest ? this.#decrypt('rest of an error', second) : '';
+    return prefix + (rest === undefined ? UNREADABLE : head + rest);
+  }
+
+  #unescape(stored: string): string {
+    return stored.startsWith(ESCAPE) && this.keys.isConfigured ? stored.slice(ESCAPE.length) : stored;
+  }
+
+  #decrypt(label: Label, envelope: string): string | undefined {
+    const id = keyIdOf(envelope);
+    const key = this.keys.get(id);
+    const text = key?.decrypt(label, envelope);
+    if (text !== undefined) return text;
+    const isMissing = !key && (isKeyId(id) || !this.keys.isConfigured);
+    if (isMissing) this.missingKeys.add(id);
+    if (!this.#isPlain() && !isDecryptionFailure(this.#fault))
+      this.#fault = isMissing
+        ? this.keys.faultOf(id)
+        : new DecryptionFailedError(label.startsWith('payload') ? 'payload' : label);
+    return undefined;
+  }
+
+  /** In a database that has never used encryption, a value that looks like an envelope is an ordinary string. */
+  #isPlain(): boolean {
+    return !this.keys.isConfigured && this.keys.isStoreEmpty;
+  }
+}
+
+/** A line that was cut loses its last word, because redaction would not recognize half of a secret. */
+function firstLineOf(head: string, hasRest: boolean): string {
+  const end = head.indexOf('\n');
+  if (end >= 0) return head.slice(0, end);
+  return hasRest ? `${head.slice(0, Math.max(0, head.lastIndexOf(' ')))} ...` : head;
+}

@@ -1,0 +1,256 @@
+/**
+ * Wraps the parts of a store that a worker uses: claims, outcomes, steps and logs. `encryptedStore` calls this only if the
+ * app has the option `encryption`.
+ *
+ * One request serves many jobs, so a value that cannot be decrypted must never make the request fail. A claimed job gets
+ * the field `unreadable` instead, and `Execution` does not call its handler.
+ */
+import type { ClaimedJob, ExchangeRequest } from '../store/exchange.js';
+import type { JobQueue } from '../store/job-queue.js';
+import type { JobRecords } from '../store/job-records.js';
+import type { LimitStore } from '../store/limit-store.js';
+import type { StepRecord, StepStore, StepWrite } from '../store/step-store.js';
+import type { StoreConnection } from '../store/store.js';
+import type { Transactions } from '../store/transactions.js';
+import { realTime, sleep } from '../support/timing/clock.js';
+import type { MaybePromise } from '../support/timing/maybe-promise.js';
+import type { Cipher } from './cipher.js';
+import { ENVELOPE_OVERHEAD } from './data-key.js';
+import type { EncryptedStoreParts } from './encrypted-store.js';
+import { override } from './override.js';
+import {
+  readClaimedJob,
+  readRecord,
+  readRecordValue,
+  readResult,
+  storedJob,
+  storedRecord,
+  storedSettlement,
+} from './records.js';
+import { PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
+
+/**
+ * A node without a usable key waits this long before each claim that follows a useless one. Otherwise the node would
+ * delay a whole backlog within seconds, although other nodes could run those jobs.
+ */
+const BLOCKED_CLAIM_GAP_MS = 1_000;
+/** Log lines and late outcomes can follow a job's outcome, so this many jobs are remembered after they have ended. */
+const MAX_ENDED_JOBS = 10_000;
+/** The end of a claim is not always seen here, for example after a cancel. The oldest claims are then forgotten. */
+const MAX_CLAIMED_JOBS = 100_000;
+
+export function forWorker(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
+  const { queue, jobs, limits, steps, transactions } = store;
+  const claims = new Claims(parts);
+  return override(store, {
+    queue: workerQueue(queue, claims, parts.cipher),
+    jobs: workerLogs(jobs, claims),
+    limits: limits && workerLimits(limits, claims),
+    steps: steps && workerSteps(steps, claims, parts.cipher),
+    transactions: transactions && workerTransactions(transactions, claims),
+  });
+}
+
+/**
+ * Decrypts claimed jobs, and remembers the jobs whose definitions have `encrypted: false`, because a job's output names
+ * only the job's id. The output of a job that has been forgotten is encrypted.
+ */
+class Claims {
+  readonly #plain = new Set<string>();
+  readonly #endedPlain = new Set<string>();
+  #wasUseless = false;
+
+  constructor(private readonly parts: EncryptedStoreParts) {}
+
+  /** Returns a promise to await before a claim, if this node may not be able to run the claimed jobs. */
+  prepare(): Promise<unknown> | undefined {
+    const { keys } = this.parts.cipher;
+    if (keys.writeKey()) return undefined;
+    return this.#wasUseless ? sleep(realTime, BLOCKED_CLAIM_GAP_MS) : undefined;
+  }
+
+  read(jobs: readonly ClaimedJob[]): MaybePromise<readonly ClaimedJob[]> {
+    if (jobs.length === 0) return jobs;
+    const { cipher, handlers } = this.parts;
+    const isPlain = ({ name }: ClaimedJob): boolean => handlers.find(name)?.definition.encrypted === false;
+    for (const job of jobs) if (isPlain(job)) addBounded(this.#plain, job.id, MAX_CLAIMED_JOBS);
+    const readAll = () => cipher.read((reader) => jobs.map((job) => readClaimedJob(reader, job)));
+    if (cipher.keys.writeKey() || jobs.every(isPlain)) return readAll();
+    // Even a job with a plain payload must wait, because its result and its errors could not be encrypted.
+    return cipher.keys.writeKeyFault().then(async (unreadable) => {
+      this.#wasUseless = unreadable !== undefined && !jobs.some(isPlain);
+      return (await readAll()).map((job) => (unreadable && !isPlain(job) ? { ...job, unreadable } : job));
+    });
+  }
+
+  noteEnded(ids: readonly string[]): void {
+    if (this.#plain.size === 0) return;
+    for (const id of ids) if (this.#plain.delete(id)) addBounded(this.#endedPlain, id, MAX_ENDED_JOBS);
+  }
+
+  /** Returns a function that picks the writer for the output of a job. */
+  writers(): (jobId: string) => ValueWriter {
+    const writer = this.parts.cipher.outputWriter();
+    return (id) => (this.#plain.has(id) || this.#endedPlain.has(id) ? PLAIN_WRITER : writer);
+  }
+}
+
+/** Drops the older half of a full set at once, because V8 is slow to find the first entry after many deletions. */
+function addBounded(ids: Set<string>, id: string, maxSize: number): void {
+  if (ids.size >= maxSize) for (const oldest of [...ids].slice(0, maxSize / 2)) ids.delete(oldest);
+  ids.add(id);
+}
+
+function workerQueue(queue: JobQueue, claims: Claims, cipher: Cipher): JobQueue {
+  return override(queue, {
+    async exchange(request) {
+      const preparing = request.want > 0 && request.settle.length === 0 ? claims.prepare() : undefined;
+      if (preparing) await preparing;
+      const hasOutput = request.settle.length + request.progress.length > 0;
+      const answer = await queue.exchange(hasOutput ? withStoredOutput(request, claims.writers()) : request);
+      claims.noteEnded(answer.recorded);
+      claims.noteEnded(answer.lost);
+      return answer.claimed.length === 0 ? answer : { ...answer, claimed: await claims.read(answer.claimed) };
+    },
+    async reconcile(request) {
+      const answer = await queue.reconcile(request);
+      const jobs = await claims.read(answer.strays.map(({ job }) => job));
+      return {
+        ...answer,
+        strays: answer.strays.map((stray, at) => ({ ...stray, job: jobs[at] as ClaimedJob })),
+      };
+    },
+    recordLate: (late) =>
+      queue.recordLate(
+        late.error ? { ...late, error: claims.writers()(late.jobId).error(late.error) } : late,
+      ),
+    ...(queue.insertClaimed && {
+      async insertClaimed(bucket, jobs) {
+        const writer = cipher.writerNow();
+        if (!writer) return [];
+        const stored = jobs.map((job) => storedJob(writer, job));
+        return claims.read((await queue.insertClaimed?.(bucket, stored)) ?? []);
+      },
+    }),
+  });
+}
+
+function withStoredOutput(
+  request: ExchangeRequest,
+  writerOf: (jobId: string) => ValueWriter,
+): ExchangeRequest {
+  return {
+    ...request,
+    settle: request.settle.map((settlement) => storedSettlement(writerOf(settlement.id), settlement)),
+    progress: request.progress.map((report) => ({
+      ...report,
+      value: writerOf(report.id).json('progress', report.value),
+    })),
+  };
+}
+
+function workerLimits(limits: LimitStore, claims: Claims): LimitStore {
+  return override(limits, {
+    async admit(request) {
+      const answer = await limits.admit(request);
+      return { ...answer, claimed: await claims.read(answer.claimed) };
+    },
+  });
+}
+
+function workerLogs(jobs: JobRecords, claims: Claims): JobRecords {
+  return override(jobs, {
+    appendLogs(lines, limits) {
+      const writerOf = claims.writers();
+      const stored = lines.map((line) => ({
+        ...line,
+        message: writerOf(line.jobId).text('log line', line.message),
+      }));
+      // The store measures the envelopes. The limit is raised, so that a job keeps at least as many lines as without them.
+      const isEncrypted = lines.some(({ jobId }) => writerOf(jobId).encrypts);
+      const logBytes = Math.ceil((limits.logBytes * 4) / 3) + limits.logLines * ENVELOPE_OVERHEAD;
+      return jobs.appendLogs(stored, isEncrypted ? { ...limits, logBytes } : limits);
+    },
+  });
+}
+
+function workerTransactions(transactions: Transactions, claims: Claims): Transactions {
+  const { forHandlers } = transactions;
+  if (!forHandlers) return transactions;
+  return override(transactions, {
+    forHandlers: override(forHandlers, {
+      settle: (transaction, settlement) =>
+        forHandlers.settle(transaction, storedSettlement(claims.writers()(settlement.id), settlement)),
+      noteCommitted(settlement) {
+        claims.noteEnded([settlement.id]);
+        forHandlers.noteCommitted?.(settlement);
+      },
+    }),
+  });
+}
+
+/**
+ * If a job's records cannot be decrypted, a request for many jobs sends that job to `loadPage`, which serves only one job
+ * and so can reject with the reason.
+ */
+function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): StepStore {
+  const stored = (write: StepWrite): StepWrite => {
+    const writer = claims.writers()(write.id);
+    return { ...write, records: write.records.map((record) => storedRecord(writer, record)) };
+  };
+  const readOrReject = async <T>(convert: (reader: ValueReader) => T): Promise<T> => {
+    const [value, fault] = await cipher.read((reader) => [convert(reader), reader.takeFault()] as const);
+    if (fault) throw fault;
+    return value;
+  };
+  return override(steps, {
+    write: (writes) => steps.write(writes.map(stored)),
+    writeWithin: (transaction, write) => steps.writeWithin(transaction, stored(write)),
+    async load(wanted) {
+      const loaded = await steps.load(wanted);
+      const readAll = (reader: ValueReader, records: readonly StepRecord[] | 'large') => {
+        const read = records === 'large' ? records : records.map((record) => readRecord(reader, record));
+        return reader.takeFault() ? 'large' : read;
+      };
+      return cipher.read(
+        (reader) => new Map([...loaded].map(([id, records]) => [id, readAll(reader, records)])),
+      );
+    },
+    async loadPage(claim, after) {
+      const page = await steps.loadPage(claim, after);
+      return (
+        page &&
+        readOrReject((reader) => ({
+          ...page,
+          records: page.records.map((record) => readRecord(reader, record)),
+        }))
+      );
+    },
+    async loadResults(claim, names) {
+      const results = await steps.loadResults(claim, names);
+      return (
+        results &&
+        readOrReject(
+          (reader) =>
+            new Map([...results].map(([name, value]) => [name, value && readResult(reader, name, value)])),
+        )
+      );
+    },
+    async endWaits(jobs) {
+      const answer = await steps.endWaits(jobs);
+      return cipher.read((reader) => {
+        const values = new Map<string, ReadonlyMap<string, string>>();
+        // A job that counts as lost is released, and its next execution loads the ended wait with its other records.
+        const lost = [...answer.lost];
+        for (const [id, waits] of answer.values) {
+          const read = [...waits].map(
+            ([name, value]) => [name, readRecordValue(reader, { name, kind: 'wait' }, value)] as const,
+          );
+          if (reader.takeFault()) lost.push(id);
+          else values.set(id, new Map(read));
+        }
+        return { ...answer, lost, values };
+      });
+    },
+  });
+}

@@ -1,0 +1,75 @@
+/**
+ * Lists the providers that put encryption between the engine and the store. `engineProviders` includes this list. The
+ * ports that an app injects, such as `JobStore`, lie below the encryption, and so see the values as they are stored.
+ */
+import type { Provider } from '@nestjs/common';
+import { Cipher } from '../encryption/cipher.js';
+import { encryptedSchedules } from '../encryption/encrypted-schedules.js';
+import { encryptedStore, type EncryptedStoreParts } from '../encryption/encrypted-store.js';
+import { KeyRing } from '../encryption/key-ring.js';
+import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
+import { HandlerRegistry } from '../jobs/handler-registry.js';
+import type { DataKeyStore } from '../store/data-key-store.js';
+import { unlessMissing } from '../store/missing-part.js';
+import { ScheduleStore } from '../store/schedule-store.js';
+import type { StoreConnection } from '../store/store.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { realTime } from '../support/timing/clock.js';
+import {
+  ENCRYPTED_SCHEDULES,
+  ENCRYPTED_STORE,
+  factoryProvider,
+  OPEN_STORE,
+  RESOLVED_OPTIONS,
+} from './ports.js';
+import type { ResolvedOptions } from './resolve-options.js';
+
+const NO_DATA_KEYS: DataKeyStore = {
+  list: () => Promise.resolve([]),
+  add: () => Promise.resolve(),
+  rewrap: () => Promise.resolve(),
+};
+
+export function encryptionProviders(): Provider[] {
+  return [
+    factoryProvider(KeyRing, [OPEN_STORE, RESOLVED_OPTIONS], keyRing),
+    factoryProvider(
+      ENCRYPTED_STORE,
+      [OPEN_STORE, KeyRing, HandlerRegistry, RESOLVED_OPTIONS],
+      (store: StoreConnection, ...rest: Parameters<typeof partsOf>) =>
+        encryptedStore(store, partsOf(...rest)),
+    ),
+    factoryProvider(
+      ENCRYPTED_SCHEDULES,
+      [ScheduleStore, KeyRing, HandlerRegistry, RESOLVED_OPTIONS],
+      (store: ScheduleStore, ...rest: Parameters<typeof partsOf>) =>
+        unlessMissing(store) ? encryptedSchedules(store, partsOf(...rest)) : store,
+    ),
+    factoryProvider(
+      RatchetEncryption,
+      [OPEN_STORE, KeyRing, RESOLVED_OPTIONS],
+      ({ dataKeys = NO_DATA_KEYS }: StoreConnection, keys, { encryption }: ResolvedOptions) =>
+        new RatchetEncryption({ settings: encryption, store: dataKeys, keys }),
+    ),
+  ];
+}
+
+function keyRing({ dataKeys = NO_DATA_KEYS, nodes }: StoreConnection, options: ResolvedOptions): KeyRing {
+  return new KeyRing({
+    settings: options.encryption,
+    store: dataKeys,
+    nodes,
+    isWorker: options.engine.worker !== false,
+    // The keys come from a real database and a real KMS, so they use real time instead of the replaceable clock.
+    clock: realTime,
+    logger: loggerOf('RatchetEncryption'),
+  });
+}
+
+function partsOf(keys: KeyRing, handlers: HandlerRegistry, options: ResolvedOptions): EncryptedStoreParts {
+  return {
+    cipher: new Cipher(keys),
+    handlers,
+    guardsWrites: keys.isConfigured || options.mayLackKeys === true,
+  };
+}
