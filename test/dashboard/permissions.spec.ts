@@ -265,15 +265,13 @@ describe('a guard that refuses to reveal values', () => {
       mend: '',
       data: { query: mark('query') },
     } as const;
-    jest
-      .spyOn(scheduler, 'diagnose')
-      .mockResolvedValue([
-        ...(await scheduler.diagnose()),
-        {
-          ...longTransaction,
-          sentence: `Session 1 ("app") is slow. The session's last query was: ${mark('query')}.`,
-        },
-      ]);
+    jest.spyOn(scheduler, 'diagnose').mockResolvedValue([
+      ...(await scheduler.diagnose()),
+      {
+        ...longTransaction,
+        sentence: `Session 1 ("app") is slow. The session's last query was: ${mark('query')}.`,
+      },
+    ]);
 
     const routes = /routes are: (.*)\./.exec((await admin('unknown')).text)![1]!.split(', ');
     const queries: Record<string, string[]> = {
