@@ -46,6 +46,14 @@ groups:
           summary: '{{ $labels.instance }} could not save buffered jobs, so these jobs are lost.'
           description: 'See the log of that process for the cause, and enqueue the jobs again.'
 
+      - alert: RatchetKeyUnavailable
+        expr: ratchet_encryption_key_problems > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} cannot use an encryption key, so it delays the jobs that need the key, and may reject enqueues.'
+          description: 'Run `npx nestjs-ratchet diagnose`, or read the log of that process. Add the missing key, or restore the access to the KMS.'
+
       - alert: RatchetHandlersHung
         expr: ratchet_executions_hung > 0
         for: 5m
@@ -130,6 +138,14 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} receives no wakeups from other nodes, so it finds new jobs only by polling.'
           description: 'Give Ratchet a direct database connection instead of a pooler, or use another coordinator.'
+
+      - alert: RatchetEncryptionWaiting
+        expr: max(ratchet_encryption_state{state="waiting"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: 'New values are still stored unencrypted, because some nodes cannot decrypt.'
+          description: 'Run `npx nestjs-ratchet diagnose` to see those nodes, and finish the deploy.'
 
       - alert: RatchetBacklogUnreported
         expr: absent(ratchet_backlog_reporter == 1)

@@ -6,6 +6,7 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { describeError } from '../errors/describe-error.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import type { RatchetPorts } from '../nest/ports.js';
@@ -15,17 +16,20 @@ import { Failure } from './failure.js';
 /** The options of the app's `RatchetModule` that the command line also uses. */
 export interface Config extends Pick<RatchetPorts, 'coordinator'> {
   readonly redact: Redact;
+  /** The option as the file gives it. `Session` validates it. */
+  readonly encryption?: unknown;
 }
 
 /**
- * The `redact` hook that is used without `--config`. It hides job data completely, because only the app knows which
+ * The `redact` hook that is used if the app's hook is unknown. It hides job data completely, because only the app knows which
  * parts are secret.
  */
-const hideData: Redact = (value, { field }) =>
-  DATA_FIELDS.includes(field) ? '[hidden without --config]' : redactSecrets(value);
+function hideData(placeholder: string): Redact {
+  return (value, { field }) => (DATA_FIELDS.includes(field) ? placeholder : redactSecrets(value));
+}
 
 export async function loadConfig(file: string | undefined): Promise<Config> {
-  if (file === undefined) return { redact: hideData };
+  if (file === undefined) return { redact: hideData('[hidden without --config]') };
   const path = resolve(file);
   const refuse = (problem: string, ...fix: string[]): never => {
     throw new Failure('usage', `--config: The file ${path} ${problem}`, ...fix);
@@ -44,16 +48,28 @@ export async function loadConfig(file: string | undefined): Promise<Config> {
   );
   // Search up to two levels of `default`. The exports of a CommonJS module arrive as the default export, and a default
   // export that was compiled to CommonJS is nested one level deeper.
-  for (let depth = 0; depth < 3 && isPlainObject(exported); depth += 1) {
-    const { redact, coordinator, default: inner } = exported;
-    // Node detects only some named exports of a CommonJS module, so `coordinator` may exist only on the default export.
-    const { coordinator: innerCoordinator } = isPlainObject(inner) ? inner : {};
-    if (typeof redact === 'function')
-      return { redact, coordinator: coordinator ?? innerCoordinator } as Config;
-    exported = inner;
-  }
-  return refuse(
-    'does not export a function named "redact".',
-    "To use the default redaction, add this line: export { redactSecrets as redact } from 'nestjs-ratchet';",
+  const levels: Record<string, unknown>[] = [];
+  for (; levels.length < 3 && isPlainObject(exported); exported = exported['default']) levels.push(exported);
+  // Node detects only some named exports of a CommonJS module, so the others may exist only on the default export.
+  const find = (name: string): unknown => levels.find((level) => level[name] !== undefined)?.[name];
+  const redact = levels.map((level) => level['redact']).find((hook) => typeof hook === 'function');
+  const given = find('encryption');
+  if (!redact && (given === undefined || find('redact') !== undefined))
+    refuse(
+      'does not export a function named "redact".',
+      "To use the default redaction, add this line: export { redactSecrets as redact } from 'nestjs-ratchet';",
+    );
+  const encryption = await resolveExport(given).catch((error: unknown) =>
+    refuse(`exports "encryption", which failed: ${redactedMessage(error)}`),
   );
+  return {
+    redact: redact ?? hideData('[hidden, because --config exports no redact]'),
+    coordinator: find('coordinator'),
+    encryption,
+  } as Config;
+}
+
+/** CommonJS has no top-level `await`, so an export may be a promise, or a function that returns the value or a promise. */
+async function resolveExport(given: unknown): Promise<unknown> {
+  return await (typeof given === 'function' ? (given as () => unknown)() : given);
 }

@@ -46,6 +46,7 @@ const FILTERS = {
 } satisfies Record<FilterKey, Flag>;
 
 const OTHERS = {
+  skipUnreadable: { help: 'continue without the data keys that cannot be unwrapped, after a key was lost' },
   yes: {
     short: 'y',
     help: 'confirm the action; without this flag, an action on many jobs is only previewed',
@@ -74,7 +75,7 @@ const OTHERS = {
   schema: { value: 'NAME', help: "the database schema with Ratchet's tables (default: ratchet)" },
   config: {
     value: 'FILE',
-    help: "a module that exports your app's redact function; without it, payloads are hidden",
+    help: "a module that exports your app's options redact and encryption; without it, payloads are hidden",
   },
   timeout: { value: 'DURATION', help: "how long to wait for the database's first response (default: 5s)" },
   json: { help: 'print the result as JSON, for scripts' },

@@ -4,6 +4,7 @@
  * Commands never print, so all of their output is escaped here.
  */
 import { Logger } from '@nestjs/common';
+import { UNREADABLE } from '../encryption/values.js';
 import { describeError } from '../errors/describe-error.js';
 import { showValue } from '../errors/wording.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
@@ -15,12 +16,13 @@ import { dashboard, diagnose, status } from './commands/cluster.js';
 import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
+import { rotateKey } from './commands/rotate-key.js';
 import { schedules } from './commands/schedules.js';
 import { batch, signal, steps } from './commands/steps.js';
 import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
-import { Session } from './session.js';
+import { PASS_KEYS, Session } from './session.js';
 import { aligned, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
 
 /**
@@ -54,6 +56,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     drain,
     signal,
     ...LIMIT_ACTIONS,
+    'rotate-key': rotateKey,
     migrate,
     sql,
   }),
@@ -81,7 +84,8 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
       afterwards,
     } = await runCommand(flags, session, terminal, warn);
     out(flags.has('json') ? safeJson(json) : safeLines(lines));
-    err(safeLines(hints));
+    const lacksKeys = !session.hasKeys && lines.some((line) => line.includes(UNREADABLE));
+    err(safeLines(lacksKeys ? [...hints, `Some values are encrypted. ${PASS_KEYS}`] : hints));
     await afterwards?.();
     return EXIT[exit];
   } catch (error) {
@@ -170,7 +174,7 @@ function overview(): string[] {
         [EXIT.database, 'the database is unreachable, rejected the request, or needs migrations'],
         [
           EXIT.refused,
-          'the job, batch, lane, node, schedule or limit does not exist, or its state does not allow the action',
+          'the job, batch, lane, node, schedule or limit does not exist, or the current state does not allow the action',
         ],
         [EXIT.unconfirmed, 'only a preview was shown, because --yes is missing'],
         [EXIT.critical, 'a critical problem was found ("diagnose" only)'],

@@ -1,11 +1,12 @@
 /**
  * Gives one command access to the database, and connects on first use. run.ts creates and closes the session.
  * Commands use the same services as apps do, in a Nest application context. That context must never run jobs, register
- * as a node or run migrations.
+ * as a node, run migrations or start encryption.
  */
 import { userInfo } from 'node:os';
 import type { INestApplicationContext } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
+import { PassiveEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { shellWord } from '../errors/wording.js';
 import { accept } from '../support/input/reader.js';
@@ -14,13 +15,15 @@ import type { Login, Migrations } from '../store/migrations.js';
 import { RatchetModule } from '../nest/ratchet.module.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import type { RatchetOptions } from '../nest/options.js';
-import { resolveOptions } from '../nest/resolve-options.js';
+import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
 import { PROGRAM } from '../store/findings/fixes.js';
 import { inTime, realTime } from '../support/timing/clock.js';
 import { loadConfig } from './config-file.js';
 import { hasDotEnv } from './env-file.js';
 import { Failure } from './failure.js';
 import type { Arguments } from './flags.js';
+
+export const PASS_KEYS = 'Pass --config with a file that exports your module option "encryption".';
 
 const TIMEOUT_MS = 5_000;
 const TIMEOUT = accept.durationIn(100, 600_000, 'a duration from 100ms to 10m, such as 30s');
@@ -39,9 +42,13 @@ interface AppOptions {
   readonly anySchema?: boolean;
   /** The size of the connection pool. The default is 4. */
   readonly connections?: number;
+  /** True if the command cannot work without the export `encryption` of `--config`. */
+  readonly needsKeys?: boolean;
 }
 
 export class Session {
+  /** True if the app was created with the keys from `--config`. */
+  hasKeys = false;
   readonly #opened: { close(): Promise<void> }[] = [];
   #database: Promise<Database> | undefined;
 
@@ -61,8 +68,16 @@ export class Session {
     return (this.#database ??= this.#connect());
   }
 
-  async app({ anySchema = false, connections = 4 }: AppOptions = {}): Promise<INestApplicationContext> {
+  async app({
+    anySchema = false,
+    connections = 4,
+    needsKeys,
+  }: AppOptions = {}): Promise<INestApplicationContext> {
     const config = await loadConfig(this.flags.text('config'));
+    const given = { encryption: config.encryption, database: 'embedded' } as RatchetOptions;
+    const { encryption } = check((option) => `--config: ${option}`, given);
+    if (needsKeys && !encryption) throw new Failure('usage', `This command needs your keys. ${PASS_KEYS}`);
+    this.hasKeys = encryption !== undefined;
     const database = await this.database();
     if (database.version < database.needed && !anySchema)
       throw new Failure('database', ...this.describe(database));
@@ -71,6 +86,8 @@ export class Session {
     await this.close();
     const module = RatchetModule.forRoot({
       ...config,
+      // The public type of the option leaves out these two values, which only the command line passes.
+      encryption: (encryption ? new PassiveEncryption(encryption) : WITHOUT_KEYS) as never,
       connection: this.#url,
       schema: this.schema,
       worker: false,
@@ -171,14 +188,18 @@ export class Session {
 
 /**
  * Validates options with the rules of `RatchetModule`. Problems are reported under `name`, the flag or variable that
- * the value came from.
+ * the value came from. A function builds that name from the option's path.
  */
-function check(name: string, options: RatchetOptions): void {
+function check(name: string | ((option: string) => string), options: RatchetOptions): ResolvedOptions {
   try {
-    resolveOptions(options);
+    return resolveOptions(options);
   } catch (error) {
     if (!(error instanceof InvalidOptionError)) throw error;
-    throw new Failure('usage', ...error.problems.map(({ problem }) => `${name} ${problem}`));
+    const nameOf = typeof name === 'string' ? () => name : name;
+    throw new Failure(
+      'usage',
+      ...error.problems.map(({ option, problem }) => `${nameOf(option)} ${problem}`),
+    );
   }
 }
 

@@ -35,6 +35,7 @@ import type {
   RescheduleWhen,
 } from '../jobs/job-filter.js';
 import type { EngineEvents } from '../events/engine-events.js';
+import type { EncryptionSource } from '../events/encryption-status.js';
 import { diagnose, explain } from './reasons/examiner.js';
 import type { Explanation, Finding } from './reasons/explanation.js';
 import type { ExecutionView, JobQuery } from '../store/job-control.js';
@@ -81,6 +82,8 @@ export interface JobSchedulerParts {
   readonly events: EngineEvents;
   readonly results: Results;
   readonly reasons: ReasonStore;
+  /** The encryption of this process, for `diagnose`. Undefined if the process is a node. */
+  readonly encryption?: EncryptionSource | undefined;
   readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
   /** `null` if the store does not support steps, signals and batches. */
   readonly steps: StepParts | null;
@@ -358,7 +361,7 @@ export class JobScheduler {
    * for (const { severity, sentence, fix } of await scheduler.diagnose()) console.log(severity, sentence, fix);
    */
   diagnose(): Promise<readonly Finding[]> {
-    return diagnose(this.#parts.reasons);
+    return diagnose(this.#parts.reasons, this.#parts.encryption?.status());
   }
 
   /**

@@ -101,7 +101,10 @@ function readsOf({
       backlog: await statistics.backlog(),
     })),
     nodes: routeWithParams([], () =>
-      shared.get('nodes', async () => ({ nodes: await monitor.nodes(), buckets: await buckets.list() })),
+      shared.get('nodes', async () => ({
+        nodes: await operator.withEncryption(await monitor.nodes()),
+        buckets: await buckets.list(),
+      })),
     ),
     limits: routeWithParams([], () => shared.get('limits', () => operator.limits())),
     limit: routeWithParams(['name', 'key', 'limit'], ({ name = '', key, limit }) =>

@@ -44,6 +44,17 @@ export interface EncryptionSettings {
   readonly wrap: ((dataKey: Buffer) => unknown) | undefined;
   readonly unwrap: ((wrapped: Buffer | string) => unknown) | undefined;
   readonly write: boolean;
+  /** True for the command line, which uses the data keys that exist, but never starts encryption. */
+  readonly isPassive?: true;
+}
+
+/** The command line passes this as the option `encryption` if `--config` has keys, which it has already validated. */
+export class PassiveEncryption {
+  readonly settings: EncryptionSettings;
+
+  constructor(settings: EncryptionSettings) {
+    this.settings = { ...settings, isPassive: true };
+  }
 }
 
 /**
@@ -60,6 +71,7 @@ const HOW_TO_GENERATE = 'Generate a key with: openssl rand -base64 32';
 export function readEncryption(options: OptionSection): EncryptionSettings | undefined {
   const given = options.peek('encryption');
   if (given === undefined) return undefined;
+  if (given instanceof PassiveEncryption) return given.settings;
   if (!isPlainObject(given) || ArrayBuffer.isView(given)) {
     options.refuse('encryption', 'must be an object, either { keys, current } or { wrap, unwrap }.');
     return undefined;

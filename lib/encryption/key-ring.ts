@@ -61,6 +61,7 @@ export class KeyRing implements OnApplicationBootstrap {
   #first: Wrapping | undefined;
   #waitingFor: readonly string[] | undefined;
   #blockedBy: Error | undefined;
+  #storeProblem: string | undefined;
   #isStoreEmpty = false;
   #isClosed = false;
 
@@ -90,7 +91,7 @@ export class KeyRing implements OnApplicationBootstrap {
   /** Works like `writeKey`, but reads the data keys first. Returns an error if there is no usable key. */
   async resolveWriteKey(): Promise<DataKey | 'plain' | Error> {
     await this.refresh();
-    return this.writeKey() ?? this.#blockedBy ?? (this.isConfigured ? notUnwrappedYet() : 'plain');
+    return this.writeKey() ?? this.#blockedBy ?? (this.#mustEncrypt ? notUnwrappedYet() : 'plain');
   }
 
   /** Works like `resolveWriteKey`, but waits only briefly, never rejects, and returns only the error. */
@@ -116,12 +117,15 @@ export class KeyRing implements OnApplicationBootstrap {
 
   status(): EncryptionStatus {
     const problems = [...new Set([...this.#faults.values()].map(({ error }) => error.message))];
+    // A failing store matters here only while it keeps the process from getting its first key.
+    if (this.#storeProblem && this.#writes() === 'starting') problems.push(this.#storeProblem);
     return { writes: this.#writes(), waitingFor: this.#waitingFor ?? [], problems };
   }
 
   /** Finds the key for new values at boot. A failure does not stop the boot, and is retried in the background. */
   async onApplicationBootstrap(): Promise<void> {
-    if (this.parts.settings?.write) await within(this.parts.clock, MAX_WAIT_MS, this.#refreshQuietly());
+    const { settings, clock } = this.parts;
+    if (settings?.write && !settings.isPassive) await within(clock, MAX_WAIT_MS, this.#refreshQuietly());
   }
 
   close(): Promise<void> {
@@ -146,10 +150,16 @@ export class KeyRing implements OnApplicationBootstrap {
     this.#keys.set(key.id, key);
   }
 
+  /** The command line stores plain values for as long as the app has not started encryption. */
+  get #mustEncrypt(): boolean {
+    return this.isConfigured && !(this.parts.settings?.isPassive && this.#isStoreEmpty);
+  }
+
   #writes(): EncryptionStatus['writes'] {
     if (this.parts.settings?.write !== true) return 'plain';
     if (this.#writer) return 'encrypted';
     if (this.#waitingFor) return 'waiting';
+    if (this.parts.settings.isPassive && !this.#blockedBy) return 'plain';
     return this.#blockedBy ? 'blocked' : 'starting';
   }
 
@@ -182,6 +192,7 @@ export class KeyRing implements OnApplicationBootstrap {
   /** Returns true if the store now has a key. Another process may have been faster, and its key then wins. */
   async #addFirstKey(settings: EncryptionSettings): Promise<boolean> {
     const { store, nodes, logger } = this.parts;
+    if (settings.isPassive) return false;
     // The key is wrapped before the activation, so that a deploy with a broken KMS can still be rolled back.
     if (!this.#first) {
       await this.#attempt(FIRST_KEY, async () => {
@@ -272,11 +283,11 @@ export class KeyRing implements OnApplicationBootstrap {
     const failures = (last?.failures ?? 0) + 1;
     const retryAtMs = nowMs + retryDelayMs(KEY_RETRIES, failures);
     this.#faults.set(id, { error, failures, retryAtMs, neededAtMs: last?.neededAtMs ?? nowMs });
+    const effect = this.parts.settings?.isPassive
+      ? 'Values that need it cannot be shown or stored.'
+      : 'Jobs that need it are delayed, which does not use a retry.';
     if (!last && this.isConfigured && !this.#isClosed)
-      logger.error(
-        'A data key is not available. Jobs that need it are delayed, which does not use a retry. ' +
-          describeError(error).message,
-      );
+      logger.error(`A data key is not available. ${effect} ${describeError(error).message}`);
     this.#planRetry();
   }
 
@@ -308,7 +319,13 @@ export class KeyRing implements OnApplicationBootstrap {
 
   /** The worker and the app's own calls already report a failing store. */
   #refreshQuietly(): Promise<void> {
-    return this.refresh().catch(() => this.#planRefresh(CLIENT_REFRESH_MS));
+    return this.refresh().then(
+      () => void (this.#storeProblem = undefined),
+      (error: unknown) => {
+        this.#storeProblem = `The data keys cannot be read or stored: ${redactedMessage(error)}`;
+        this.#planRefresh(CLIENT_REFRESH_MS);
+      },
+    );
   }
 }
 

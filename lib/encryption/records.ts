@@ -4,6 +4,7 @@
  */
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import type { StoredFailure } from '../jobs/job-failure.js';
+import { KEY_FAULT } from '../jobs/outage.js';
 import type { JobTemplate } from '../jobs/recurrence.js';
 import type { StepInfo } from '../jobs/steps.js';
 import type { ClaimedJob, Settlement } from '../store/exchange.js';
@@ -20,7 +21,14 @@ export function storedJob(forAll: ValueWriter, job: NewJob): NewJob {
   const writer = job.isPlain ? PLAIN_WRITER : forAll;
   const stored: Mutable<NewJob> = { ...job, payload: writer.json(payloadLabel(job.name), job.payload) };
   if (job.metadata !== undefined) stored.metadata = writer.metadata(job.metadata);
+  if (job.trace !== undefined) stored.trace = withBaggage(job.trace, (text) => writer.text('baggage', text));
   return stored;
+}
+
+/** Converts the baggage of a trace context, which follows the ids after a space. The ids stay readable. */
+function withBaggage(trace: string, convert: (baggage: string) => string): string {
+  const start = trace.indexOf(' ') + 1;
+  return start === 0 ? trace : trace.slice(0, start) + convert(trace.slice(start));
 }
 
 export function storedSettlement<Outcome extends Settlement>(
@@ -29,10 +37,12 @@ export function storedSettlement<Outcome extends Settlement>(
 ): Outcome {
   const { result, error, progress } = settlement;
   if ((result ?? error ?? progress) === undefined) return settlement;
+  // This text is Ratchet's own, and `explain` must be able to read it while keys are missing.
+  const isKeyFault = settlement.outcome === 'snoozed' && error?.startsWith(KEY_FAULT);
   return {
     ...settlement,
     ...(result !== undefined && { result: writer.json('result', result) }),
-    ...(error !== undefined && { error: writer.error(error) }),
+    ...(error !== undefined && !isKeyFault && { error: writer.error(error) }),
     ...(progress !== undefined && { progress: writer.json('progress', progress) }),
   };
 }
@@ -81,6 +91,7 @@ export function readClaimedJob(reader: ValueReader, job: ClaimedJob): ClaimedJob
     payload: readPayload(reader, job.name, job.payload),
     metadata: reader.metadata(job.metadata),
     lastError: reader.error(job.lastError),
+    ...(job.trace && { trace: withBaggage(job.trace, (text) => reader.text('baggage', text)) }),
   });
 }
 

@@ -29,6 +29,7 @@ export type Label =
   | 'rest of an error'
   | 'log line'
   | 'step value'
+  | 'baggage'
   | 'signal';
 
 export const payloadLabel = (jobName: string): Label => `payload of ${jobName}`;

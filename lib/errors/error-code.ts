@@ -35,9 +35,12 @@ export type RatchetErrorCode =
     >
   // The classes with the following codes are declared outside the files imported above.
   | 'CONTEXT_RUN_FAILED'
+  | 'DECRYPTION_FAILED'
+  | 'ENCRYPTION_KEY_UNAVAILABLE'
   | 'EXECUTION_ENDED'
   | 'INVALID_CHUNK_KEY'
   | 'JOB_EXPIRED'
+  | 'KEY_ROTATION_FAILED'
   | 'LAZY_VALUE'
   | 'NEEDS_CHUNK_ITEM'
   | 'STEPS_TOO_LARGE'

@@ -16,3 +16,8 @@ export interface EncryptionStatus {
   /** One sentence or more for each data key that the process needs but cannot use, with the cause and the fix. */
   readonly problems: readonly string[];
 }
+
+/** Returns the current status, or undefined if the process lacks the option `encryption`. Reads only memory. */
+export interface EncryptionSource {
+  status(): EncryptionStatus | undefined;
+}

@@ -3,6 +3,7 @@
  * `worker/node/snapshot.ts` builds the snapshot.
  */
 
+import type { EncryptionStatus } from './encryption-status.js';
 import type { LaneBlockedEvent } from './ratchet-event-map.js';
 
 /** The functions from which a {@link RatchetMonitor} gets its data. */
@@ -188,6 +189,8 @@ export interface RatchetSnapshot {
   readonly hung?: readonly HungHandlers[];
   /** The features that this process uses, and that older nodes lack. Absent if there are none. */
   readonly waitingFeatures?: readonly WaitingFeature[];
+  /** The state of encryption in this process. Absent without the module option `encryption`. */
+  readonly encryption?: EncryptionStatus;
   /** The state of the heartbeats. Undefined until the node is registered, and always with `worker: false`. */
   readonly heartbeat?: HeartbeatSnapshot;
   /** The lag of the event loop. Undefined until the node is registered, and always with `worker: false`. */

@@ -3,7 +3,7 @@
  * `RatchetHealthIndicator` calls these functions, and returns their messages as `reason` and `degraded`.
  */
 
-import type { RatchetSnapshot } from '../index.js';
+import type { EncryptionStatus, RatchetSnapshot } from '../index.js';
 
 /**
  * The job history is stored in daily partitions that are created in advance. Health is degraded if they cover fewer
@@ -103,6 +103,7 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
         'Its jobs run only on the other nodes. Finish the deploy.',
     );
   }
+  if (snapshot.encryption) found.push(...describeEncryption(snapshot.encryption));
   if (partitions && partitions.daysAhead < MIN_PARTITION_DAYS_AHEAD) {
     found.push(
       `History partitions exist for only ${partitions.daysAhead} more ${partitions.daysAhead === 1 ? 'day' : 'days'}.`,
@@ -129,6 +130,25 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
     if (bucket === undefined) {
       found.push(`Lane "${lane}" has no bucket on this node, so this node claims no jobs from that lane.`);
     }
+  }
+  return found;
+}
+
+/**
+ * A missing key never fails a check. A restart would lose the keys that the process has already unwrapped, and an outage
+ * of the KMS would take all new processes out of service at once.
+ */
+function describeEncryption({ writes, waitingFor, problems }: EncryptionStatus): string[] {
+  const effect =
+    writes === 'blocked' || writes === 'starting'
+      ? 'enqueues are rejected and jobs are delayed'
+      : 'jobs that need it are delayed';
+  const found = problems.map((problem) => `A data key is not available, so ${effect}. ${problem}`);
+  if (writes === 'waiting' && waitingFor.length > 0) {
+    found.push(
+      `New values are still stored unencrypted, because these nodes cannot decrypt: ${waitingFor.join(', ')}. ` +
+        'Finish the deploy.',
+    );
   }
   return found;
 }

@@ -97,6 +97,7 @@ function detailsOf(snapshot: RatchetSnapshot): HealthDetails {
     slots = 0,
     faults,
     partitions,
+    encryption,
   } = snapshot;
   const degraded = degradations(snapshot);
   return {
@@ -110,6 +111,7 @@ function detailsOf(snapshot: RatchetSnapshot): HealthDetails {
     ...(eventLoop ? { eventLoopWorstMs: eventLoop.worstMs } : {}),
     coordinator: coordinator.state,
     ...(coordinator.broker ? { broker: coordinator.broker } : {}),
+    ...(encryption ? { encryption: encryption.writes } : {}),
     ...(faults.last ? { lastFault: faults.last } : {}),
     ...(partitions ? { partitionDaysAhead: partitions.daysAhead } : {}),
   };

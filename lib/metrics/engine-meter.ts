@@ -40,6 +40,7 @@ const WAITING_REASONS = [
   ['step', 'atWait'],
 ] as const;
 const STATES = ['due', 'waiting', 'delayed', 'running', 'paused'] as const;
+const ENCRYPTION_STATES = ['encrypted', 'waiting', 'plain', 'blocked', 'starting'] as const;
 
 interface LaneSeries {
   readonly label: string;
@@ -153,6 +154,15 @@ export class EngineMeter implements JobMeter {
     lag.set(seconds(node.eventLoop?.worstMs));
     const { state } = node.coordinator;
     coordinator.set(node.worker && state !== 'none' ? Number(state === 'connected') : undefined);
+    this.#showEncryption(node.encryption);
+  }
+
+  #showEncryption(status: RatchetSnapshot['encryption']): void {
+    const { encryption, keyProblems } = this.instruments;
+    keyProblems.set(status?.problems.length);
+    encryption.reset(status !== undefined);
+    if (!status) return;
+    for (const state of ENCRYPTION_STATES) encryption.of(state).value = Number(state === status.writes);
   }
 
   /**

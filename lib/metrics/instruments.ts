@@ -188,6 +188,15 @@ export function makeInstruments() {
       name: 'ratchet.coordinator.connected',
       help: '1 if the coordinator is connected and can deliver wakeups from other nodes, otherwise 0.',
     }),
+    encryption: new Gauge({
+      name: 'ratchet.encryption.state',
+      help: '1 for the state that says how this process stores new values, and 0 for the other states.',
+      labels: ['state'],
+    }),
+    keyProblems: new Gauge({
+      name: 'ratchet.encryption.key_problems',
+      help: 'Number of reasons why this process cannot use data keys that it needs, such as a missing key or a KMS outage.',
+    }),
     heartbeat: new Gauge({
       name: 'ratchet.heartbeat.age',
       help: 'Time since the last heartbeat of this node that the database acknowledged.',

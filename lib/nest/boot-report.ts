@@ -4,6 +4,7 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import { DynamicHeartbeatCalculator } from '../worker/heartbeat/dynamic-heartbeat-calculator.js';
+import type { EncryptionSettings } from '../encryption/encryption-options.js';
 import { counted, escapeControls, showValue } from '../errors/wording.js';
 import type { AnnotatedSchedule } from '../jobs/recurrence.js';
 import { loggerOf } from '../support/logging/line-logger.js';
@@ -66,8 +67,15 @@ export class BootReport implements OnApplicationBootstrap {
         `${limit.option === 'dataSource' ? 'DataSource' : 'pool of handlerTransactions'} ` +
         `has ${counted(limit.poolSize, 'connection')}.`
       : '';
-    return `nestjs-ratchet ${PACKAGE_VERSION}: ${role}${uses}${opens}${transactionLimit}`;
+    return `nestjs-ratchet ${PACKAGE_VERSION}: ${role}${uses}${opens}${transactionLimit}${encryptionNote(options.encryption)}`;
   }
+}
+
+/** Describes the option only. `KeyRing` logs when encryption really starts. */
+function encryptionNote(settings: EncryptionSettings | undefined): string {
+  if (!settings) return '';
+  const wrapper = settings.current === undefined ? 'a KMS' : `the key ${showValue(settings.current)}`;
+  return ` Encryption is configured with ${wrapper}${settings.write ? '' : ', but only for reading (write: false)'}.`;
 }
 
 function formatNames(names: readonly string[]): string {

@@ -274,8 +274,26 @@ function enqueueProviders(): Provider[] {
     providerWithServices(StepParts, STEP_SERVICES, (given) => stepParts(given, given.store.steps)),
     providerWithServices(
       JobScheduler,
-      ['store', 'intake', 'maker', 'messages', 'events', 'results', 'reasons', 'logs', 'steps'],
-      (given) => new JobScheduler({ ...given, store: given.store.jobs }),
+      [
+        'store',
+        'intake',
+        'maker',
+        'messages',
+        'events',
+        'results',
+        'reasons',
+        'logs',
+        'steps',
+        'options',
+        'encryption',
+      ],
+      ({ store, options, encryption, ...rest }) =>
+        // A node reports its encryption with its heartbeats, so `diagnose` asks only a process without a node directly.
+        new JobScheduler({
+          ...rest,
+          store: store.jobs,
+          encryption: options.engine.worker ? undefined : encryption,
+        }),
     ),
     providerWithServices(RecurringScheduler, [...RECURRING_SERVICES, 'intake'], (given) =>
       recurringScheduler(given, given.intake.transactions),
@@ -397,13 +415,24 @@ export function portReasons(
 function operatorProvider(): Provider {
   return providerWithServices(
     Operator,
-    ['scheduler', 'recurring', 'bucketControl', 'limitControl', 'statistics', 'events', 'store', 'options'],
-    ({ store, options: { redact }, bucketControl: buckets, limitControl: limits, ...rest }) =>
+    [
+      'scheduler',
+      'recurring',
+      'bucketControl',
+      'limitControl',
+      'statistics',
+      'events',
+      'store',
+      'options',
+      'encryption',
+    ],
+    ({ store, options, bucketControl: buckets, limitControl: limits, ...rest }) =>
       new Operator({
         ...rest,
         buckets,
         limits,
-        redact,
+        redact: options.redact,
+        examination: options.encryption || options.mayLackKeys ? store.reasons?.examination : undefined,
         store: store.jobs,
         steps: store.steps,
         log: store.actions,

@@ -18,6 +18,7 @@ import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
 import { NodeIdentityProvider } from '../cluster/node-identity.js';
 import { KeyRing } from '../encryption/key-ring.js';
+import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { ChildIntake, HandlerRegistry } from '../jobs/handler-registry.js';
 import { RetryPolicy } from '../jobs/retry-policy.js';
@@ -50,6 +51,7 @@ const TOKENS = {
   locks: LockStore,
   schedules: ENCRYPTED_SCHEDULES as Token<ScheduleStore>,
   keys: KeyRing,
+  encryption: RatchetEncryption,
   buckets: BucketStore,
   limits: LimitStore,
   reasons: ReasonStore,

@@ -4,12 +4,14 @@
  */
 import type { Provider } from '@nestjs/common';
 import { FeatureActivator } from '../client/feature-activator.js';
+import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { ResolvedOptions } from './resolve-options.js';
 import { NodeCounters } from '../worker/node/node-counters.js';
 import type { NodeView } from '../store/membership.js';
 import type { StoreConnection } from '../store/store.js';
+import { defined } from '../support/collections/defined.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { realTime } from '../support/timing/clock.js';
 import { Executor } from '../worker/execution/execution.js';
@@ -58,6 +60,7 @@ const WORKER_SERVICES = [
   'steps',
   'features',
   'keys',
+  'encryption',
 ] as const;
 
 /** Returns the providers of the worker. Only `RatchetRuntime` starts and stops the parts of the worker. */
@@ -82,7 +85,7 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     factoryProvider(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
     factoryProvider(
       RatchetMonitor,
-      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator],
+      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator, RatchetEncryption],
       ratchetMonitor,
     ),
   ];
@@ -146,12 +149,14 @@ function ratchetMonitor(
   { nodes }: Pick<StoreConnection, 'nodes'>,
   { engine }: ResolvedOptions,
   features: FeatureActivator | null,
+  encryption: RatchetEncryption,
 ): RatchetMonitor {
   const { graceMs } = engine.heartbeat;
   return new RatchetMonitor({
     snapshot: () => ({
       ...runtime.snapshot(),
       ...(features?.waiting.length && { waitingFeatures: features.waiting }),
+      ...defined({ encryption: encryption.status() }),
     }),
     nodes: async () => (await nodes.nodes()).map((node) => nodeInfo(node, graceMs)),
   });

@@ -2,6 +2,7 @@
  * Declares the node stats, such as event loop lag and hung handlers, which only the node itself knows. `worker/node/`
  * sends them with each heartbeat, so that `explain` and `diagnose` can use them in any process.
  */
+import type { EncryptionStatus } from '../events/encryption-status.js';
 import type { LaneBlockedEvent } from '../events/ratchet-event-map.js';
 import type { HungHandlers } from '../events/ratchet-monitor.js';
 
@@ -37,6 +38,8 @@ export interface NodeVitals {
   readonly faults: readonly string[];
   /** The reason why the transactions of handlers and steps cannot begin or commit. */
   readonly transactionFault?: string | undefined;
+  /** Absent if the node lacks the option `encryption`. */
+  readonly encryption?: EncryptionStatus | undefined;
   /** How long the node has been waiting for its app to boot. Only set if the boot is slow. */
   readonly bootingMs?: number | undefined;
   /** The reason why the node's coordinator is down. */

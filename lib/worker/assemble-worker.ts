@@ -22,6 +22,7 @@ import type { NodeRef } from '../store/membership.js';
 import { unlessMissing } from '../store/missing-part.js';
 import type { ScheduleStore } from '../store/schedule-store.js';
 import type { StoreConnection } from '../store/store.js';
+import type { EncryptionSource } from '../events/encryption-status.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { Throttle } from '../support/logging/throttle.js';
 import type { PeriodicTask } from '../support/timing/periodic-task.js';
@@ -74,6 +75,7 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   readonly tally: NodeCounters | undefined;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;
+  readonly encryption?: EncryptionSource | undefined;
   /** The version of this package. */
   readonly version: string;
   readonly createExecutor: (holdLimit: HoldLimit, breakers: Breakers | undefined) => Executor;
@@ -232,7 +234,16 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
     awaitedEnds: new AwaitedEnds(basics),
     blocked: new BlockedLanes({ ...basics, ...watched }),
     createStatsCollector: () =>
-      new NodeStatsCollector({ clock, store, settings, coordinator, executor, chunkHandlers, transactions }),
+      new NodeStatsCollector({
+        clock,
+        store,
+        settings,
+        coordinator,
+        executor,
+        chunkHandlers,
+        transactions,
+        encryption: input.encryption,
+      }),
   });
   queue.watchFailovers?.({
     jobIdsInTransaction: () => transactions.openJobIds(),

@@ -12,6 +12,13 @@ import { Badge, Name, Time } from '../parts/values.js';
 type Cluster = Answer<'nodes'>;
 
 const MAX_GONE_NODES = 10;
+const ENCRYPTION_WORDS = {
+  encrypted: 'encrypts',
+  waiting: 'encryption waits for other nodes',
+  plain: 'only decrypts',
+  blocked: 'encryption key unavailable',
+  starting: 'encryption is starting',
+};
 
 export function Nodes() {
   return (
@@ -50,13 +57,14 @@ function NodeTable({ nodes }: Cluster) {
         {
           title: 'Node',
           kind: 'main',
-          cell: ({ id, host, pid, version, handlers }) => (
+          cell: ({ id, host, pid, version, handlers, encryption }) => (
             <>
               <b>
                 <Name text={id} />
               </b>
               <small title={handlers.join('\n')}>
                 <bdi>{host}</bdi> · pid {pid} · v{version} · {counted(handlers.length, 'handler')}
+                {encryption && ` · ${ENCRYPTION_WORDS[encryption]}`}
               </small>
             </>
           ),

@@ -35,6 +35,8 @@ const FINDING_LINKS: Record<string, readonly Finding['code'][]> = {
     'node_stalled',
     'node_failing',
     'node_drained',
+    'encryption_waiting',
+    'encryption_partial',
     'bucket_stuck',
     // Jobs with a hung handler are no longer listed as running, so this finding links to the nodes.
     'hung_jobs',

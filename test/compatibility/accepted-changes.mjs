@@ -15,9 +15,9 @@ export const ACCEPTED_CHANGES = [
   {
     declaration: 'ReasonData',
     was: 'not_due: Delay;',
-    now: 'database_fault: Delay & { error: string; since?: Date | undefined; }; not_due: Delay;',
+    now: 'database_fault: Delay & { error: string; since?: Date | undefined; }; key_unavailable: Delay & { error: string; since?: Date | undefined; }; not_due: Delay;',
     reason:
-      'A new reason of `explain`. Programs only read this type, and its comment says that releases add reasons.',
+      'New reasons of `explain`. Programs only read this type, and its comment says that releases add reasons.',
   },
   {
     declaration: 'JobDecorator',

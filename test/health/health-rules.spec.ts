@@ -36,6 +36,29 @@ describe('health rules', () => {
   });
 
   it.each([
+    [
+      { writes: 'blocked', waitingFor: [], problems: ['The KMS failed.'] },
+      /enqueues are rejected.*The KMS failed/,
+    ],
+    [
+      { writes: 'encrypted', waitingFor: [], problems: ['Add the key.'] },
+      /jobs that need it are delayed.*Add the key/,
+    ],
+    [{ writes: 'waiting', waitingFor: ['old-1', 'old-2'], problems: [] }, /unencrypted.*old-1, old-2/],
+  ] as const)(
+    'a node with the encryption status %j is degraded, but live and ready',
+    async (encryption, text) => {
+      const { live, ready } = await check({ encryption });
+      const expected = {
+        status: 'up',
+        encryption: encryption.writes,
+        degraded: [expect.stringMatching(text)],
+      };
+      expect([live, ready]).toMatchObject([expected, expected]);
+    },
+  );
+
+  it.each([
     ['idle', 'up', 'down'],
     ['starting', 'up', 'down'],
     ['running', 'up', 'up'],

@@ -42,7 +42,7 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
       limited: [defineJob('limited', { concurrency: 2 }), () => undefined],
       never: (_, ctx) => ctx.step('no', () => Promise.reject(new UnrecoverableError('no'))),
     },
-    {},
+    { encryption: { keys: { first: Buffer.alloc(32, 1) } } },
     measured(options),
   );
   await scheduler.enqueueNamed('later', null, { lane: ODD_LANE, delay: '1h' });
@@ -50,6 +50,7 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
   await scheduler.enqueueNamed('never', null, { priority: 'high', runAt: new Date(Date.now() - 100_000) });
   await reaches(app, 'jobs_dead_total{name="never",lane="default"}', 1);
   await reaches(app, 'backlog_reporter', 1);
+  await reaches(app, 'encryption_state{state="encrypted"}', 1);
   await reaches(app, 'limit_concurrency{limit="limited"}', 2);
   await reaches(app, 'coordinator_connected', 1);
   await until(async () => 'heartbeat_age_seconds' in valuesOf(await scrape(app)));

@@ -233,6 +233,31 @@ describe('tracing with a worker in another process', () => {
 });
 
 describe('tracing within one process', () => {
+  it('with encryption, baggage reaches the handler but is not stored plain', async () => {
+    class Reader {
+      @Job(Look)
+      look() {
+        return propagation.getActiveBaggage()?.getEntry('user')?.value;
+      }
+    }
+    const imports = [
+      RatchetModule.forRoot({ dataSource, schema: 'secret', encryption: { keys: { a: randomBytes(32) } } }),
+      RatchetMetricsModule.forRoot({ openTelemetry: { metrics: false } }),
+    ];
+    const own = await (await Test.createTestingModule({ imports, providers: [Reader] }).compile()).init();
+    try {
+      const jobs = own.get(JobScheduler);
+      const [, job] = await request(() => jobs.enqueue(Look, null, { delay: '1h' }), {
+        baggage: 'user=annabel',
+      });
+      expect(JSON.stringify(await database.query('select trace from secret.job'))).not.toContain('annabel');
+      await jobs.reschedule(job.id, { delay: 0 });
+      expect(await job.result()).toBe('annabel');
+    } finally {
+      await own.close();
+    }
+  });
+
   it("the engine's own queries do not run in the trace of a request or job", async () => {
     const query = Reflect.get(pg.Client.prototype, 'query') as (...given: unknown[]) => never;
     const seen = new Set<string | undefined>();

@@ -4,16 +4,24 @@
  * person who took it.
  */
 import { uuidv7 } from 'uuidv7';
+import type {
+  KeyRotation,
+  RatchetEncryption,
+  RotateKeyOptions,
+} from '../../encryption/ratchet-encryption.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
 import { BulkInterruptedError, JobNotFoundError } from '../../errors/control-errors.js';
 import { BatchNotFoundError } from '../../errors/step-errors.js';
-import { cleanText, showValue } from '../../errors/wording.js';
+import { cleanText, counted, showValue } from '../../errors/wording.js';
 import type { BatchProgress } from '../../jobs/batches.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import type { StepInfo } from '../../jobs/steps.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { Redact } from '../../support/logging/redact-secrets.js';
+import type { EncryptionStatus } from '../../events/encryption-status.js';
+import type { NodeInfo } from '../../events/ratchet-monitor.js';
+import type { Examination } from '../../store/reason-store.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
 import type { Explanation, Finding } from '../../client/reasons/explanation.js';
@@ -50,6 +58,14 @@ export interface OperatorParts extends Services {
   readonly redact: Redact;
   /** The stored list of actions. If the store has none, actions are only logged and emitted as events. */
   readonly log: ActionLog | undefined;
+  readonly encryption: RatchetEncryption;
+  /** Supplies the state of encryption on each node. Undefined if the database cannot be encrypted. */
+  readonly examination: Pick<Examination, 'nodes'> | undefined;
+}
+
+export interface ShownNode extends NodeInfo {
+  /** How the node stores new values. Absent if the node lacks the option `encryption`, or has not reported yet. */
+  readonly encryption?: EncryptionStatus['writes'];
 }
 
 /** Everything that is known about a job. For an unknown id, only `explanation` has content. */
@@ -107,12 +123,7 @@ export class Operator {
    */
   async act(action: Action, by: Actor, signal?: AbortSignal): Promise<ActionOutcome> {
     const id = uuidv7();
-    const toEvent = (sentence: string): OperatorActedEvent => ({
-      actor: cleanText(by.actor, MAX_ACTOR_BYTES),
-      via: by.via,
-      kind: action.kind,
-      sentence: cleanText(sentence),
-    });
+    const toEvent = (sentence: string): OperatorActedEvent => eventOf(action.kind, by, sentence);
     // Record that a bulk action has started. A failure of this write is ignored, because `#record` writes the same
     // entry again after the action, and logs a warning if that fails.
     if ('filter' in action)
@@ -126,6 +137,25 @@ export class Operator {
         await this.#record(id, toEvent(interruptedSentence(action, error.changed)));
       throw error;
     }
+  }
+
+  /** Rotates the encryption key, and records who did so. */
+  async rotateKey(options: RotateKeyOptions, by: Actor): Promise<KeyRotation & { sentence: string }> {
+    const rotation = await this.#parts.encryption.rotateKey(options);
+    const sentence = rotationSentence(rotation);
+    await this.#record(uuidv7(), eventOf('rotate_key', by, sentence));
+    return { ...rotation, sentence };
+  }
+
+  /** Adds the state of encryption, which each node reports with its heartbeats. */
+  async withEncryption(nodes: readonly NodeInfo[]): Promise<readonly ShownNode[]> {
+    // The list of nodes is useful without that state, and `diagnose` reports a check that fails.
+    const facts = await this.#parts.examination?.nodes().catch(() => undefined);
+    const states = new Map(facts?.cluster.nodes.map(({ id, vitals }) => [id, vitals?.encryption?.writes]));
+    return nodes.map((node) => {
+      const encryption = states.get(node.id);
+      return encryption ? { ...node, encryption } : node;
+    });
   }
 
   /**
@@ -292,4 +322,18 @@ export class Operator {
       );
     });
   }
+}
+
+function eventOf(kind: string, { actor, via }: Actor, sentence: string): OperatorActedEvent {
+  return { actor: cleanText(actor, MAX_ACTOR_BYTES), via, kind, sentence: cleanText(sentence) };
+}
+
+function rotationSentence({ dataKey, wrappedBy, rewrapped, skipped }: KeyRotation): string {
+  const wrapper = wrappedBy === undefined ? 'The KMS' : `The key ${showValue(wrappedBy)}`;
+  return (
+    `Rotated the encryption key. ${wrapper} now wraps the new data key ${dataKey} and ${counted(rewrapped, 'older data key')}.` +
+    (skipped.length > 0
+      ? ` Skipped ${counted(skipped.length, 'data key')} that could not be unwrapped: ${skipped.join(', ')}.`
+      : '')
+  );
 }

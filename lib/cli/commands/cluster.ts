@@ -5,9 +5,9 @@
 import { once } from 'node:events';
 import { serveDashboard } from '../../dashboard/standalone.js';
 import { accept } from '../../support/input/reader.js';
-import { type NodeInfo, RatchetMonitor } from '../../events/ratchet-monitor.js';
+import { RatchetMonitor } from '../../events/ratchet-monitor.js';
 import { statesOf } from '../../admin/operator/limit-words.js';
-import { Operator } from '../../admin/operator/operator.js';
+import { Operator, type ShownNode } from '../../admin/operator/operator.js';
 import { roundedDuration } from '../../store/findings/words.js';
 import { type BucketInfo, type LaneInfo, RatchetBuckets } from '../../client/ratchet-buckets.js';
 import { type BacklogInfo, RatchetStatistics } from '../../admin/statistics/ratchet-statistics.js';
@@ -35,7 +35,7 @@ export const status: Command = {
     const app = await session.app();
     const lanes = await app.get(RatchetBuckets).lanes();
     const buckets = await app.get(RatchetBuckets).list();
-    const nodes = await app.get(RatchetMonitor).nodes();
+    const nodes = await app.get(Operator).withEncryption(await app.get(RatchetMonitor).nodes());
     const backlog = await app.get(RatchetStatistics).backlog();
     const { total, estimated } = await app.get(RatchetStatistics).deadLetter();
     const limits = (await app.get(Operator).limits()).filter((limit) => !statesOf(limit).includes('active'));
@@ -82,12 +82,13 @@ function laneTable(lanes: readonly LaneInfo[], backlog: readonly BacklogInfo[]):
   });
 }
 
-function nodeTable(nodes: readonly NodeInfo[]): string[] {
+function nodeTable(nodes: readonly ShownNode[]): string[] {
   return table(nodes, {
     node: (node) => node.id,
     state: (node) => node.status + (node.drainedAt ? ', drained' : ''),
     'last heartbeat': (node) => age(node.heartbeatAgeMs),
     version: (node) => node.version,
+    encryption: (node) => node.encryption,
     lanes: (node) => node.lanes.join(', '),
   });
 }

@@ -5,10 +5,12 @@
 import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
+import type { EncryptionStatus } from '../../events/encryption-status.js';
 import { isUuid } from '../../support/input/values.js';
 import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
 import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
+import { keyFindings } from './encryption-reasons.js';
 import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
 import { nodeFindings } from './node-findings.js';
@@ -42,9 +44,15 @@ export async function explain(store: ReasonStore, id: string): Promise<Explanati
 /**
  * Runs all diagnostic checks, and never rejects. The checks run one at a time, because the app's connection pool may
  * already be exhausted.
+ *
+ * @param encryption - The status of this process, if no heartbeat reports it.
  */
-export async function diagnose({ examination }: ReasonStore): Promise<readonly Finding[]> {
-  if (!examination) return [withMend(NOT_EXAMINABLE)];
+export async function diagnose(
+  { examination }: ReasonStore,
+  encryption?: EncryptionStatus,
+): Promise<readonly Finding[]> {
+  const own = [...keyFindings('This process', encryption, 'client')];
+  if (!examination) return [...own, NOT_EXAMINABLE].map(withMend);
   const findings: FindingDraft[] = [];
   const check = async (
     subject: keyof Examination,
@@ -64,7 +72,7 @@ export async function diagnose({ examination }: ReasonStore): Promise<readonly F
     await check('nodes', () => examination.nodes().then(nodeFindings));
     await check('jobs', () => examination.jobs().then(jobFindings));
   }
-  return sortBySeverity(findings).map(withMend);
+  return sortBySeverity([...findings, ...own]).map(withMend);
 }
 
 /** Copies `fix` to its deprecated name. */

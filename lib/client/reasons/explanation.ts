@@ -126,6 +126,11 @@ export interface ReasonData extends ObstacleData {
    * of these consecutive delays, if the store knows it.
    */
   database_fault: Delay & { error: string; since?: Date | undefined };
+  /**
+   * The job was postponed, because its node lacks an encryption key or cannot reach the KMS. `since` is the time of the
+   * first of these consecutive delays, if the store knows it.
+   */
+  key_unavailable: Delay & { error: string; since?: Date | undefined };
   /** `debounceKey` is set if the job is debounced, so that further calls with this key are merged into it. */
   not_due: Delay & { debounceKey?: string };
   /**

@@ -1,6 +1,7 @@
 /**
  * Explains why jobs wait for newer nodes during a deploy (jobs/features.ts). Called by reasons.ts and node-findings.ts.
  */
+import { ENCRYPTION_FEATURE } from '../../jobs/features.js';
 import { listed, nodesNamed, quoted } from '../../store/findings/words.js';
 import type { NodesFacts, Work } from '../../store/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
@@ -35,7 +36,8 @@ export function lacksFeatures({
 
 /** Reports the nodes that keep the features in use from becoming active. */
 export function* featureFindings({ cluster, wantedFeatures = [] }: NodesFacts): Iterable<FindingDraft> {
-  const work = { features: wantedFeatures };
+  // No job is reserved for encryption, which has its own finding.
+  const work = { features: wantedFeatures.filter((name) => name !== ENCRYPTION_FEATURE) };
   const lacking = cluster.nodes.filter((node) => lackedFeatures(node, work).length > 0);
   if (lacking.length === 0) return;
   const features = [...new Set(lacking.flatMap((node) => lackedFeatures(node, work)))];

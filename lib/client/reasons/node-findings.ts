@@ -16,6 +16,7 @@ import {
   undrain,
   UNBLOCK_EVENT_LOOP,
 } from '../../store/findings/fixes.js';
+import { keyFindings, plainValueFindings } from './encryption-reasons.js';
 import { featureFindings } from './feature-reasons.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
 import {
@@ -34,6 +35,7 @@ const CHECKS: readonly Check[] = [
   checkHeldSlots,
   checkProgress,
   checkTransactions,
+  (who, { encryption }) => keyFindings(who, encryption, 'node'),
   checkPool,
   checkWakeups,
   checkHost,
@@ -42,6 +44,7 @@ const CHECKS: readonly Check[] = [
 export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
   const { now, cluster, crashed, lostCommitsAt, lostBuckets } = facts;
   yield* featureFindings(facts);
+  yield* plainValueFindings(facts);
   for (const node of cluster.nodes) {
     for (const finding of findingsOf(node, now))
       yield { ...finding, data: { node: node.id, ...finding.data } };

@@ -5,14 +5,16 @@
  * Rules only read their arguments, and never query the store. A new feature that holds jobs back needs a rule here and
  * an entry in `ReasonData`.
  */
+import { UNREADABLE } from '../../encryption/values.js';
 import { counted, nearest } from '../../errors/wording.js';
 import { listItem } from '../../support/input/list-text.js';
 import { isoText } from '../../jobs/json-writer.js';
-import { DATABASE_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
+import { DATABASE_FAULT, KEY_FAULT, MAX_OUTAGE_MS } from '../../jobs/outage.js';
 import { priorityOf } from '../../jobs/priority.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import type { ClusterFacts, JobFacts, Work } from '../../store/reason-store.js';
 import { withCycle } from './cycle-reasons.js';
+import { decryptionFix, RESTORE_KEY } from './encryption-reasons.js';
 import type { Because, ObstacleData, ReasonData } from './explanation.js';
 import { lacksFeatures } from './feature-reasons.js';
 import { heldByLimit } from './limit-reasons.js';
@@ -118,7 +120,8 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
     return {
       reason: 'failed',
       sentence: `The undo of this job failed ${when}${errorSuffix(job)}. Some of its steps have not been undone.`,
-      fix: `Fix the cause, then run ${command('redrive', id)} to continue the undo.`,
+      fix:
+        decryptionFix(id, error) ?? `Fix the cause, then run ${command('redrive', id)} to continue the undo.`,
       ...failure,
       undoFailed: true,
     };
@@ -126,7 +129,9 @@ function ended({ job, now, isUndone }: JobCase): Because | undefined {
   return {
     reason: 'failed',
     sentence: `The job failed permanently ${when}, after ${counted(executions, 'execution')}${errorSuffix(job)}.${undone}`,
-    fix: `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,
+    fix:
+      decryptionFix(id, error) ??
+      `Fix the cause, then run ${command('redrive', id)}.${isUndone ? ' The job will then start over from its first undone step.' : ''}`,
     ...failure,
   };
 }
@@ -232,6 +237,16 @@ function delayed(context: JobCase): Because | undefined {
         crashes,
       };
     case 'snoozed':
+      if ((outageAt ?? lastExecution.error) && error?.startsWith(KEY_FAULT)) {
+        return {
+          reason: 'key_unavailable',
+          sentence: `The job was postponed (${firstLine(error)}). This never uses a retry. The job ${due}`,
+          ...delay,
+          fix: delay.fix ?? `${RESTORE_KEY} Run ${command('diagnose')} to see which nodes are affected.`,
+          error,
+          since: outageAt,
+        };
+      }
       if ((outageAt ?? lastExecution.error) && error?.startsWith(DATABASE_FAULT)) {
         return {
           reason: 'database_fault',
@@ -247,7 +262,9 @@ function delayed(context: JobCase): Because | undefined {
       return {
         reason: 'service_down',
         sentence:
-          `The job was snoozed, because a service is down or asked it to try again later${errorSuffix(job)}. ` +
+          (error === UNREADABLE
+            ? 'The job was snoozed because of an error that this process cannot decrypt. '
+            : `The job was snoozed, because a service is down or asked it to try again later${errorSuffix(job)}. `) +
           (outageAt ? `This started ${roundedDuration(msBetween(outageAt, now))} ago. ` : '') +
           `Such snoozes do not use a retry unless they continue for more than ${roundedDuration(MAX_OUTAGE_MS)}. The job ${due}`,
         ...delay,
@@ -435,6 +452,7 @@ function nodesStalled({ claiming }: JobCase): Because | undefined {
   const stalls = claiming.map(
     (node) =>
       stallOf(node) ??
+      (node.vitals?.encryption?.writes === 'blocked' ? 'an encryption key is unavailable' : undefined) ??
       (node.vitals?.faults.includes('exchange')
         ? 'the database requests that claim jobs or record outcomes keep failing'
         : undefined),

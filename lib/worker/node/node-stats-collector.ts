@@ -3,6 +3,7 @@
  * pool. `WorkerNode` calls this about once a second. Collecting makes no requests, and does not slow down jobs.
  */
 import { describeError } from '../../errors/describe-error.js';
+import type { EncryptionSource, EncryptionStatus } from '../../events/encryption-status.js';
 import { jsonText } from '../../jobs/json-writer.js';
 import type { WorkerSettings } from '../../settings/worker-settings.js';
 import type { ClusterCoordinator } from '../../store/cluster-coordinator.js';
@@ -31,6 +32,9 @@ const MAX_LONG_JOBS = 200;
 const EXHAUSTED_AFTER_MS = 3_000;
 const SLOW_BOOT_MS = 10_000;
 const MAX_FAULT_LENGTH = 1_000;
+const MAX_LISTED = 5;
+/** The stats are stored unencrypted, and the error of a transaction can come from a handler and quote its job's data. */
+const WITHHELD_FAULT = "the error is in the node's health check, and is not stored because of encryption";
 
 export interface NodeStatsCollectorParts {
   readonly store: Pick<StoreConnection, 'load'>;
@@ -39,6 +43,7 @@ export interface NodeStatsCollectorParts {
   readonly coordinator: ClusterCoordinator;
   readonly executor: Executor;
   readonly chunkHandlers: ReadonlyMap<string, HandlerWithChunk>;
+  readonly encryption: EncryptionSource | undefined;
   readonly clock: Clock;
 }
 
@@ -70,6 +75,7 @@ export class NodeStatsCollector {
       size: chunk.size,
       waitMs: chunk.waitMs,
     }));
+    const encryption = this.parts.encryption?.status();
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
       pooled: load?.pooled ?? false,
@@ -85,7 +91,9 @@ export class NodeStatsCollector {
       blocked: report.blocked ?? [],
       lagMs: report.eventLoop?.worstMs ?? 0,
       faults: report.faults.standing,
-      transactionFault: report.faults.transactions,
+      transactionFault:
+        report.faults.transactions && (encryption ? WITHHELD_FAULT : report.faults.transactions),
+      encryption: encryption && shortened(encryption),
       bootingMs: booting && upMs >= SLOW_BOOT_MS ? upMs : undefined,
       coordinatorFault: state === 'down' ? textOf(detail) : undefined,
       broker: broker && textOf(broker),
@@ -112,6 +120,7 @@ export class NodeStatsCollector {
     blocked,
     exhaustedPool,
     transactionFault,
+    encryption,
     bootingMs,
     diesOnSignal,
   }: NodeVitals): boolean {
@@ -124,11 +133,20 @@ export class NodeStatsCollector {
       ...blocked.map(({ lane }) => `blocked ${lane}`),
       ...(exhaustedPool ? ['pool'] : []),
       ...(transactionFault ? ['transactions'] : []),
+      ...(encryption ? [`encryption ${encryption.writes} ${encryption.problems.length}`] : []),
       ...(bootingMs ? ['booting'] : []),
       ...(diesOnSignal ? ['signal'] : []),
     ].join();
     return known !== undefined && known !== this.#news;
   }
+}
+
+function shortened({ writes, waitingFor, problems }: EncryptionStatus): EncryptionStatus {
+  return {
+    writes,
+    waitingFor: waitingFor.slice(0, MAX_LISTED),
+    problems: problems.slice(0, MAX_LISTED).map((problem) => problem.slice(0, MAX_FAULT_LENGTH)),
+  };
 }
 
 const keyOf = ({ job }: SlotHolder): string => `${job.id}/${job.claimSeq}`;

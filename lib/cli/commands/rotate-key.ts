@@ -1,0 +1,25 @@
+/**
+ * The command `rotate-key`, which run.ts registers. The output must say that the old key can go only if no data key
+ * still needs it.
+ */
+import { Operator } from '../../admin/operator/operator.js';
+import type { Command } from '../command.js';
+import { ACTION_APP_OPTIONS } from './actions.js';
+
+export const rotateKey: Command = {
+  summary: 'Wrap the data keys with your current encryption key, and start a new data key',
+  usages: [['--config FILE', 'rotate; every process must have the current key before you run this']],
+  flags: ['skipUnreadable'],
+  async run({ flags, session }) {
+    const app = await session.app({ ...ACTION_APP_OPTIONS, needsKeys: true });
+    const by = { actor: await session.actor(), via: 'cli' } as const;
+    const rotation = await app.get(Operator).rotateKey({ skipUnreadable: flags.has('skipUnreadable') }, by);
+    const isComplete = rotation.skipped.length === 0;
+    const advice = isComplete
+      ? 'This database no longer needs your older keys, so you can remove them from your configuration. ' +
+        'Backups from before this rotation still need them.'
+      : 'Do not delete an older key that you still have. Values that were encrypted with a skipped data key ' +
+        'stay unreadable until you restore the key that wraps it.';
+    return { json: { ...rotation, canRemoveOlderKeys: isComplete }, lines: [rotation.sentence, advice] };
+  },
+};

@@ -1,0 +1,78 @@
+/**
+ * Produces the findings of `diagnose` about encryption, and the advice of `explain` for jobs that cannot be decrypted.
+ * Called by examiner.ts, node-findings.ts and reasons.ts.
+ */
+import type { EncryptionStatus } from '../../events/encryption-status.js';
+import { ENCRYPTION_FEATURE } from '../../jobs/features.js';
+import { command } from '../../store/findings/fixes.js';
+import { nodesNamed } from '../../store/findings/words.js';
+import type { NodesFacts } from '../../store/reason-store.js';
+import type { FindingDraft } from './explanation.js';
+import { idsOf } from './nodes.js';
+
+export const RESTORE_KEY =
+  'Add the missing key to the option `encryption`, or restore the access to the KMS. Delayed jobs then continue by themselves.';
+
+/** Matches the stored error of a job that failed because one of its own values was changed in the database. */
+const DECRYPTION_FAILURE = /^(?:undo failed: )*DecryptionFailedError\b/;
+
+/** Returns the advice for a failed job that a redrive alone would not fix, or undefined for any other error. */
+export function decryptionFix(id: string, error: string | undefined): string | undefined {
+  if (!DECRYPTION_FAILURE.test(error ?? '')) return undefined;
+  return (
+    'An encrypted value of this job was changed in the database, so find out who or what changed it. ' +
+    `Restore the value from a backup and run ${command('redrive', id)}, or run ${command('discard', id)}.`
+  );
+}
+
+/** @param who - Names the process at the start of a sentence, such as `Node "a"`. */
+export function* keyFindings(
+  who: string,
+  status: EncryptionStatus | undefined,
+  role: 'node' | 'client',
+): Iterable<FindingDraft> {
+  if (!status?.problems[0]) return;
+  const { writes, problems } = status;
+  const isBlocked = writes === 'blocked' || writes === 'starting';
+  const effects = {
+    node: isBlocked ? 'it rejects enqueues and delays jobs' : 'it delays the jobs that need that key',
+    client: isBlocked ? 'it rejects enqueues' : 'it cannot read the values that need that key',
+  };
+  yield {
+    code: 'key_unavailable',
+    severity: isBlocked || role === 'node' ? 'critical' : 'warning',
+    sentence: `${who} cannot use a data key, so ${effects[role]}. ${problems[0]}`,
+    fix: RESTORE_KEY,
+    data: { writes, problems },
+  };
+}
+
+/** Reports the nodes because of which values are stored plain. */
+export function* plainValueFindings({ cluster, wantedFeatures = [] }: NodesFacts): Iterable<FindingDraft> {
+  const lacking = cluster.nodes.filter(({ features }) => !features?.includes(ENCRYPTION_FEATURE));
+  // A process that waits keeps asking for the feature. After a rollback, the store soon stops listing it as wanted.
+  if (wantedFeatures.includes(ENCRYPTION_FEATURE) && lacking.length > 0) {
+    const nodes = idsOf(lacking);
+    yield {
+      code: 'encryption_waiting',
+      severity: 'warning',
+      sentence: `New values are still stored unencrypted, because ${nodesNamed(nodes)} could not decrypt them. Jobs run on all nodes as usual.`,
+      fix:
+        'Finish the deploy, so that every node has this release and the option `encryption`.' +
+        (lacking.some(({ silent }) => silent) ? ' Any live node removes the nodes that have died.' : ''),
+      data: { nodes },
+    };
+  }
+  const writing = (writes: EncryptionStatus['writes']): string[] =>
+    idsOf(cluster.nodes.filter(({ silent, vitals }) => !silent && vitals?.encryption?.writes === writes));
+  const nodes = writing('plain');
+  if (nodes.length > 0 && writing('encrypted').length > 0) {
+    yield {
+      code: 'encryption_partial',
+      severity: 'info',
+      sentence: `New values are stored unencrypted on ${nodesNamed(nodes)}, although other nodes encrypt.`,
+      fix: 'Finish the deploy, so that all nodes have the same value for `encryption.write`.',
+      data: { nodes },
+    };
+  }
+}
