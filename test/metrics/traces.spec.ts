@@ -255,6 +255,7 @@ describe('tracing within one process', () => {
       expect(await job.result()).toBe('annabel');
     } finally {
       await own.close();
+      logs = captureLogs();
     }
   });
 
