@@ -19,6 +19,7 @@ const PARTS: Readonly<Record<string, string>> = {
   'StoreConnection.tallies': 'TallyStore',
   'StoreConnection.reasons': 'ReasonStore',
   'StoreConnection.actions': 'ActionLog',
+  'StoreConnection.dataKeys': 'DataKeyStore',
   'StoreConnection.migrations': 'Migrations',
   'StoreConnection.transactions': 'Transactions',
   'StoreConnection.testing': 'TestSupport',

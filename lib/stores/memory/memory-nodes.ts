@@ -6,7 +6,7 @@ import { uuidv7 } from 'uuidv7';
 import { NodeCordonedError } from '../../errors/control-errors.js';
 import { NodeDeposedError } from '../../errors/store-errors.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
-import { reservedFor } from '../../jobs/features.js';
+import { ENCRYPTION_FEATURE, reservedFor } from '../../jobs/features.js';
 import { PRIORITY_RANKS, type PriorityRank } from '../../jobs/priority.js';
 import type {
   BeatAnswer,
@@ -282,9 +282,9 @@ export class MemoryNodes implements NodeRegistry {
 
   #register(registration: NodeRegistration, now: Date): NodeRef {
     const cluster = this.#cluster;
-    const lacking = [...cluster.features].flatMap(([name, { isActive }]) =>
-      isActive && !registration.features?.includes(name) ? name : [],
-    );
+    const needed = new Set([...cluster.features].flatMap(([name, { isActive }]) => (isActive ? name : [])));
+    if (this.session.data.dataKeys.size > 0) needed.add(ENCRYPTION_FEATURE);
+    const lacking = [...needed].filter((name) => !registration.features?.includes(name));
     if (lacking.length > 0) {
       throw new StoreError(
         'fatal',

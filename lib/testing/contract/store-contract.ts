@@ -5,6 +5,7 @@
 import { contractRunner } from './contract-runner.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
+import { describeDataKeys } from './store/data-keys.js';
 import { describeDiscard } from './store/discard.js';
 import { describeFeatures } from './store/features.js';
 import { describeFencedLeases, describeJobs } from './store/jobs.js';
@@ -95,6 +96,7 @@ export function describeStoreContract(
     describeCases(suite, 'statistics', ['statistics'], describeStatistics);
     describeCases(suite, 'tallies', ['statistics', 'tallies'], describeTallies);
     describeCases(suite, 'actions', ['actions'], describeActions);
+    describeCases(suite, 'data keys', ['dataKeys'], describeDataKeys);
     describeCases(suite, 'reasons: one job', ['reasons'], describeJobFacts);
     describeCases(suite, 'reasons: examination', ['reasons', 'examination'], describeExamination);
     describeCases(suite, 'transactions of the app', ['transactions'], describeJoining);

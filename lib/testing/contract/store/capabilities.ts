@@ -20,6 +20,7 @@ const CHECKS = {
   tallies: (store) => store.tallies,
   reasons: (store) => store.reasons,
   actions: (store) => store.actions,
+  dataKeys: (store) => store.dataKeys,
   transactions: (store) => store.transactions,
   migrations: (store) => store.migrations,
   examination: (store) => store.reasons?.examination,
