@@ -6,6 +6,7 @@
  */
 import { setImmediate } from 'node:timers';
 import { PriorityDisabledError } from '../../errors/control-errors.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { IntakeFullError } from '../../errors/enqueue-errors.js';
 import { priorityOf } from '../../jobs/priority.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
@@ -179,6 +180,7 @@ export class InsertBatcher {
 
   /** Handles a failed insert. If a single row may be the cause, retries the group in smaller parts. */
   async #retryInParts(group: readonly WaitingCall[], error: unknown): Promise<unknown> {
+    if (isKeyUnavailable(error)) return await this.#saveOnlyPlain(group, error);
     const kind = faultKindOf(error);
     const rest = group.slice(1);
     if (rest.length === 0 || (kind !== 'bad_row' && kind !== 'fatal')) {
@@ -199,6 +201,15 @@ export class InsertBatcher {
     if (first === undefined || last === undefined) return await this.#save(middle);
     for (const { reject } of middle) reject(error);
     return error;
+  }
+
+  /** Rejects the calls that need the missing data key, and saves the calls whose jobs have `encrypted: false`. */
+  async #saveOnlyPlain(group: readonly WaitingCall[], error: unknown): Promise<unknown> {
+    const plain = new Set(group.filter(({ jobs }) => jobs.every(({ isPlain }) => isPlain)));
+    // A group without an encrypted job would fail in the same way again.
+    if (plain.size === group.length) plain.clear();
+    for (const call of group) if (!plain.has(call)) call.reject(error);
+    return plain.size > 0 ? await this.#save([...plain]) : error;
   }
 }
 

@@ -5,6 +5,7 @@
  * job.
  */
 import { performance } from 'node:perf_hooks';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../../errors/enqueue-errors.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import type { JobRecords } from '../../store/job-records.js';
@@ -40,7 +41,7 @@ const PARALLEL_LOOKUPS = 4;
  */
 const MAX_LOOKUPS = 100;
 
-/** Makes an insert retry until the database is available again, however long the outage lasts. */
+/** Makes an insert retry until the database and the data key are available again, however long the outage lasts. */
 export interface UnlimitedRetry {
   /** Aborting this signal ends the retries. Jobs that are not confirmed by then are either unsaved or in doubt. */
   readonly signal: AbortSignal;
@@ -94,6 +95,7 @@ export class InsertRetry {
           kind === 'rolled_back' ||
           kind === 'unavailable' ||
           kind === 'unknown' ||
+          (unlimited !== undefined && isKeyUnavailable(error)) ||
           (doubt !== undefined && kind === 'bad_row' && !(unlimited && clash));
         clash = kind === 'bad_row' || (clash && kind !== 'unknown');
         const errorToThrow = doubt && kind !== 'bad_row' ? doubt.error : error;

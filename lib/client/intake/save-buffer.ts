@@ -4,6 +4,7 @@
  */
 import { Outstanding } from '../../support/collections/renewed-map.js';
 import { describeError } from '../../errors/describe-error.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { EnqueueAbandonedError } from '../../errors/enqueue-errors.js';
 import { counted } from '../../errors/wording.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
@@ -32,7 +33,7 @@ interface Caller {
 
 /**
  * Accepts buffered jobs immediately and saves them in call order, with one combined insert at a time. The inserts are
- * retried for as long as the database is unreachable.
+ * retried for as long as the database is unreachable, or the data key is unavailable.
  *
  * A job takes up space in the buffer until it is committed or rejected. When the buffer is full, further calls wait in
  * order. The waiting calls may hold as many jobs and bytes as the buffer itself. Any further call is rejected
@@ -159,7 +160,8 @@ export class SaveBuffer {
       const kind = faultKindOf(cause);
       // Errors of these kinds are normally retried. If the retries were aborted, report the jobs as abandoned instead
       // of throwing the database error.
-      const isCutOff = signal.aborted && (kind === 'unavailable' || kind === 'rolled_back');
+      const isCutOff =
+        signal.aborted && (kind === 'unavailable' || kind === 'rolled_back' || isKeyUnavailable(cause));
       throw isCutOff ? new EnqueueAbandonedError({ cause }) : cause;
     }
   }
