@@ -3,7 +3,7 @@
  * the decrypted values, so a new nonce does not make a schedule look changed. The store copies the envelopes into the
  * schedule's jobs, so firing needs no key.
  */
-import type { JobTemplate } from '../jobs/recurrence.js';
+import { type JobTemplate, needsDataKey } from '../jobs/recurrence.js';
 import type { DueSchedule, ScheduleRow, ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
 import type { EncryptedStoreParts } from './encrypted-store.js';
 import { override } from './override.js';
@@ -56,13 +56,14 @@ function withValues<Store extends SchedulesWithin>(store: Store, parts: Encrypte
       // Such a template holds placeholders, which would replace the real payload and context.
       for (const { spec } of writes) if (spec.template.unreadable) throw spec.template.unreadable;
       if (!guardsWrites) return store.write(writes);
-      return cipher.write((forAll) => {
+      const send = (forAll: ValueWriter) => {
         const stored = writes.map(({ spec, ...write }) => {
           const template = storedTemplate(writerFor(spec.template, forAll, parts), spec.template);
           return { ...write, spec: { ...spec, template } };
         });
         return store.write(stored);
-      });
+      };
+      return writes.some(({ spec }) => needsDataKey(spec.template)) ? cipher.write(send) : send(PLAIN_WRITER);
     },
   };
   return override(store, members as Partial<Store>);

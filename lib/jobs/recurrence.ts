@@ -125,6 +125,11 @@ export interface JobTemplate {
   readonly unreadable?: Error;
 }
 
+/** True if the template has a payload or a context that the module option `encryption` would encrypt. */
+export function needsDataKey({ isPlain, payload, extras }: JobTemplate): boolean {
+  return !isPlain && (payload !== 'null' || 'context' in (JSON.parse(extras ?? '{}') as object));
+}
+
 /** The period in which a schedule is due. Both ends are included. */
 export interface ScheduleDates {
   readonly from?: Date | undefined;

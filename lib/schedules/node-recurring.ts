@@ -9,6 +9,7 @@ import type { NodeRegistry } from '../store/node-registry.js';
 import { LEASE_MS } from './due-round.js';
 import type { NodeRun } from './node-schedule.js';
 import { NodeScopeRunner } from './node-scope-runner.js';
+import { PostponedSchedules } from './postponed-schedules.js';
 import { RECURRING_LANE, type RecurringParts } from './recurring-parts.js';
 import { RecurringRunner } from './recurring-runner.js';
 import { ScheduleRegistration, type ScheduleRegistrationParts } from './schedule-registration.js';
@@ -37,6 +38,7 @@ const SAME_START_MS = 1_000;
  */
 export class NodeRecurring {
   readonly #parts: NodeRecurringParts & { readonly rules: RuleCache };
+  readonly #postponed: PostponedSchedules;
   #runner: RecurringRunner | undefined;
   #nodeScopeRunner: NodeScopeRunner | undefined;
   #unregister: () => void = () => {};
@@ -46,6 +48,7 @@ export class NodeRecurring {
 
   constructor(parts: NodeRecurringParts) {
     this.#parts = { ...parts, rules: new RuleCache() };
+    this.#postponed = new PostponedSchedules(this.#parts, () => this.dueIn(0));
   }
 
   /** The number of handlers of schedules with the scope `node` that are still running. */
@@ -59,7 +62,9 @@ export class NodeRecurring {
    * @throws The errors of {@link ScheduleRegistration.register}.
    */
   async register(until: ScheduleRegistrationParts['until'], node: NodeRef): Promise<void> {
-    await new ScheduleRegistration({ ...this.#parts, until }).register(this.#parts.annotated);
+    const registration = new ScheduleRegistration({ ...this.#parts, until });
+    await registration.register(this.#parts.annotated);
+    this.#postponed.add(registration.postponed);
     // If a schedule was due just before this node started, this node would count that run as missed. An older node can
     // still fire the run normally, so let the older nodes go first.
     if (await this.#olderNodesRun(node).catch(() => false)) this.#yieldMs = NEWCOMER_YIELDS_MS;
@@ -72,13 +77,16 @@ export class NodeRecurring {
    * @throws The errors of {@link ScheduleRegistration.restore}.
    */
   async restore(until: ScheduleRegistrationParts['until']): Promise<void> {
-    await new ScheduleRegistration({ ...this.#parts, until }).restore(this.#parts.annotated);
+    const registration = new ScheduleRegistration({ ...this.#parts, until });
+    await registration.restore(this.#parts.annotated);
+    this.#postponed.add(registration.postponed);
     this.dueIn(0);
   }
 
   /** Starts running the schedules. If they are already running, switches them to the node's new id or epoch. */
   startAs(node: NodeRef): void {
     if (this.#stopped) return;
+    this.#postponed.startAs(node);
     if (this.#runner) {
       this.#runner.rename(node);
       return;
@@ -114,6 +122,7 @@ export class NodeRecurring {
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#unregister();
+    this.#postponed.stop();
     this.#nodeScopeRunner?.stop();
     await this.#runner?.stop();
   }

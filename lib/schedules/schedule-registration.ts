@@ -5,10 +5,11 @@
  */
 
 import { isDeepStrictEqual } from 'node:util';
+import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { ScheduleIdTakenError, ScheduleRegistrationError } from '../errors/recurring-errors.js';
 import { counted, showValue } from '../errors/wording.js';
 import type { FeatureGate } from '../jobs/features.js';
-import type { AnnotatedSchedule, ScheduleSpec } from '../jobs/recurrence.js';
+import { type AnnotatedSchedule, needsDataKey, type ScheduleSpec } from '../jobs/recurrence.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { ScheduleRow, ScheduleStore, ScheduleWrite } from '../store/schedule-store.js';
@@ -42,8 +43,14 @@ export interface ScheduleRegistrationParts {
 export class ScheduleRegistration {
   readonly #created = new Set<string>();
   readonly #changed = new Set<string>();
+  readonly #postponed = new Set<string>();
 
   constructor(private readonly parts: ScheduleRegistrationParts) {}
+
+  /** The ids of the schedules that could not be compared or written, because a data key is unavailable. */
+  get postponed(): ReadonlySet<string> {
+    return this.#postponed;
+  }
 
   /** @throws ScheduleIdTakenError, ScheduleRegistrationError, or any error that `until` throws. */
   async register(annotated: readonly AnnotatedSchedule[]): Promise<void> {
@@ -59,7 +66,7 @@ export class ScheduleRegistration {
       left = await this.#write(left);
     }
     for (const { spec } of annotated) activateFeatures(spec, this.parts.features);
-    this.#report(annotated.length);
+    if (annotated.length > this.#postponed.size) this.#report(annotated.length - this.#postponed.size);
     await this.#warnIfRenamed(annotated);
   }
 
@@ -90,15 +97,29 @@ export class ScheduleRegistration {
     for (const { spec } of annotated) {
       const row = rows.get(spec.id);
       if (row?.origin === 'api') throw new ScheduleIdTakenError(row.id, spec.owner ?? spec.id, row.name);
+      if (isKeyUnavailable(row?.template.unreadable)) this.#postponed.add(spec.id);
     }
-    const writes = annotated.flatMap(({ spec }) => annotatedWrite(spec, rows.get(spec.id), now, rules) ?? []);
+    const writes = annotated
+      .filter(({ spec }) => !this.#postponed.has(spec.id))
+      .flatMap(({ spec }) => annotatedWrite(spec, rows.get(spec.id), now, rules) ?? []);
     if (writes.length === 0) return [];
-    const outcomes = await until('registration of schedules', () => store.write(writes));
+    const outcomes = await until('registration of schedules', () => this.#writeUnlessKeyIsMissing(writes));
     const written = writes.filter((_, index) => outcomes[index] === 'written');
     for (const { spec, revision } of written)
       (revision === undefined ? this.#created : this.#changed).add(spec.id);
     const others = new Set(writes.filter((write) => !written.includes(write)).map(({ spec }) => spec.id));
-    return annotated.filter(({ spec }) => others.has(spec.id));
+    return annotated.filter(({ spec }) => others.has(spec.id) && !this.#postponed.has(spec.id));
+  }
+
+  /** Without a data key, this writes nothing, and postpones the schedules that need the key. */
+  async #writeUnlessKeyIsMissing(writes: readonly ScheduleWrite[]): ReturnType<ScheduleStore['write']> {
+    try {
+      return await this.parts.store.write(writes);
+    } catch (error) {
+      if (!isKeyUnavailable(error)) throw error;
+      for (const { spec } of writes) if (needsDataKey(spec.template)) this.#postponed.add(spec.id);
+      return [];
+    }
   }
 
   #report(count: number): void {
@@ -163,7 +184,8 @@ export function annotatedWrite(
   rules: RuleCache,
 ): ScheduleWrite | undefined {
   const isIntact = row !== undefined && row.fault === undefined && row.removedAt === undefined;
-  if (isIntact && isDeepStrictEqual(comparable(spec), comparable(row))) return undefined;
+  if (isIntact && !row.template.unreadable && isDeepStrictEqual(comparable(spec), comparable(row)))
+    return undefined;
   const revision = row?.revision;
   const timing = ['expression', 'timeZone', 'enabled', 'scope'] as const;
   const hasSameRule = isIntact && timing.every((key) => spec[key] === row[key]);

@@ -301,6 +301,8 @@ export class ScheduleControl {
 
   async #patched(row: ScheduleRow, patch: ReadPatch, captured: unknown): Promise<ScheduleSpec> {
     const { maker } = this.#parts;
+    // The patched schedule would lose the stored payload or context.
+    if (row.template.unreadable) throw row.template.unreadable;
     const { label, payload } = patch;
     const { context: storedContext, inheritedTags } = parseExtras(row.template.extras);
     const definition = patch.job ?? this.#knownDefinition(row.template);
@@ -513,6 +515,7 @@ function withJob(
   version: number,
 ): JobTemplate {
   if (payload === undefined) return template;
-  if (!job || job.name === template.name) return { ...template, payload, version };
+  if (!job || job.name === template.name)
+    return { ...template, payload, version, ...(job?.encrypted === false && { isPlain: true }) };
   return { ...templateOf(job, payload), tags: template.tags };
 }

@@ -87,6 +87,11 @@ export interface RecurringScheduleInfo {
   readonly tags: readonly string[];
   readonly createdAt: Date;
   readonly updatedAt: Date;
+  /**
+   * Set if the schedule's payload or context cannot be decrypted. `job.payload` may then be the placeholder
+   * `"[encrypted]"`. The error says why, and has the code `ENCRYPTION_KEY_UNAVAILABLE` or `DECRYPTION_FAILED`.
+   */
+  readonly unreadable?: Error;
 }
 
 /** One page of `RecurringScheduler.list`. */
@@ -151,6 +156,7 @@ export function scheduleInfo(row: ScheduleRow, rules: RuleCache, now?: Date): Re
     tags,
     createdAt: row.createdAt,
     updatedAt: row.updatedAt,
+    ...(template.unreadable && { unreadable: template.unreadable }),
   };
 }
 

@@ -53,7 +53,7 @@ export function buildSchedule(
   { owner, method, job }: DeclaredOn,
   defaults: ScheduleDefaults,
 ): FoundSchedule {
-  const { source, options, scope, payload, keepLogs } = declaration;
+  const { source, options, scope, payload } = declaration;
   const refusal: InputRefusal = (path, value, allowed) =>
     new InvalidRecurringOptionError(
       owner,
@@ -68,9 +68,10 @@ export function buildSchedule(
       "Use the scope 'cluster', or remove @Job from the method.";
     throw new InvalidRecurringOptionError(owner, 'scope', scope, allowed);
   }
-  if (job && keepLogs !== undefined) {
-    const allowed = `cannot be combined with @Job("${job.name}"). Set keepLogs in the definition of that job.`;
-    throw new InvalidRecurringOptionError(owner, 'keepLogs', keepLogs, allowed);
+  const policyKey = (['keepLogs', 'encrypted'] as const).find((key) => declaration[key] !== undefined);
+  if (job && policyKey) {
+    const allowed = `cannot be combined with @Job("${job.name}"). Set ${policyKey} in the definition of that job.`;
+    throw new InvalidRecurringOptionError(owner, policyKey, declaration[policyKey], allowed);
   }
   const rule = parseRule(source, options.timeZone ?? defaults.timeZone, { hashSeed: id, owner });
   const definition = job ?? definitionOf(id, declaration);
@@ -115,7 +116,7 @@ export function buildSchedule(
  * Builds the job definition for a `@Recurring` method without `@Job`. This function bypasses `defineJob`, because the
  * generated name has a reserved suffix and may exceed the usual length limit.
  */
-function definitionOf(id: string, { options, keepLogs }: RecurringDeclaration): JobDefinition {
+function definitionOf(id: string, { options, keepLogs, encrypted }: RecurringDeclaration): JobDefinition {
   return Object.freeze({
     name: id + RECURRING_SUFFIX,
     version: 1,
@@ -126,6 +127,7 @@ function definitionOf(id: string, { options, keepLogs }: RecurringDeclaration): 
     timeoutMs: options.timeoutMs,
     history: 'keep',
     keepLogs,
+    ...(encrypted === false && { encrypted }),
     schema: undefined,
     upcast: undefined,
   });

@@ -52,6 +52,7 @@ export interface RecurringDeclaration {
   readonly scope: RecurringScope;
   readonly options: ReadScheduleOptions;
   readonly keepLogs?: boolean | undefined;
+  readonly encrypted?: boolean | undefined;
   /**
    * The `payload` option, or `undefined` if the decorator has none. Without a payload, the method receives only the
    * context.

@@ -45,6 +45,13 @@ export interface RecurringOptions extends ScheduleOptions {
    * @defaultValue the module option `keepLogs`, which is `false` by default
    */
   keepLogs?: boolean | undefined;
+  /**
+   * With `false`, the payload and the values of the jobs stay readable in the database although the module option
+   * `encryption` is set.
+   *
+   * @defaultValue `true`
+   */
+  encrypted?: boolean | undefined;
 }
 
 /** The {@link RecurringOptions} for a method that takes a payload. */
@@ -162,6 +169,7 @@ const RECURRING_RULES = {
   scope: accept.oneOf<RecurringScope>(['cluster', 'node']),
   payload: accept.anything,
   keepLogs: accept.flag,
+  encrypted: accept.flag,
 } satisfies RulesFor<RecurringPayloadOptions<unknown>>;
 
 /** The options that apply only to jobs. These options are rejected with `scope: 'node'`, which creates no jobs. */
@@ -186,7 +194,7 @@ const JOB_ONLY_OPTIONS = [
 function readRecurring(owner: string, source: RuleSource, given: object | undefined): RecurringDeclaration {
   return readInput(given, 'options', scheduleRefusal(owner), (input) => {
     const fields = input.orEmpty().fields(RECURRING_RULES);
-    const { id, scope = 'cluster', payload, keepLogs, ...options } = fields;
+    const { id, scope = 'cluster', payload, keepLogs, encrypted, ...options } = fields;
     const jobOnlyOption = JOB_ONLY_OPTIONS.find((key) => key in fields);
     if (scope === 'node' && jobOnlyOption) {
       input
@@ -203,6 +211,7 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
       scope,
       options: scheduleOptionsOf(options),
       keepLogs,
+      ...(encrypted !== undefined && { encrypted }),
       payload: given && Object.hasOwn(given, 'payload') ? { value: payload } : undefined,
     };
   });
