@@ -11,7 +11,8 @@ import { KEY_BYTES } from './aes-gcm.js';
 
 /**
  * The module option `encryption`. Set either `keys`, or `wrap` and `unwrap`. Your key or KMS never encrypts jobs. It
- * only wraps (encrypts) the data keys, which Ratchet generates and stores in the database.
+ * only wraps (encrypts) the data keys, which Ratchet generates and stores in the database. You can also pass an
+ * instance of a class that has the methods `wrap` and `unwrap`.
  */
 export interface EncryptionOptions {
   /**
@@ -76,6 +77,17 @@ export function readEncryption(options: OptionSection): EncryptionSettings | und
     options.refuse('encryption', 'must be an object, either { keys, current } or { wrap, unwrap }.');
     return undefined;
   }
+  if (isKmsService(given)) {
+    const [wrap, unwrap] = [given.wrap.bind(given), given.unwrap.bind(given)];
+    return { keys: new Map(), current: undefined, wrap, unwrap, write: true };
+  }
+  if (!Object.keys(given).every((name) => KEY_NAME.test(name))) {
+    options.refuse(
+      'encryption',
+      'has an unknown option, whose name may be a key. Write { keys: { first: key } }.',
+    );
+    return undefined;
+  }
   return options.section('encryption', (section) => {
     const keys = readKeys(section);
     const [wrap, unwrap] = ['wrap', 'unwrap'].map((name) => readFunction(section, name, given));
@@ -84,8 +96,29 @@ export function readEncryption(options: OptionSection): EncryptionSettings | und
     if (!section.has('wrap') && !section.has('keys'))
       section.refuse('keys', 'is missing. Set keys, such as { first: key }, or set wrap and unwrap.');
     const current = readCurrent(section);
-    return { keys, current, wrap, unwrap, write: section.flag('write', true) };
+    return { keys, current, wrap, unwrap, write: readWrite(section) };
   });
+}
+
+type KmsService = Record<'wrap' | 'unwrap', (argument: unknown) => unknown>;
+
+/** True for an instance of a class with both methods, such as a provider of the app. Its other members are not options. */
+function isKmsService(given: Record<string, unknown>): given is KmsService {
+  const prototype = Object.getPrototypeOf(given) as object | null;
+  const isInstance = prototype !== null && Object.getPrototypeOf(prototype) !== null;
+  const hasOptions = ['keys', 'current', 'write'].some((name) => Object.hasOwn(given, name));
+  return (
+    isInstance && !hasOptions && typeof given['wrap'] === 'function' && typeof given['unwrap'] === 'function'
+  );
+}
+
+function readWrite(section: OptionSection): boolean {
+  const given = section.peek('write');
+  // The usual message would show the value.
+  if (given === undefined || typeof given === 'boolean' || (typeof given === 'string' && given.length <= 10))
+    return section.flag('write', true);
+  section.refuse('write', 'must be true or false.');
+  return true;
 }
 
 function readKeys(section: OptionSection): Map<string, KeyObject> {

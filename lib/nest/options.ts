@@ -510,7 +510,7 @@ export type RatchetOptions<Ambient = DefaultAmbient> = RatchetSettings<Ambient> 
  */
 export type RatchetOptionsInput<Ambient = DefaultAmbient> = WithStrings<
   RatchetOptions<Ambient>,
-  'store' | 'dataSource' | 'extra' | 'handlerTransactions' | 'context'
+  'store' | 'dataSource' | 'extra' | 'handlerTransactions' | 'context' | 'encryption'
 >;
 
 /**

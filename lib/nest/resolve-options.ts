@@ -9,7 +9,7 @@ import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryp
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
 import { InvalidTimeZoneError } from '../errors/recurring-errors.js';
-import { showValue, wrongValue } from '../errors/wording.js';
+import { showValue, nearest, wrongValue } from '../errors/wording.js';
 import { OptionSection } from '../support/input/option-section.js';
 import { accept, type InputRefusal, isPlainObject, readInput } from '../support/input/reader.js';
 import { zoneName } from '../support/input/zone-name.js';
@@ -97,15 +97,21 @@ export function requireOptions(raw: unknown): asserts raw is Record<string, unkn
 /**
  * Checks the argument of `forRootAsync`.
  *
- * @throws InvalidOptionError if it has no source for the options, or if `handlerTransactions` is in the wrong place.
+ * @throws InvalidOptionError if it has no source for the options, or if `handlerTransactions` or `encryption` is in the
+ * wrong place.
  */
 export function requireFactory(given: unknown): void {
-  const { useFactory, useClass, useExisting, handlerTransactions } = isPlainObject(given) ? given : {};
-  if (handlerTransactions !== undefined) {
+  const options = isPlainObject(given) ? given : {};
+  const { useFactory, useClass, useExisting } = options;
+  // Ignoring a misplaced or misspelled `encryption` would store values plain without any error.
+  const misplaced = Object.keys(options).find(
+    (key) => options[key] !== undefined && (key === 'handlerTransactions' || nearest(key, ['encryption'])),
+  );
+  if (misplaced !== undefined) {
     const problem =
       'has no effect next to useFactory, useClass or useExisting. ' +
       'Return it from the factory, together with the other options.';
-    throw new InvalidOptionError([{ option: 'handlerTransactions', problem }]);
+    throw new InvalidOptionError([{ option: misplaced, problem }]);
   }
   if (typeof useFactory === 'function' || typeof useClass === 'function' || (useExisting ?? null) !== null)
     return;

@@ -99,6 +99,7 @@ export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
 type TestingOptionsInput = WithStrings<
   RatchetTestingOptions,
   | 'context'
+  | 'encryption'
   | 'handlerTransactions'
   | 'imports'
   | 'extraProviders'
