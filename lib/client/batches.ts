@@ -5,6 +5,7 @@
  */
 import { PLAIN_ATTRIBUTES } from '../jobs/job-attributes.js';
 import { performance } from 'node:perf_hooks';
+import { UNREADABLE } from '../encryption/values.js';
 import { EnqueueConflictError, EnqueueInDoubtError } from '../errors/enqueue-errors.js';
 import { BatchFailedError, BatchNotFoundError, InvalidStepError } from '../errors/step-errors.js';
 import { accept, type Input, isPlainObject } from '../support/input/reader.js';
@@ -319,6 +320,9 @@ export class Batches implements ChildBatches {
         const byId = new Map(found.jobs.map((job) => [job.id, job]));
         const items = ids.map((jobId, at): BatchItem => {
           const job = byId.get(jobId);
+          // An item has no payload, so a job of which only the payload is unreadable is still listed.
+          if (job?.unreadable && (job.result === UNREADABLE || job.error?.endsWith(UNREADABLE)))
+            throw job.unreadable;
           return {
             index: from + at,
             id: jobId,

@@ -19,6 +19,11 @@ export interface JobInfo extends Omit<JobView, 'priority'> {
    * definition has one.
    */
   readonly expiresInMs?: number;
+  /**
+   * Set if some of the job's values cannot be decrypted. Such a value is the placeholder `"[encrypted]"`, and `context`
+   * may be missing. The error says why, and has the code `ENCRYPTION_KEY_UNAVAILABLE` or `DECRYPTION_FAILED`.
+   */
+  readonly unreadable?: Error;
 }
 
 /**

@@ -20,11 +20,13 @@ import {
   readExecution,
   readFacts,
   readJobView,
+  readLiveJob,
   readPayload,
   readStepInfo,
   storedJob,
+  withFault,
 } from './records.js';
-import { RESERVED } from './values.js';
+import { PLAIN_WRITER, RESERVED, type ValueWriter } from './values.js';
 import { forWorker } from './worker-store.js';
 
 export interface EncryptedStoreParts {
@@ -73,17 +75,13 @@ function readableJobs(jobs: JobRecords, cipher: Cipher): JobRecords {
       const answer = await jobs.watched(...request);
       return cipher.read((reader) => ({
         ...readEnded(reader, answer),
-        live: answer.live.map((job) => ({
-          ...job,
-          progress: reader.json('progress', job.progress),
-          error: reader.headline(job.error),
-        })),
+        live: answer.live.map((job) => readLiveJob(reader, job)),
       }));
     },
     async logs(id) {
       const lines = await jobs.logs(id);
       return cipher.read((reader) =>
-        lines.map((line) => ({ ...line, message: reader.text('log line', line.message) })),
+        lines.map((line) => withFault(reader, { ...line, message: reader.text('log line', line.message) })),
       );
     },
   });
@@ -149,11 +147,14 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
   const { jobs, steps, transactions } = store;
   return override(store, {
     jobs: override(jobs, {
-      insert: (given, transaction) =>
-        cipher.write((writer) => {
+      insert(given, transaction) {
+        const send = (writer: ValueWriter) => {
           const stored = given.map((job) => storedJob(writer, job));
           return jobs.insert(stored, transaction);
-        }),
+        };
+        // Jobs that opt out do not wait for a slow KMS.
+        return given.every(({ isPlain }) => isPlain) ? send(PLAIN_WRITER) : cipher.write(send);
+      },
     }),
     steps:
       steps &&

@@ -12,8 +12,11 @@ import type { EndedAnswer, ExecutionView, JobView } from '../store/job-control.j
 import type { NewJob } from '../store/new-job.js';
 import type { JobFacts } from '../store/reason-store.js';
 import { NOTES, type StepRecord } from '../store/step-store.js';
+import type { LiveJob } from '../store/watched-jobs.js';
 import { isPlainObject } from '../support/input/reader.js';
 import { payloadLabel, PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
+
+const INCOMPLETE_MARK = 'incomplete';
 
 type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 
@@ -67,7 +70,7 @@ export function storedTemplate(writer: ValueWriter, template: JobTemplate): JobT
 }
 
 /** Adds the field `unreadable` if the reader has failed to decrypt a value since the last record. */
-function withFault<Record extends object>(reader: ValueReader, record: Record): Record {
+export function withFault<Record extends object>(reader: ValueReader, record: Record): Record {
   const unreadable = reader.takeFault();
   return unreadable ? { ...record, unreadable } : record;
 }
@@ -108,19 +111,36 @@ export function readJobView(reader: ValueReader, job: JobView): JobView {
 
 export function readEnded<Answer extends EndedAnswer>(reader: ValueReader, answer: Answer): Answer {
   if (answer.ended.length === 0) return answer;
-  const ended = answer.ended.map((job) =>
-    withFault(reader, {
+  const ended = answer.ended.map((job) => {
+    const progress = unlessFault(reader, reader.json('progress', job.progress));
+    return withFault(reader, {
       ...job,
       result: reader.json('result', job.result),
       error: reader.error(job.error),
-      ...(job.progress !== undefined && { progress: reader.json('progress', job.progress) }),
-    }),
-  );
+      ...(job.progress !== undefined && { progress }),
+    });
+  });
   return { ...answer, ended };
 }
 
+/**
+ * Leaves out the values that cannot be decrypted. The job then gets a mark that no store returns, so that the next poll
+ * reads the job again.
+ */
+export function readLiveJob(reader: ValueReader, job: LiveJob): LiveJob {
+  const progress = unlessFault(reader, reader.json('progress', job.progress));
+  const error = unlessFault(reader, reader.headline(job.error));
+  const isWhole = (progress === undefined) === (job.progress === undefined) && !error === !job.error;
+  return { ...job, progress, error, mark: isWhole ? job.mark : INCOMPLETE_MARK };
+}
+
+function unlessFault<Value>(reader: ValueReader, value: Value): Value | undefined {
+  return reader.takeFault() ? undefined : value;
+}
+
 export function readExecution(reader: ValueReader, execution: ExecutionView): ExecutionView {
-  return { ...execution, error: reader.error(execution.error), lateError: reader.error(execution.lateError) };
+  const [error, lateError] = [reader.error(execution.error), reader.error(execution.lateError)];
+  return withFault(reader, { ...execution, error, lateError });
 }
 
 export function readRecord(reader: ValueReader, record: StepRecord): StepRecord {
@@ -150,7 +170,8 @@ export function readResult(reader: ValueReader, name: string, stored: string): s
 }
 
 export function readStepInfo(reader: ValueReader, step: StepInfo): StepInfo {
-  return { ...step, value: readStepValue(reader, step, step.value), error: reader.error(step.error) };
+  const value = readStepValue(reader, step, step.value);
+  return withFault(reader, { ...step, value, error: reader.error(step.error) });
 }
 
 /** A store builds two kinds of value itself: it copies a signal into a wait, and a job's error into the note `@undo`. */

@@ -218,11 +218,14 @@ function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): StepStor
     },
     async loadPage(claim, after) {
       const page = await steps.loadPage(claim, after);
+      const { encrypts } = claims.writers()(claim.id);
       return (
         page &&
         readOrReject((reader) => ({
           ...page,
-          records: page.records.map((record) => readRecord(reader, record)),
+          records: page.records.map((record) =>
+            readRecord(reader, encrypts ? withPlainSize(record) : record),
+          ),
         }))
       );
     },
@@ -253,4 +256,11 @@ function workerSteps(steps: StepStore, claims: Claims, cipher: Cipher): StepStor
       });
     },
   });
+}
+
+/** The store measures the envelope of a result that it leaves out, but `limits.stepBytes` counts the plain result. */
+function withPlainSize(record: StepRecord): StepRecord {
+  const { unloadedBytes } = record;
+  if (unloadedBytes === undefined) return record;
+  return { ...record, unloadedBytes: Math.max(1, Math.floor(((unloadedBytes - ENVELOPE_OVERHEAD) * 3) / 4)) };
 }

@@ -116,6 +116,7 @@ export interface BatchItems<Result = unknown> extends AsyncIterable<BatchItem<Re
   readonly id: string;
   /**
    * Reads one page of jobs. A page has fewer jobs than `limit` if their results are large.
+   * Rejects with the code `ENCRYPTION_KEY_UNAVAILABLE` or `DECRYPTION_FAILED` if a result or error cannot be decrypted.
    *
    * @param options - `from` is the index of the first job. `limit` is the page size, from 1 to 1 000, and 100 by
    * default.

@@ -268,6 +268,8 @@ export interface StepInfo {
   readonly compensates: boolean;
   /** True if the compensation of this step has succeeded. The step's `state` stays `succeeded`. */
   readonly undone?: true;
+  /** Set if `value` or `error` cannot be decrypted, and is the placeholder `"[encrypted]"`. See `JobInfo.unreadable`. */
+  readonly unreadable?: Error;
   readonly beganAt: Date;
   readonly endedAt: Date | undefined;
 }

@@ -136,6 +136,8 @@ export interface ExecutionView {
   readonly lateOutcome: string | undefined;
   readonly lateError: string | undefined;
   readonly lateAt: Date | undefined;
+  /** Set if an error cannot be decrypted, and is the placeholder `"[encrypted]"`. See `JobInfo.unreadable`. */
+  readonly unreadable?: Error;
 }
 
 /** The result of canceling one job. */

@@ -18,6 +18,8 @@ export interface JobLogLine {
   readonly traceId?: string;
   /** The number of dropped lines. Only set in a note about dropped lines. */
   readonly dropped?: number;
+  /** Set if `message` cannot be decrypted, and is the placeholder `"[encrypted]"`. See `JobInfo.unreadable`. */
+  readonly unreadable?: Error;
 }
 
 /**

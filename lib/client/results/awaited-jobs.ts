@@ -56,8 +56,8 @@ export class ResultCall implements Awaiter {
     const { name } = this;
     const reason = whyNotKept(job.result);
     if (name !== undefined && name !== job.name) this.fail(new ResultOfOtherJobError(job.id, job.name, name));
-    else if (job.status !== 'succeeded') this.fail(errorOf(job));
     else if (job.unreadable) this.fail(job.unreadable);
+    else if (job.status !== 'succeeded') this.fail(errorOf(job));
     else if (reason !== undefined) this.fail(new ResultNotKeptError(job.id, job.name, reason));
     else this.resolve(shared ? structuredClone(job.result) : job.result);
   }

@@ -105,6 +105,7 @@ export class Watcher implements Awaiter {
   }
 
   end(job: Omit<EndedJob, 'executions' | 'crashes'>): void {
+    if (job.unreadable) return this.fail(job.unreadable);
     this.#emit({ ...job, ...keptResult(job.result) }, true);
     this.observer.complete();
   }

@@ -4,6 +4,7 @@
  */
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import { describeError } from '../../errors/describe-error.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import {
   InvalidResultOptionError,
   ResultAbandonedError,
@@ -65,7 +66,7 @@ export interface ResultWaiterParts {
   readonly pacing?: Clock;
   readonly events: EngineEvents;
   readonly messages: Pick<ClusterMessages, 'onSignal' | 'signal'>;
-  readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency'>;
+  readonly settings: Pick<WorkerSettings, 'lanes' | 'concurrency' | 'encryption'>;
   /** Used to find out which jobs are deleted when they succeed (`history: 'drop'`). */
   readonly handlers?: Pick<HandlerRegistry, 'find'>;
   /** Called the first time that any code in this process waits for a job. */
@@ -421,9 +422,13 @@ export class ResultWaiter {
 
   #applyReply(
     poll: Poll,
-    { ended, absent, postponed, live = [], discarded }: EndedAnswer & Partial<WatchedAnswer>,
+    { ended: reported, absent, postponed, live = [], discarded }: EndedAnswer & Partial<WatchedAnswer>,
     { decided, watchers }: PollAwaiters,
   ): void {
+    // A key that is only unavailable can come back, so the callers keep waiting, as during a database outage.
+    const ended = this.#parts.settings.encryption
+      ? reported.filter(({ unreadable }) => !unreadable || !isKeyUnavailable(unreadable))
+      : reported;
     const changed = new Map(live.map((job) => [job.id, job]));
     for (const [id, all] of watchers) {
       const [job, batch] = [changed.get(id), this.#batches.of(id)];

@@ -121,14 +121,16 @@ export class LogKeeper {
   async read(id: string): Promise<JobLogLine[]> {
     if (this.#bufferedBytes > 0) await within(realTime, FLUSH_TIMEOUT_MS.read, this.flush());
     const lines = await this.parts.store.logs(id);
-    return lines.flatMap(({ at, execution, node, level, message, traceId, gap }): JobLogLine[] => {
-      const line = defined({ at, execution, node, level, message, traceId });
-      if (gap === 0) return [line];
-      const note =
-        `${counted(gap, 'line was', 'lines were')} dropped here. ` +
-        'The log exceeded limits.logLines or limits.logBytes, or the database could not keep up.';
-      return [{ at, execution, node, level: 'warn', message: note, dropped: gap }, line];
-    });
+    return lines.flatMap(
+      ({ at, execution, node, level, message, traceId, unreadable, gap }): JobLogLine[] => {
+        const line = defined({ at, execution, node, level, message, traceId, unreadable });
+        if (gap === 0) return [line];
+        const note =
+          `${counted(gap, 'line was', 'lines were')} dropped here. ` +
+          'The log exceeded limits.logLines or limits.logBytes, or the database could not keep up.';
+        return [{ at, execution, node, level: 'warn', message: note, dropped: gap }, line];
+      },
+    );
   }
 
   /** Resolves when every line logged so far is written or dropped. Only one flush runs at a time. Never rejects. */

@@ -3,6 +3,7 @@
  * `JobSteps` calls this for steps, and `Undo` for compensations.
  */
 import { describeError } from '../../errors/describe-error.js';
+import { isKeyUnavailable } from '../../errors/encryption-error.js';
 import { RatchetAbort } from '../../errors/execution-errors.js';
 import { StepFailedError } from '../../errors/step-errors.js';
 import { cleanText } from '../../errors/wording.js';
@@ -200,6 +201,11 @@ export class Attempts {
       // redrive.
       if (hasReturned && step.compensate) this.#failJob(error);
       if (error instanceof Halt || replay.isOver()) throw new Halt();
+      // A missing data key is not the step's fault, so the job is delayed and no attempt is recorded.
+      if (isKeyUnavailable(error)) {
+        replay.end({ left: 'outage', cause: error });
+        throw new Halt();
+      }
       const failing = { ...record, tookMs: tookMs() };
       return entered
         ? this.#recordFailureInTransaction(step, failing, error, write.forget, entered)
