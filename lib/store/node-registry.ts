@@ -55,6 +55,7 @@ export interface NodeRegistry {
    * Activates each of the named features that no registered node lacks. From then on, `registerNode` and `returnNode`
    * reject nodes without that feature, even if both calls happen at the same time. Returns the state of these features
    * and of all features that were named in earlier calls, sorted by name. With an empty list, the call only reads.
+   * If a removed node can still claim jobs until its buckets are rescued, that node must delay the activation too.
    *
    * Until a feature is active, Ratchet reserves the jobs that use it. Such a job needs a permit of the limit `#feature`
    * whose key is the feature, and `LimitStore.admit` must give that permit only to nodes with the feature. A store

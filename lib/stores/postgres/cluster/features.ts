@@ -10,9 +10,19 @@ import { featureLockKey, RESERVED_PREFIX } from '../migrations/0018-features.js'
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 
-/** Returns a query for the ids of the registered nodes that lack a feature. `name` is a SQL expression. */
+/**
+ * Returns a query for the ids of the nodes that lack a feature. `name` is a SQL expression. A node that was declared dead
+ * or replaced can still claim jobs until a rescue has closed its buckets. Its features are no longer known, so such a node
+ * delays the activation too.
+ */
 export const nodesLacking = (schema: string, name: string): string =>
-  `select n.id from ${schema}.node n where (${name} = any (n.features)) is not true order by n.id`;
+  `select n.id from ${schema}.node n where (${name} = any (n.features)) is not true
+   union
+   select b.node_id from ${schema}.bucket b
+    where b.status in ('active', 'completing')
+      and not exists (select from ${schema}.node n where n.id = b.node_id and n.epoch = b.node_epoch)
+      and not exists (select from ${schema}.feature a where a.name = ${name} and a.activated_at is not null)
+   order by 1`;
 
 /** Selects the state of the features in `$1`, and of all features that any process has asked for. */
 const selectFeatures: MakeStatement = (schema) => ({
