@@ -22,6 +22,10 @@ import { unwrapKey, wrapKey, type Wrapping } from './key-wrapping.js';
 
 /** The app's start, and a read that needs another key, wait at most this long for the KMS. */
 const MAX_WAIT_MS = 5_000;
+/** The wait if the KMS has already failed or been too slow. A claim that waits holds jobs which other nodes could run. */
+const SHORT_WAIT_MS = 250;
+/** A shutdown waits at most this long for the last check of the data keys. */
+const CLOSE_WAIT_MS = 500;
 /** A process that writes reads the data keys again after this time, and so notices a rotation. */
 const REFRESH_MS = 2_000;
 /** An idle process without a worker polls more rarely, so that its pool can close and a finished script can exit. */
@@ -63,6 +67,7 @@ export class KeyRing implements OnApplicationBootstrap {
   #blockedBy: Error | undefined;
   #storeProblem: string | undefined;
   #isStoreEmpty = false;
+  #hasWaitedInVain = false;
   #isClosed = false;
 
   constructor(private readonly parts: KeyRingParts) {
@@ -96,7 +101,7 @@ export class KeyRing implements OnApplicationBootstrap {
 
   /** Works like `resolveWriteKey`, but waits only briefly, never rejects, and returns only the error. */
   async writeKeyFault(): Promise<Error | undefined> {
-    await within(this.parts.clock, MAX_WAIT_MS, this.#refreshQuietly());
+    await this.#awaitWriteKey();
     return this.writeKey() ? undefined : (this.#blockedBy ?? notUnwrappedYet());
   }
 
@@ -107,8 +112,15 @@ export class KeyRing implements OnApplicationBootstrap {
 
   /** Tries to unwrap these keys. Never rejects: `faultOf` says why a key is still missing afterwards. */
   async load(ids: Iterable<string>): Promise<void> {
-    const loads = [...ids].map((id) => this.#attempt(id, () => this.#findAndUnwrap(id)));
-    await within(this.parts.clock, MAX_WAIT_MS, Promise.all(loads));
+    const loads = [...ids].map((id) => {
+      const waitMs = this.#faults.has(id) ? SHORT_WAIT_MS : MAX_WAIT_MS;
+      return within(
+        this.parts.clock,
+        waitMs,
+        this.#attempt(id, () => this.#findAndUnwrap(id)),
+      );
+    });
+    await Promise.all(loads);
   }
 
   faultOf(id: string): Error {
@@ -124,14 +136,18 @@ export class KeyRing implements OnApplicationBootstrap {
 
   /** Finds the key for new values at boot. A failure does not stop the boot, and is retried in the background. */
   async onApplicationBootstrap(): Promise<void> {
-    const { settings, clock } = this.parts;
-    if (settings?.write && !settings.isPassive) await within(clock, MAX_WAIT_MS, this.#refreshQuietly());
+    const { settings } = this.parts;
+    if (settings?.write && !settings.isPassive) await this.#awaitWriteKey();
   }
 
-  close(): Promise<void> {
+  /** A script can close before the refresh that follows its last write, so the check for a lost key is made here too. */
+  async close(): Promise<void> {
+    const isUnchecked = this.#writer !== undefined && !this.#isClosed && this.#alarmAtMs < Infinity;
     this.#isClosed = true;
     this.#alarm.clear();
-    return Promise.resolve();
+    if (!isUnchecked) return;
+    const check = inOwnContext(async () => this.#restoreOwnKey(await this.#list()));
+    await within(this.parts.clock, CLOSE_WAIT_MS, check);
   }
 
   /** Reads the data keys, and switches to the newest one. Rejects only if the store fails. */
@@ -163,24 +179,39 @@ export class KeyRing implements OnApplicationBootstrap {
     return this.#blockedBy ? 'blocked' : 'starting';
   }
 
+  async #awaitWriteKey(): Promise<void> {
+    const waitMs = this.#hasWaitedInVain ? SHORT_WAIT_MS : MAX_WAIT_MS;
+    await within(this.parts.clock, waitMs, this.#refreshQuietly());
+    this.#hasWaitedInVain = !this.#writer && !this.#waitingFor;
+  }
+
   async #refresh(): Promise<void> {
-    const { settings, store } = this.parts;
+    const { settings } = this.parts;
     let stored = await this.#list();
     if (!settings) {
       this.#blockedBy = stored.length > 0 ? notConfigured() : undefined;
       return;
     }
     if (settings.write) {
-      const own = this.#writer?.stored;
-      if (own && !stored.some(({ id }) => id === own.id)) {
-        // A failover can lose the row of a new key. Without that row, the values of this process could never be read.
-        await store.add({ ...own, generation: (stored.at(-1)?.generation ?? 0) + 1 });
-        stored = await this.#list();
-      } else if (stored.length === 0 && (await this.#addFirstKey(settings))) stored = await this.#list();
+      if (await this.#restoreOwnKey(stored)) stored = await this.#list();
+      else if (stored.length === 0 && (await this.#addFirstKey(settings))) stored = await this.#list();
       const newest = stored.at(-1);
       if (newest) await this.#writeWith(newest);
     }
     this.#retryFaults();
+  }
+
+  /**
+   * A failover can lose the row of a new key. Without that row, the values of this process could never be read. Returns
+   * true if the row was missing.
+   */
+  async #restoreOwnKey(stored: readonly StoredDataKey[]): Promise<boolean> {
+    const own = this.#writer?.stored;
+    if (!own || stored.some(({ id }) => id === own.id)) return false;
+    // Another process may take the same generation at the same time. The next round then tries the one after it.
+    for (let listed = stored; !listed.some(({ id }) => id === own.id); listed = await this.#list())
+      await this.parts.store.add({ ...own, generation: (listed.at(-1)?.generation ?? 0) + 1 });
+    return true;
   }
 
   async #list(): Promise<readonly StoredDataKey[]> {
