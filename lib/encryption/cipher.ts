@@ -2,9 +2,18 @@
  * Supplies the wrappers of the store with a `ValueWriter` or `ValueReader` that has the keys it needs. Once the keys are
  * unwrapped, no method of this class waits for anything.
  */
+import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { KeyRing } from './key-ring.js';
 import { PLAIN_WRITER, ValueReader, ValueWriter } from './values.js';
+
+/** What each wrapper of the store needs. */
+export interface EncryptedStoreParts {
+  readonly cipher: Cipher;
+  readonly handlers: Pick<HandlerRegistry, 'find'>;
+  /** True if new jobs, signals and schedules go through the cipher. Without keys, the cipher may then reject them. */
+  readonly guardsWrites: boolean;
+}
 
 export class Cipher {
   constructor(readonly keys: KeyRing) {}

@@ -5,7 +5,7 @@
  */
 import { type JobTemplate, needsDataKey } from '../jobs/recurrence.js';
 import type { DueSchedule, ScheduleRow, ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
-import type { EncryptedStoreParts } from './encrypted-store.js';
+import type { EncryptedStoreParts } from './cipher.js';
 import { override } from './override.js';
 import { readTemplate, storedTemplate } from './records.js';
 import { payloadLabel, PLAIN_WRITER, type ValueWriter } from './values.js';

@@ -4,7 +4,6 @@
  *
  * A process without the option `encryption` gets only the wrappers for reading, so that it never shows an envelope.
  */
-import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { JobRecords } from '../store/job-records.js';
 import { unlessMissing } from '../store/missing-part.js';
 import type { ReasonStore } from '../store/reason-store.js';
@@ -12,7 +11,7 @@ import type { StatisticsStore } from '../store/statistics-store.js';
 import type { StepStore } from '../store/step-store.js';
 import type { StoreConnection } from '../store/store.js';
 import type { Transactions } from '../store/transactions.js';
-import type { Cipher } from './cipher.js';
+import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
 import { override } from './override.js';
 import {
@@ -28,13 +27,6 @@ import {
 } from './records.js';
 import { PLAIN_WRITER, RESERVED, type ValueWriter } from './values.js';
 import { forWorker } from './worker-store.js';
-
-export interface EncryptedStoreParts {
-  readonly cipher: Cipher;
-  readonly handlers: Pick<HandlerRegistry, 'find'>;
-  /** True if new jobs, signals and schedules go through the cipher. Without keys, the cipher may then reject them. */
-  readonly guardsWrites: boolean;
-}
 
 export function encryptedStore(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
   const readable = forReading(store, parts.cipher);

@@ -6,7 +6,6 @@
  * values. A key that has been unwrapped is kept, so a later outage of the KMS does not affect it.
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
-import { describeError } from '../errors/describe-error.js';
 import { isKeyUnavailable, KeyUnavailableError } from '../errors/encryption-error.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
 import { ENCRYPTION_FEATURE } from '../jobs/features.js';
@@ -318,7 +317,7 @@ export class KeyRing implements OnApplicationBootstrap {
       ? 'Values that need it cannot be shown or stored.'
       : 'Jobs that need it are delayed, which does not use a retry.';
     if (!last && this.isConfigured && !this.#isClosed)
-      logger.error(`A data key is not available. ${effect} ${describeError(error).message}`);
+      logger.error(`A data key is not available. ${effect} ${redactedMessage(error)}`);
     this.#planRetry();
   }
 

@@ -14,9 +14,8 @@ import type { StoreConnection } from '../store/store.js';
 import type { Transactions } from '../store/transactions.js';
 import { realTime, sleep } from '../support/timing/clock.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
-import type { Cipher } from './cipher.js';
+import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
-import type { EncryptedStoreParts } from './encrypted-store.js';
 import { override } from './override.js';
 import {
   readClaimedJob,

@@ -3,9 +3,9 @@
  * ports that an app injects, such as `JobStore`, lie below the encryption, and so see the values as they are stored.
  */
 import type { Provider } from '@nestjs/common';
-import { Cipher } from '../encryption/cipher.js';
+import { Cipher, type EncryptedStoreParts } from '../encryption/cipher.js';
 import { encryptedSchedules } from '../encryption/encrypted-schedules.js';
-import { encryptedStore, type EncryptedStoreParts } from '../encryption/encrypted-store.js';
+import { encryptedStore } from '../encryption/encrypted-store.js';
 import { KeyRing } from '../encryption/key-ring.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
