@@ -13,11 +13,24 @@ export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates'] as c
 export const ENCRYPTION_FEATURE = 'encryption';
 
 /** Returns the features that a node with these settings registers with. */
-export function featuresOf(settings: { readonly encryption?: unknown }): readonly string[] {
-  return settings.encryption ? [...FEATURES, ENCRYPTION_FEATURE] : FEATURES;
+export function featuresOf(settings: {
+  readonly context?: unknown;
+  readonly encryption?: unknown;
+}): string[] {
+  return [
+    ...FEATURES,
+    ...(settings.context ? [CONTEXT_OPTION] : []),
+    ...(settings.encryption ? [ENCRYPTION_FEATURE] : []),
+  ];
 }
 
 export type Feature = (typeof FEATURES)[number];
+
+/**
+ * A node has this feature only if it sets the module option `context`. The feature is never activated, so a node without
+ * the option can always start. Such a node reserves each job with a context that it claims (worker/missing-context.ts).
+ */
+export const CONTEXT_OPTION = 'context-option';
 
 /** Tells the client whether the cluster can still have nodes that do not know a feature. */
 export interface FeatureGate {

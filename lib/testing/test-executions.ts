@@ -22,6 +22,7 @@ import { Breakers } from '../worker/breakers.js';
 import { Executor, type RunningExecution } from '../worker/execution/execution.js';
 import type { HandlerTransactions } from '../worker/execution/handler-transactions.js';
 import { outcomeOf } from '../worker/execution/outcome.js';
+import { MissingContext } from '../worker/missing-context.js';
 import { emitLost, emitSettled, emitStarted } from '../worker/running.js';
 import type { JobSource, Settled } from './job-source.js';
 import { TestChunks } from './test-chunks.js';
@@ -108,12 +109,16 @@ export class TestExecutions {
   readonly #undoCauses = new Map<string, unknown>();
   /** The chunks of the calls of `runNext` and `drain` that are in progress. */
   readonly #gathering = new Set<TestChunks>();
+  readonly #missingContext: MissingContext;
 
   /** @param runExclusive - Runs `work` under the tester's mutex, after all earlier operations have finished. */
   constructor(
     private readonly parts: RatchetTesterParts,
     private readonly runExclusive: <T>(work: () => Promise<T>) => Promise<T>,
-  ) {}
+  ) {
+    const { limits, nodes } = parts.source.store;
+    this.#missingContext = new MissingContext(limits !== undefined && nodes.reservations !== undefined);
+  }
 
   get running(): number {
     return this.#running.size;
@@ -135,7 +140,7 @@ export class TestExecutions {
   /**
    * Checks that a claimed job has the permits of its handler's limits. If not, the job is sent back to the queue to
    * wait for them, which does not count as an attempt. Permits can be missing if a schedule created the job, or if it
-   * was enqueued by name only.
+   * was enqueued by name only. A job with a context is sent back too if the app does not set the option `context`.
    *
    * @returns `'run'` if the job has all of its permits, or `'waits'` if it was sent back. If a limit key cannot be
    * computed, the job fails, and the failed execution is returned.
@@ -144,7 +149,11 @@ export class TestExecutions {
     const { handlers, source, settings } = this.parts;
     const { id, claimSeq, name, lane, priority } = job;
     const definition = handlers.find(name)?.definition;
-    if (!definition || coversLimits(definition, job.turns)) return 'run';
+    if (!definition || coversLimits(definition, job.turns)) {
+      const leaving = settings.context ? undefined : this.#missingContext.settlementOf(job, definition);
+      if (leaving) await source.settle(leaving);
+      return leaving ? 'waits' : 'run';
+    }
     const version = payloadVersion(job.version, definition.version);
     const found = await turnsOfStored(definition, { ...job, version }).catch((error: unknown) => ({ error }));
     if (!found) return 'run';

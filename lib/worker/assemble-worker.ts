@@ -110,7 +110,14 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
 
   // The claimer is the loop that fills the buckets with jobs, and the recorder is the loop that writes their outcomes.
   const wake = (): void => claimer.wake();
-  const limits = new NodeLimits({ ...basics, nodes, store: limitStore, handlers: ownHandlers, wake });
+  const limits = new NodeLimits({
+    ...basics,
+    nodes,
+    store: limitStore,
+    handlers: ownHandlers,
+    settings,
+    wake,
+  });
   const executor = input.createExecutor((name, key, forMs) => limits.hold(name, key, forMs), limits.breakers);
   const slots = new NodeSlots(settings.concurrency, lanes);
   const suspects = new Suspects(wake);

@@ -334,6 +334,7 @@ export class WorkerBucket {
         this.#dropCanceled(job);
       else if (this.hasEnded) this.releaseUnstarted([job]);
       else if (limits.isActive && limits.lacksPermits(job)) void this.#releaseToWaitForLimits(job);
+      else if (job.metadata !== undefined && this.#leaveToOthers(job)) this.parts.recorder.poke();
       else if (!job.begun) this.buffer.add(job, nowMs);
       else if (!this.chunks?.gather(job, nowMs)) this.running.start(job, 0);
     }
@@ -520,6 +521,14 @@ export class WorkerBucket {
     }
     this.#lackingPermits.delete(job);
     this.parts.recorder.poke();
+  }
+
+  /** Settles a job whose context this node cannot restore. Returns false if the job may run here. */
+  #leaveToOthers(job: ClaimedJob): boolean {
+    const settlement = this.parts.limits.leaveToOthers(job);
+    if (!settlement) return false;
+    this.outbox.add({ ...job, begun: false }, settlement);
+    return true;
   }
 
   /**

@@ -9,11 +9,13 @@ import { showValue } from '../errors/wording.js';
 import { reservedFor, reserveFor } from '../jobs/features.js';
 import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
+import { FEATURE_LIMIT } from '../jobs/job-rules.js';
 import { rankOf } from '../jobs/priority.js';
 import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
 import { payloadVersion } from '../jobs/steps.js';
+import type { WorkerSettings } from '../settings/worker-settings.js';
 import { Throttle } from '../support/logging/throttle.js';
-import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest } from '../store/exchange.js';
+import type { ClaimedJob, ClaimRef, ExchangeAnswer, ExchangeRequest, Settlement } from '../store/exchange.js';
 import {
   type AdmissionAnswer,
   type DeclaredLimit,
@@ -26,6 +28,7 @@ import { Alarm, inOwnContext } from '../support/timing/clock.js';
 import { PeriodicTask } from '../support/timing/periodic-task.js';
 import { faultDelayMs, retry } from '../support/timing/retry.js';
 import { Breakers } from './breakers.js';
+import { MissingContext } from './missing-context.js';
 import type { NodeBasics } from './node-basics.js';
 import { ReservedJobs } from './reserved-jobs.js';
 
@@ -44,6 +47,8 @@ const CHECK_INTERVAL_MS = 30_000;
  * that lock.
  */
 const BUSY_ADMISSIONS_BEFORE_WARNING = 3;
+/** While this node reserves jobs, it tells the other nodes so at most this often. */
+const RESERVATION_NEWS_MS = 1_000;
 
 const RELEASE = 'release of kept permits';
 
@@ -58,6 +63,7 @@ export interface NodeLimitsParts extends Pick<
   readonly nodes: Pick<NodeRegistry, 'reservations'>;
   /** The handlers that this node runs. */
   readonly handlers: readonly RegisteredHandler[];
+  readonly settings: Pick<WorkerSettings, 'context'>;
   /** Wakes all buckets of the node, so that they claim again. */
   readonly wake: () => void;
 }
@@ -75,6 +81,9 @@ export class NodeLimits {
   readonly #freed = new Map<string, number>();
   readonly #offer: Alarm;
   readonly #warnedNames = new Throttle();
+  /** Undefined if this node sets the module option `context`. */
+  readonly #missingContext: MissingContext | undefined;
+  readonly #reservationNews: Throttle;
   /**
    * The claims that have ended, but whose permits must still be released in the database. A request to release the
    * first entries may already be in flight.
@@ -114,6 +123,11 @@ export class NodeLimits {
       names: store ? this.#unlimitedNames : [],
       onChange: () => this.#updateIsActive(),
     });
+    if (!parts.settings.context)
+      this.#missingContext = new MissingContext(
+        store !== undefined && parts.nodes.reservations !== undefined,
+      );
+    this.#reservationNews = new Throttle({ clock, gapMs: RESERVATION_NEWS_MS });
     this.#offer = new Alarm(clock);
     this.#task = new PeriodicTask({
       clock,
@@ -221,6 +235,17 @@ export class NodeLimits {
     if (!definition) return undefined;
     const version = payloadVersion(job.version, definition.version);
     return reserveFor(reservedFor(job.turns), await turnsOfStored(definition, { ...job, version }));
+  }
+
+  /**
+   * Returns the settlement that leaves a job to other nodes, because this node cannot restore the job's context. Returns
+   * undefined if the job may run here.
+   */
+  leaveToOthers(job: ClaimedJob): Settlement | undefined {
+    const settlement = this.#missingContext?.settlementOf(job, this.#limited.get(job.name));
+    if (settlement?.limits && this.#reservationNews.allows())
+      this.parts.messages.newWork(FEATURE_LIMIT, rankOf('normal'));
+    return settlement;
   }
 
   /** Implements `ctx.limit().hold()`: no job with this key starts under the limit for `forMs` milliseconds. */

@@ -20,6 +20,7 @@ import { HandlerApps } from '../support/handler-app.js';
 import { ClsModule, ClsPluginTransactional, ClsService, TransactionHost } from '../support/nestjs-cls.js';
 import { type AppOrm } from '../support/stores/store-entry.js';
 import { describeWithTransactions } from '../support/test-store.js';
+import { until } from '../support/until.js';
 import { ListKit } from '../testing/app.js';
 
 const kit = new ListKit();
@@ -134,6 +135,82 @@ describe('the option onError', () => {
       ['broken', 'acme', { willRetry: false, step: 'b', isCompensation: false }],
       ['no refund', 'acme', { willRetry: false, step: 'a', isCompensation: true }],
     ]);
+  });
+});
+
+describe('a node without the option context', () => {
+  const apps = new HandlerApps();
+  const Plain = defineJob<string, string>('plain', { maxRetries: 0 });
+  const Ordered = defineJob<string, string>('ordered', { maxRetries: 0, concurrency: 1 });
+  const ran: string[] = [];
+  const work = (name: string) => ran[ran.push(`${name} for ${tenant()}`) - 1];
+  const handlers = { plain: [Plain, work], ordered: [Ordered, work] } as const;
+  beforeEach(() => void ran.splice(0));
+
+  it.each([
+    ['restores it', context, 'acme'],
+    ['ignores it', { capture: () => undefined, run: (_, __, next) => next() }, 'undefined'],
+  ] satisfies [string, JobContextHooks, string][])(
+    'leaves jobs with a context, in their order, to a node that %s',
+    async (_, hooks, seen) => {
+      const { scheduler } = await apps.boot({}, { worker: false, context });
+      const plain = await tenants.run('acme', () => scheduler.enqueue(Plain, 'a'));
+      const first = await tenants.run('acme', () => scheduler.enqueue(Ordered, 'first'));
+      const second = await scheduler.enqueue(Ordered, 'second');
+      await apps.boot(handlers, { nodeId: 'forgetful' });
+      expect(await (await scheduler.enqueue(Plain, 'b')).result()).toBe('b for undefined');
+      for (const { id } of [plain, first])
+        await until(async () => (await scheduler.explain(id)).reason === 'version_too_new');
+      expect((await scheduler.explain(plain.id)).sentence).toContain(
+        '`context` is not set on node "forgetful"',
+      );
+      expect(apps.lines(/does not set the module option context/)).toHaveLength(2);
+
+      await apps.boot(handlers, { context: hooks });
+      expect(await plain.result()).toBe(`a for ${seen}`);
+      await second.result();
+      expect(ran.filter((line) => /first|second/.test(line))).toEqual([
+        `first for ${seen}`,
+        'second for undefined',
+      ]);
+      expect(await scheduler.get(plain.id)).toMatchObject({ executions: 1, failures: 0 });
+    },
+  );
+
+  it('hands its claims over at once to a running node that has the option', async () => {
+    await apps.boot(handlers, { context, concurrency: 1 });
+    await apps.boot(handlers);
+    const { scheduler } = await apps.boot({}, { worker: false, context });
+    const items = Array.from({ length: 30 }, () => ({ payload: 'a' }));
+    do {
+      const handles = await tenants.run('acme', () => scheduler.enqueueMany(Plain, items));
+      await Promise.all(handles.map((handle) => handle.result({ timeout: '4s' })));
+      expect(new Set(ran)).toEqual(new Set(['a for acme']));
+    } while (apps.lines(/does not set the module option context/).length === 0);
+  });
+
+  it('leaves a debounced job open for later calls', async () => {
+    const Debounced = defineJob<string, string>('debounced', { debounce: { key: () => 'one', period: 20 } });
+    await apps.boot({ debounced: [Debounced, work] });
+    const { scheduler } = await apps.boot({}, { worker: false, context });
+    const call = (payload: string) => tenants.run('acme', () => scheduler.enqueue(Debounced, payload));
+    const first = await call('old');
+    await until(async () => (await scheduler.explain(first.id)).reason === 'version_too_new');
+    expect((await call('new')).id).toBe(first.id);
+    await apps.boot({ debounced: [Debounced, work] }, { context });
+    expect(await first.result()).toBe('new for acme');
+  });
+
+  it('snoozes a job with a context if it does not know the limit that orders the job', async () => {
+    await apps.boot({
+      ordered: [defineJob('ordered'), work],
+      other: [defineJob('other', { concurrency: 1 }), work],
+    });
+    const { scheduler } = await apps.boot({}, { worker: false, context });
+    const { id } = await tenants.run('acme', () => scheduler.enqueue(Ordered, 'a'));
+    await until(async () => (await scheduler.executions(id))[0]?.outcome === 'snoozed');
+    expect([ran, (await scheduler.get(id))?.failures]).toEqual([[], 0]);
+    expect((await scheduler.explain(id)).sentence).toContain('does not set the module option context');
   });
 });
 

@@ -54,7 +54,7 @@ export interface ObstacleData {
   /**
    * No live node has a handler for the job's version. With `lacksSteps`, the version is supported, but the release of
    * nestjs-ratchet on those nodes cannot continue the job's recorded steps. With `lacksFeatures`, that release lacks
-   * the listed features, which the job uses.
+   * the listed features, which the job uses. The feature `context-option` stands for the module option `context`.
    */
   version_too_new: {
     name: string;

@@ -1,7 +1,7 @@
 /**
  * Explains why jobs wait for newer nodes during a deploy (jobs/features.ts). Called by reasons.ts and node-findings.ts.
  */
-import { ENCRYPTION_FEATURE } from '../../jobs/features.js';
+import { CONTEXT_OPTION, ENCRYPTION_FEATURE } from '../../jobs/features.js';
 import { listed, nodesNamed, quoted } from '../../store/findings/words.js';
 import type { NodesFacts, Work } from '../../store/reason-store.js';
 import type { Because, FindingDraft } from './explanation.js';
@@ -23,14 +23,33 @@ export function lacksFeatures({
   const newestVersion = Math.max(...withHandler.map((node) => versionOn(node, name)));
   return {
     reason: 'version_too_new',
-    sentence:
-      `No live node can run job ${quoted(name)}, because the job uses ${featuresNamed(features)}. ` +
-      `That is not supported by the release of nestjs-ratchet on ${nodesNamed(idsOf(lacking))}.`,
-    fix: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
+    ...wordsFor(quoted(name), features, nodesNamed(idsOf(lacking))),
     name,
     version,
     newestVersion: Number.isFinite(newestVersion) ? newestVersion : version,
     lacksFeatures: features,
+  };
+}
+
+function wordsFor(
+  job: string,
+  features: readonly string[],
+  nodes: string,
+): { sentence: string; fix: string } {
+  if (features.includes(CONTEXT_OPTION))
+    return {
+      sentence:
+        `No live node can run job ${job}, because the job was enqueued with a context, ` +
+        `and the module option \`context\` is not set on ${nodes}.`,
+      fix:
+        'Set the option `context` in every worker. To run such jobs without their context, ' +
+        'use `{ capture: () => undefined, run: (saved, ctx, next) => next() }`.',
+    };
+  return {
+    sentence:
+      `No live node can run job ${job}, because the job uses ${featuresNamed(features)}. ` +
+      `That is not supported by the release of nestjs-ratchet on ${nodes}.`,
+    fix: 'Deploy a worker with this release of nestjs-ratchet, or a later one.',
   };
 }
 

@@ -36,7 +36,7 @@ import { HungHandlerWatch } from './hung-handler-watch.js';
 import type { KeptLog } from './log-keeper.js';
 import { ExecutionLog, outcomeOf, SettlementMaker } from './outcome.js';
 import { type Affected, Setbacks } from './setbacks.js';
-import { expiryOf, warnOfUnusedContext } from './stored-extras.js';
+import { expiryOf } from './stored-extras.js';
 import { TransactionalRun } from './transactional-run.js';
 import { endOfUnreadable, missingHandler, whyNoSteps } from './unrunnable.js';
 
@@ -410,7 +410,6 @@ export class Execution {
       const sinceClaimMs = this.#bufferedMs + this.parts.clock.monotonicMs() - this.beganMs;
       const expired = this.#hasRecords() ? undefined : expiryOf(job, handler, sinceClaimMs);
       if (expired) return Promise.reject(expired);
-      warnOfUnusedContext(job, this.parts.settings, this.#log);
     }
     // A chunk is decoded while it is gathered, and `context.run` is called once for all of its jobs.
     if (handler.member) return this.#call(handler.member.payload);

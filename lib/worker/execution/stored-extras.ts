@@ -1,5 +1,5 @@
 /**
- * Checks a job's expiry and stored context before its handler is called. `Execution` calls this only for a job that has
+ * Checks a job's expiry before its handler is called. `Execution` calls this only for a job that has
  * metadata, or whose definition has `expiresIn`. The age of a job is measured by the database's clock.
  */
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
@@ -7,7 +7,6 @@ import { extrasOf } from '../../jobs/job-extras.js';
 import type { ClaimedJob } from '../../store/exchange.js';
 import { roundedDuration } from '../../store/findings/words.js';
 import { JobExpiredError } from './errors.js';
-import type { ExecutionLog, ExecutionSettings } from './outcome.js';
 
 /**
  * Returns the error that fails the job if it is too old to start, and otherwise undefined.
@@ -38,16 +37,4 @@ function expiresInMsOf(job: ClaimedJob, { failureOf, definition }: RegisteredHan
 
 function ageAtClaimMs({ scheduledAt, firstDueAt = scheduledAt, waitedMs }: ClaimedJob): number {
   return scheduledAt.getTime() - firstDueAt.getTime() + waitedMs;
-}
-
-const warnedNodes = new WeakSet<ExecutionSettings>();
-
-/** Warns once if a job was enqueued with a context that this node cannot restore. */
-export function warnOfUnusedContext(job: ClaimedJob, settings: ExecutionSettings, log: ExecutionLog): void {
-  if (settings.context || extrasOf(job.metadata)?.context === undefined || warnedNodes.has(settings)) return;
-  warnedNodes.add(settings);
-  log.warn(
-    'The job was enqueued with a context, but runs without it, because this node does not set the module option ' +
-      'context. Set the option in every process. This warning is logged only once.',
-  );
 }
