@@ -43,6 +43,15 @@ describe.each([new ListKit(), new DatabaseKit()])('in $name', (kit) => {
       },
       ['reserve', 'release'],
     ],
+    [
+      'if the undo meets another ctx.cancel before the steps',
+      async (ctx, did) => {
+        if (ctx.execution > 1) ctx.cancel('The order is gone.');
+        await reserve(ctx, did);
+        ctx.cancel(REASON);
+      },
+      ['reserve', 'release'],
+    ],
   ])('ctx.cancel undoes the job and records its reason %s', async (_, handler, expected) => {
     const heard: unknown[] = [];
     const settings = { onError: (error: Error) => heard.push(error) };
@@ -51,6 +60,44 @@ describe.each([new ListKit(), new DatabaseKit()])('in $name', (kit) => {
     expect(await finish()).toMatchObject({ status: 'canceled', cancelReason: REASON, failures: 0 });
     expect([done, heard]).toEqual([expected, [REASON]]);
     expect((await scheduler.explain(id)).sentence).toContain(REASON);
+  });
+
+  it.each<[string, (ctx: JobContext) => unknown]>([
+    ['returns', (ctx) => ctx.cancel(REASON)],
+    [
+      'throws',
+      (ctx) => {
+        throw ctx.cancel(REASON) as Error;
+      },
+    ],
+  ])('a handler that %s an early ctx.cancel keeps its compensations for a redrive', async (_, cancel) => {
+    const flow: FlowHandler = (ctx, did) => reserve(ctx, did).then(() => ctx.sleep('pause', '1h'));
+    const { scheduler, id, done, deploy, finish } = await startInKit(kit, (ctx, did) =>
+      ctx.execution > 1 ? cancel(ctx) : flow(ctx, did),
+    );
+    expect(await finish()).toMatchObject({
+      status: 'failed',
+      executions: 3,
+      error: expect.stringMatching(/UNDO_FAILED.*after ctx\.cancel.*"reserve".*without return or throw/),
+    });
+    deploy(async (ctx, did) => {
+      if (ctx.execution > 1) ctx.cancel(REASON);
+      await flow(ctx, did);
+    });
+    await scheduler.redrive(id);
+    expect(await finish()).toMatchObject({ status: 'canceled', cancelReason: REASON });
+    expect(done).toEqual(['reserve', 'release']);
+  });
+
+  it.each<[string, FlowHandler]>([
+    ['without steps', () => 1],
+    ['with steps', reserve],
+  ])('ctx.cancel says that it is too late after a handler %s has succeeded', async (_, handler) => {
+    let kept: JobContext | undefined;
+    const { finish } = await startInKit(kit, (ctx, did) => handler((kept = ctx), did));
+    await finish();
+    expect(() => kept?.cancel(REASON)).toThrow(/^EXECUTION_ENDED: ctx\.cancel has no effect/);
+    expect(await finish()).toMatchObject({ status: 'succeeded' });
   });
 
   it('a job expires across its retries and snoozes, and a redrive starts the time again', async () => {

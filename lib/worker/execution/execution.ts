@@ -30,6 +30,7 @@ import {
   runInJob,
   TransactionalExecutionContext,
 } from './context.js';
+import { LateCancelError } from './errors.js';
 import type { ExecutorParts, ListenerOf } from './executor-parts.js';
 import { ExecutionHooks } from './hooks.js';
 import { HungHandlerWatch } from './hung-handler-watch.js';
@@ -314,12 +315,14 @@ export class Execution {
     if (!this.parts.steps) throw new StepsUnsupportedError('ctx.cancel');
     const abort = new RatchetAbort('canceled', this.job.name, this.job.id);
     const isOpen = this.#state === 'open' && this.#handlerState !== 'ended' && !this.isCanceled;
-    const effect = this.#steps ? this.#steps.cancel(reason, isOpen) : isOpen && 'accepted';
+    const effect = this.#steps ? this.#steps.cancel(reason, isOpen) : isOpen ? 'accepted' : 'late';
     if (effect === 'accepted') this.#cancelReason = reason;
     // A job with steps aborts its signal later, when its running steps have finished.
     if (effect === 'accepted' && !this.#steps) this.#context.abort(abort);
     // A throw would end the handler's loop over the other jobs of the chunk.
-    return effect === 'skipped' || this.handler.chunk ? undefined : abort;
+    if (effect === 'skipped' || this.handler.chunk) return undefined;
+    if (effect !== 'late' || this.isCanceled) return abort;
+    return this.#abortReason ?? new LateCancelError(this.job.name);
   }
 
   /** Aborts the handler's signal. Nothing is recorded, because this execution no longer holds the claim. */

@@ -146,13 +146,13 @@ export class JobSteps {
   }
 
   /**
-   * Handles a call of `ctx.cancel`. Returns `accepted` if the call ends the execution, `ignored` if the execution is
-   * already ending or undoing the job, and `skipped` if the handler must also continue as if it had not made the call.
+   * Handles a call of `ctx.cancel`. Returns `accepted` if the call ends the execution, `late` if the execution is already
+   * ending, `ignored` if the job is undone or canceled anyway, and `skipped` if the handler must also continue as if it had not made the call.
    *
    * @param isOpen - False if the outcome of the execution is already decided.
    * @throws InvalidStepError inside a compensation.
    */
-  cancel(reason: string, isOpen: boolean): 'accepted' | 'ignored' | 'skipped' {
+  cancel(reason: string, isOpen: boolean): 'accepted' | 'late' | 'ignored' | 'skipped' {
     const { records, isEnding } = this.#replay;
     const scope = this.parts.context.currentStep();
     const step = scope?.isOver === false ? scope : undefined;
@@ -162,10 +162,10 @@ export class JobSteps {
     }
     if (this.#undo) {
       if (step) this.#attempts.noteCancelIn(step.name);
-      return !step && this.#undo.skipsCancel ? 'skipped' : 'ignored';
+      return !step && this.#undo.skipCancel(reason) ? 'skipped' : 'ignored';
     }
     // A running step may cancel while the execution is ending. The note then makes the next execution cancel the job.
-    if (step ? this.#replay.isOver() : !isOpen || isEnding) return 'ignored';
+    if (step ? this.#replay.isOver() : !isOpen || isEnding) return 'late';
     if (step) this.#attempts.noteCancelIn(step.name);
     if (!records.get(CANCEL)) {
       // The note is written before the failure of the step, so that a replay after a crash cannot take that failure

@@ -44,6 +44,9 @@ export class Undo {
   #handlerEnd: HandlerEnd | undefined;
   #isBlocked = false;
   #sawTransaction = false;
+  /** True if the handler has reached no step since `ctx.cancel` returned to it. */
+  #isJustPastCancel = false;
+  #hasEndedAtCancel = false;
 
   constructor(
     private readonly parts: AttemptParts,
@@ -70,11 +73,15 @@ export class Undo {
   }
 
   /**
-   * True if the replay must run past a call of `ctx.cancel`. A handler may check before its steps whether the job is
-   * still wanted. An earlier execution passed that check, and the compensations of its steps must still be found.
+   * Returns true if the replay must run past this call of `ctx.cancel`. A handler may check before its steps whether the
+   * job is still wanted. An earlier execution passed that check, and the compensations of its steps must still be found.
+   * No execution has passed the call that canceled the job after all of its recorded steps, so the replay stops there.
    */
-  get skipsCancel(): boolean {
-    return this.#missing.size > 0 && this.replay.records.cancelNote?.isEarly !== false;
+  skipCancel(reason: string): boolean {
+    const note = this.replay.records.cancelNote;
+    const isSkipped = this.#missing.size > 0 && (!note || note.isEarly || note.reason !== reason);
+    this.#isJustPastCancel ||= isSkipped;
+    return isSkipped;
   }
 
   /**
@@ -83,6 +90,7 @@ export class Undo {
    */
   reached(step: Step): void {
     const { name, compensate, surroundingTransaction } = step;
+    this.#isJustPastCancel = false;
     this.#sawTransaction ||= surroundingTransaction !== undefined;
     if (!compensate) return;
     const inCallersContext = this.parts.node.surrounding.captureContext(surroundingTransaction);
@@ -99,7 +107,10 @@ export class Undo {
   }
 
   handlerEnded(end: HandlerEnd): void {
-    this.#handlerEnd = end;
+    // `throw ctx.cancel()` throws undefined if the call is skipped. Every retry would do the same.
+    const threwCancel = this.#isJustPastCancel && 'error' in end && end.error === undefined;
+    this.#handlerEnd = threwCancel ? { result: undefined } : end;
+    this.#hasEndedAtCancel = this.#isJustPastCancel && !this.#isBlocked && !this.replay.calls.isStopped;
     this.replay.advance();
   }
 
@@ -120,13 +131,7 @@ export class Undo {
     replay.answers.close();
     this.loader.close();
     const [missing] = this.#missing;
-    if (missing !== undefined) {
-      const { owner, node } = this.parts;
-      return this.#failure(
-        `${owner} no longer reaches the step "${missing}" with its compensate function. ` +
-          slowBranchMend(node.graceMs),
-      );
-    }
+    if (missing !== undefined) return this.#failure(this.#whyMissing(missing));
     const failure = await this.#compensateAll();
     if (failure) return failure;
     await this.#write({ records: [{ ...records.begin(NOTES.undone, 'note'), state: 'succeeded' }] });
@@ -252,6 +257,18 @@ export class Undo {
       throw new Halt();
     };
     return inCallersContext(run);
+  }
+
+  /** A compensation is a closure in the handler, so the undo cannot run one that the replay does not reach. */
+  #whyMissing(step: string): string {
+    const { owner, node } = this.parts;
+    if (!this.#hasEndedAtCancel)
+      return `${owner} no longer reaches the step "${step}" with its compensate function. ${slowBranchMend(node.graceMs)}`;
+    return (
+      `${owner} ended right after ctx.cancel, before it reached the recorded step "${step}", so that step is not undone yet. ` +
+      'During an undo, ctx.cancel returns, so that the handler can reach its compensate functions. ' +
+      'Call ctx.cancel(reason) as a statement, without return or throw before or after it'
+    );
   }
 
   #haltIfEnding(): void {
