@@ -14,6 +14,7 @@ import type { IfJson } from './json-payload.js';
 import { jsonText } from './json-writer.js';
 import {
   areSameLimit,
+  isKeyed,
   LIMIT_POLICY_RULES,
   LIMIT_RULES,
   type LimitDefinition,
@@ -141,6 +142,14 @@ function limitsOf(
       .refuse(
         'cannot be the name of two different limits. ' +
           "The job's own concurrency and rateLimit count as a limit that is named after the job.",
+      );
+  // The job's own limit takes its key from the enqueue option `limitKey` only if no limit has a key function.
+  if (own?.breaker?.scope === 'key' && !isKeyed(own) && shared.some(isKeyed))
+    policy
+      .at('breaker', own.breaker)
+      .at('scope', 'key')
+      .refuse(
+        "cannot be used, because the job's own limit has no key function. Add breaker.key, or a key to the job's concurrency or rateLimit.",
       );
   return sortLimits(limits);
 }

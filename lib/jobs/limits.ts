@@ -193,8 +193,7 @@ export function defineLimit<Payload = unknown>(
     const limit =
       limitOf(name, input.fields(LIMIT_POLICY_RULES, { refuseUndefined: 'unknown keys' })) ??
       input.refuse('an object with concurrency, rateLimit or both, or with a breaker');
-    const { concurrency, rateLimit, breaker } = limit;
-    if (breaker?.scope === 'key' && !(concurrency?.key ?? rateLimit?.key ?? breaker.key))
+    if (limit.breaker?.scope === 'key' && !isKeyed(limit))
       input.at('breaker').at('scope').refuse("cannot be 'key', because the limit has no key function.");
     return limit;
   });
@@ -219,6 +218,11 @@ export function limitOf(
   const limit = Object.freeze({ name, concurrency, rateLimit, ...(breaker && { breaker }) });
   definedLimits.add(limit);
   return limit;
+}
+
+/** True if the limit has a key function. */
+export function isKeyed({ concurrency, rateLimit, breaker }: LimitDefinition): boolean {
+  return (concurrency?.key ?? rateLimit?.key ?? breaker?.key) !== undefined;
 }
 
 /** Validates the `limits` option of a job, and removes duplicates. */

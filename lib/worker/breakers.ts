@@ -25,8 +25,8 @@ import { inOwnContext } from '../support/timing/clock.js';
 export interface BreakersParts {
   readonly store: Pick<LimitStore, 'reportToBreakers'>;
   readonly events: Pick<EngineEvents, 'emit'>;
-  /** Called after reports were sent. `hasChanged` is true if other nodes may now start more or fewer jobs. */
-  readonly onSent?: (hasChanged: boolean) => void;
+  /** Called after reports were sent, with the changes that they made to breakers. */
+  readonly onSent?: (changes: readonly BreakerChange['change'][]) => void;
 }
 
 /** Tells the breakers of one execution how the execution went. The methods never throw. */
@@ -104,7 +104,7 @@ export class Breakers {
    */
   async #send(): Promise<void> {
     const { store, onSent } = this.parts;
-    let hasChanged = false;
+    const changes: BreakerChange['change'][] = [];
     // Wait for the other jobs that end in this tick, such as the jobs of one chunk.
     await Promise.resolve();
     while (this.#queued.length > 0) {
@@ -112,7 +112,7 @@ export class Breakers {
       this.#queued = [];
       try {
         for (const change of (await store.reportToBreakers?.(reports)) ?? []) {
-          hasChanged = true;
+          changes.push(change.change);
           this.#announce(change);
         }
       } catch (error) {
@@ -123,7 +123,7 @@ export class Breakers {
       }
     }
     this.#sending = undefined;
-    onSent?.(hasChanged);
+    onSent?.(changes);
   }
 
   #announce({ report: { limit, key, breaker, claim }, change }: BreakerChange): void {

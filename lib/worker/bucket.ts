@@ -347,7 +347,10 @@ export class WorkerBucket {
 
   /** Releases claimed jobs whose handlers were never called. This does not count as an attempt. */
   releaseUnstarted(jobs: readonly ClaimedJob[]): void {
-    for (const job of jobs) this.outbox.add(job, releaseOf(job, this.ref));
+    for (const job of jobs) {
+      this.outbox.add(job, releaseOf(job, this.ref));
+      this.parts.limits.notStarted(job);
+    }
     this.parts.recorder.poke();
   }
 
@@ -506,6 +509,7 @@ export class WorkerBucket {
     const { limits, settings } = this.parts;
     const { id, claimSeq, name, version, lane, priority } = job;
     this.#lackingPermits.add(job);
+    limits.notStarted(job);
     try {
       const turns = await limits.permitsFor(job);
       // Mark the job as not started. If the node then loses the claim, no lost execution is reported.
@@ -527,6 +531,7 @@ export class WorkerBucket {
   #leaveToOthers(job: ClaimedJob): boolean {
     const settlement = this.parts.limits.leaveToOthers(job);
     if (!settlement) return false;
+    this.parts.limits.notStarted(job);
     this.outbox.add({ ...job, begun: false }, settlement);
     return true;
   }
@@ -537,6 +542,7 @@ export class WorkerBucket {
    */
   #dropCanceled(job: ClaimedJob): void {
     if (job.turns) this.parts.limits.releaseKept(job);
+    this.parts.limits.notStarted(job);
   }
 
   #slotFree(tookMs: number, nowMs: number): void {

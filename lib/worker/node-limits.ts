@@ -110,8 +110,10 @@ export class NodeLimits {
     this.#declared = declaredLimits(handlers);
     this.breakers = Breakers.for(handlers, {
       ...parts,
-      onSent: (hasChanged) => {
-        if (hasChanged) parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind: true });
+      onSent: (changes) => {
+        // `behind` makes nodes release their unstarted jobs. After a freed trial, that could release the next trial.
+        const behind = changes.some((change) => change !== 'freed');
+        if (changes.length > 0) parts.messages.newWork(LIMITS_LANE, rankOf('normal'), { behind });
         parts.wake();
       },
     });
@@ -197,6 +199,12 @@ export class NodeLimits {
     this.#count(turns, 1);
     this.parts.wake();
     if (!this.#offer.isSet) this.#offer.set(OFFER_AFTER_MS, () => this.#offerFreed());
+  }
+
+  /** Notes that a claimed job will not start. If the job is the trial of a breaker, the next trial may start at once. */
+  notStarted(job: ClaimedJob): void {
+    const definition = job.isTrial && this.#limited.get(job.name);
+    if (definition) this.breakers?.watch(job, definition)?.ended();
   }
 
   /**

@@ -5,10 +5,13 @@ import {
   defineLimit,
   type JobContext,
   type JobDefinition,
+  RatchetBuckets,
   RatchetEvents,
   RatchetLimits,
   UnrecoverableError,
 } from 'nestjs-ratchet';
+import { TRIAL_REPORT_MS } from '../../lib/store/rules/breaker.js';
+import { chunkHandler, type Row, rows } from '../handlers/chunk-handler.js';
 import { HandlerApps } from '../support/handler-app.js';
 import { StoreKit } from '../support/store-kit.js';
 import { until } from '../support/until.js';
@@ -161,8 +164,41 @@ describe('defineLimit', () => {
   });
 });
 
+describe('defineJob', () => {
+  const scoped = { breaker: { ...breaker, scope: 'key' } } as const;
+
+  it("rejects the breaker scope 'key' only if no job can have a key", () => {
+    const limits = [defineLimit('tenant', { concurrency: { limit: 1, key: byKey } })];
+    expect(() => defineJob<Work>('call', { ...scoped, limits })).toThrow('own limit has no key function');
+    expect(() => defineJob('keyed by limitKey', scoped)).not.toThrow();
+  });
+});
+
 describe('a circuit breaker on a real node', () => {
   const apps = new HandlerApps();
+
+  it.each(['released', 'canceled'])(
+    'starts the next trial at once if a trial is %s before it starts',
+    async (how) => {
+      const Save = defineJob<Row>('save', { maxRetries: 0, breaker: { ...breaker, failures: 1, hold: 1 } });
+      const { provider } = chunkHandler(Save, { size: 2, wait: '1h' }, down);
+      const { app, scheduler } = await apps.boot({}, {}, { providers: [provider] });
+      await scheduler.enqueueMany(Save, rows(2));
+      await until(async () => (await app.get(RatchetLimits).get(Save)).breaker?.state === 'half-open');
+      const [trial] = await scheduler.enqueueMany(Save, rows(2));
+      const isClaimed = async () => (await scheduler.count({ status: 'running' })) === 1;
+      await until(isClaimed);
+      const fromMs = performance.now();
+      if (how === 'canceled') await scheduler.cancel(trial!.id);
+      else {
+        await app.get(RatchetBuckets).pauseLane('default');
+        await until(async () => !(await isClaimed()));
+        await app.get(RatchetBuckets).resumeLane('default');
+      }
+      await until(isClaimed);
+      expect(performance.now() - fromMs).toBeLessThan(TRIAL_REPORT_MS);
+    },
+  );
 
   it('holds back even the immediate retry of a step', async () => {
     const Charge = defineJob('charge', { breaker: { ...breaker, failures: 1 } });

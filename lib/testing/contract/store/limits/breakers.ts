@@ -65,6 +65,16 @@ export function describeBreakers({ it, expect }: Cases): void {
     expect([(await limited.admitOne()).isTrial, await stateOf(scene)]).toEqual([undefined, 'closed']);
   });
 
+  it('a node that declares no breaker respects the hold, and afterwards starts its jobs without a trial', async (scene) => {
+    const limited = await Limited.declare(scene, { concurrency: 5, breaker: BREAKER });
+    await open(scene, limited);
+    const ids = await limited.insert(3);
+    const older = new Limited(await scene.peer(), [{ concurrency: 5 }]);
+    expect(await older.admitIds()).toEqual([]);
+    scene.travel(HOUR_MS);
+    expect([await older.admitIds(), await stateOf(scene)]).toEqual([ids, 'half-open']);
+  });
+
   it('a trial that ends without a report is replaced after a short wait', async (scene) => {
     const limited = await Limited.declare(scene, { breaker: BREAKER });
     await open(scene, limited);
