@@ -116,6 +116,8 @@ export interface Outcome {
    * True if the outcome was sent while the handler was still running. The job may then still count against its limits.
    */
   mayKeepPermits: boolean;
+  /** For a failure, runs work in the handler's async context, so that the app's logger can add the tenant. */
+  inHandlersContext?: ((work: () => void) => void) | undefined;
 }
 
 interface Refusals {

@@ -210,6 +210,7 @@ export class RunningJobs implements ExecutionListener {
     } else if (this.#isHeld(execution)) {
       const outcome = this.outbox.add(job, settlement, beganMs, tookMs);
       outcome.isHandlerRunning = true;
+      if (settlement.error !== undefined) outcome.inHandlersContext = execution.hooks?.inHandlersContext;
       this.#claims.set(execution, outcome);
       this.listener.onReport();
     } else this.#late(execution, toLateOutcome(settlement));
@@ -307,7 +308,12 @@ export function emitLost(
  */
 export function emitSettled(
   events: EngineEvents,
-  { job, beganMs, tookMs }: Pick<Outcome, 'job' | 'beganMs' | 'tookMs'>,
+  {
+    job,
+    beganMs,
+    tookMs,
+    inHandlersContext,
+  }: Pick<Outcome, 'job' | 'beganMs' | 'tookMs' | 'inHandlersContext'>,
   settlement: Settlement,
   bucket: Holder,
   beginsUndo = false,
@@ -317,7 +323,8 @@ export function emitSettled(
   const failed = outcome === 'failed' || outcome === 'retried' || (beginsUndo && !settlement.byHandler);
   const failures = (advanced ? 0 : job.failures) + (failed ? 1 : 0);
   const begun = job.begun || beganMs !== undefined;
-  if (failed) logFailure(job, settlement, outcome, failures);
+  if (failed && inHandlersContext) inHandlersContext(() => logFailure(job, settlement, outcome, failures));
+  else if (failed) logFailure(job, settlement, outcome, failures);
   if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage);
   if (events.heard('settled')) {
     events.emit(

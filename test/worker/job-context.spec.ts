@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { beforeEach, describe, expect, it } from '@jest/globals';
-import { Global, Injectable, Module } from '@nestjs/common';
+import { beforeEach, describe, expect, it, jest } from '@jest/globals';
+import { ConsoleLogger, Global, Injectable, Logger, Module } from '@nestjs/common';
 import {
   defineJob,
   type FailedAttempt,
@@ -135,6 +135,29 @@ describe('the option onError', () => {
       ['broken', 'acme', { willRetry: false, step: 'b', isCompensation: false }],
       ['no refund', 'acme', { willRetry: false, step: 'a', isCompensation: true }],
     ]);
+  });
+});
+
+describe('the log line about a permanent failure', () => {
+  const apps = new HandlerApps();
+
+  it("is written in the job's context, with the job's fields", async () => {
+    const Broken = defineJob('broken', { maxRetries: 0 });
+    const { scheduler } = await apps.boot({ broken: [Broken, () => fail()] }, { context });
+    const lines: string[] = [];
+    const write = (line: unknown) => lines.push(`${tenant()} ${String(line)}`) > 0;
+    const spy = jest.spyOn(process.stdout, 'write').mockImplementation(write);
+    Logger.overrideLogger(new ConsoleLogger({ json: true }));
+    try {
+      const { id } = await tenants.run('acme', () => scheduler.enqueue(Broken));
+      await until(() => lines.some((line) => line.includes('failed permanently')));
+      expect(lines.find((line) => line.includes('failed permanently'))).toMatch(
+        new RegExp(`^acme .*"jobId":"${id}","jobName":"broken","execution":1`),
+      );
+    } finally {
+      spy.mockRestore();
+      captureLogs();
+    }
   });
 });
 

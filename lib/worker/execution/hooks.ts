@@ -3,7 +3,7 @@
  * the app has set one of them. A job must never succeed unless its handler has run and succeeded, whatever `run` does,
  * and `onError` must never change a job.
  */
-import { AsyncLocalStorage } from 'node:async_hooks';
+import { AsyncResource } from 'node:async_hooks';
 import { types } from 'node:util';
 import { describeError, errorText, propertyOf } from '../../errors/describe-error.js';
 import type { JobContext } from '../../jobs/job-definition.js';
@@ -15,8 +15,9 @@ import { ContextRunError } from './errors.js';
 import type { ExecutionLog } from './outcome.js';
 
 export class ExecutionHooks {
-  /** The async context in which the handler was called. Only kept for `onError`. */
-  #inHandlersContext: InContext | undefined;
+  /** Runs work in the async context in which the handler was called. Undefined until then, and without `context`. */
+  inHandlersContext: InContext | undefined;
+  #hadTransaction = false;
   #abandon: (() => void) | undefined;
   #reportedSteps: Set<unknown> | undefined;
 
@@ -34,12 +35,12 @@ export class ExecutionHooks {
 
   /** Calls the handler inside `context.run`. */
   aroundHandler(invoke: () => Promise<unknown>): Promise<unknown> {
-    const { context, onError } = this.settings;
+    const { context } = this.settings;
     if (!context) return invoke();
     const work = (): Promise<unknown> => {
-      // The context of a transactional handler is not reused, because its transaction has ended when the job fails.
-      if (onError && (this.ctx as HookContext).transaction === undefined)
-        this.#inHandlersContext = AsyncLocalStorage.snapshot();
+      const resource = new AsyncResource('RatchetHandler');
+      this.inHandlersContext = (later) => resource.runInAsyncScope(later);
+      this.#hadTransaction = (this.ctx as HookContext).transaction !== undefined;
       return invoke();
     };
     const abandoned = new Promise<void>((resolve) => (this.#abandon = resolve));
@@ -91,7 +92,9 @@ export class ExecutionHooks {
       return onError(asError(thrown), this.ctx, attempt);
     };
     const inContext = async (): Promise<unknown> => {
-      if (this.#inHandlersContext || !context) return (this.#inHandlersContext ?? this.inJob)(call);
+      // The context of a transactional handler is not reused, because its transaction has ended when the job fails.
+      if (this.inHandlersContext && !this.#hadTransaction) return this.inHandlersContext(call);
+      if (!context) return this.inJob(call);
       // The error to report may be that of `run` itself, so the hook is called even if `run` fails again.
       return this.#inNewContext(context, this.saved, call).catch((error: unknown) => {
         if (isCalled) throw error;
