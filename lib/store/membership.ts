@@ -81,6 +81,8 @@ export interface NodeProfile {
   readonly versions: readonly number[];
   /** The `expiresIn` of the node's job definitions in milliseconds, by job name. Absent if none has the option. */
   readonly expiresInMs?: Readonly<Record<string, number>>;
+  /** The names of the jobs whose handlers have the option `chunk`. Such a job uses no slot of its own. */
+  readonly chunked?: readonly string[];
   /** Set if the node's release supports steps. */
   readonly steps?: true;
   /** Set if the node's version of Ratchet supports steps whose idempotency keys contain a hash of the step name. */

@@ -23,6 +23,8 @@ export interface NodeVitals {
   /** The node's handlers that have the option `chunk`. Their jobs count as running while their chunks are gathered. */
   readonly chunks?:
     readonly { readonly name: string; readonly size: number; readonly waitMs: number }[] | undefined;
+  /** The lane of each running call of those handlers. A call uses one slot, however many jobs it has. */
+  readonly chunkCalls?: readonly string[] | undefined;
   /**
    * The handlers that are still running although their `ctx.signal` was aborted, however recently. They still occupy
    * slots, which the database does not show.

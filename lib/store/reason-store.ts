@@ -157,8 +157,9 @@ export interface BucketFacts {
   readonly kind: BucketKind;
   readonly status: BucketStatus;
   /**
-   * The number of jobs that the bucket has claimed. Counting stops at the node's number of slots. A store only needs to
-   * set this if one of the jobs being examined is due in the bucket's lane.
+   * The number of jobs that the bucket has claimed, without the jobs of the handlers in the node's `profile.chunked`.
+   * Counting stops at the node's number of slots. A store only needs to set this if one of the jobs being examined is due
+   * in the bucket's lane.
    */
   readonly claimed?: number;
   /** The number of claimed jobs that were running in two or more crashes. */

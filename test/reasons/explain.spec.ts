@@ -1,8 +1,9 @@
 import { execFileSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { beforeEach, describe, expect, it } from '@jest/globals';
-import { RatchetMonitor, RatchetRuntime } from 'nestjs-ratchet';
+import { defineJob, RatchetMonitor, RatchetRuntime } from 'nestjs-ratchet';
 import { degradations } from '../../lib/health/health-rules.js';
+import { chunkHandler, type Row, rows } from '../handlers/chunk-handler.js';
 import { until } from '../support/until.js';
 import { saying, Scene } from './scene.js';
 
@@ -150,6 +151,32 @@ describe('explain and diagnose', () => {
     await scene.found('lane_blocked', { severity: 'critical', data: { node: 'w1', handlers: ['hang'] } });
     scene.store.travel(1_000_000);
     await scene.found('backlog_old', { severity: 'warning', data: { lane: 'default' } });
+  });
+
+  it('count a running chunk as one slot, and a gathering chunk as none', async () => {
+    const Save = defineJob<Row>('save');
+    const { provider } = chunkHandler(Save, { size: 3, wait: '1h', key: ({ tenant }) => tenant }, hang);
+    const poll = { burst: 20, min: '1h', max: '1h', deepIdle: '1h' } as const;
+    await scene.worker({ work }, { concurrency: 2, poll }, { providers: [provider] });
+    const save = (count: number, tenant: string) =>
+      scene.scheduler.enqueueMany(
+        Save,
+        rows(count, () => tenant),
+      );
+    await save(3, 'a');
+    await save(2, 'b');
+    await until(async () => (await scene.scheduler.count({ status: 'running' })) === 5);
+    // The node is not told that this job has become due. If the node claims the job anyway, the test tries again.
+    await until(async () => {
+      const id = await scene.enqueue('work', { delay: '1h' });
+      await scene.sql('update ratchet.job set scheduled_at = now() where id = $1', [id]);
+      const { reason } = await scene.scheduler.explain(id);
+      expect(reason).not.toBe('slots_full');
+      return reason === 'queued';
+    });
+    await save(1, 'b');
+    await scene.hanging(2);
+    await scene.explained(await scene.enqueue('work'), 'slots_full');
   });
 
   it('report slots held by handlers that ignore a timeout or cancel, as the health check does', async () => {

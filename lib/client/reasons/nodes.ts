@@ -92,6 +92,7 @@ export function isFull(node: NodeFacts, lane: string): boolean {
   const { slots, lanes } = node.profile;
   const used = (name?: string): number =>
     abortedOn(node, name) +
+    (node.vitals?.chunkCalls ?? []).filter((one) => (name ?? one) === one).length +
     sum(node.buckets.filter((one) => (name ?? one.lane) === one.lane).map(({ claimed = 0 }) => claimed));
   const others = lanes.filter((one) => one.lane !== lane);
   const keptForOthers = sum(others.map((one) => Math.max(0, one.reserved - used(one.lane))));

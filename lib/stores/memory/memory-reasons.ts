@@ -248,9 +248,18 @@ export class MemoryReasons extends ReasonStore implements Examination {
       vitals: parsed(vitals?.text) as NodeVitals | undefined,
       vitalsAt: vitals && new Date(now.getTime() - (realTime.monotonicMs() - vitals.takenMs)),
       buckets: buckets.map(({ ref: { id: bucketId, lane, priority, kind = 'standard' }, status }) => {
-        const claimed = this.#data.jobs.runningIn(bucketId).slice(0, profile?.slots ?? 0);
-        const suspects = claimed.filter((job) => isSuspect(job.state)).length;
-        return defined({ lane, priority, kind, status, claimed: claimed.length, suspects });
+        const running = this.#data.jobs.runningIn(bucketId);
+        const count = (which: (job: MemoryJob) => boolean): number =>
+          Math.min(running.filter(which).length, profile?.slots ?? 0);
+        const claimed = count(({ job }) => !profile?.chunked?.includes(job.name));
+        return defined({
+          lane,
+          priority,
+          kind,
+          status,
+          claimed,
+          suspects: count((job) => isSuspect(job.state)),
+        });
       }),
     });
   }

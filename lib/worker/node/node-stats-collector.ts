@@ -76,6 +76,8 @@ export class NodeStatsCollector {
       waitMs: chunk.waitMs,
     }));
     const encryption = this.parts.encryption?.status();
+    const isChunkCall = ({ job, aborted }: SlotHolder): boolean =>
+      !aborted && this.parts.chunkHandlers.has(job.name);
     const upMs = Math.round(clock.monotonicMs() - this.#beganMs);
     const vitals: NodeVitals = {
       pooled: load?.pooled ?? false,
@@ -86,6 +88,7 @@ export class NodeStatsCollector {
       ),
       awaitingTransaction: long((holder) => holder.awaitsTransaction).map(keyOf),
       chunks: chunks.length > 0 ? chunks : undefined,
+      chunkCalls: chunks.length > 0 ? holders.filter(isChunkCall).map(({ job }) => job.lane) : undefined,
       aborted: executor.hungHandlers.report(0),
       hung: report.hung ?? [],
       blocked: report.blocked ?? [],
@@ -102,7 +105,7 @@ export class NodeStatsCollector {
     };
     return {
       vitals: { text: asciiJson(vitals), takenMs: realTime.monotonicMs() },
-      urgent: this.#hasNews(vitals),
+      urgent: this.#hasNews(vitals, long(isChunkCall).length),
     };
   }
 
@@ -112,22 +115,26 @@ export class NodeStatsCollector {
     return nowMs - this.#poolFreeMs >= EXHAUSTED_AFTER_MS ? pool : undefined;
   }
 
-  #hasNews({
-    runningMs,
-    awaitingTransaction = [],
-    aborted,
-    hung,
-    blocked,
-    exhaustedPool,
-    transactionFault,
-    encryption,
-    bootingMs,
-    diesOnSignal,
-  }: NodeVitals): boolean {
+  #hasNews(
+    {
+      runningMs,
+      awaitingTransaction = [],
+      aborted,
+      hung,
+      blocked,
+      exhaustedPool,
+      transactionFault,
+      encryption,
+      bootingMs,
+      diesOnSignal,
+    }: NodeVitals,
+    longChunkCalls: number,
+  ): boolean {
     const known = this.#news;
     this.#news = [
       ...Object.keys(runningMs),
       ...awaitingTransaction,
+      `chunks ${longChunkCalls}`,
       ...aborted.map(({ lane, count }) => `aborted ${lane} ${count}`),
       ...hung.map(({ lane, count }) => `hung ${lane} ${count}`),
       ...blocked.map(({ lane }) => `blocked ${lane}`),

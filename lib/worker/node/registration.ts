@@ -150,6 +150,7 @@ export function describeNode(
   const expiries = handlers.flatMap(({ definition: { name, expiresInMs } }) =>
     expiresInMs === undefined ? [] : [[name, expiresInMs] as const],
   );
+  const chunked = handlers.flatMap(({ chunk, definition }) => (chunk ? definition.name : []));
   return {
     version,
     lanes: lanes.map(({ lane }) => lane),
@@ -165,6 +166,7 @@ export function describeNode(
       permitGraceMs: settings.permitGraceMs,
       versions: handlers.map(({ definition }) => definition.version),
       ...(expiries.length > 0 && { expiresInMs: Object.fromEntries(expiries) }),
+      ...(chunked.length > 0 && { chunked }),
       slots: settings.concurrency,
       lanes: lanes.map(({ lane, concurrency, reserved }) => ({ lane, concurrency, reserved })),
     },

@@ -102,6 +102,9 @@ select ${jsonArray(`
   };
 };
 
+/** SQL condition: the handler of the job `j` has no option `chunk` on the node `own`. */
+const IS_NOT_CHUNKED = "(own.profile -> 'chunked' ? j.name) is not true";
+
 /**
  * Selects the nodes with their buckets, and the paused lanes. For each job name, it also selects the node with such a
  * handler that left the cluster last.
@@ -120,9 +123,10 @@ select ${jsonArray(`
                 ${msSince('n.heartbeat_at')} > coalesce(nullif(n.grace_ms, 0), $2::float8) as silent, own.*,
                 ${jsonArray(`
                   select b.lane, b.priority, b.kind, b.status, held.* from ${schema}.bucket b cross join lateral (
-                    select count(*) as claimed, count(*) filter (where j.crashes >= 2) as suspects from (
-                      select j.crashes from ${schema}.job j
+                    select count(*) filter (where ${IS_NOT_CHUNKED}) as claimed, count(*) filter (where j.crashes >= 2) as suspects from (
+                      select j.name, j.crashes from ${schema}.job j
                        where $4::boolean and n.handlers && $3::text[] and j.status = ${STATUS.running} and j.bucket = b.id
+                         and (${IS_NOT_CHUNKED} or j.crashes >= 2)
                        limit coalesce((own.profile ->> 'slots')::int, 0)) j) held
                    where b.node_id = n.id and b.node_epoch = n.epoch`)} as buckets
            from ${schema}.node n left join lateral (
