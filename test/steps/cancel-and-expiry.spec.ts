@@ -96,7 +96,7 @@ describe.each([new ListKit(), new DatabaseKit()])('in $name', (kit) => {
     let kept: JobContext | undefined;
     const { finish } = await startInKit(kit, (ctx, did) => handler((kept = ctx), did));
     await finish();
-    expect(() => kept?.cancel(REASON)).toThrow(/^EXECUTION_ENDED: ctx\.cancel has no effect/);
+    expect(() => kept?.cancel(REASON)).toThrow(/^EXECUTION_ENDED: .*ctx\.cancel has no effect/);
     expect(await finish()).toMatchObject({ status: 'succeeded' });
   });
 

@@ -1,4 +1,4 @@
-/** The errors that only an execution throws. Apps recognize these errors by their codes. */
+/** The errors that fail an attempt before its handler is called. Apps recognize these errors by their codes. */
 import { RatchetError } from '../../errors/ratchet-error.js';
 import { showValue } from '../../errors/wording.js';
 
@@ -24,18 +24,6 @@ export class ContextRunError extends RatchetError {
     super(
       `CONTEXT_RUN_FAILED: Job ${showValue(jobName)} did not run, because the option context.run ended without ` +
         'calling next. Call next and return its promise, as in (saved, ctx, next) => storage.run(saved, next).',
-    );
-  }
-}
-
-/** The handler called `ctx.cancel` after the outcome of its execution was decided. */
-export class LateCancelError extends RatchetError {
-  override readonly code = 'EXECUTION_ENDED';
-
-  constructor(jobName: string) {
-    super(
-      `EXECUTION_ENDED: ctx.cancel has no effect, because this execution of job ${showValue(jobName)} already has its ` +
-        'outcome. The job was not canceled by this call. Await the code that calls ctx.cancel, or use scheduler.cancel.',
     );
   }
 }

@@ -21,6 +21,7 @@ import type { ClaimedJob, Settlement } from '../../store/exchange.js';
 import type { LateOutcome } from '../../store/job-queue.js';
 import { Alarm, inOwnContext } from '../../support/timing/clock.js';
 import type { BreakerWatch } from '../breakers.js';
+import { ExecutionEndedError } from '../steps/errors.js';
 import { JobSteps } from '../steps/job-steps.js';
 import type { HandlerEnd, ReplayEnd } from '../steps/replay.js';
 import {
@@ -30,7 +31,6 @@ import {
   runInJob,
   TransactionalExecutionContext,
 } from './context.js';
-import { LateCancelError } from './errors.js';
 import type { ExecutorParts, ListenerOf } from './executor-parts.js';
 import { ExecutionHooks } from './hooks.js';
 import { HungHandlerWatch } from './hung-handler-watch.js';
@@ -46,6 +46,9 @@ export type ExecutionListener = ListenerOf<Execution>;
 
 /** The fraction of the timeout after which a warning is logged. */
 const SOFT_LIMIT = 0.8;
+
+const LATE_CANCEL =
+  'This call of ctx.cancel has no effect. Await the code that calls ctx.cancel, or use scheduler.cancel.';
 
 /** An execution that reports through promises instead of a listener. The promises never reject. */
 export type RunningExecution = Execution & {
@@ -322,7 +325,7 @@ export class Execution {
     // A throw would end the handler's loop over the other jobs of the chunk.
     if (effect === 'skipped' || this.handler.chunk) return undefined;
     if (effect !== 'late' || this.isCanceled) return abort;
-    return this.#abortReason ?? new LateCancelError(this.job.name);
+    return this.#abortReason ?? new ExecutionEndedError(this.job.name, 'its outcome is decided', LATE_CANCEL);
   }
 
   /** Aborts the handler's signal. Nothing is recorded, because this execution no longer holds the claim. */

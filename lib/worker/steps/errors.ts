@@ -22,17 +22,18 @@ export class WaitInTransactionError extends RatchetError {
 
 /**
  * A `ctx.step` call rejects with this error when the job's execution ends without having been aborted. The step itself
- * has not failed.
+ * has not failed. A call of `ctx.cancel` that comes too late throws this error too.
  */
 export class ExecutionEndedError extends RatchetError {
   override readonly code = 'EXECUTION_ENDED';
 
-  constructor(jobName: string, why: string) {
-    super(
-      `EXECUTION_ENDED: This execution of job "${jobName}" has ended, because ${why}. ` +
-        'The step itself has not failed. Rethrow this error, because the handler can no longer change ' +
-        'the outcome of the job.',
-    );
+  constructor(
+    jobName: string,
+    why: string,
+    advice = 'The step itself has not failed. Rethrow this error, because the handler can no longer change ' +
+      'the outcome of the job.',
+  ) {
+    super(`EXECUTION_ENDED: This execution of job "${jobName}" has ended, because ${why}. ${advice}`);
   }
 }
 
