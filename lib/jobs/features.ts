@@ -32,12 +32,12 @@ export type Feature = (typeof FEATURES)[number];
  */
 export const CONTEXT_OPTION = 'context-option';
 
-/** Tells the client whether the cluster can still have nodes that do not know a feature. */
+/** Lets the client check whether the cluster can still have nodes that do not know a feature. */
 export interface FeatureGate {
   /**
    * True if every node knows the feature, and nodes that do not know it can no longer register. Once true, the answer
    * never changes. The call does not wait for the database. A false answer starts the activation in the background,
-   * and tells the nodes to expect reserved jobs.
+   * and notifies the nodes that reserved jobs are coming.
    */
   isActive(feature: Feature): boolean;
 }
@@ -45,7 +45,7 @@ export interface FeatureGate {
 /** Adds the permits that reserve a job for the nodes that know all of the features. These permits always come last. */
 export function reserveFor(features: readonly string[], limits: JobTurns | undefined): JobTurns {
   const permits = features.map((key): Turn => ({ limit: FEATURE_LIMIT, key, rateKey: key }));
-  return { turns: [...(limits?.turns ?? []), ...permits], order: limits?.order ?? 'none' };
+  return { ...limits, turns: [...(limits?.turns ?? []), ...permits], order: limits?.order ?? 'none' };
 }
 
 /** Returns the features that a job with these permits is reserved for. */

@@ -11,6 +11,7 @@ import type { RegisteredHandler } from '../jobs/handler-registry.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { FEATURE_LIMIT } from '../jobs/job-rules.js';
 import { rankOf } from '../jobs/priority.js';
+import { recurrenceOf } from '../jobs/recurrence.js';
 import { coversLimits, type JobTurns, type Turn, turnsOfStored } from '../jobs/turns.js';
 import { payloadVersion } from '../jobs/steps.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
@@ -242,7 +243,9 @@ export class NodeLimits {
     const definition = this.#limited.get(job.name);
     if (!definition) return undefined;
     const version = payloadVersion(job.version, definition.version);
-    return reserveFor(reservedFor(job.turns), await turnsOfStored(definition, { ...job, version }));
+    const turns = await turnsOfStored(definition, { ...job, version });
+    if (turns?.delayMs !== undefined) this.#warnOfUnmergedJob(job);
+    return reserveFor(reservedFor(job.turns), turns);
   }
 
   /**
@@ -292,6 +295,16 @@ export class NodeLimits {
           'definition that you enqueue. This warning is logged only once.',
       );
     }
+  }
+
+  /** Warns that a call was not debounced. The jobs of a schedule are no calls, and are not meant to be merged. */
+  #warnOfUnmergedJob({ name, metadata }: ClaimedJob): void {
+    if (recurrenceOf(metadata) || !this.#warnedNames.allows(name)) return;
+    this.parts.logger.warn(
+      `A job named ${showValue(name)} was enqueued without its option debounce, for example from SQL or with ` +
+        'enqueueNamed. Such jobs are not merged, so each one runs, and an older payload can run last. Unless you have ' +
+        "just added debounce, enqueue these jobs with the handler's definition. This warning is logged only once.",
+    );
   }
 
   #updateIsActive(): void {
