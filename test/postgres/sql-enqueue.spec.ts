@@ -84,13 +84,14 @@ const NOT_DURATIONS = [
   {},
 ];
 
-/** The valid and the invalid values of each option. A new option does not compile until it is here. SQL has no `expiresIn`. */
-const VALUES: Record<
-  Exclude<keyof EnqueueItemOptions, 'expiresIn'> | 'version',
-  [valid: unknown[], invalid: unknown[]]
-> = {
+/** The valid and the invalid values of each option. A new option does not compile until it is here. */
+const VALUES: Record<keyof EnqueueItemOptions | 'version', [valid: unknown[], invalid: unknown[]]> = {
   delay: [[0, '0', ...DURATIONS], NOT_DURATIONS],
   timeout: [DURATIONS, [0, 0.4, '0', '0s', ...NOT_DURATIONS]],
+  expiresIn: [
+    [1, 1.5, '1h30m', MAX_DURATION_MS],
+    [0, '0s', '5', MAX_DURATION_MS + 1, true],
+  ],
   runAt: [
     [new Date(0), new Date('2031-02-03T04:05:06.789Z')],
     [new Date(-1), new Date('2999-01-01'), 1_900_000_000, 'tomorrow'],
@@ -193,6 +194,10 @@ function singleValueCalls(): Call[] {
     ...Object.entries({ ...VALUES, durability: [['saved'], ['later']], unknown: [[], [1]] }).flatMap(
       ([key, values]) => values.flat().map((value) => ({ name: 'job', options: { [key]: value } })),
     ),
+    ...[{}, ...VALUES.metadata[0]].map((metadata) => ({
+      name: 'job',
+      options: { metadata, expiresIn: '1h' },
+    })),
   ];
 }
 
@@ -276,6 +281,7 @@ async function outcomeOf(
 
 describe('the SQL function enqueue', () => {
   it('accepts, rejects and stores the same jobs as enqueueNamed without a definition', async () => {
+    await apps.database.query(`insert into ratchet.feature values ('expiry', now(), now())`);
     const { scheduler } = await apps.boot({}, { worker: false });
     const client = await apps.database.connect();
     await client.query(`insert into ratchet.lane (name, disabled) values ('default', '{0}')`);
@@ -513,6 +519,40 @@ describe('the SQL function enqueue', () => {
     await expect(run(`'ordered', '{"n":"one"}', '{"maxRetries":0}'`)).rejects.toThrow('PAYLOAD_INVALID');
   });
 
+  it('expires a job, which a worker that does not poll finds although no process has used expiresIn', async () => {
+    const { scheduler } = await apps.boot(
+      { echo: (_: unknown, { metadata }: JobContext) => metadata },
+      { poll: pollOption('1h') },
+    );
+    const client = await apps.database.connect();
+    const run = async (options: object) =>
+      scheduler.handle(await selectValue(client, `ratchet.enqueue('echo', null, $1)`, [options])).result();
+    // After this job, the worker has finished the checks of its start.
+    await run({});
+    expect(await run({ expiresIn: '1h', metadata: [1] })).toEqual([1]);
+    expect(await run({ expiresIn: '1h', metadata: [2], delay: 100 })).toEqual([2]);
+    await expect(run({ expiresIn: '1h', runAt: new Date(0) })).rejects.toThrow('JOB_EXPIRED');
+  }, 20_000);
+
+  it('runs each call for a debounced definition after the period, and warns once that they are not merged', async () => {
+    const ran: number[] = [];
+    const Debounced = defineJob<number>('debounced', { debounce: { period: 100 } });
+    const { scheduler } = await apps.boot({ debounced: [Debounced, (n: number) => void ran.push(n)] });
+    await scheduler.enqueue(Debounced, 0).then((job) => job.result());
+    const warnings = () => apps.lines(/not merged/);
+    expect(warnings()).toEqual([]);
+    const jobs = await apps.database.query<{ id: string }>(
+      `select ratchet.enqueue('debounced', to_jsonb(n)) as id from generate_series(1, 3) n`,
+    );
+    await Promise.all(jobs.map(({ id }) => scheduler.handle(id).result()));
+    expect(ran.toSorted()).toEqual([0, 1, 2, 3]);
+    const early = `select from ratchet.jobs where payload <> '0' and begun_at < created_at + interval '100 ms'`;
+    expect(await apps.database.query(early)).toEqual([]);
+    expect(warnings()).toEqual([
+      expect.stringContaining('"debounced" was enqueued without its option debounce'),
+    ]);
+  });
+
   it('runs the examples in the manual, and needs only the grants that the manual lists', async () => {
     const client = await apps.database.connect();
     // Roles belong to the server, not to the test's database.
@@ -529,11 +569,12 @@ describe('the SQL function enqueue', () => {
       const id = await enqueue({ businessKey: 'a' });
       for (let n = 0; n < 2; n += 1)
         expect(await enqueue({ businessKey: 'a', onConflict: 'return', idempotencyKey: 'a' })).toBe(id);
+      await enqueue({ expiresIn: '1h' });
       await expect(enqueue({ businessKey: 'a', onConflict: 'replace' })).rejects.toMatchObject({
         code: '42501',
       });
       await apps.database.query(
-        `revoke select on ratchet.job from ${role}; revoke all on ratchet.idempotency_key from ${role}`,
+        `revoke select on ratchet.job from ${role}; revoke all on ratchet.idempotency_key, ratchet.feature, ratchet.line_change from ${role}`,
       );
       await enqueue({});
     } finally {

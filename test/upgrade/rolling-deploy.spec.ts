@@ -147,8 +147,12 @@ interface Reply {
     await bootOld();
     const web = await bootNew({ worker: false, context }, []);
     const scheduler = web.get(JobScheduler);
+    const [fromSql] = await database.query<{ id: string }>(
+      `select ratchet.enqueue('deploy.work', '{}', '{"expiresIn": "1h"}') as id`,
+    );
     const jobs = [
       await tenant.run('acme', () => scheduler.enqueue(Work, { fails: 'once' })),
+      scheduler.handle(fromSql!.id),
       await scheduler.enqueue(Work, {}, { expiresIn: '1h' }),
       await scheduler.enqueue(Fresh, {}),
       await scheduler.enqueue(Index, {}),

@@ -23,22 +23,44 @@ const PRIORITIES = `'{lowest,low,normal,high,critical}'::text[]`;
 const KEY_TRIES = 100;
 
 const OPTIONS =
-  '{delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,maxRetries,backoff,retry,timeout}';
+  'delay,runAt,lane,priority,version,idempotencyKey,businessKey,onConflict,tags,metadata,limitKey,maxRetries,backoff,retry,timeout';
+
+/** The SQL that a later migration adds to `_enqueue_job`. The job that is being built is the variable `new_job`. */
+export interface EnqueueAdditions {
+  /** The names of further options. */
+  readonly options: readonly string[];
+  /** Further columns of `new_job` to insert. */
+  readonly columns: readonly string[];
+  readonly variables: string;
+  /** Runs after the other options were read, and only if the call has options. */
+  readonly readOptions: string;
+  readonly beforeInsert: string;
+  readonly beforeWake: string;
+}
+
+const NO_ADDITIONS: EnqueueAdditions = {
+  options: [],
+  columns: [],
+  variables: '',
+  readOptions: '',
+  beforeInsert: '',
+  beforeWake: '',
+};
 
 const option = (key: string): string => field('options', key);
 /** Returns the first three arguments of a function that reads an option. */
-const named = (key: string): string => `job_name, '${key}', ${option(key)}`;
+export const named = (key: string): string => `job_name, '${key}', ${option(key)}`;
 
 /** Matches a number that JavaScript prints without an exponent. Other numbers would give another limit key there. */
 const PLAIN_NUMBER = 'strict $ ? (@ == 0 || (@.abs() >= 0.000001 && @.abs() < 1e21))';
 
-const READ_OPTIONS = `
+const readOptions = (added: readonly string[]): string => `
     if ${option('transaction')} is not null or ${option('durability')} <> '"saved"' then
       perform _enqueue_fail(job_name, format('%s cannot be used in SQL, where a job is always saved in the current transaction. Leave it out.',
                                              case when ${option('transaction')} is null then 'durability' else 'transaction' end));
     end if;
     if jsonb_typeof(options) = 'object' then options := options - '{transaction,durability}'::text[]; end if;
-    options := _enqueue_object(job_name, 'options', options, '${OPTIONS}');
+    options := _enqueue_object(job_name, 'options', options, '{${[OPTIONS, ...added].join()}}');
 
     new_job.version := _enqueue_number(${named('version')}, 1, 2147483647);
     new_job.lane := _enqueue_text(${named('lane')}, 100);
@@ -171,10 +193,13 @@ const KEPT = `id, name, version, lane, priority, scheduled_at, created_at, paylo
 const GIVEN = `id, name, version, lane, priority, scheduled_at, created_at, payload, max_retries, backoff, timeout_ms,
              business_key, idempotency_key, tags, metadata, limit_key`;
 
-const INSERT = `insert into job (${GIVEN})
-      values (${GIVEN.replaceAll(/\w+/g, 'new_job.$&')})`;
+function insertWith(added: readonly string[]): string {
+  const columns = [GIVEN, ...added].join(', ');
+  return `insert into job (${columns})
+      values (${columns.replaceAll(/\w+/g, 'new_job.$&')})`;
+}
 
-const INSERT_WITH_BUSINESS_KEY = `
+const withBusinessKey = (insert: string): string => `
     for attempt in 1 .. ${KEY_TRIES} loop
       if on_conflict = 'replace' then
         with replaced as (
@@ -183,7 +208,7 @@ const INSERT_WITH_BUSINESS_KEY = `
         insert into job_history (${KEPT}, outcome, ended_at, error)
         select ${KEPT}, 'canceled', new_job.created_at, 'superseded by ' || new_job.id from replaced;
       end if;
-      ${INSERT}
+      ${insert}
           on conflict (business_key) where business_key is not null do nothing;
       exit when found;
       select j.id, j.status = ${RUNNING} or j.undo is not null into existing_id, is_running
@@ -233,10 +258,12 @@ $ratchet$;
 `;
 
 /**
+ * Returns the SQL that defines `_enqueue_job`.
+ *
  * No write is inside a block that catches errors, because each call would then use up a subtransaction id. Sequential
  * scans are off, because a plan that was cached for an empty table would make many calls in one statement quadratic.
  */
-const ENQUEUE_JOB = `
+export const enqueueJob = (added: EnqueueAdditions): string => `
 create or replace function $schema$._enqueue_job(job_name text, job_payload jsonb, options jsonb) returns uuid
 language plpgsql ${IN_SCHEMA} set enable_seqscan = off as $ratchet$
 declare
@@ -252,30 +279,30 @@ declare
   micros bigint;
   existing_id uuid;
   is_disabled boolean;
-  is_running boolean;
+  is_running boolean;${added.variables}
 begin
   new_job.name := _enqueue_text('', 'name', coalesce(to_jsonb(job_name), 'null'), 200);
   if job_name like '%#failed' or job_name like '%#recurring' then
     perform _enqueue_fail(job_name, format('name cannot end in "#%s", because Ratchet reserves that suffix.', split_part(job_name, '#', -1)));
   end if;
-  if options not in ('null', '{}') then${READ_OPTIONS}
+  if options not in ('null', '{}') then${readOptions(added.options)}
 ${READ_RETRIES}
 ${READ_KEYS}
-${READ_METADATA}
+${READ_METADATA}${added.readOptions}
   end if;
 ${READ_SETTINGS}
 ${READ_PAYLOAD}
 ${FILL_DEFAULTS}
 ${TAKE_IDEMPOTENCY_KEY}
-${CHECK_PRIORITY}
+${CHECK_PRIORITY}${added.beforeInsert}
 
   if new_job.business_key is null then
-    ${INSERT};
-  else${INSERT_WITH_BUSINESS_KEY}
+    ${insertWith(added.columns)};
+  else${withBusinessKey(insertWith(added.columns))}
   end if;
   if payload_bytes > ${INLINE_PAYLOAD_BYTES} then
     insert into job_payload (job_id, payload) values (new_job.id, job_payload);
-  end if;
+  end if;${added.beforeWake}
   if notifies then perform _enqueue_wake(new_job.lane, new_job.priority, new_job.scheduled_at <= clock_timestamp()); end if;
   return new_job.id;
 end
@@ -311,7 +338,7 @@ export const sqlEnqueue: Migration = {
   sql: [
     ARGUMENT_FUNCTIONS,
     WAKE,
-    ENQUEUE_JOB,
+    enqueueJob(NO_ADDITIONS),
     overload('jsonb default null', 'payload'),
     overload('json', PARSED_PAYLOAD),
     overload('text', PARSED_PAYLOAD),

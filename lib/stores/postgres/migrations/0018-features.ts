@@ -15,6 +15,20 @@ export const featureLockKey = (table: string): string =>
 /** SQL for the start of every permit that reserves a job. */
 export const RESERVED_PREFIX = `E'${FEATURE_LIMIT}\\t'`;
 
+/** Returns SQL for the key queue of a job that has no limit, and is reserved with `permits`. This matches `turnFields`. */
+export function reservedQueueOf(job: string, permits: string): string {
+  const parts = [
+    `${job}.name`,
+    `${job}.version::text`,
+    `${job}.lane`,
+    `${job}.priority::text`,
+    `to_json(${permits})::text`,
+    `'null'`,
+  ];
+  const bytes = parts.map((part) => `convert_to(${part}, 'UTF8')`).join(` || decode('00', 'hex') || `);
+  return `left(encode(sha256(${bytes}), 'hex'), 32)::uuid`;
+}
+
 const CONTEXT_PERMIT = `E'${FEATURE_LIMIT}\\tcontext'`;
 
 const TABLE = `

@@ -7,6 +7,7 @@ import { EXECUTIONS } from './0018-executions.js';
 import { FEATURES } from './0018-features.js';
 import { KEY_LIMITS } from './0018-key-limits.js';
 import { SCHEDULE_DATES } from './0018-schedule-dates.js';
+import { SQL_EXPIRY } from './0018-sql-expiry.js';
 import type { Migration } from './migration.js';
 
 export const jobOptions: Migration = {
@@ -22,5 +23,6 @@ export const jobOptions: Migration = {
     EXECUTIONS,
     DEBOUNCE,
     DISCARD,
+    SQL_EXPIRY,
   ].join(''),
 };

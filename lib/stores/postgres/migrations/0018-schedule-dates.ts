@@ -7,7 +7,7 @@
  */
 import { EXTRAS_KEY } from '../../../jobs/job-extras.js';
 import { STATUS } from '../job-codes.js';
-import { RESERVED_PREFIX } from './0018-features.js';
+import { RESERVED_PREFIX, reservedQueueOf } from './0018-features.js';
 
 const COLUMNS = `
 -- extras: what each job gets under the key ratchet:extras of its metadata. features: what a node must know to run the jobs.
@@ -75,7 +75,6 @@ set search_path = $schema$, pg_temp as $ratchet$
 declare
   job_extras jsonb;
   permits text[];
-  nul constant bytea := decode('00', 'hex');
 begin
   select nullif(coalesce(new.extras, s.extras), '{}'),
          array(select ${RESERVED_PREFIX} || f.name from unnest(s.features) as f (name)
@@ -93,10 +92,7 @@ begin
   if permits <> '{}' then
     update job j
        set status = ${STATUS.waiting}, line_order = 0, turns = permits,
-           line = left(encode(sha256(
-             convert_to(j.name, 'UTF8') || nul || convert_to(j.version::text, 'UTF8') || nul || convert_to(j.lane, 'UTF8') || nul
-             || convert_to(j.priority::text, 'UTF8') || nul || convert_to(to_json(permits)::text, 'UTF8') || nul
-             || convert_to('null', 'UTF8')), 'hex'), 32)::uuid
+           line = ${reservedQueueOf('j', 'permits')}
      where j.id = new.job_id and j.status = ${STATUS.pending};
   end if;
   return null;
