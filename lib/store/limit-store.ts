@@ -43,7 +43,7 @@ export interface DeclaredBreaker extends BreakerNumbers {
   readonly scope: 'all' | 'key' | 'rateKey';
 }
 
-/** Tells one breaker how an execution went. */
+/** Reports the outcome of one execution to one breaker. */
 export interface BreakerReport {
   readonly limit: string;
   /** The key of the breaker, which is empty if all jobs share the breaker. */
@@ -55,7 +55,7 @@ export interface BreakerReport {
   readonly verdict: 'failed' | 'succeeded' | 'none';
 }
 
-/** What a report did to its breaker. `freed` means that the breaker stays open, and the next trial may start. */
+/** The effect of a report on its breaker. `freed` means that the breaker stays open, and the next trial may start. */
 export interface BreakerChange {
   readonly report: BreakerReport;
   readonly change: 'opened' | 'reopened' | 'closed' | 'freed';

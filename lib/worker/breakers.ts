@@ -29,7 +29,7 @@ export interface BreakersParts {
   readonly onSent?: (changes: readonly BreakerChange['change'][]) => void;
 }
 
-/** Tells the breakers of one execution how the execution went. The methods never throw. */
+/** Reports the outcome of one execution to its breakers. The methods never throw. */
 export interface BreakerWatch {
   /** Notes that the handler, or an attempt of one of its steps, has thrown or timed out. */
   failed(error: unknown): void;

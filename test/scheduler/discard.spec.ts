@@ -99,7 +99,7 @@ describe.each([new ListKit(), new StoreKit()])('discard, with $name', (kit) => {
     });
   });
 
-  it('tells an operator why a job was kept, and counts a matching failure job once', async () => {
+  it('shows an operator why a job was kept, and counts a matching failure job once', async () => {
     const { app, stage, tester, scheduler } = await boot();
     const operator = app.get(Operator, { strict: false });
     const sentenceFor = async (id: string) => (await operator.act({ kind: 'discard', id }, BY)).sentence;

@@ -60,7 +60,7 @@ export interface TestSignal {
   readonly payload?: unknown;
 }
 
-/** What a handler has done with its context so far. All lists are in the order of the calls. */
+/** The calls that a handler has made on its context so far. All lists are in the order of the calls. */
 export interface RecordedCalls {
   /** The values of `ctx.progress`. */
   readonly progress: readonly unknown[];

@@ -275,7 +275,7 @@ export class BucketChunks {
   }
 
   /**
-   * An admission tells the database that the jobs of the previous admission have started. For a chunk that counts
+   * An admission reports to the database that the jobs of the previous admission have started. For a chunk that counts
    * against a rate limit, one fill is allowed to say so a round trip too early. Otherwise such a chunk could never
    * have more jobs than there are free slots.
    */

@@ -17,7 +17,7 @@ import { InvalidChunkKeyError } from './errors.js';
  * Otherwise many keys with few jobs each would pull the whole backlog into memory.
  */
 const MAX_GATHERED_JOBS = 2_000;
-/** The same bound for the payloads of a handler's jobs, as the length of their JSON text. */
+/** The fullest chunks also start early if the JSON payloads of a handler's jobs have this total length. */
 const MAX_GATHERED_BYTES = 64_000_000;
 /** The share of a handler's jobs that starts early at those bounds. A larger share needs fewer claims to refill. */
 const EARLY_SHARE = 0.25;

@@ -85,7 +85,7 @@ begin
   new_job.idempotency_key := given ->> 'key';
   new_job.scheduled_at := least(merged_at + (given ->> 'delay_ms')::float8 * interval '1 millisecond',
                                 target.created_at + (given ->> 'max_wait_ms')::float8 * interval '1 millisecond');
-  -- The trigger line_changed tells the next admission about this update.
+  -- The trigger line_changed records this update for the next admission.
   update job j
      set (${MERGED_COLUMNS})
        = (${MERGED_COLUMNS.replaceAll(/\w+/g, 'new_job.$&')}),
