@@ -155,7 +155,23 @@ describe('discard on PostgreSQL', () => {
     expect(await recurring.occurrences('yearly')).toHaveLength(2);
   });
 
-  it('deletes many jobs in chunks, also jobs with many rows, and waits briefly for a locked job', async () => {
+  it('deletes a job and its executions that a wrong clock has dated days ahead', async () => {
+    const { scheduler } = await apps.boot({ personal: [Personal, () => Promise.reject(new Error(MARK))] });
+    const job = await scheduler.enqueue(
+      Personal,
+      { text: MARK },
+      { backoff: { type: 'fixed', delay: '1h' } },
+    );
+    await until(async () => (await scheduler.get(job.id))?.failures === 1);
+    await scheduler.cancel(job.id);
+    await apps.database.query(`update ratchet.job_history set ended_at = now() + interval '3 days';
+                               update ratchet.execution set ended_at = now() + interval '3 days'`);
+    expect(await tablesWith(MARK)).toEqual(['execution', 'job_history']);
+    expect(await scheduler.discard(job.id)).toBe(true);
+    expect(await tablesWith(MARK)).toEqual([]);
+  });
+
+  it('deletes many jobs in pages, also jobs with many rows, and waits briefly for a locked job', async () => {
     const { scheduler } = await apps.boot({}, { worker: false });
     await insertEnded(3_000);
     await apps.database.query(`

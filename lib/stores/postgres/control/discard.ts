@@ -1,5 +1,5 @@
 /**
- * Deletes ended jobs with everything that is stored about them, one chunk at a time, for `PostgresJobStore.discard`.
+ * Deletes ended jobs with everything that is stored about them, one page at a time, for `PostgresJobStore.discard`.
  * A job and its rows in other tables are deleted in one transaction, while the job's row is locked. So a redrive gets
  * either the whole job or none, and a crash leaves no data behind. No statement waits for the lock of a job.
  */
@@ -22,6 +22,7 @@ import { matching, MAX_LOCK_WAIT_MS, sourceOf } from './many-jobs.js';
 
 /** The tables in which a job can have many rows. */
 const DETAIL_TABLES = ['execution', 'step', 'job_log'];
+const PARTITIONED_TABLES = ['job_history', 'execution'];
 /** A transaction takes no more jobs once they have this many rows in one of `DETAIL_TABLES`. */
 export const MAX_DETAIL_ROWS = 10_000;
 /** The delay before locked jobs are tried again. */
@@ -29,9 +30,9 @@ const LOCK_POLL_MS = 50;
 
 const ENDED_PLACES: readonly JobPlace[] = ['history', 'dead'];
 
-/** What one transaction has done with the jobs that it was given. A job that no longer matches is in no list. */
+/** The result of one transaction, for the jobs that were given to it. A job that no longer matches is not listed. */
 interface Round {
-  /** The deleted jobs that match the query. This can include failure jobs from a later chunk. */
+  /** The deleted jobs that match the query. This can include failure jobs from a later page. */
   readonly deleted: readonly string[];
   /** All deleted jobs, including the failure jobs that do not match the query. */
   readonly gone: readonly string[];
@@ -44,16 +45,16 @@ interface Round {
 }
 
 /**
- * Runs one step of a discard: finds the next chunk of matching jobs, and deletes those that are no longer needed. Jobs
+ * Runs one step of a discard: finds the next page of matching jobs, and deletes those that are no longer needed. Jobs
  * that stay locked for two seconds count as matched, but not as deleted.
  */
 export async function discardStep(
   session: PostgresSession,
   query: JobQuery,
-  place: ControlPlace | undefined,
+  cursor: ControlPlace | undefined,
 ): Promise<DiscardStep> {
   if (endedPlacesOf(query).length === 0) return { matched: 0, deleted: 0, leftOut: 0, next: undefined };
-  const { ids, next } = await inTransaction(session, query, (transaction) => transaction.findChunk(place));
+  const { ids, next } = await inTransaction(session, query, (transaction) => transaction.findPage(cursor));
   const deleted = new Set<string>();
   let needed: string[] = [];
   let left = ids;
@@ -136,7 +137,7 @@ class DiscardTransaction {
    * Scans the history and the dead letter from the same id, and keeps the part that both scans have covered. So jobs
    * are handled in the order of their ids, and a failed parent comes before the jobs of its batches.
    */
-  async findChunk(
+  async findPage(
     cursor: ControlPlace | undefined,
   ): Promise<{ readonly ids: readonly string[]; readonly next: ControlPlace | undefined }> {
     const { session, query } = this;
@@ -209,11 +210,13 @@ union all ${scans.join('\nunion all ')}`,
   ): Promise<{ readonly taken: ReadonlySet<string>; readonly skipped: readonly string[] }> {
     const places = endedPlacesOf(query);
     if (ids.length === 0) return { taken: new Set(), skipped: [] };
-    const parameters = new Parameters(this.session.offsetMs);
+    const { schema, offsetMs } = this.session;
+    const parameters = new Parameters(offsetMs);
     const parts = places.map((place) => {
       const id = `${ALIASES[place]}.id`;
-      const found = `select ${id} from ${tableOf(this.session.schema, place)}
-   where ${id} = any (${parameters.add(ids, 'uuid[]')}) and (${conditionOn(place, query, parameters)}) is true`;
+      const pruning = place === 'history' ? ` and ${inUsedPartitions(`${schema}.job_history`)}` : '';
+      const found = `select ${id} from ${tableOf(schema, place)}
+   where ${id} = any (${parameters.add(ids, 'uuid[]')}) and (${conditionOn(place, query, parameters)}) is true${pruning}`;
       return `(with taken as materialized (${found} for update skip locked)
   select 'taken' as tag, id::text as id from taken union all select 'found', id::text from (${found}) f)`;
     });
@@ -232,11 +235,27 @@ function isNeeded({ status, isInOpenBatch, batchParent, failureJobs }: JobFacts)
   return isStillNeeded(status, { isInOpenBatch, batchParent: batchParent ?? undefined, hasLiveFailureJob });
 }
 
+/**
+ * Returns a SQL condition that every row of a partitioned table meets, but that lets PostgreSQL skip the partitions of
+ * the coming days if they are empty. Otherwise each id would be looked up in each of those partitions.
+ */
+function inUsedPartitions(table: string): string {
+  const tomorrow = `date_trunc('day', now() + interval '24 hours', 'UTC')`;
+  return `ended_at < (select case when exists (select from ${table} where ended_at >= ${tomorrow}) then 'infinity' else ${tomorrow} end)`;
+}
+
+/** Returns SQL for the rows of a table that belong to the jobs `$1`. */
+function rowsOfJobs(schema: string, name: string): string {
+  const table = `${schema}.${name}`;
+  const rows = `${table} where ${name === 'job_history' ? 'id' : 'job_id'} = any ($1::uuid[])`;
+  return PARTITIONED_TABLES.includes(name) ? `${rows} and ${inUsedPartitions(table)}` : rows;
+}
+
 /** Returns the id of the last of the jobs `$1` that fits into one transaction, or null if all of them fit. */
 const selectLastFitting: MakeStatement = (schema) => ({
   text: `select least(${DETAIL_TABLES.map(
     (table) =>
-      `(select job_id from ${schema}.${table} where job_id = any ($1::uuid[]) order by job_id offset ${MAX_DETAIL_ROWS} limit 1)`,
+      `(select job_id from ${rowsOfJobs(schema, table)} order by job_id offset ${MAX_DETAIL_ROWS} limit 1)`,
   ).join(',\n  ')})::text as id`,
 });
 
@@ -263,12 +282,12 @@ const selectFacts: MakeStatement = (schema) => {
   return {
     text: `
 with ended as materialized (
-  select ${columns}, outcome as status from ${schema}.job_history where id = any ($1::uuid[])
+  select ${columns}, outcome as status from ${rowsOfJobs(schema, 'job_history')}
   union all
   select ${columns}, 'failed' from ${schema}.dead_letter where id = any ($1::uuid[])
 ),
 executed as materialized (
-  select job_id, number, outcome, ended_at from ${schema}.execution where job_id = any ($1::uuid[])
+  select job_id, number, outcome, ended_at from ${rowsOfJobs(schema, 'execution')}
 ),
 failing (since, until) as (
   select ended_at, ended_at from ended where status = 'failed'
@@ -308,13 +327,13 @@ select json_build_object(
  */
 const deleteJobs: MakeStatement = (schema) => ({
   text: `
-with history as (delete from ${schema}.job_history where id = any ($1::uuid[]) returning id, ended_at, metadata ->> '${RECURRENCE_KEYS.schedule}' as schedule_id),
+with history as (delete from ${rowsOfJobs(schema, 'job_history')} returning id, ended_at, metadata ->> '${RECURRENCE_KEYS.schedule}' as schedule_id),
 failed as (
   delete from ${schema}.dead_letter where id = any ($1::uuid[])
   returning id, ended_at, metadata ->> '${RECURRENCE_KEYS.schedule}' as schedule_id, parent_id, line_order
 ),
 ${[...DETAIL_TABLES, 'job_payload', 'step_wait']
-  .map((table) => `no_${table} as (delete from ${schema}.${table} where job_id = any ($1::uuid[])),`)
+  .map((table) => `no_${table} as (delete from ${rowsOfJobs(schema, table)}),`)
   .join('\n')}
 ${notedCancels(schema, 'failed')},
 noted as (
