@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import pg from 'pg';
 import { serveDashboard } from '../dist/dashboard/index.js';
-import { RatchetStatistics, RecurringScheduler } from '../dist/index.js';
+import { JobScheduler, RatchetStatistics, RecurringScheduler } from '../dist/index.js';
 import { Noop, startApp } from './app.mjs';
 import { fillDatabase } from './full-database.mjs';
 import { median } from './measures.mjs';
@@ -21,6 +21,7 @@ const ROUNDS = 5;
 const MOST_MS = 100;
 const MOST_PERCENT = 1;
 const SCHEDULES = 50;
+const PAGE_SIZE = 50;
 /** What the overview polls, and every how many seconds. */
 const OVERVIEW = { 'series?window=5m': 5, lanes: 5, 'dead-letter': 5, findings: 30 };
 
@@ -84,6 +85,7 @@ async function* reads(app) {
     'schedules',
     'occurrences?id=bench-0',
     'actions',
+    // The suggestions of the name field.
     'names',
   ].map((route) => [route]);
   const statistics = app.get(RatchetStatistics);
@@ -100,7 +102,12 @@ async function* reads(app) {
     `createdUntil=${new Date(Date.now() - 3 * 86_400_000).toISOString()}`,
     `errorGroup=${errorGroup}`,
   ];
-  for (const filter of filters) yield* [[`jobs?${filter}`], [`count?${filter}`]];
+  for (const filter of filters) {
+    // A list of jobs includes the previews of their payloads.
+    yield* [[`jobs?${filter}`], [`count?${filter}`]];
+    // The status tabs ignore the status of the filter.
+    if (!/^status=\w+$/.test(filter)) yield [`status-counts?${filter}`];
+  }
   for (const status of ['pending', 'succeeded', 'failed'])
     yield [`job?id=${(await statistics.search({ status })).jobs.at(-1).id}`];
   yield ['preview', { kind: 'cancel', filter: { lane: 'mail' } }];
@@ -127,6 +134,17 @@ async function timeRead(app, cpuMs, route, body) {
     'warm ms': middle(({ warm }) => warm.ms),
     'database CPU ms, cold': middle(({ cold }) => cold.cpu),
   };
+}
+
+/** Times the most expensive payload previews: each payload of the page is just small enough to get a preview. */
+async function timeLargePreviews(app, cpuMs) {
+  const payload = { lines: Array.from({ length: 500 }, (_, no) => ({ no, sku: `article-${no}` })) };
+  await app.get(JobScheduler).enqueueMany(Noop, Array(PAGE_SIZE).fill({ payload }));
+  const route = `jobs?limit=${PAGE_SIZE}`;
+  const { jobs } = await withDashboard(app, (ask) => ask(route));
+  if (jobs.some(({ hasLargePayload }) => hasLargePayload))
+    throw new Error('The payloads are too large for previews.');
+  return timeRead(app, cpuMs, route);
 }
 
 /** The percentage of a core, from the opening of the page on. Viewers poll a second apart. */
@@ -172,6 +190,8 @@ try {
   const exact = await timeRead(node.app, cpuMs, 'preview', { kind: 'cancel', filter: { tag: 'nobody' } });
   console.log(`The exact preview of a cancel took ${exact['cold ms']} ms.`);
   const percent = await withDashboard(node.app, (ask) => watchOverview(ask, cpuMs, flags));
+  const previews = await timeLargePreviews(node.app, cpuMs);
+  console.log(`A page with previews of ${PAGE_SIZE} large payloads took ${previews['cold ms']} ms.`);
   console.log(`The slowest cold read took ${slowest} ms (target: ${MOST_MS}).`);
   console.log(
     `Watching cost the database ${percent.toFixed(2)} % of a core (target: under ${MOST_PERCENT}).`,
