@@ -1,3 +1,4 @@
+/** @own-library - A test expects a warning that the library logs only once. */
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { type CallHandler, Injectable, type Provider, Scope } from '@nestjs/common';
 import { APP_INTERCEPTOR } from '@nestjs/core';

@@ -1,3 +1,4 @@
+/** @own-library - The library registers its copy when it is loaded. */
 import { afterEach, describe, expect, it } from '@jest/globals';
 import { RatchetModule } from 'nestjs-ratchet';
 

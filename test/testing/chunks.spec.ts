@@ -1,3 +1,4 @@
+/** @own-library - A test expects a warning that the library logs only once. */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import {

@@ -10,7 +10,7 @@ import { TestEnvironment } from 'jest-environment-node';
 const CONSTANTS =
   'Array, Boolean, Buffer, Error, JSON, Map, Math, Number, Object, Promise, Reflect, Set, String, Symbol';
 
-/** Node 20 copies each storage that was ever used to each new promise, and each file loads the library's storages anew. */
+/** Node 20 copies each storage that was ever used to each new promise, and the storages of earlier files are no longer needed. */
 const storages = new Set();
 const { run } = AsyncLocalStorage.prototype;
 AsyncLocalStorage.prototype.run = function (...given) {
