@@ -3,16 +3,23 @@ import { createInterface } from 'node:readline';
 import { copyFileSync, existsSync, rmSync, symlinkSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import { bundleLibrary } from '../support/bundle-library.js';
 import { compileFolder, type Mutation } from '../support/compile.mjs';
 import { packPeers } from '../support/packed-peers.mjs';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
-/** Compiles the library for the workers, as it is or broken on purpose. Returns what to hand to {@link WorkerProcess}. */
+/**
+ * Compiles and bundles the library for the workers, as it is or broken on purpose. Returns what to hand to {@link WorkerProcess}.
+ * A worker can import only the files that test/support/bundle-library.ts lists.
+ */
 export function compileLibrary(name: string, mutations: readonly Mutation[] = []): string {
   const folder = join(ROOT, '.ratchet', 'chaos', name);
   rmSync(folder, { recursive: true, force: true });
-  compileFolder(join(ROOT, 'lib'), folder, mutations);
+  const compiled = join(folder, 'compiled');
+  compileFolder(join(ROOT, 'lib'), compiled, mutations);
+  bundleLibrary(compiled, folder);
+  rmSync(compiled, { recursive: true });
   return pathToFileURL(join(folder, 'index.js')).href;
 }
 

@@ -1,7 +1,8 @@
+import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, expect, it } from '@jest/globals';
 import { type settleWithin as Original } from '../../../lib/stores/postgres/exchange/settle-within.js';
 import { type PostgresJobStore } from '../../../lib/stores/postgres/postgres-job-store.js';
-import { compileLibrary } from '../../chaos/worker-process.js';
+import { compileFolder } from '../../support/compile.mjs';
 import { createTestDatabase, type TestDatabase } from '../../support/database.js';
 import { createStore, newJob, registerTestNode, transactionOf, turn } from '../../support/store.js';
 
@@ -44,7 +45,8 @@ it('settleWithin records nothing for an old claim', async () => {
 });
 
 it('negative control: without the fence, an old claim ends a job that runs under a newer claim', async () => {
-  const index = compileLibrary('settle-within-fence', [
+  const library = new URL('../../../.ratchet/settle-within-fence/', import.meta.url);
+  compileFolder(fileURLToPath(new URL('../../../lib', import.meta.url)), fileURLToPath(library), [
     {
       file: 'settle-within.ts',
       from: /where j\.claim_seq = \$3::bigint and /g,
@@ -52,7 +54,7 @@ it('negative control: without the fence, an old claim ends a job that runs under
     },
   ]);
   const { settleWithin } = (await import(
-    new URL('./stores/postgres/exchange/settle-within.js', index).href
+    new URL('./stores/postgres/exchange/settle-within.js', library).href
   )) as {
     settleWithin: typeof Original;
   };

@@ -1,0 +1,47 @@
+/**
+ * Joins the compiled library into a few chunks, as the build does. Tests start hundreds of worker processes, and each would otherwise
+ * spend half of its start on loading the library's files one by one.
+ */
+import { dirname, join } from 'node:path';
+import { type BuildOptions, buildSync } from 'esbuild';
+
+/** The files that worker scripts import. They keep their paths, and share the chunks, so that every class exists only once. */
+const ENTRIES = [
+  'index.js',
+  'events/engine-events.js',
+  'nest/ports.js',
+  'metrics/index.js',
+  ...['redis', 'nats', 'amqp'].map((broker) => `cluster/brokers/${broker}.js`),
+];
+/** The first file looks for the second in its own folder. */
+const HEARTBEAT = 'stores/postgres/cluster/heartbeat.js';
+const HEARTBEAT_THREAD = 'stores/postgres/cluster/beat-worker.mjs';
+
+export function bundleLibrary(from: string, to: string): void {
+  const shared = {
+    absWorkingDir: from,
+    bundle: true,
+    format: 'esm',
+    platform: 'node',
+    packages: 'external',
+    keepNames: true,
+    ignoreAnnotations: true,
+    // A CommonJS file stays a file of its own, because it needs the real `require`.
+    loader: { '.cjs': 'copy' },
+  } satisfies BuildOptions;
+  const { outputs } = buildSync({
+    ...shared,
+    entryPoints: ENTRIES,
+    splitting: true,
+    outbase: from,
+    outdir: to,
+    metafile: true,
+  }).metafile;
+  const [chunk] = Object.entries(outputs).find(([, { inputs }]) => HEARTBEAT in inputs) ?? [];
+  if (!chunk) throw new Error(`The library has no file ${HEARTBEAT}. Correct the path in bundle-library.ts.`);
+  buildSync({
+    ...shared,
+    entryPoints: [HEARTBEAT_THREAD],
+    outfile: join(from, dirname(chunk), 'beat-worker.mjs'),
+  });
+}
