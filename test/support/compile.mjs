@@ -18,7 +18,11 @@ const KEPT = fileURLToPath(new URL('../../.ratchet/compiled', import.meta.url));
 const KEPT_FOR_MS = 7 * 86_400_000;
 const require = createRequire(import.meta.url);
 /** Another compiler, or other options, make another text. */
-const HOW = [readFileSync(fileURLToPath(import.meta.url)), require('typescript/package.json').version].join();
+const HOW = [
+  readFileSync(fileURLToPath(import.meta.url)),
+  ...['typescript', '@swc/core'].map((name) => require(`${name}/package.json`).version),
+].join();
+const DECORATOR = /^\s*@\w|[(,] ?@[A-Z]\w*\(/m;
 
 /**
  * Transpiles a folder for processes that know no jest. A copy of its own is written, so that `dist` is left to the build.
@@ -31,7 +35,7 @@ export function compileFolder(from, to, mutations = []) {
     const skipped =
       /(^|[/\\])(dist|output|node_modules)[/\\]/.test(file) ||
       !/\.[cm]?[jt]s$/.test(file) ||
-      file.endsWith('.spec.ts');
+      /\.(spec|d)\.ts$/.test(file);
     if (skipped) continue;
     const target = join(to, file.replace(/\.ts$/, '.js'));
     mkdirSync(dirname(target), { recursive: true });
@@ -39,8 +43,11 @@ export function compileFolder(from, to, mutations = []) {
       cpSync(join(from, file), target);
       continue;
     }
-    let text = transpiled(readFileSync(join(from, file), 'utf8'));
-    for (const mutation of mutations.filter((each) => file.endsWith(each.file))) {
+    const source = readFileSync(join(from, file), 'utf8');
+    const own = mutations.filter((each) => file.endsWith(each.file));
+    // swc is much faster. But mutations match the text that TypeScript writes, and the decorator metadata must be that of the build.
+    let text = transpiled(source, own.length > 0 || DECORATOR.test(source) ? byTypeScript : bySwc);
+    for (const mutation of own) {
       const mutated = text.replaceAll(mutation.from, mutation.to);
       if (mutated !== text) made.add(mutation);
       text = mutated;
@@ -62,8 +69,9 @@ export function forgetOldCompilations() {
   }
 }
 
-function transpiled(source) {
-  const path = join(KEPT, `${createHash('sha256').update(HOW).update(source).digest('hex')}.js`);
+function transpiled(source, transpile) {
+  const hash = createHash('sha256').update(HOW).update(transpile.name).update(source).digest('hex');
+  const path = join(KEPT, `${hash}.js`);
   try {
     return readFileSync(path, 'utf8');
   } catch {
@@ -77,7 +85,19 @@ function transpiled(source) {
   }
 }
 
-function transpile(source) {
+function bySwc(source) {
+  return require('@swc/core').transformSync(source, {
+    swcrc: false,
+    isModule: true,
+    jsc: {
+      parser: { syntax: 'typescript' },
+      transform: { verbatimModuleSyntax: true, useDefineForClassFields: true },
+      target: 'es2022',
+    },
+  }).code;
+}
+
+function byTypeScript(source) {
   // Slow to load, and mostly not needed.
   const ts = require('typescript');
   return ts.transpileModule(source, {

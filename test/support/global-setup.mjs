@@ -87,6 +87,9 @@ export default async function setup() {
   await client.connect();
   for (const [name, value] of Object.entries(SETTINGS))
     await client.query(`alter system set ${name} = ${value}`);
+  // Tests open thousands of connections, and by default the driver hashes the password 4096 times for each.
+  await client.query('set scram_iterations = 1');
+  await client.query(`alter role current_user password ${client.escapeLiteral(client.password)}`);
   await client.end();
   await first.stop();
   const server = await startEmbeddedPostgres({ dataDir });
