@@ -32,7 +32,8 @@ process.exitCode = failed > 0 ? 1 : 0;
 
 /** Returns Jest's result for each file. A failure of Jest itself comes back as one more failed file. */
 function runJest(parameters) {
-  const outputFile = resolve(folder, 'jest.json');
+  // Two runs may share the folder at the same time.
+  const outputFile = resolve(folder, `jest-${process.pid}.json`);
   rmSync(outputFile, { force: true });
   // Without --forceExit, a failed test that leaves a socket open would keep a serial run from ending.
   const options = ['--forceExit', '--json', `--outputFile=${outputFile}`];
