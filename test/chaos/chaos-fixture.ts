@@ -109,6 +109,16 @@ export class ChaosFixture {
     return (await this.scheduler.enqueueMany(Quick, jobs)).map(({ id }) => id);
   }
 
+  /** Breaks a function in the test's database, which the nodes find migrated. A patch that changes nothing throws. */
+  async patch(name: string, from: RegExp, to: string): Promise<void> {
+    const [row] = await this.database.query('select pg_get_functiondef($1::regproc) as text', [
+      `ratchet.${name}`,
+    ]);
+    const text = row!['text'] as string;
+    if (!from.test(text)) throw new Error(`nothing in ${name} matches ${String(from)}`);
+    await this.database.query(text.replace(from, to));
+  }
+
   /** The query selects at least so many rows. */
   sees(select: string, count = 1): Promise<true> {
     return until(async () => (await this.database.query(select)).length >= count);

@@ -1,6 +1,7 @@
 /**
  * A node that runs a debounced job. Each run is written to `side_run`, on a connection outside the product. The run holds
- * an advisory lock on its key meanwhile, so the database itself notices two runs that overlap.
+ * an advisory lock on its key meanwhile, so the database itself notices two runs that overlap. The process also writes its
+ * ticks to `side_tick`, which debounce.spec.ts explains.
  *
  * argv: as of worker.mjs.
  */
@@ -17,14 +18,11 @@ side.on('error', () => {});
 const say = (event, detail = {}) =>
   process.stdout.write(`${JSON.stringify({ event, pid: process.pid, ...detail })}\n`);
 
-/** The time that a run takes. It is longer than the period, so that the next job of a key becomes due meanwhile. */
-const WORK_MS = 400;
-
-const { debounce, ...moduleOptions } = JSON.parse(options);
+const { debounce, tickMs, ...moduleOptions } = JSON.parse(options);
 const Index = defineJob('chaos.index', { debounce: { ...debounce, key: ({ key }) => key } });
 
 class Handlers {
-  async index({ key, no }, ctx) {
+  async index({ key, no, workMs }, ctx) {
     const client = await side.connect();
     try {
       await client.query('insert into side_run values (default, $1, $2, $3, pg_try_advisory_lock($1::int))', [
@@ -32,8 +30,8 @@ class Handlers {
         no,
         ctx.jobId,
       ]);
-      say('begin', { job: ctx.jobId });
-      await setTimeout(WORK_MS);
+      if (workMs > 0) say('begin', { job: ctx.jobId });
+      await setTimeout(workMs);
       await client.query('select pg_advisory_unlock_all()');
     } finally {
       client.release();
@@ -42,6 +40,15 @@ class Handlers {
 }
 Job(Index)(Handlers.prototype, 'index', Object.getOwnPropertyDescriptor(Handlers.prototype, 'index'));
 process.on('unhandledRejection', (reason) => say('unhandledRejection', { reason: String(reason) }));
+
+async function tick() {
+  for (;;) {
+    await side.query('insert into side_tick values ($1)', [process.pid]);
+    await setTimeout(tickMs);
+  }
+}
+// The database is dropped at the end of the test.
+tick().catch(() => {});
 
 class App {}
 Module({

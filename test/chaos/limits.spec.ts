@@ -22,16 +22,6 @@ it(
   seconds * 1_000 + 300_000,
 );
 
-/** Breaks a function in the test's database, which the nodes find migrated. A patch that changes nothing throws. */
-async function patch(name: string, from: RegExp, to: string): Promise<void> {
-  const [row] = await chaos.database.query('select pg_get_functiondef($1::regproc) as text', [
-    `ratchet.${name}`,
-  ]);
-  const text = row!['text'] as string;
-  if (!from.test(text)) throw new Error(`nothing in ${name} matches ${String(from)}`);
-  await chaos.database.query(text.replace(from, to));
-}
-
 /**
  * Makes each admission pause once between counting the permits and committing, so that the admissions of two nodes
  * overlap. The pause is harmless while admissions take their lock.
@@ -53,12 +43,12 @@ async function slowAdmissions(): Promise<void> {
   {
     flaw: 'counts no running job',
     rules: [RULES.concurrency, RULES.order],
-    harm: () => patch('admit', /j\.status = 1 and j\.line is not null/, 'false'),
+    harm: () => chaos.patch('admit', /j\.status = 1 and j\.line is not null/, 'false'),
   },
   {
     flaw: 'counts the starts in only half of the rate window',
     rules: [RULES.rate],
-    harm: () => patch('rate_room', /:= span_ms \*/, ':= span_ms / 2 *'),
+    harm: () => chaos.patch('rate_room', /:= span_ms \*/, ':= span_ms / 2 *'),
   },
   {
     flaw: 'takes no lock',
@@ -66,7 +56,7 @@ async function slowAdmissions(): Promise<void> {
     // The jobs of the first admission must still run when the second admission has ended its pause.
     minJobMs: 600,
     harm: async () => {
-      await patch('lock_admissions', /perform pg_advisory_xact_lock.*;/, '');
+      await chaos.patch('lock_admissions', /perform pg_advisory_xact_lock.*;/, '');
       await slowAdmissions();
     },
   },
