@@ -45,6 +45,7 @@ describe.each([new ListKit(), new StoreKit()])('the numbers of one key with $nam
   it('count in the backlog', async () => {
     const { app, scheduler, limits } = await boot();
     await limits.set(Export, { concurrency: 3 }, { key: 'a' });
+    expect(await limits.get(Export, { key: 'a' })).toMatchObject({ concurrency: 3 });
     await limits.set(Report, { rateLimit: { max: 2, duration: '1h' } }, { key: 'a' });
     for (const job of [Export, Report]) await scheduler.enqueueMany(job, [...work('a', 5), ...work('b', 5)]);
     expect(await app.get(RatchetStatistics).backlog()).toMatchObject([{ due: 7, heldByLimit: 13 }]);

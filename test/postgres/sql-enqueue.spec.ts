@@ -479,13 +479,15 @@ describe('the SQL function enqueue', () => {
       const enqueue = `select ${quoteSchema(schema)}.enqueue`;
       await client.query(`set local ratchet.notify = off; ${enqueue}('job', null, '{"lane":"silent"}')`);
       await client.query(`${enqueue}('job', null, jsonb_build_object('delay', n / 5 * 60000)) from generate_series(0, 9) n;
-                          ${enqueue}('job', null, jsonb_build_object('lane', 'a"b', 'priority', 'high'))`);
-      await until(() => heard.length >= 3);
+                          ${enqueue}('job', null, jsonb_build_object('lane', 'a"b', 'priority', 'high', 'expiresIn', '1h'))`);
+      await until(() => heard.length >= 4);
       const wakeup = { kind: 'wakeup', source: 'sql enqueue', behind: true };
       // Only a job that is due has a ticket. All nodes must learn about a delayed job.
       expect(heard).toEqual([
         { ...wakeup, lane: 'default', priority: 2, ticket: expect.any(Number) },
         { ...wakeup, lane: 'default', priority: 2 },
+        // The last job is reserved.
+        { ...wakeup, lane: '#feature', priority: 2 },
         { ...wakeup, lane: 'a"b', priority: 3, ticket: expect.any(Number) },
       ]);
     }
@@ -527,12 +529,10 @@ describe('the SQL function enqueue', () => {
     const client = await apps.database.connect();
     const run = async (options: object) =>
       scheduler.handle(await selectValue(client, `ratchet.enqueue('echo', null, $1)`, [options])).result();
-    // After this job, the worker has finished the checks of its start.
-    await run({});
     expect(await run({ expiresIn: '1h', metadata: [1] })).toEqual([1]);
     expect(await run({ expiresIn: '1h', metadata: [2], delay: 100 })).toEqual([2]);
     await expect(run({ expiresIn: '1h', runAt: new Date(0) })).rejects.toThrow('JOB_EXPIRED');
-  }, 20_000);
+  });
 
   it('runs each call for a debounced definition after the period, and warns once that they are not merged', async () => {
     const ran: number[] = [];

@@ -1,5 +1,6 @@
 import { describe, expect, it } from '@jest/globals';
-import { type JobContext, RatchetEvents } from 'nestjs-ratchet';
+import { Injectable } from '@nestjs/common';
+import { defineJob, Job, type JobContext, OnJobFailure, RatchetEvents } from 'nestjs-ratchet';
 import { DatabaseKit, ListKit } from '../testing/app.js';
 import { type FlowHandler, startInKit, useKit } from './flows.js';
 
@@ -113,6 +114,31 @@ describe.each([new ListKit(), new DatabaseKit()])('in $name', (kit) => {
     deploy(() => 1);
     await scheduler.redrive(id);
     expect(await finish()).toMatchObject({ status: 'succeeded' });
+  });
+
+  it("the expiresIn of a call overrides the definition's, and does not apply to the failure handler", async () => {
+    const Code = defineJob<string>('code', { expiresIn: '1h' });
+    const seen: string[] = [];
+    @Injectable()
+    class Jobs {
+      @Job(Code)
+      send(which: string): void {
+        seen.push(`ran ${which}`);
+      }
+
+      @OnJobFailure(Code)
+      failed(which: string, error: Error): void {
+        if (error.message.includes('JOB_EXPIRED')) seen.push(`expired ${which}`);
+      }
+    }
+    const { scheduler, tester } = await kit.boot([Jobs]);
+    await scheduler.enqueue(Code, 'long', { expiresIn: '3h' });
+    const short = await scheduler.enqueue(Code, 'short', { expiresIn: '1m' });
+    await tester.advance('2h');
+    while ((await scheduler.get(short.id))?.status !== 'failed') await tester.runNext();
+    await tester.advance('5m');
+    await tester.drain();
+    expect(seen.sort()).toEqual(['expired short', 'ran long']);
   });
 
   it('a job that has recorded a step does not expire', async () => {

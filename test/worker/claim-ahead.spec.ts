@@ -1,5 +1,6 @@
 import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it, jest } from '@jest/globals';
+import { EXTRAS_KEY } from '../../lib/jobs/job-extras.js';
 import { type PriorityRank } from '../../lib/jobs/priority.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import type { ClaimedJob } from '../../lib/store/exchange.js';
@@ -108,6 +109,22 @@ describe('a buffer whose jobs have waited for half a second', () => {
 });
 
 describe('a bucket that claims ahead', () => {
+  it('fails a job that expires between its claim and its start', async () => {
+    const node: PacedNode = await pacedNode(() => node.clock.block(60));
+    const exchange = node.queue.exchange.bind(node.queue);
+    const almostExpired = { waitedMs: 1_000, metadata: { [EXTRAS_KEY]: { expiresInMs: 1_030 } } };
+    node.queue.exchange = async (request) => {
+      const answer = await exchange(request);
+      if (answer.claimed.length > 0) node.clock.block(5);
+      return { ...answer, claimed: answer.claimed.map((job) => ({ ...job, ...almostExpired })) };
+    };
+    await node.enqueue(...many(40));
+    const ended = node.count('settled', 40, ({ outcome }) => outcome !== 'released');
+    await Promise.all([ended, node.runtime.start()]);
+    const skipped = (await fixture.other.jobs()).filter(({ id }) => !node.ran.includes(id));
+    expect(new Set(skipped.map(({ error }) => error?.includes('JOB_EXPIRED')))).toEqual(new Set([true]));
+  });
+
   it('runs each job once, never exceeds its slots, and records each start time', async () => {
     let running = 0;
     let most = 0;

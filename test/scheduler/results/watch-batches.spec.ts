@@ -40,7 +40,7 @@ describe.each([new ListKit(), new StoreKit()])('watch during ctx.all, with $name
   it("counts the children of each call, and leaves the handler's progress alone", async () => {
     const { states, counts } = await watched(async (ctx, { no }) => {
       if (no === 2) throw new UnrecoverableError('broken');
-      if (ctx.name === 'row') return;
+      if (ctx.name === 'row') return no === 1 ? ctx.cancel('not needed') : undefined;
       ctx.progress('importing');
       await ctx.all('first', Row, rows(3), { onFailure: 'continue' });
       await ctx.all('second', Row, rows(1));
@@ -48,7 +48,7 @@ describe.each([new ListKit(), new StoreKit()])('watch during ctx.all, with $name
     expect(counts).toEqual(['0/3', '1/3', '2/3', '3/3', '0/1', '1/1']);
     expect(states.find(({ batch }) => batch?.done === 3)).toMatchObject({
       progress: 'importing',
-      batch: { name: 'row', done: 3, total: 3, failed: 1, canceled: 0, sending: false },
+      batch: { name: 'row', done: 3, total: 3, failed: 1, canceled: 1, sending: false },
     });
     expect(states.at(-1)).not.toHaveProperty('batch');
   });
@@ -69,6 +69,17 @@ describe.each([new ListKit(), new StoreKit()])('watch during ctx.all, with $name
 });
 
 describe('the counts of a large batch', () => {
+  it('say that the total can still grow while jobs are being enqueued', async () => {
+    const progress = { id: 'b', status: 'sending', total: 1_000, live: 400, succeeded: 600 } as BatchProgress;
+    const batches = new WatchedBatches(
+      { progressOfBatches: () => Promise.resolve([progress]) },
+      { monotonicMs: () => 0 },
+    );
+    batches.note({ id: 'parent', openBatchIds: ['b'] } as unknown as LiveJob);
+    await batches.count(['parent'], false);
+    expect(batches.of('parent')).toMatchObject({ done: 600, total: 1_000, sending: true });
+  });
+
   it('are read every 2 s for 100 000 unfinished jobs, and once more as soon as the batch has ended', async () => {
     let nowMs = 0;
     let progress = {
