@@ -131,6 +131,10 @@ function readsOf({
     schedules: routeWithParams(['after', 'limit', 'search'], ({ after, limit, search }) =>
       operator.schedules({ after, search, limit: limitOf(limit) }),
     ),
+    'schedule-dates': routeWithParams(['id'], async ({ id = '' }) => {
+      const schedule = await recurring.get(id);
+      return { from: schedule?.from, until: schedule?.until };
+    }),
     occurrences: routeWithParams(['id', 'limit'], ({ id = '', limit }) =>
       recurring.occurrences(id, { limit: limitOf(limit) }),
     ),

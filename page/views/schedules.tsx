@@ -95,16 +95,7 @@ function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: st
                 {timeZone}
                 {scope === 'node' && ' · on each node'}
               </small>
-              {from && (
-                <small>
-                  from <Time at={from} exact />
-                </small>
-              )}
-              {until && (
-                <small>
-                  until <Time at={until} exact />
-                </small>
-              )}
+              <Dates from={from} until={until} />
             </>
           ),
         },
@@ -143,6 +134,23 @@ function ScheduleTable({ schedules, search }: Answer<'schedules'> & { search: st
   );
 }
 
+function Dates({ from, until }: Answer<'schedule-dates'>) {
+  return (
+    <>
+      {from && (
+        <small>
+          from <Time at={from} exact />
+        </small>
+      )}
+      {until && (
+        <small>
+          until <Time at={until} exact />
+        </small>
+      )}
+    </>
+  );
+}
+
 function statusOf({
   ended,
   fault,
@@ -158,9 +166,12 @@ function statusOf({
 }
 
 export function Schedule({ query: { id } }: ViewProps) {
+  const { data: dates } = useAnswer('schedule-dates', { id });
   return (
     <>
-      <Heading title={<Name text={id} />} note="The last 50 occurrences of this schedule." />
+      <Heading title={<Name text={id} />} note="The last 50 occurrences of this schedule.">
+        {dates && <Dates {...dates} />}
+      </Heading>
       <Card>
         <Loaded from={useAnswer('occurrences', { id })}>
           {(occurrences) => (

@@ -83,6 +83,7 @@ const views = () =>
     ['hostile', `job?id=${shop.jobs.hostile.id}`, 'Show all'],
     ['dead-letter', 'dead-letter', '226 failed jobs'],
     ['schedules', 'schedules', 'Europe/Lisbon'],
+    ['schedule', `schedule?id=${encodeURIComponent(HOSTILE)}`, /until Jun 1\d, 2099/],
     ['lanes', 'lanes', '1 node'],
     ['limits', 'limits', 'stripe'],
     ['limit', 'limit?name=card.charge', 'onerror'],

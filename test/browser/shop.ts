@@ -153,7 +153,14 @@ export async function openShop() {
       { tags: [HOSTILE], businessKey: HOSTILE, metadata: { note: HOSTILE } },
     ),
   };
-  await app.get(RecurringScheduler).create({ id: HOSTILE, every: '12h', job: Hostile, payload: {} });
+  await app.get(RecurringScheduler).create({
+    id: HOSTILE,
+    every: '12h',
+    job: Hostile,
+    payload: {},
+    from: new Date('2020-06-15'),
+    until: new Date('2099-06-15'),
+  });
   await until(async () => (await scheduler.count({ status: 'failed' })) === 226, 60_000);
 
   return {
