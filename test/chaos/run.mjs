@@ -1,7 +1,7 @@
 /**
- * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits | --steps]`: the mix of mix.spec.ts for longer, on an embedded server of its
- * own, or on RATCHET_TEST_DATABASE_URL, which is not restarted then; with `--limits` or `--steps` that of the spec of that name.
- * The mix of `--limits` restarts no server.
+ * `npm run test:chaos -- --minutes N [--seed S] [--nodes K] [--limits | --steps | --encryption]`: runs the mix of
+ * mix.spec.ts for longer, or the spec that a flag names. It uses an embedded server of its own, or RATCHET_TEST_DATABASE_URL,
+ * which is then not restarted. `--limits` and `--encryption` restart no server.
  * Prints the seed and the verdict; exit code 1 on a bad one.
  */
 import { spawn } from 'node:child_process';
@@ -15,6 +15,7 @@ const { values } = parseArgs({
     nodes: { type: 'string' },
     limits: { type: 'boolean' },
     steps: { type: 'boolean' },
+    encryption: { type: 'boolean' },
   },
 });
 const number = (name, fallback) => {
@@ -36,7 +37,10 @@ const jest = spawn(
       '--disable-warning=ExperimentalWarning',
       'node_modules/jest/bin/jest.js',
     ],
-    ...['--runInBand', `test/chaos/${['limits', 'steps'].find((name) => values[name]) ?? 'mix'}.spec.ts`],
+    ...[
+      '--runInBand',
+      `test/chaos/${['limits', 'steps', 'encryption'].find((name) => values[name]) ?? 'mix'}.spec.ts`,
+    ],
   ],
   {
     cwd: root,

@@ -8,7 +8,7 @@ import { CIPHERTEXT, Echo, EncryptedFleet, Go, receivedBy, Steps, Waiting } from
 import { runLength } from './run-length.js';
 import type { WorkerProcess } from './worker-process.js';
 
-const chaos = new ChaosFixture('encryption-rotation');
+const chaos = new ChaosFixture('encryption');
 const run = runLength(0);
 const MIN_ROTATIONS = 3;
 const ENQUEUE_EVERY_MS = 20;
