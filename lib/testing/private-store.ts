@@ -53,6 +53,7 @@ export function privateConnection(
     steps: steps && privateSteps(steps),
     waitGraph,
     reasons: store.reasons,
+    dataKeys: store.dataKeys,
     testing,
     open: () => store.open(),
     close: () => Promise.resolve(),
