@@ -47,6 +47,7 @@ export class HiddenValues {
     names: 'has no values',
     nodes: 'has no values',
     occurrences: 'has no values',
+    'schedule-dates': 'has no values',
     series: 'has no values',
     'status-counts': 'has no values',
   };
