@@ -13,6 +13,8 @@ export interface EncryptedStoreParts {
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   /** True if new jobs, signals and schedules go through the cipher. Without keys, the cipher may then reject them. */
   readonly guardsWrites: boolean;
+  /** True if the process lacks the option `encryption`, and did not check at boot whether the database is encrypted. */
+  readonly checksFirstWrite: boolean;
 }
 
 export class Cipher {

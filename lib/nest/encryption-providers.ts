@@ -67,9 +67,7 @@ function keyRing({ dataKeys = NO_DATA_KEYS, nodes }: StoreConnection, options: R
 }
 
 function partsOf(keys: KeyRing, handlers: HandlerRegistry, options: ResolvedOptions): EncryptedStoreParts {
-  return {
-    cipher: new Cipher(keys),
-    handlers,
-    guardsWrites: keys.isConfigured || options.mayLackKeys === true,
-  };
+  const guardsWrites = keys.isConfigured || options.mayLackKeys === true;
+  const checksFirstWrite = !guardsWrites && options.migrations === 'off' && options.engine.worker === false;
+  return { cipher: new Cipher(keys), handlers, guardsWrites, checksFirstWrite };
 }

@@ -131,6 +131,16 @@ describe('data keys', () => {
     expect(kms.unwraps).toEqual(['worker', 'worker', 'worker']);
   });
 
+  it("make a process without the option reject its enqueues, if migrations: 'off' has let it boot", async () => {
+    const { scheduler } = await apps.boot({}, { worker: false, encryption: new FakeKms().clientFor('app') });
+    const forgetful = await apps.boot({}, { worker: false, migrations: 'off' });
+    await expect(forgetful.scheduler.enqueue(Shared, 'secret')).rejects.toMatchObject({
+      code: 'ENCRYPTION_KEY_UNAVAILABLE',
+      message: expect.stringContaining('lacks the option encryption'),
+    });
+    expect(await scheduler.count({})).toBe(0);
+  });
+
   it('start with one key if twenty apps boot at once', async () => {
     const booted = await Promise.all(
       Array.from({ length: 20 }, () => apps.boot({}, { encryption, worker: false })),
