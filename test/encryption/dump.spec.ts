@@ -119,7 +119,7 @@ class Handlers {
     );
     const caught = await ctx
       .step('caught', () => Promise.reject(new Error(mark('step error'))), { maxRetries: 0 })
-      .catch((error: Error) => error.message);
+      .catch((error: unknown) => (error as Error).message);
     const inTransaction = await ctx.step('atomic', () => mark('transactional step'), { transactional: true });
     const batch = await ctx.all('all', Echo, [mark('ctx.all')]);
     const signals = [];

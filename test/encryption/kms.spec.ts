@@ -121,7 +121,7 @@ describe('data keys', () => {
     const kms = new FakeKms();
     const { app, scheduler } = await apps.boot({}, { encryption: kms.clientFor('client'), worker: false });
     const jobs = await scheduler.enqueueMany(Shared, payloads(50));
-    for (const _ of [1, 2]) {
+    for (let rotations = 0; rotations < 2; rotations += 1) {
       await app.get(RatchetEncryption).rotateKey();
       jobs.push(...(await scheduler.enqueueMany(Shared, payloads(50))));
     }
