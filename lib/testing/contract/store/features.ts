@@ -30,6 +30,8 @@ export function describeFeatures({ it, expect }: Cases): void {
   it('rejects a node without an active feature, whether it is new, returns, or takes over an id', async (scene) => {
     const { nodes } = scene.connection;
     const newer = await nodes.registerNode(registrationOf({ id: 'first', ...NEWER }));
+    // The replaced node could still claim jobs through its bucket, which may delay the activation.
+    await nodes.rescueOwn(newer, 3);
     await activate(scene, FEATURE);
     for (const register of [
       () => nodes.registerNode(registrationOf({ id: 'older' })),
