@@ -1,13 +1,6 @@
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import type { INestApplicationContext } from '@nestjs/common';
-import {
-  defineJob,
-  Job,
-  type JobContext,
-  RatchetEncryption,
-  Recurring,
-  RecurringScheduler,
-} from 'nestjs-ratchet';
+import { defineJob, Job, RatchetEncryption, Recurring, RecurringScheduler } from 'nestjs-ratchet';
 import { deferred } from '../support/engine-node.js';
 import { connectionOf, HandlerApps, type Options } from '../support/handler-app.js';
 import { itWithTransactions } from '../support/test-store.js';
@@ -28,7 +21,9 @@ describe('@Recurring with encryption', () => {
     class Reports {
       @Recurring('@yearly', { id: 'report', payload })
       @Recurring('@yearly', { id: `only-${payload}`, payload })
-      report(_: string): void {}
+      report(given: string): string {
+        return given;
+      }
 
       @Recurring('@yearly', { id: `bare-${payload}` })
       bare(): void {}
@@ -134,8 +129,10 @@ describe('a schedule from RecurringScheduler with encryption', () => {
   async function boot(options: Options = { encryption: new FakeKms() }, gate?: Promise<unknown>) {
     const runs: unknown[] = [];
     let restored: unknown;
-    const digest = async (payload: string, _: JobContext) =>
-      void (runs.push([payload, restored]), await gate);
+    const digest = async (payload: string) => {
+      runs.push([payload, restored]);
+      await gate;
+    };
     const context: Options['context'] = {
       capture: () => 'tenant-secret',
       run: (saved, _, next) => ((restored = saved), next()),
@@ -150,7 +147,7 @@ describe('a schedule from RecurringScheduler with encryption', () => {
   }
 
   it('hides its payload and context through create, upsert, update and queued triggers', async () => {
-    const gate = deferred<void>();
+    const gate = deferred();
     const { app, recurring, runs } = await boot(undefined, gate.promise);
     const schedule = { ...yearly, payload: 'secret 1', overlap: 'queue', ifExists: 'replace' } as const;
     expect((await recurring.create(schedule)).job.payload).toBe('secret 1');
