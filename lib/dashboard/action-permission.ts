@@ -90,7 +90,7 @@ export class ActionPermission {
     if (decision.is === 'undecided') await this.gate(this.call, { access: 'read' });
   }
 
-  /** Tells the page which buttons to show. A button is shown if the guard may allow its action for some target. */
+  /** Returns the actions that the page must not offer. A button is shown if the guard may allow its action for some target. */
   async summarize(): Promise<Omit<Session, 'actor'>> {
     const refusedActions: Kind[] = [];
     try {

@@ -11,7 +11,7 @@ import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { type DashboardAction, type DashboardJob, type Gate, GuardFailure, type Question } from './guard.js';
 import { type Call, Refusal } from './http.js';
 
-/** What is known about an action and a job. A field that is left out is unknown. Without `job`, there is no job. */
+/** The known fields of an action and a job. A field that is left out is unknown. Without `job`, there is no job. */
 export interface Facts {
   readonly action?: Partial<DashboardAction> | undefined;
   readonly job?: KnownJob | undefined;

@@ -1,6 +1,6 @@
 /**
  * Hides payloads, results, errors, logs and the app's other values from a user whom the guard refuses `reveal`.
- * `DashboardHandler` passes every answer through this file, after the caches. Cached answers are shared between users,
+ * `DashboardHandler` passes the answer of each GET route through this file, after the caches. Cached answers are shared between users,
  * so an answer is copied and never changed in place.
  */
 import { USER_DATA_KEYS } from '../admin/operator/redaction.js';

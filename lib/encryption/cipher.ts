@@ -7,7 +7,7 @@ import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { KeyRing } from './key-ring.js';
 import { PLAIN_WRITER, ValueReader, ValueWriter } from './values.js';
 
-/** What each wrapper of the store needs. */
+/** The dependencies of each wrapper of the store. */
 export interface EncryptedStoreParts {
   readonly cipher: Cipher;
   readonly handlers: Pick<HandlerRegistry, 'find'>;

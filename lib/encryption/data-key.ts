@@ -75,7 +75,7 @@ export function keyIdOf(envelope: string): string {
   return envelope.slice(ENVELOPE_PREFIX.length, SALT_START - 1);
 }
 
-/** True if the id has the right check digits. This tells a changed envelope apart from one whose key is missing. */
+/** True if the id has the right check digits. The digits distinguish a changed id from the id of a missing key. */
 export function isKeyId(id: string): boolean {
   return (
     id.length === ID_LENGTH && id.slice(-ID_CHECK_LENGTH) === checkDigitsOf(id.slice(0, -ID_CHECK_LENGTH))

@@ -48,7 +48,7 @@ const CHECK_INTERVAL_MS = 30_000;
  * that lock.
  */
 const BUSY_ADMISSIONS_BEFORE_WARNING = 3;
-/** While this node reserves jobs, it tells the other nodes so at most this often. */
+/** While this node reserves jobs, it notifies the other nodes at most this often. */
 const RESERVATION_NEWS_MS = 1_000;
 
 const RELEASE = 'release of kept permits';
@@ -297,7 +297,7 @@ export class NodeLimits {
     }
   }
 
-  /** Warns that a call was not debounced. The jobs of a schedule are no calls, and are not meant to be merged. */
+  /** Warns that a call was not debounced. The jobs of a schedule are not calls, and are not meant to be merged. */
   #warnOfUnmergedJob({ name, metadata }: ClaimedJob): void {
     if (recurrenceOf(metadata) || !this.#warnedNames.allows(name)) return;
     this.parts.logger.warn(

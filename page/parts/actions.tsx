@@ -114,7 +114,7 @@ export function ActionButton({ label, ...asked }: Question & { label?: string | 
   );
 }
 
-/** Returns a function that tells whether to offer an action. The guard may still refuse the action for its target. */
+/** Returns a function that decides whether to offer an action. The guard may still refuse the action for its target. */
 export function useMayRun(): (kind: Action['kind']) => boolean {
   const mayAct = useContext(MayAct);
   const refused = useContext(RefusedActions);
