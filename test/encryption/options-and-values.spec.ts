@@ -316,7 +316,7 @@ describe('an app with encryption', () => {
   });
 
   it('applies the size limits to the plain values', async () => {
-    const limits = { payloadBytes: 2_000, resultBytes: 100_000, stepBytes: 200_000, logBytes: 2_000 };
+    const limits = { payloadBytes: 2_000, resultBytes: 100_000, stepBytes: 2_400_000, logBytes: 2_000 };
     const Large = defineJob<number>('large', { ...ONCE, keepLogs: true });
     const large = async (steps: number, ctx: JobContext) => {
       for (let no = 0; no < steps; no += 1) await ctx.step(`step ${no}`, () => 'x'.repeat(95_000));
@@ -332,12 +332,12 @@ describe('an app with encryption', () => {
     await expect(scheduler.enqueue(Echo, 'x'.repeat(1_999))).rejects.toMatchObject({
       code: 'PAYLOAD_TOO_LARGE',
     });
-    const fits = await scheduler.enqueue(Large, 2);
+    const fits = await scheduler.enqueue(Large, 24);
     await untilStatus(scheduler, fits.id, 'waiting');
     await scheduler.signal(Go, undefined, { key: fits.id });
     expect(await fits.result()).toHaveLength(99_998);
     expect(await scheduler.logs(fits.id)).toHaveLength(20);
-    await expect((await scheduler.enqueue(Large, 4)).result()).rejects.toThrow('limits.stepBytes');
+    await expect((await scheduler.enqueue(Large, 27)).result()).rejects.toThrow('limits.stepBytes');
   });
 
   describe('rotateKey', () => {
