@@ -5,9 +5,8 @@
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
 import type { ClusterMessages } from '../cluster/cluster-messages.js';
-import { InvalidOptionError } from '../errors/boot-errors.js';
 import type { WaitingFeature } from '../events/ratchet-monitor.js';
-import { ENCRYPTION_FEATURE, type Feature, type FeatureGate } from '../jobs/features.js';
+import type { Feature, FeatureGate } from '../jobs/features.js';
 import { FEATURE_LIMIT } from '../jobs/job-rules.js';
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import { rankOf } from '../jobs/priority.js';
@@ -37,8 +36,6 @@ export interface FeatureActivatorParts {
   readonly handlers: Pick<HandlerRegistry, 'all'>;
   /** True if the app's start must send no request to the database unless a feature is in use. */
   readonly connectsLazily: boolean;
-  /** True if the process must not start on a database that is encrypted, because it lacks the option `encryption`. */
-  readonly needsKeys?: boolean;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly clock: Clock;
   readonly logger: LineLogger;
@@ -88,13 +85,6 @@ export class FeatureActivator implements FeatureGate, OnApplicationBootstrap {
       want('expiry', expiresInMs !== undefined);
     }
     if (this.#wanted.size > 0 || !connectsLazily) await within(clock, MAX_WAIT_MS, this.#tryNow());
-    // The store rejects a worker without the option. This check also stops a process that only enqueues.
-    if (this.parts.needsKeys && this.#active.has(ENCRYPTION_FEATURE)) {
-      const problem =
-        'is missing, but the jobs in this database are encrypted. Set the option as in the other processes of the app. ' +
-        'To stop using encryption, see "Turning encryption off" in docs/security.md.';
-      throw new InvalidOptionError([{ option: 'encryption', problem }]);
-    }
   }
 
   async close(): Promise<void> {

@@ -4,6 +4,7 @@
  * reply.
  */
 import { describeError, errorText } from '../errors/describe-error.js';
+import { isKeyUnavailable } from '../errors/encryption-error.js';
 import { RatchetError } from '../errors/ratchet-error.js';
 import { loggerOf } from '../support/logging/line-logger.js';
 import { redactedHeadline, redactedMessage } from '../support/logging/redact-error.js';
@@ -56,7 +57,8 @@ export class DashboardHandler {
       const { status, message, headers } = this.#refusalOf(error);
       if (route === undefined) return reply(status, 'text/plain', message, headers);
       const code = error instanceof RatchetError ? error.code : undefined;
-      const mayQuoteData = code !== undefined && status === 503 && !HARMLESS_CODES.includes(code);
+      const mayQuoteData =
+        code !== undefined && (status === 503 || isKeyUnavailable(error)) && !HARMLESS_CODES.includes(code);
       const isHidden =
         mayQuoteData &&
         !(await this.#hiddenValues(call)

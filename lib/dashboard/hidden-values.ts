@@ -14,7 +14,11 @@ import { HIDDEN } from './hidden-mark.js';
 import type { Call } from './http.js';
 
 /** A sentence is written by Ratchet, so only the error that the sentence quotes is hidden. */
-const HIDDEN_KEYS = new Set([...USER_DATA_KEYS.filter((key) => key !== 'sentence'), 'payloadPreview']);
+const HIDDEN_KEYS = new Set([
+  ...USER_DATA_KEYS.filter((key) => key !== 'sentence'),
+  'payloadPreview',
+  'problems',
+]);
 
 type Hiders = {
   readonly [Route in keyof ReadAnswers]:

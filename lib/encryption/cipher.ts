@@ -5,6 +5,7 @@
 import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { MaybePromise } from '../support/timing/maybe-promise.js';
 import type { KeyRing } from './key-ring.js';
+import type { EncryptionOptionCheck } from './option-check.js';
 import { PLAIN_WRITER, ValueReader, ValueWriter } from './values.js';
 
 /** The dependencies of each wrapper of the store. */
@@ -13,8 +14,8 @@ export interface EncryptedStoreParts {
   readonly handlers: Pick<HandlerRegistry, 'find'>;
   /** True if new jobs, signals and schedules go through the cipher. Without keys, the cipher may then reject them. */
   readonly guardsWrites: boolean;
-  /** True if the process lacks the option `encryption`, and did not check at boot whether the database is encrypted. */
-  readonly checksFirstWrite: boolean;
+  /** Set if the process has neither the option `encryption` nor a worker. */
+  readonly optionCheck: EncryptionOptionCheck | null;
 }
 
 export class Cipher {

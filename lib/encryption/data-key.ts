@@ -71,6 +71,12 @@ export class DataKey {
   }
 }
 
+/** True for an envelope, even if its prefix was changed. Such a value must fail to decrypt, and not pass as plain text. */
+export function isEnvelope(text: string): boolean {
+  if (text.startsWith(ENVELOPE_PREFIX)) return true;
+  return text[SALT_START - 1] === '.' && text[BODY_START - 1] === '.' && isKeyId(keyIdOf(text));
+}
+
 export function keyIdOf(envelope: string): string {
   return envelope.slice(ENVELOPE_PREFIX.length, SALT_START - 1);
 }

@@ -5,14 +5,15 @@
  */
 import { type JobTemplate, needsDataKey } from '../jobs/recurrence.js';
 import type { DueSchedule, ScheduleRow, ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
-import type { EncryptedStoreParts } from './cipher.js';
+import type { Cipher, EncryptedStoreParts } from './cipher.js';
+import { ENVELOPE_PREFIX } from './data-key.js';
 import { override } from './override.js';
 import { readTemplate, storedTemplate } from './records.js';
 import { payloadLabel, PLAIN_WRITER, type ValueWriter } from './values.js';
-import { ENVELOPE_PREFIX } from './data-key.js';
 
-export function encryptedSchedules(store: ScheduleStore, parts: EncryptedStoreParts): ScheduleStore {
-  const { cipher, guardsWrites } = parts;
+export function encryptedSchedules(given: ScheduleStore, parts: EncryptedStoreParts): ScheduleStore {
+  const { cipher, guardsWrites, optionCheck } = parts;
+  const store = optionCheck?.guardSchedules(given) ?? given;
   const wrapped = withValues(store, parts);
   return override(wrapped, {
     within: async (transaction) => withValues(await store.within(transaction), parts),
@@ -44,14 +45,12 @@ export function encryptedSchedules(store: ScheduleStore, parts: EncryptedStorePa
 
 function withValues<Store extends SchedulesWithin>(store: Store, parts: EncryptedStoreParts): Store {
   const { cipher, guardsWrites } = parts;
-  const read = (rows: readonly ScheduleRow[]) =>
-    cipher.read((reader) => rows.map((row) => ({ ...row, template: readTemplate(reader, row.template) })));
   const members: Partial<SchedulesWithin> = {
     async byIds(ids) {
       const found = await store.byIds(ids);
-      return { ...found, schedules: await read(found.schedules) };
+      return { ...found, schedules: await readRows(cipher, found.schedules) };
     },
-    list: async (request) => read(await store.list(request)),
+    list: async (request) => readRows(cipher, await store.list(request)),
     async write(writes) {
       // Such a template holds placeholders, which would replace the real payload and context.
       for (const { spec } of writes) if (spec.template.unreadable) throw spec.template.unreadable;
@@ -67,6 +66,12 @@ function withValues<Store extends SchedulesWithin>(store: Store, parts: Encrypte
     },
   };
   return override(store, members as Partial<Store>);
+}
+
+async function readRows(cipher: Cipher, rows: readonly ScheduleRow[]): Promise<readonly ScheduleRow[]> {
+  return cipher.read((reader) =>
+    rows.map((row) => ({ ...row, template: readTemplate(reader, row.template) })),
+  );
 }
 
 function writerFor(
@@ -95,9 +100,7 @@ async function encryptOlder(
   const writer = older.length > 0 ? cipher.writerNow() : undefined;
   if (!writer?.encrypts) return false;
   const { schedules } = await store.byIds(older.map(({ id }) => id));
-  const rows = await cipher.read((reader) =>
-    schedules.map((row) => ({ ...row, template: readTemplate(reader, row.template) })),
-  );
+  const rows = await readRows(cipher, schedules);
   const writes = rows
     .filter(({ template, fault }) => !template.unreadable && fault === undefined)
     .map((row) => ({

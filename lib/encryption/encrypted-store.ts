@@ -13,7 +13,6 @@ import type { StoreConnection } from '../store/store.js';
 import type { Transactions } from '../store/transactions.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_OVERHEAD } from './data-key.js';
-import { withFirstWriteCheck } from './first-write-check.js';
 import { override } from './override.js';
 import {
   readEnded,
@@ -31,7 +30,7 @@ import { forWorker } from './worker-store.js';
 
 export function encryptedStore(store: StoreConnection, parts: EncryptedStoreParts): StoreConnection {
   const readable = forReading(store, parts.cipher);
-  if (parts.checksFirstWrite) return withFirstWriteCheck(readable, parts.cipher.keys);
+  if (parts.optionCheck) return parts.optionCheck.guardStore(readable);
   const writable = parts.guardsWrites ? forWriting(readable, parts.cipher) : readable;
   return parts.cipher.keys.isConfigured ? forWorker(writable, parts) : writable;
 }

@@ -32,6 +32,7 @@ const CLIENT_REFRESH_MS = 15_000;
 const KEY_RETRIES = { firstMs: 500, maxMs: 10_000, jitter: 0 };
 /** A key that nothing has needed for this long is no longer retried or reported. */
 const FORGET_FAULT_MS = 5 * 60_000;
+const MAX_RESTORE_ROUNDS = 5;
 /** The key under which a failure to create the first data key is tracked. */
 const FIRST_KEY = 'first';
 
@@ -208,8 +209,11 @@ export class KeyRing implements OnApplicationBootstrap {
     const own = this.#writer?.stored;
     if (!own || stored.some(({ id }) => id === own.id)) return false;
     // Another process may take the same generation at the same time. The next round then tries the one after it.
-    for (let listed = stored; !listed.some(({ id }) => id === own.id); listed = await this.#list())
+    let listed = stored;
+    for (let round = 0; round < MAX_RESTORE_ROUNDS && !listed.some(({ id }) => id === own.id); round += 1) {
       await this.parts.store.add({ ...own, generation: (listed.at(-1)?.generation ?? 0) + 1 });
+      listed = await this.#list();
+    }
     return true;
   }
 

@@ -93,9 +93,18 @@ export class RatchetEncryption {
       stored = await store.list();
       if (stored.some(({ id }) => id === key.id)) break;
     }
-    // A refresh that is already running may have read the keys too early, so a second one follows.
-    await keys.refresh().then(() => keys.refresh());
     const skipped = [...older].flatMap(([id, key]) => (key ? [] : id));
+    if (stored.some(({ id, wrappedBy }) => wrappedBy !== settings.current && !skipped.includes(id)))
+      throw new KeyRotationError(
+        'Another rotation has wrapped some data keys with a different key at the same time. ' +
+          'Keep all keys, give every process the same current key, and rotate again.',
+      );
+    // A refresh that is already running may have read the keys too early, so a second one follows. If either fails, the
+    // process switches to the new key after its next write.
+    await keys
+      .refresh()
+      .then(() => keys.refresh())
+      .catch(() => undefined);
     return {
       dataKey: fresh.id,
       wrappedBy: settings.current,

@@ -13,7 +13,7 @@ import { createHmac } from 'node:crypto';
 import { DecryptionFailedError, isDecryptionFailure } from '../errors/encryption-error.js';
 import { ERROR_GROUP } from '../jobs/error-group.js';
 import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/job-extras.js';
-import { type DataKey, ENVELOPE_PREFIX, isKeyId, keyIdOf } from './data-key.js';
+import { type DataKey, isEnvelope, isKeyId, keyIdOf } from './data-key.js';
 import type { KeyRing } from './key-ring.js';
 
 /** Is shown instead of a value that the process cannot decrypt. */
@@ -64,12 +64,12 @@ export class ValueWriter {
   /** The argument and the result are JSON text. */
   json(label: Label, json: string): string {
     if (this.encrypts) return json === 'null' ? json : `"${this.#key().encrypt(label, json)}"`;
-    return json.startsWith(RESERVED, 1) && json.startsWith('"') ? `"${ESCAPE}${json.slice(1)}` : json;
+    return json.startsWith('"') && needsEscape(json.slice(1)) ? `"${ESCAPE}${json.slice(1)}` : json;
   }
 
   text(label: Label, text: string): string {
     if (this.encrypts) return this.#key().encrypt(label, text);
-    return text.startsWith(RESERVED) ? ESCAPE + text : text;
+    return needsEscape(text) ? ESCAPE + text : text;
   }
 
   error(text: string): string {
@@ -118,6 +118,10 @@ export class ValueWriter {
 
 export const PLAIN_WRITER = new ValueWriter('plain');
 
+function needsEscape(text: string): boolean {
+  return text.startsWith(RESERVED) || isEnvelope(text);
+}
+
 /** Returns a keyed hash of the error's group. It has only letters, because the stores ignore words with digits. */
 function groupHashOf({ groupSecret }: DataKey, error: string): string {
   const line = error.slice(0, ERROR_GROUP.readLength).split('\n', 1).join();
@@ -143,23 +147,22 @@ export class ValueReader {
 
   /** Reads a value that the store has already parsed from JSON. */
   json(label: Label, stored: unknown): unknown {
-    if (typeof stored !== 'string' || !stored.startsWith(RESERVED)) return stored;
-    if (!stored.startsWith(ENVELOPE_PREFIX)) return this.#unescape(stored);
+    if (typeof stored !== 'string') return stored;
+    if (!isEnvelope(stored)) return this.#unescape(stored);
     const json = this.#decrypt(label, stored);
     if (json !== undefined) return JSON.parse(json);
     return this.#isPlain() ? stored : UNREADABLE;
   }
 
   jsonText(label: Label, stored: string): string {
-    if (!stored.startsWith(`"${RESERVED}`)) return stored;
-    if (stored.startsWith(ESCAPE, 1))
-      return this.keys.isConfigured ? `"${stored.slice(1 + ESCAPE.length)}` : stored;
-    if (!stored.startsWith(ENVELOPE_PREFIX, 1)) return stored;
-    return this.#decrypt(label, stored.slice(1, -1)) ?? (this.#isPlain() ? stored : `"${UNREADABLE}"`);
+    if (!stored.startsWith('"')) return stored;
+    const text = stored.slice(1, -1);
+    if (!isEnvelope(text)) return `"${this.#unescape(text)}"`;
+    return this.#decrypt(label, text) ?? (this.#isPlain() ? stored : `"${UNREADABLE}"`);
   }
 
   text(label: Label, stored: string): string {
-    if (!stored.startsWith(ENVELOPE_PREFIX)) return this.#unescape(stored);
+    if (!isEnvelope(stored)) return this.#unescape(stored);
     return this.#decrypt(label, stored) ?? (this.#isPlain() ? stored : UNREADABLE);
   }
 

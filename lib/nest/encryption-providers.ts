@@ -7,6 +7,7 @@ import { Cipher, type EncryptedStoreParts } from '../encryption/cipher.js';
 import { encryptedSchedules } from '../encryption/encrypted-schedules.js';
 import { encryptedStore } from '../encryption/encrypted-store.js';
 import { KeyRing } from '../encryption/key-ring.js';
+import { EncryptionOptionCheck } from '../encryption/option-check.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { DataKeyStore } from '../store/data-key-store.js';
@@ -33,15 +34,16 @@ const NO_DATA_KEYS: DataKeyStore = {
 export function encryptionProviders(): Provider[] {
   return [
     factoryProvider(KeyRing, [OPEN_STORE, RESOLVED_OPTIONS], keyRing),
+    factoryProvider(EncryptionOptionCheck, [KeyRing, RESOLVED_OPTIONS], optionCheckOf),
     factoryProvider(
       ENCRYPTED_STORE,
-      [OPEN_STORE, KeyRing, HandlerRegistry, RESOLVED_OPTIONS],
+      [OPEN_STORE, KeyRing, EncryptionOptionCheck, HandlerRegistry, RESOLVED_OPTIONS],
       (store: StoreConnection, ...rest: Parameters<typeof partsOf>) =>
         encryptedStore(store, partsOf(...rest)),
     ),
     factoryProvider(
       ENCRYPTED_SCHEDULES,
-      [ScheduleStore, KeyRing, HandlerRegistry, RESOLVED_OPTIONS],
+      [ScheduleStore, KeyRing, EncryptionOptionCheck, HandlerRegistry, RESOLVED_OPTIONS],
       (store: ScheduleStore, ...rest: Parameters<typeof partsOf>) =>
         unlessMissing(store) ? encryptedSchedules(store, partsOf(...rest)) : store,
     ),
@@ -66,8 +68,17 @@ function keyRing({ dataKeys = NO_DATA_KEYS, nodes }: StoreConnection, options: R
   });
 }
 
-function partsOf(keys: KeyRing, handlers: HandlerRegistry, options: ResolvedOptions): EncryptedStoreParts {
+function optionCheckOf(keys: KeyRing, options: ResolvedOptions): EncryptionOptionCheck | null {
+  const isNeeded = !options.encryption && !options.mayLackKeys && options.engine.worker === false;
+  return isNeeded ? new EncryptionOptionCheck(keys, options.migrations === 'off') : null;
+}
+
+function partsOf(
+  keys: KeyRing,
+  optionCheck: EncryptionOptionCheck | null,
+  handlers: HandlerRegistry,
+  options: ResolvedOptions,
+): EncryptedStoreParts {
   const guardsWrites = keys.isConfigured || options.mayLackKeys === true;
-  const checksFirstWrite = !guardsWrites && options.migrations === 'off' && options.engine.worker === false;
-  return { cipher: new Cipher(keys), handlers, guardsWrites, checksFirstWrite };
+  return { cipher: new Cipher(keys), handlers, guardsWrites, optionCheck };
 }

@@ -344,7 +344,6 @@ function featureActivator({
     ...rest,
     activate: nodes.activateFeatures.bind(nodes),
     settings: options.engine,
-    needsKeys: !options.encryption && !options.mayLackKeys,
     connectsLazily: options.migrations === 'off',
     // The activation waits for a real database, so it uses real time instead of the replaceable clock.
     clock: realTime,

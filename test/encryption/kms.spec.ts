@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto';
 import { setTimeout } from 'node:timers/promises';
 import { describe, expect, it } from '@jest/globals';
 import type { INestApplicationContext } from '@nestjs/common';
-import { defineJob, type EncryptionOptions, RatchetEncryption } from 'nestjs-ratchet';
+import { defineJob, type EncryptionOptions, RatchetEncryption, RecurringScheduler } from 'nestjs-ratchet';
 import { runLength } from '../chaos/run-length.js';
 import { compileLibrary, WorkerProcess } from '../chaos/worker-process.js';
 import type { Options } from '../support/handler-app.js';
@@ -134,11 +134,28 @@ describe('data keys', () => {
   it("make a process without the option reject its enqueues, if migrations: 'off' has let it boot", async () => {
     const { scheduler } = await apps.boot({}, { worker: false, encryption: new FakeKms().clientFor('app') });
     const forgetful = await apps.boot({}, { worker: false, migrations: 'off' });
-    await expect(forgetful.scheduler.enqueue(Shared, 'secret')).rejects.toMatchObject({
+    const refusal = {
       code: 'ENCRYPTION_KEY_UNAVAILABLE',
-      message: expect.stringContaining('lacks the option encryption'),
-    });
+      message: expect.stringContaining('lacks the option'),
+    };
+    const schedule = { id: 'daily', every: '1d', job: Shared, payload: 'secret' } as const;
+    await expect(forgetful.app.get(RecurringScheduler).create(schedule)).rejects.toMatchObject(refusal);
+    await expect(forgetful.scheduler.enqueue(Shared, 'secret')).rejects.toMatchObject(refusal);
     expect(await scheduler.count({})).toBe(0);
+  });
+
+  it('keep every process without the option from starting until encryption is turned off', async () => {
+    const encryption = new FakeKms().clientFor('app');
+    await (await apps.boot({}, { encryption })).app.close();
+    await apps.database.query('delete from ratchet.feature');
+    for (const worker of [true, false])
+      await expect(apps.boot({}, { worker })).rejects.toThrow('the jobs in this database are encrypted');
+
+    const reader = await apps.boot({}, { encryption: { ...encryption, write: false } });
+    const { id } = await reader.scheduler.enqueue(Shared, 'plain');
+    await apps.database.query('delete from ratchet.data_key');
+    const { scheduler } = await apps.boot({ shared: [Shared, echo] });
+    expect(await scheduler.handle(Shared, id).result()).toBe('plain');
   });
 
   it('start with one key if twenty apps boot at once', async () => {

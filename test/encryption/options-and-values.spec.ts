@@ -362,6 +362,20 @@ describe('an app with encryption', () => {
       }
     });
 
+    it('rejects if another rotation has wrapped a data key with a different key meanwhile', async () => {
+      const keys = { first: KEY, second };
+      const stale = await client({ keys, current: 'first' });
+      const kms = new FakeKms();
+      let calls = 0;
+      const wrap = async (key: Buffer) => {
+        // The second call is for the new data key, after the older one has been wrapped again.
+        if (++calls === 2) await stale.keys.rotateKey();
+        return kms.wrap(key);
+      };
+      const moving = await client({ keys, wrap, unwrap: (text: string) => kms.unwrap(text) });
+      await expect(moving.keys.rotateKey()).rejects.toThrow('Another rotation has wrapped some data keys');
+    });
+
     it('loses no key if several processes rotate at once', async () => {
       await client(encryption);
       const both = { keys: { first: KEY, second }, current: 'second' };

@@ -188,11 +188,17 @@ describe('a claimed job whose key is missing', () => {
 });
 
 describe('a job with a changed value', () => {
-  it('goes to the dead letter if one character of its stored payload differs', async () => {
+  it.each([
+    ['prefix', 3],
+    ['version', 12],
+    ['key id', 20],
+    ['salt', 35],
+    ['tag', -9],
+  ])('goes to the dead letter if one character differs in the %s of its stored payload', async (_, at) => {
     const { app, scheduler } = await apps.boot({ echo: [Echo, echo] }, { encryption: new FakeKms() });
     const { jobs } = connectionOf(app);
     const insert = jobs.insert.bind(jobs);
-    const flip = (text: string) => text.slice(0, -9) + (text.at(-9) === 'A' ? 'B' : 'A') + text.slice(-8);
+    const flip = (text: string) => text.slice(0, at) + (text.at(at) === '0' ? '1' : '0') + text.slice(at + 1);
     jest
       .spyOn(jobs, 'insert')
       .mockImplementation((all) => insert([{ ...all[0]!, payload: flip(all[0]!.payload) }]));

@@ -41,7 +41,7 @@ export function* keyFindings(
   yield {
     code: 'key_unavailable',
     severity: isBlocked || role === 'node' ? 'critical' : 'warning',
-    sentence: `${who} cannot use a data key, so ${effects[role]}. ${problems[0]}`,
+    sentence: `${who} cannot use a data key, so ${effects[role]} (${problems[0].replace(/\.$/, '')}).`,
     fix: RESTORE_KEY,
     data: { writes, problems },
   };

@@ -27,7 +27,7 @@ const SUITES = {
     'test/cluster/heartbeat-set-ups',
     'test/docs/snippets',
     'test/embedded/embedded-postgres',
-    'test/encryption/(dump|kms)',
+    'test/encryption/(dump|kms|unreadable)',
     'test/handlers/chunks',
     'test/limits/(sharing|woken-jobs)',
     'test/module/refused-outcomes',
