@@ -31,7 +31,8 @@ export function* keyFindings(
   status: EncryptionStatus | undefined,
   role: 'node' | 'client',
 ): Iterable<FindingDraft> {
-  if (!status?.problems[0]) return;
+  const problem = status?.problems[0];
+  if (!status || !problem) return;
   const { writes, problems } = status;
   const isBlocked = writes === 'blocked' || writes === 'starting';
   const effects = {
@@ -41,7 +42,7 @@ export function* keyFindings(
   yield {
     code: 'key_unavailable',
     severity: isBlocked || role === 'node' ? 'critical' : 'warning',
-    sentence: `${who} cannot use a data key, so ${effects[role]} (${problems[0].replace(/\.$/, '')}).`,
+    sentence: `${who} cannot use a data key, so ${effects[role]} (${problem.replace(/\.$/, '')}).`,
     fix: RESTORE_KEY,
     data: { writes, problems },
   };
