@@ -76,7 +76,12 @@ export class Session {
     const config = await loadConfig(this.flags.text('config'));
     const given = { encryption: config.encryption, database: 'embedded' } as RatchetOptions;
     const { encryption } = check((option) => `--config: ${option}`, given);
-    if (needsKeys && !encryption) throw new Failure('usage', `This command needs your keys. ${PASS_KEYS}`);
+    if (needsKeys && !encryption) {
+      const cause = this.flags.text('config')
+        ? ', but the export "encryption" of your file is undefined'
+        : '';
+      throw new Failure('usage', `This command needs your keys${cause}. ${PASS_KEYS}`);
+    }
     this.hasKeys = encryption !== undefined;
     const database = await this.database();
     if (database.version < database.needed && !anySchema)

@@ -4,7 +4,7 @@
  * schedule's jobs, so firing needs no key.
  */
 import { type JobTemplate, needsDataKey } from '../jobs/recurrence.js';
-import type { DueSchedule, ScheduleRow, ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
+import type { ScheduleRow, ScheduleSpec, ScheduleStore, SchedulesWithin } from '../store/schedule-store.js';
 import type { Cipher, EncryptedStoreParts } from './cipher.js';
 import { ENVELOPE_PREFIX } from './data-key.js';
 import { override } from './override.js';
@@ -20,7 +20,9 @@ export function encryptedSchedules(given: ScheduleStore, parts: EncryptedStorePa
     ...(guardsWrites && {
       async trigger(request) {
         const { id, payload, derived } = request;
-        const [row] = payload === undefined ? [] : (await wrapped.byIds([id])).schedules;
+        const { schedules } = await store.byIds([id]);
+        await encryptOlder(store, schedules, parts);
+        const [row] = await readRows(cipher, schedules);
         if (!row || payload === undefined) return store.trigger(request);
         // The run would inherit the schedule's context, which must not be lost.
         if (derived && row.template.unreadable) throw row.template.unreadable;
@@ -84,16 +86,16 @@ function writerFor(
 }
 
 /**
- * Encrypts the due schedules that were stored before encryption started. They would otherwise create plain jobs for ever.
- * Only a node with the job's handler does this, because no other node knows whether the definition opts out. Returns
- * true if a schedule was written.
+ * Encrypts the schedules that are about to create a job, if they were stored before encryption started. They would
+ * otherwise create plain jobs for ever. Only a process with the job's handler does this, because no other process knows
+ * whether the definition opts out. Returns true if a schedule was written.
  */
 async function encryptOlder(
   store: ScheduleStore,
-  due: readonly DueSchedule[],
+  firing: readonly ScheduleSpec[],
   { cipher, handlers }: EncryptedStoreParts,
 ): Promise<boolean> {
-  const older = due.filter(({ template }) => {
+  const older = firing.filter(({ template }) => {
     const definition = handlers.find(template.name)?.definition;
     return definition !== undefined && definition.encrypted !== false && hasPlainValue(template);
   });

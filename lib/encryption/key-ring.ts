@@ -64,6 +64,8 @@ export class KeyRing implements OnApplicationBootstrap {
   /** The first data key, while it waits to be stored. */
   #first: Wrapping | undefined;
   #waitingFor: readonly string[] | undefined;
+  /** When `#waitingFor` was last checked. */
+  #waitingAtMs = 0;
   #blockedBy: Error | undefined;
   #storeProblem: string | undefined;
   #isStoreEmpty = false;
@@ -90,12 +92,21 @@ export class KeyRing implements OnApplicationBootstrap {
   writeKey(): DataKey | 'plain' | undefined {
     if (this.parts.settings?.write === false) return 'plain';
     if (this.isConfigured) this.#planRefresh(REFRESH_MS);
-    return this.#writer?.key ?? (this.#waitingFor && 'plain');
+    if (this.#writer || !this.#waitingFor) return this.#writer?.key;
+    // An idle process without a worker polls rarely, so encryption may have started since its last poll.
+    const isOutdated =
+      !this.parts.isWorker && this.parts.clock.monotonicMs() - this.#waitingAtMs > REFRESH_MS;
+    return isOutdated ? undefined : 'plain';
   }
 
   /** Works like `writeKey`, but reads the data keys first. Returns an error if there is no usable key. */
   async resolveWriteKey(): Promise<DataKey | 'plain' | Error> {
-    await this.refresh();
+    if (this.#waitingFor) {
+      // The caller's transaction may hold the only connection of the pool, and a deploy must not fail its request.
+      await within(this.parts.clock, SHORT_WAIT_MS, this.#refreshQuietly());
+      this.#waitingAtMs = this.parts.clock.monotonicMs();
+    }
+    if (!this.#waitingFor && !this.#writer) await this.refresh();
     return this.writeKey() ?? this.#blockedBy ?? (this.#mustEncrypt ? notUnwrappedYet() : 'plain');
   }
 
@@ -248,6 +259,7 @@ export class KeyRing implements OnApplicationBootstrap {
             'Encryption starts when the last of those nodes has stopped. This is normal during a deploy.',
         );
       this.#waitingFor = feature.lackedBy;
+      this.#waitingAtMs = this.parts.clock.monotonicMs();
       return false;
     }
     await store.add({ ...this.#first, generation: 1 });

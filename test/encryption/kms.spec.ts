@@ -3,8 +3,9 @@
  * spec prints how long the recovery took.
  */
 import { randomBytes } from 'node:crypto';
+import { performance } from 'node:perf_hooks';
 import { setTimeout } from 'node:timers/promises';
-import { describe, expect, it } from '@jest/globals';
+import { describe, expect, it, jest } from '@jest/globals';
 import type { INestApplicationContext } from '@nestjs/common';
 import { defineJob, type EncryptionOptions, RatchetEncryption, RecurringScheduler } from 'nestjs-ratchet';
 import { runLength } from '../chaos/run-length.js';
@@ -156,6 +157,21 @@ describe('data keys', () => {
     await apps.database.query('delete from ratchet.data_key');
     const { scheduler } = await apps.boot({ shared: [Shared, echo] });
     expect(await scheduler.handle(Shared, id).result()).toBe('plain');
+  });
+
+  it('are used by an idle process without a worker from its first enqueue after encryption has started', async () => {
+    const old = await apps.boot({ own: [Own, echo] });
+    const encryption = new FakeKms().clientFor('app');
+    const web = await apps.boot({}, { worker: false, encryption });
+    expect(statusOf(web.app)).toMatchObject({ writes: 'waiting' });
+    await old.app.close();
+    await apps.boot({}, { worker: false, encryption });
+    const now = performance.now.bind(performance);
+    const later = jest.spyOn(performance, 'now').mockImplementation(() => now() + 3_000);
+    await web.scheduler.enqueue(Shared, 'secret').finally(() => later.mockRestore());
+    expect(await apps.database.query('select payload from ratchet.job')).toEqual([
+      { payload: expect.stringMatching(/^ratchet\.enc1\./) },
+    ]);
   });
 
   it('start with one key if twenty apps boot at once', async () => {

@@ -212,4 +212,14 @@ describe('a schedule from RecurringScheduler with encryption', () => {
     expect(runs[0]).toEqual(['secret', 'tenant-secret']);
     await expectNoSecret(app);
   });
+
+  it('is encrypted before a trigger if it was created before encryption', async () => {
+    const old = await boot({ worker: false });
+    await old.recurring.create({ id: 'digest', every: '30d', job: Digest, payload: 'secret' });
+    const { app, recurring, runs } = await boot();
+    await recurring.trigger('digest');
+    await until(() => runs.length > 0);
+    expect(runs[0]).toEqual(['secret', 'tenant-secret']);
+    await expectNoSecret(app);
+  });
 });

@@ -11,7 +11,7 @@ import type { FindingDraft } from './explanation.js';
 import { idsOf } from './nodes.js';
 
 export const RESTORE_KEY =
-  'Add the missing key to the option `encryption`, or restore the access to the KMS. Delayed jobs then continue by themselves.';
+  'Restore the access to the KMS, or add the missing key to the option `encryption`. Delayed jobs then continue by themselves.';
 
 /** Matches the stored error of a job that failed because one of its own values was changed in the database. */
 const DECRYPTION_FAILURE = /^(?:undo failed: )*DecryptionFailedError\b/;
