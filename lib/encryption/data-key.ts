@@ -19,6 +19,8 @@ const SALT_START = ENVELOPE_PREFIX.length + ID_LENGTH + 1;
 const BODY_START = SALT_START + (SALT_BYTES / 3) * 4 + 1;
 const MAX_VALUES_PER_SALT = 2 ** 24;
 const MAX_CACHED_SALTS = 1_000;
+/** Matches the key id and the salt, after a prefix that has up to five characters more or less than the real one. */
+const AFTER_CHANGED_PREFIX = /^.{8,18}?([0-9a-f]{16})\.[\w-]{16}\./s;
 
 /** An envelope is at most this much longer than four thirds of the bytes that it holds. */
 export const ENVELOPE_OVERHEAD = BODY_START + 38;
@@ -74,7 +76,8 @@ export class DataKey {
 /** True for an envelope, even if its prefix was changed. Such a value must fail to decrypt, and not pass as plain text. */
 export function isEnvelope(text: string): boolean {
   if (text.startsWith(ENVELOPE_PREFIX)) return true;
-  return text[SALT_START - 1] === '.' && text[BODY_START - 1] === '.' && isKeyId(keyIdOf(text));
+  const id = AFTER_CHANGED_PREFIX.exec(text)?.[1];
+  return id !== undefined && isKeyId(id);
 }
 
 export function keyIdOf(envelope: string): string {

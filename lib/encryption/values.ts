@@ -230,9 +230,9 @@ export class ValueReader {
   }
 }
 
-/** A line that was cut loses its last word, because redaction would not recognize half of a secret. */
+/** A line that was cut loses its last word of ASCII characters, because redaction would not recognize half of a secret. */
 function firstLineOf(head: string, hasRest: boolean): string {
   const end = head.indexOf('\n');
   if (end >= 0) return head.slice(0, end);
-  return hasRest ? `${head.slice(0, Math.max(0, head.lastIndexOf(' ')))} ...` : head;
+  return hasRest ? `${head.replace(/ ?[!-~]*$/, '')} ...` : head;
 }

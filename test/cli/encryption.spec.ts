@@ -207,7 +207,7 @@ describe('the command line and encryption', () => {
 });
 
 describe('diagnose and explain with encryption', () => {
-  it('name the missing key of a node, of the process itself, and of a delayed job', async () => {
+  it('diagnose and explain name the missing key of a node, of the process itself, and of a delayed job', async () => {
     const client = await boot({ worker: false, encryption: { keys: { old: OLD } } });
     const { id } = await client.scheduler.enqueue(Send, { to: 'ann' });
     const encryption = { keys: { new: NEW } };
@@ -227,7 +227,7 @@ describe('diagnose and explain with encryption', () => {
     await until(async () => (await client.scheduler.explain(id)).reason === 'key_unavailable');
   });
 
-  it('explain a delay without keys, although the node encrypts its other errors', async () => {
+  it('explain gives the cause of a delay without keys, although the node encrypts its other errors', async () => {
     const { scheduler } = await boot({ worker: false, encryption: { keys: { old: OLD } } });
     const { id } = await scheduler.enqueue(Send, { to: 'ann' });
     const encryption = { keys: { new: NEW } };
@@ -240,7 +240,7 @@ describe('diagnose and explain with encryption', () => {
     });
   });
 
-  it('advise a restore or a discard for a job whose payload was changed', async () => {
+  it('explain advises a restore or a discard for a job whose payload was changed', async () => {
     const { app, scheduler } = await boot();
     const { id } = await scheduler.enqueue(Send, { to: 'ann' }, { delay: '1h' });
     await database.query(
@@ -251,7 +251,7 @@ describe('diagnose and explain with encryption', () => {
     expect(await scheduler.explain(id)).toMatchObject({ reason: 'failed', fix: saying(`discard ${id}`) });
   });
 
-  it('name the nodes that encryption waits for, until the waiting process has been gone for a while', async () => {
+  it('diagnose names the nodes that encryption waits for, until the waiting process has been gone for a while', async () => {
     const { scheduler } = await boot({ nodeId: 'plain-1' });
     const { app } = await boot();
     expect(await finding(scheduler, 'encryption_waiting')).toMatchObject({ data: { nodes: ['plain-1'] } });
@@ -262,21 +262,21 @@ describe('diagnose and explain with encryption', () => {
     expect(await codes()).not.toContain('encryption_waiting');
   });
 
-  it('name a node with write: false beside a node that encrypts, as its boot line does', async () => {
+  it('diagnose names a node with write: false beside a node that encrypts, as its boot line does', async () => {
     const { app } = await boot({ nodeId: 'reader', encryption: { keys: { old: OLD }, write: false } });
     const { scheduler } = await boot();
     expect(await finding(scheduler, 'encryption_partial')).toMatchObject({ data: { nodes: ['reader'] } });
     expect(app.get(BootReport).line()).toContain('the key "old", but only for reading');
   });
 
-  it('do not store the error of a failing transaction, which may quote a job', async () => {
+  it('a node does not store the error of a failing transaction, which may quote a job', async () => {
     const { app, scheduler } = await boot();
     jest.spyOn(app.get(HandlerTransactions), 'fault', 'get').mockReturnValue('No space for annabel');
     expect((await finding(scheduler, 'transactions_failing'))?.sentence).toContain('health check');
     expect(JSON.stringify(await database.query('select vitals from ratchet.node'))).not.toContain('annabel');
   });
 
-  it('report a process that cannot read the data keys', async () => {
+  it('diagnose reports a process that cannot read the data keys', async () => {
     await database.query('alter table ratchet.data_key rename to hidden');
     const { scheduler } = await boot({ worker: false, encryption: { keys: { old: OLD } } });
     expect((await finding(scheduler, 'key_unavailable'))?.sentence).toContain('data_key');

@@ -118,7 +118,7 @@ describe('an outage of the KMS', () => {
 describe('data keys', () => {
   const encryption = { keys: { first: randomBytes(32).toString('base64') } };
 
-  it('are unwrapped once by each process that needs them', async () => {
+  it('each process unwraps a data key once', async () => {
     const kms = new FakeKms();
     const { app, scheduler } = await apps.boot({}, { encryption: kms.clientFor('client'), worker: false });
     const jobs = await scheduler.enqueueMany(Shared, payloads(50));
@@ -132,7 +132,7 @@ describe('data keys', () => {
     expect(kms.unwraps).toEqual(['worker', 'worker', 'worker']);
   });
 
-  it("make a process without the option reject its enqueues, if migrations: 'off' has let it boot", async () => {
+  it("a process without the option rejects its writes if migrations: 'off' has let it boot", async () => {
     const { scheduler } = await apps.boot({}, { worker: false, encryption: new FakeKms().clientFor('app') });
     const forgetful = await apps.boot({}, { worker: false, migrations: 'off' });
     const refusal = {
@@ -145,7 +145,7 @@ describe('data keys', () => {
     expect(await scheduler.count({})).toBe(0);
   });
 
-  it('keep every process without the option from starting until encryption is turned off', async () => {
+  it('no process without the option starts until encryption is turned off', async () => {
     const encryption = new FakeKms().clientFor('app');
     await (await apps.boot({}, { encryption })).app.close();
     await apps.database.query('delete from ratchet.feature');
@@ -159,7 +159,7 @@ describe('data keys', () => {
     expect(await scheduler.handle(Shared, id).result()).toBe('plain');
   });
 
-  it('are used by an idle process without a worker from its first enqueue after encryption has started', async () => {
+  it('an idle process without a worker encrypts its first enqueue after encryption has started', async () => {
     const old = await apps.boot({ own: [Own, echo] });
     const encryption = new FakeKms().clientFor('app');
     const web = await apps.boot({}, { worker: false, encryption });
@@ -174,7 +174,23 @@ describe('data keys', () => {
     ]);
   });
 
-  it('start with one key if twenty apps boot at once', async () => {
+  it('data keys can be restored from a backup after the app has started with an empty table', async () => {
+    const kms = new FakeKms();
+    const before = await apps.boot({}, { worker: false, encryption: kms.clientFor('before') });
+    const older = await before.scheduler.enqueue(Shared, 'older');
+    await before.app.close();
+    await apps.database.query('create table backup as select * from ratchet.data_key');
+    await apps.database.query('delete from ratchet.data_key');
+    const after = await apps.boot({}, { worker: false, encryption: kms.clientFor('after') });
+    const newer = await after.scheduler.enqueue(Shared, 'newer');
+
+    await apps.database.query('insert into ratchet.data_key select * from backup');
+    const { scheduler } = await apps.boot({ shared: [Shared, echo] }, { encryption: kms.clientFor('node') });
+    const results = [older, newer].map(({ id }) => scheduler.handle(Shared, id).result());
+    expect(await Promise.all(results)).toEqual(['older', 'newer']);
+  });
+
+  it('twenty apps that boot at once agree on one first key', async () => {
     const booted = await Promise.all(
       Array.from({ length: 20 }, () => apps.boot({}, { encryption, worker: false })),
     );
@@ -184,7 +200,7 @@ describe('data keys', () => {
     expect(await dataKeys()).toHaveLength(1);
   });
 
-  it('are put back by the process that uses them, if a failover loses the key of a rotation', async () => {
+  it('a process stores its data key again if a failover has lost the row', async () => {
     const { app, scheduler } = await apps.boot({}, { encryption, worker: false });
     await app.get(RatchetEncryption).rotateKey();
     const before = await dataKeys();
@@ -196,7 +212,7 @@ describe('data keys', () => {
     expect(await job.result()).toBe('secret');
   });
 
-  it('are put back before a script closes, if a failover has lost the key of its jobs', async () => {
+  it('a script stores its data key again before it closes if a failover has lost the row', async () => {
     const { app, scheduler } = await apps.boot({}, { encryption, worker: false });
     const before = await dataKeys();
     await apps.database.query('delete from ratchet.data_key');
@@ -205,7 +221,7 @@ describe('data keys', () => {
     expect(await dataKeys()).toEqual(before);
   });
 
-  it('do not keep a finished script without a worker alive', async () => {
+  it('a finished script with encryption and without a worker exits by itself', async () => {
     const { url } = apps.database;
     const script = new WorkerProcess({
       library: compileLibrary('encryption-script'),

@@ -188,17 +188,20 @@ describe('a claimed job whose key is missing', () => {
 });
 
 describe('a job with a changed value', () => {
+  const flipAt = (at: number) => (text: string) =>
+    text.slice(0, at) + (text.at(at) === '0' ? '1' : '0') + text.slice(at + 1);
+
   it.each([
-    ['prefix', 3],
-    ['version', 12],
-    ['key id', 20],
-    ['salt', 35],
-    ['tag', -9],
-  ])('goes to the dead letter if one character differs in the %s of its stored payload', async (_, at) => {
+    ['the prefix', flipAt(3)],
+    ['the version', flipAt(12)],
+    ['the key id', flipAt(20)],
+    ['the salt', flipAt(35)],
+    ['the tag', flipAt(-9)],
+    ['a leading space', (text: string) => text.replace('"', '" ')],
+  ])('goes to the dead letter if its stored payload has one character changed: %s', async (_, flip) => {
     const { app, scheduler } = await apps.boot({ echo: [Echo, echo] }, { encryption: new FakeKms() });
     const { jobs } = connectionOf(app);
     const insert = jobs.insert.bind(jobs);
-    const flip = (text: string) => text.slice(0, at) + (text.at(at) === '0' ? '1' : '0') + text.slice(at + 1);
     jest
       .spyOn(jobs, 'insert')
       .mockImplementation((all) => insert([{ ...all[0]!, payload: flip(all[0]!.payload) }]));

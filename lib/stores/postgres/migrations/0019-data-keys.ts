@@ -13,7 +13,8 @@ export const dataKeys: Migration = {
 -- The keys that encrypt the values of jobs. Without a row, the values that were encrypted with its key are lost.
 create table $schema$.data_key (
   id text primary key,
-  generation integer not null unique,
+  -- Not unique, so that rows from a backup can be inserted beside a key that the app has created in the meantime.
+  generation integer not null,
   -- The name of the app's key that wraps this key. Null if the app's KMS wraps it.
   wrapped_by text,
   wrapped text not null,
