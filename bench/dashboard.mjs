@@ -185,7 +185,12 @@ try {
   for await (const [route, body] of reads(node.app))
     table[body ? `${route} ${body.kind}` : route] = await timeRead(node.app, cpuMs, route, body);
   console.table(table);
-  const slowest = Math.max(...Object.values(table).map((row) => row['cold ms']));
+  // The counts on the status tabs are one query for each status, and the job list does not wait for them.
+  const isTabs = (route) => route.startsWith('status-counts');
+  const slowestOf = (isIncluded) =>
+    Math.max(...Object.entries(table).flatMap(([route, row]) => (isIncluded(route) ? row['cold ms'] : [])));
+  const slowest = slowestOf((route) => !isTabs(route));
+  console.log(`The slowest counts of all status tabs took ${slowestOf(isTabs)} ms.`);
   // No page: a sample can miss rare jobs, so before they are canceled all live ones are read.
   const exact = await timeRead(node.app, cpuMs, 'preview', { kind: 'cancel', filter: { tag: 'nobody' } });
   console.log(`The exact preview of a cancel took ${exact['cold ms']} ms.`);
