@@ -6,7 +6,7 @@
  * values. A key that has been unwrapped is kept, so a later outage of the KMS does not affect it.
  */
 import type { OnApplicationBootstrap } from '@nestjs/common';
-import { isKeyUnavailable, KeyUnavailableError } from '../errors/encryption-error.js';
+import { KeyUnavailableError } from '../errors/encryption-error.js';
 import type { EncryptionStatus } from '../events/encryption-status.js';
 import { ENCRYPTION_FEATURE } from '../jobs/features.js';
 import type { DataKeyStore, StoredDataKey } from '../store/data-key-store.js';
@@ -14,9 +14,9 @@ import type { NodeRegistry } from '../store/node-registry.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { Alarm, type Clock, inOwnContext, within } from '../support/timing/clock.js';
-import { retryDelayMs } from '../support/timing/retry.js';
 import { DataKey } from './data-key.js';
 import type { EncryptionSettings } from './encryption-options.js';
+import { KeyAttempts } from './key-attempts.js';
 import { unwrapKey, wrapKey, type Wrapping } from './key-wrapping.js';
 
 /** The app's start, and a read that needs another key, wait at most this long for the KMS. */
@@ -29,9 +29,6 @@ const CLOSE_WAIT_MS = 500;
 const REFRESH_MS = 2_000;
 /** An idle process without a worker polls more rarely, so that its pool can close and a finished script can exit. */
 const CLIENT_REFRESH_MS = 15_000;
-const KEY_RETRIES = { firstMs: 500, maxMs: 10_000, jitter: 0 };
-/** A key that nothing has needed for this long is no longer retried or reported. */
-const FORGET_FAULT_MS = 5 * 60_000;
 const MAX_RESTORE_ROUNDS = 5;
 /** The key under which a failure to create the first data key is tracked. */
 const FIRST_KEY = 'first';
@@ -46,17 +43,9 @@ export interface KeyRingParts {
   readonly logger: LineLogger;
 }
 
-interface KeyFault {
-  readonly error: Error;
-  readonly failures: number;
-  readonly retryAtMs: number;
-  neededAtMs: number;
-}
-
 export class KeyRing implements OnApplicationBootstrap {
   readonly #keys = new Map<string, DataKey>();
-  readonly #faults = new Map<string, KeyFault>();
-  readonly #attempts = new Map<string, Promise<void>>();
+  readonly #attempts: KeyAttempts;
   readonly #alarm: Alarm;
   #alarmAtMs = Infinity;
   #refreshing: Promise<void> | undefined;
@@ -74,6 +63,10 @@ export class KeyRing implements OnApplicationBootstrap {
 
   constructor(private readonly parts: KeyRingParts) {
     this.#alarm = new Alarm(parts.clock, { background: true });
+    this.#attempts = new KeyAttempts(parts.clock, {
+      failed: (error, isNew) => this.#noteFault(error, isNew),
+      recovered: () => parts.logger.log('A missing data key is available again.'),
+    });
   }
 
   get isConfigured(): boolean {
@@ -124,22 +117,22 @@ export class KeyRing implements OnApplicationBootstrap {
   /** Tries to unwrap these keys. Never rejects: `faultOf` says why a key is still missing afterwards. */
   async load(ids: Iterable<string>): Promise<void> {
     const loads = [...ids].map((id) => {
-      const waitMs = this.#faults.has(id) ? SHORT_WAIT_MS : MAX_WAIT_MS;
+      const waitMs = this.#attempts.faultOf(id) ? SHORT_WAIT_MS : MAX_WAIT_MS;
       return within(
         this.parts.clock,
         waitMs,
-        this.#attempt(id, () => this.#findAndUnwrap(id)),
+        this.#attempts.request(id, () => this.#findAndUnwrap(id)),
       );
     });
     await Promise.all(loads);
   }
 
   faultOf(id: string): Error {
-    return this.#faults.get(id)?.error ?? notUnwrappedYet();
+    return this.#attempts.faultOf(id) ?? notUnwrappedYet();
   }
 
   status(): EncryptionStatus {
-    const problems = [...new Set([...this.#faults.values()].map(({ error }) => error.message))];
+    const { problems } = this.#attempts;
     // A failing store matters here only while it keeps the process from getting its first key.
     if (this.#storeProblem && this.#writes() === 'starting') problems.push(this.#storeProblem);
     return { writes: this.#writes(), waitingFor: this.#waitingFor ?? [], problems };
@@ -175,6 +168,7 @@ export class KeyRing implements OnApplicationBootstrap {
   /** Adds a key that this process has generated or unwrapped, so that the KMS is not asked for it again. */
   remember(key: DataKey): void {
     this.#keys.set(key.id, key);
+    this.#attempts.forget(key.id);
   }
 
   /** The command line stores plain values for as long as the app has not started encryption. */
@@ -240,7 +234,7 @@ export class KeyRing implements OnApplicationBootstrap {
     if (settings.isPassive) return false;
     // The key is wrapped before the activation, so that a deploy with a broken KMS can still be rolled back.
     if (!this.#first) {
-      await this.#attempt(FIRST_KEY, async () => {
+      await this.#attempts.request(FIRST_KEY, async () => {
         const key = DataKey.generate();
         this.#first = await wrapKey(settings, key);
         this.remember(key);
@@ -270,13 +264,13 @@ export class KeyRing implements OnApplicationBootstrap {
   async #writeWith(stored: StoredDataKey): Promise<void> {
     const { id } = stored;
     this.#waitingFor = undefined;
-    if (!this.#keys.has(id)) await this.#attempt(id, () => this.#unwrap(stored));
+    if (!this.#keys.has(id)) await this.#attempts.request(id, () => this.#unwrap(stored));
     const key = this.#keys.get(id);
     if (key && this.#writer?.key.id !== id)
       this.parts.logger.log(`New values are encrypted with the data key ${id}.`);
     if (key) this.#writer = { key, stored };
     this.#blockedBy = this.#writer ? undefined : this.faultOf(id);
-    this.#faults.delete(FIRST_KEY);
+    this.#attempts.forget(FIRST_KEY);
   }
 
   async #findAndUnwrap(id: string): Promise<void> {
@@ -290,63 +284,26 @@ export class KeyRing implements OnApplicationBootstrap {
 
   async #unwrap(stored: StoredDataKey): Promise<void> {
     if (this.parts.settings && !this.#keys.has(stored.id))
-      this.remember(await unwrapKey(this.parts.settings, stored));
+      this.#keys.set(stored.id, await unwrapKey(this.parts.settings, stored));
   }
 
-  /** Runs the work for one key, unless that work is already running or has just failed. Never rejects. */
-  #attempt(id: string, work: () => Promise<void>): Promise<void> {
-    const nowMs = this.parts.clock.monotonicMs();
-    const fault = this.#faults.get(id);
-    if (fault) fault.neededAtMs = nowMs;
-    return fault && nowMs < fault.retryAtMs ? Promise.resolve() : this.#run(id, work);
-  }
-
-  #run(id: string, work: () => Promise<void>): Promise<void> {
-    let attempt = this.#attempts.get(id);
-    if (!attempt) {
-      attempt = inOwnContext(work)
-        .then(
-          () => this.#noteSuccess(id),
-          (error: unknown) => this.#noteFault(id, error),
-        )
-        .finally(() => this.#attempts.delete(id));
-      this.#attempts.set(id, attempt);
-    }
-    return attempt;
-  }
-
-  #noteSuccess(id: string): void {
-    if (this.#faults.delete(id)) this.parts.logger.log('A missing data key is available again.');
-  }
-
-  #noteFault(id: string, thrown: unknown): void {
-    const { clock, logger } = this.parts;
-    const error = isKeyUnavailable(thrown)
-      ? (thrown as Error)
-      : new KeyUnavailableError(`The data key ${id} could not be read: ${redactedMessage(thrown)}`);
-    const nowMs = clock.monotonicMs();
-    const last = this.#faults.get(id);
-    const failures = (last?.failures ?? 0) + 1;
-    const retryAtMs = nowMs + retryDelayMs(KEY_RETRIES, failures);
-    this.#faults.set(id, { error, failures, retryAtMs, neededAtMs: last?.neededAtMs ?? nowMs });
+  #noteFault(error: Error, isNew: boolean): void {
     const effect = this.parts.settings?.isPassive
       ? 'Values that need it cannot be shown or stored.'
       : 'Jobs that need it are delayed, which does not use a retry.';
-    if (!last && this.isConfigured && !this.#isClosed)
-      logger.error(`A data key is not available. ${effect} ${redactedMessage(error)}`);
+    if (isNew && this.isConfigured && !this.#isClosed)
+      this.parts.logger.error(`A data key is not available. ${effect} ${redactedMessage(error)}`);
     this.#planRetry();
   }
 
   #retryFaults(): void {
-    const nowMs = this.parts.clock.monotonicMs();
-    for (const [id, { neededAtMs, retryAtMs }] of this.#faults) {
-      if (nowMs - neededAtMs > FORGET_FAULT_MS || this.#keys.has(id)) this.#faults.delete(id);
-      else if (id !== FIRST_KEY && nowMs >= retryAtMs) void this.#run(id, () => this.#findAndUnwrap(id));
-    }
+    for (const id of this.#attempts.takeDue())
+      if (id !== FIRST_KEY) void this.#attempts.run(id, () => this.#findAndUnwrap(id));
   }
 
   #planRetry(): void {
-    const isUnsettled = !['encrypted', 'plain'].includes(this.#writes()) || this.#faults.size > 0;
+    const isUnsettled =
+      !['encrypted', 'plain'].includes(this.#writes()) || this.#attempts.problems.length > 0;
     if (this.isConfigured && isUnsettled)
       this.#planRefresh(this.parts.isWorker ? REFRESH_MS : CLIENT_REFRESH_MS);
   }
