@@ -205,7 +205,8 @@ export class RecordLoader {
     const answer = await retry(() => this.parts.node.largeReplays.runExclusive(unlessOver), {
       clock: realTime,
       delayMs: (error, failures) => (isOutage(error) ? faultDelayMs(failures) : undefined),
-    }).catch((error: Error) => {
+    }).catch((thrown: unknown) => {
+      const error = thrown as Error;
       if (!isKeyUnavailable(error) && !isDecryptionFailure(error)) throw error;
       replay.end(endOfUnreadable(error), error);
       throw new Halt();
