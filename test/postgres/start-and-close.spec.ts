@@ -64,6 +64,7 @@ describe('opening the PostgreSQL store', () => {
 
 describe('closing the PostgreSQL store', () => {
   it('leaves no session behind after 30 rounds of opening and closing', async () => {
+    // A session of the previous test may still be closing, so the count can also end up below this one.
     const before = await sessions();
     for (let round = 0; round < 30; round += 1) {
       const store = createStore(database.url);
@@ -73,7 +74,7 @@ describe('closing the PostgreSQL store', () => {
       await Promise.all([store.close(), store.close()]);
     }
     for (let tries = 0; (await sessions()) > before && tries < 500; tries += 1);
-    expect(await sessions()).toBe(before);
+    expect(await sessions()).toBeLessThanOrEqual(before);
   });
 
   it('ends within 8 s although the network drops all traffic', async () => {
