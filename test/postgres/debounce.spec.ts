@@ -16,7 +16,8 @@ describe('debounced calls in concurrent transactions', () => {
 
   beforeAll(async () => {
     database = await createMigratedDatabase();
-    pool = new pg.Pool({ connectionString: database.url });
+    // `pool.end()` resolves before its sockets have closed, so dropping the database can still reach them.
+    pool = new pg.Pool({ connectionString: database.url }).on('error', () => {});
     const ratchet = RatchetModule.forRoot({ connection: database.url, worker: false });
     app = await (await Test.createTestingModule({ imports: [ratchet] }).compile()).init();
   });
