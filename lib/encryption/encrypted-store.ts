@@ -2,7 +2,8 @@
  * Wraps a store, so that the engine sees plain values and the store sees envelopes. `nest/encryption-providers.ts`
  * calls this. The wrappers here cover what clients read and write, and those in worker-store.ts cover running jobs.
  *
- * A process without the option `encryption` gets only the wrappers for reading, so that it never shows an envelope.
+ * A process that has neither the option `encryption` nor a worker gets the wrappers for reading too, so that it never
+ * shows an envelope.
  */
 import type { JobRecords } from '../store/job-records.js';
 import { unlessMissing } from '../store/missing-part.js';

@@ -38,14 +38,18 @@ export function encryptionProviders(): Provider[] {
     factoryProvider(
       ENCRYPTED_STORE,
       [OPEN_STORE, KeyRing, EncryptionOptionCheck, HandlerRegistry, RESOLVED_OPTIONS],
-      (store: StoreConnection, ...rest: Parameters<typeof partsOf>) =>
-        encryptedStore(store, partsOf(...rest)),
+      (store: StoreConnection, ...rest: Parameters<typeof partsOf>) => {
+        const parts = partsOf(...rest);
+        return parts ? encryptedStore(store, parts) : store;
+      },
     ),
     factoryProvider(
       ENCRYPTED_SCHEDULES,
       [ScheduleStore, KeyRing, EncryptionOptionCheck, HandlerRegistry, RESOLVED_OPTIONS],
-      (store: ScheduleStore, ...rest: Parameters<typeof partsOf>) =>
-        unlessMissing(store) ? encryptedSchedules(store, partsOf(...rest)) : store,
+      (store: ScheduleStore, ...rest: Parameters<typeof partsOf>) => {
+        const parts = partsOf(...rest);
+        return parts && unlessMissing(store) ? encryptedSchedules(store, parts) : store;
+      },
     ),
     factoryProvider(
       RatchetEncryption,
@@ -73,12 +77,14 @@ function optionCheckOf(keys: KeyRing, options: ResolvedOptions): EncryptionOptio
   return isNeeded ? new EncryptionOptionCheck(keys, options.migrations === 'off') : null;
 }
 
+/** Returns undefined for a worker without the option. It needs no wrappers, because no data key can exist beside it. */
 function partsOf(
   keys: KeyRing,
   optionCheck: EncryptionOptionCheck | null,
   handlers: HandlerRegistry,
   options: ResolvedOptions,
-): EncryptedStoreParts {
+): EncryptedStoreParts | undefined {
   const guardsWrites = keys.isConfigured || options.mayLackKeys === true;
+  if (!guardsWrites && !optionCheck) return undefined;
   return { cipher: new Cipher(keys), handlers, guardsWrites, optionCheck };
 }
