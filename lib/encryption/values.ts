@@ -16,7 +16,7 @@ import { EXTRAS_KEY, extrasOf, type JobExtras } from '../jobs/job-extras.js';
 import { type DataKey, isEnvelope, isKeyId, keyIdOf } from './data-key.js';
 import type { KeyRing } from './key-ring.js';
 
-/** Is shown instead of a value that the process cannot decrypt. */
+/** The placeholder for a value that the process cannot decrypt. */
 export const UNREADABLE = '[encrypted]';
 
 /** Says what a value is. It is part of the authentication, so an envelope cannot be moved to another kind of value. */

@@ -29,8 +29,8 @@ import {
 import { PLAIN_WRITER, type ValueReader, type ValueWriter } from './values.js';
 
 /**
- * A node without a usable key waits this long before each claim that follows a useless one. Otherwise the node would
- * delay a whole backlog within seconds, although other nodes could run those jobs.
+ * If a node has claimed only jobs that it cannot run without a key, it waits this long before its next claim. Otherwise
+ * the node would delay a whole backlog within seconds, although other nodes could run those jobs.
  */
 const BLOCKED_CLAIM_GAP_MS = 1_000;
 /** Log lines and late outcomes can follow a job's outcome, so this many jobs are remembered after they have ended. */
