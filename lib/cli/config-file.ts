@@ -37,7 +37,7 @@ export async function loadConfig(file: string | undefined): Promise<Config> {
   if (!existsSync(path)) refuse('does not exist.');
   let exported: unknown = await import(pathToFileURL(path).href).catch((error: unknown) =>
     refuse(
-      `cannot be loaded: ${describeError(error).message}`,
+      `cannot be loaded: ${messageWithoutKeys(error)}`,
       ...(/\.[cm]?ts$/i.test(path)
         ? [
             `Node ${process.versions.node} cannot run this TypeScript file. ` +
@@ -60,7 +60,7 @@ export async function loadConfig(file: string | undefined): Promise<Config> {
       "To use the default redaction, add this line: export { redactSecrets as redact } from 'nestjs-ratchet';",
     );
   const encryption = await resolveExport(given).catch((error: unknown) =>
-    refuse(`exports "encryption", which failed: ${redactedMessage(error)}`),
+    refuse(`exports "encryption", which failed: ${messageWithoutKeys(error)}`),
   );
   return {
     redact: redact ?? hideData('[hidden, because --config exports no redact]'),
@@ -72,4 +72,21 @@ export async function loadConfig(file: string | undefined): Promise<Config> {
 /** CommonJS has no top-level `await`, so an export may be a promise, or a function that returns the value or a promise. */
 async function resolveExport(given: unknown): Promise<unknown> {
   return await (typeof given === 'function' ? (given as () => unknown)() : given);
+}
+
+const HIDDEN = '[hidden]';
+/** Matches 32 bytes as hex, base64 or base64url. */
+const WHOLE_KEY = /(?<![\w+/-])(?:[\da-f]{64}|[\w+/-]{43}=?)(?![\w+/-]|\.\w)/gi;
+const LONG_WORD = /[a-z\d]{8,}/gi;
+/** Matches words such as `Unexpected`, `randomBytes` and `DATABASE`. */
+const ORDINARY_WORD = /^(?:[A-Z]?[a-z]+(?:[A-Z][a-z]{2,})*|[A-Z]+)$/;
+
+/** Returns the message of an error from the config file. That file holds the app's keys, which no message may show. */
+function messageWithoutKeys(error: unknown): string {
+  const message = redactedMessage(error).replace(WHOLE_KEY, HIDDEN);
+  // Node quotes a piece of the source in these errors, and that piece can be a part of a key.
+  const quotesSource = ['SyntaxError', 'ReferenceError'].includes(describeError(error).name);
+  return quotesSource
+    ? message.replace(LONG_WORD, (word) => (ORDINARY_WORD.test(word) ? word : HIDDEN))
+    : message;
 }

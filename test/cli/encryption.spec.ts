@@ -177,6 +177,22 @@ describe('the command line and encryption', () => {
     expect(ran).toEqual({ code: 0, out: saying('mailbox for ann'), err: '' });
   });
 
+  it.each([
+    ['a key without quotes', 'export const encryption = { keys: { a: KEY } };', 'is not defined'],
+    ['a key after a missing comma', 'export const encryption = { keys: { a: 1 KEY } };', 'Unexpected'],
+    ['a key that is parsed as JSON', "export const encryption = () => JSON.parse('KEY');", 'JSON'],
+    ['an error that quotes a key', "throw new Error('Cannot use KEY here');", 'Cannot use [hidden] here'],
+  ])('shows no part of the key if the file of --config has %s', async (_, source, words) => {
+    const hex = `abcdef${'0123456789'.repeat(5)}fedcba98`;
+    const base64 = 'qTvWmXbZkLpRsNdGhJcYfUeA+iOwQzKxVnMtByHgDlE=';
+    for (const key of [hex, base64]) {
+      const { code, err } = await ratchet(`rotate-key ${config(source.replace('KEY', key))}`);
+      expect({ code, err }).toEqual({ code: 2, err: saying('--config: The file') });
+      expect(err).not.toContain(key.slice(0, 8));
+      if (key === hex) expect(err).toContain(words);
+    }
+  });
+
   it('rotates the key, logs the action, and says that the old key can go only if that is true', async () => {
     const id = await failedJob();
     await apps.closeAll();
