@@ -100,10 +100,16 @@ export class ResultTimeoutError extends RatchetError {
   constructor(
     readonly jobId: string,
     readonly timeoutMs: number,
+    /** Set if the job has ended, but the key that decrypts its outcome is unavailable. Becomes the `cause`. */
+    keyError?: Error,
   ) {
     super(
-      `RESULT_TIMEOUT: Job ${jobId} did not end within ${timeoutMs} ms. The job itself is not affected. ` +
-        'Await result() again, or call get(id) to see its status.',
+      keyError
+        ? `RESULT_TIMEOUT: Job ${jobId} has ended, but its outcome could not be decrypted within ${timeoutMs} ms. ` +
+            `Await result() again when the key is back. The error was: ${keyError.message}`
+        : `RESULT_TIMEOUT: Job ${jobId} did not end within ${timeoutMs} ms. The job itself is not affected. ` +
+            'Await result() again, or call get(id) to see its status.',
+      keyError && { cause: keyError },
     );
   }
 }

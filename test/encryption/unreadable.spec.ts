@@ -289,6 +289,11 @@ describe('a result that cannot be decrypted', () => {
     await expect(scheduler.batch(batch.id).page()).rejects.toMatchObject(UNAVAILABLE);
     await until(() => polls.mock.calls.length > 1);
     expect(answers).toEqual([]);
+    await expect(scheduler.handle(id).result({ timeout: '2s' })).rejects.toMatchObject({
+      code: 'RESULT_TIMEOUT',
+      message: expect.stringContaining('has ended, but its outcome could not be decrypted'),
+      cause: UNAVAILABLE,
+    });
 
     kms.restore();
     expect(await Promise.all(waits)).toMatchObject(['secret', [{ data: { result: 'secret' } }]]);

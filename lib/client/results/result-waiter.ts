@@ -119,6 +119,8 @@ export class ResultWaiter {
   readonly #announcer: AwaitAnnouncer;
   /** The open transactions and buffered inserts for which `#warnIfLate` has already logged a warning. */
   readonly #warnedArrivals = new WeakSet<JobArrival>();
+  /** The callers whose job has ended, but cannot be decrypted yet. Their timeout names the missing key. */
+  readonly #keyErrors = new WeakMap<Awaiter, Error>();
   readonly #nextPoll: Alarm;
   #pollInFlight: Promise<void> | undefined;
   #watchesEnded: Promise<void> | undefined;
@@ -267,7 +269,8 @@ export class ResultWaiter {
     // case.
     if (signal) cleanups.push(this.#listenTo(signal, onLeave, () => giveUp(abortReason(signal))));
     if (timeoutMs !== undefined) {
-      cleanups.push(this.#parts.clock.timer(timeoutMs, () => giveUp(new ResultTimeoutError(id, timeoutMs))));
+      const timeOut = (): void => giveUp(new ResultTimeoutError(id, timeoutMs, this.#keyErrors.get(awaiter)));
+      cleanups.push(this.#parts.clock.timer(timeoutMs, timeOut));
     }
     if (arrival && !arrival.isOver) cleanups.push(this.#warnIfLate(id, arrival));
     this.#awaited.add(id, awaiter, () => cleanups.forEach((cleanup) => cleanup()));
@@ -425,10 +428,7 @@ export class ResultWaiter {
     { ended: reported, absent, postponed, live = [], discarded }: EndedAnswer & Partial<WatchedAnswer>,
     { decided, watchers }: PollAwaiters,
   ): void {
-    // A key that is only unavailable can come back, so the callers keep waiting, as during a database outage.
-    const ended = this.#parts.settings.encryption
-      ? reported.filter(({ unreadable }) => !unreadable || !isKeyUnavailable(unreadable))
-      : reported;
+    const ended = this.#parts.settings.encryption ? this.#withoutMissingKeys(reported) : reported;
     const changed = new Map(live.map((job) => [job.id, job]));
     for (const [id, all] of watchers) {
       const [job, batch] = [changed.get(id), this.#batches.of(id)];
@@ -449,6 +449,15 @@ export class ResultWaiter {
     }
     const ids = ended.map(({ id }) => id);
     this.#planner.succeeded(poll, ids, this.#pacing.monotonicMs());
+  }
+
+  /** A key that is only unavailable can come back, so the callers of such jobs keep waiting, as during a database outage. */
+  #withoutMissingKeys(ended: EndedAnswer['ended']): EndedAnswer['ended'] {
+    return ended.filter(({ id, unreadable }) => {
+      if (!unreadable || !isKeyUnavailable(unreadable)) return true;
+      for (const awaiter of this.#awaited.of(id)) this.#keyErrors.set(awaiter, unreadable);
+      return false;
+    });
   }
 }
 
