@@ -226,6 +226,14 @@ describe('the public store ports', () => {
       }
     });
 
+    it('fail the boot with the option encryption, instead of storing plain values', async () => {
+      const encryption = { keys: { first: Buffer.alloc(32, 1) } };
+      const imports = [RatchetModule.forRoot({ ...(await ownPorts()), encryption })];
+      await expect(Test.createTestingModule({ imports }).compile()).rejects.toMatchObject(
+        failure('STORE_UNSUPPORTED', 'the module option encryption needs a store with data keys'),
+      );
+    });
+
     it('fail the boot without a lockStore', async () => {
       const { jobStore } = await ownPorts();
       const boot = Test.createTestingModule({ imports: [RatchetModule.forRoot({ jobStore })] }).compile();
