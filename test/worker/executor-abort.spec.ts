@@ -146,6 +146,18 @@ describe('a job timeout', () => {
     expect(fixture.clock.pending).toBe(0);
   });
 
+  it('does not repeat the warning about a hung handler when a cancel arrives after the shutdown', async () => {
+    const { fixture, end } = held();
+    const execution = fixture.start({ timeoutMs: 1_000 });
+    warn.mockClear();
+    execution.abort('shutdown');
+    execution.abort('canceled');
+    fixture.clock.advance(600_000);
+    expect(warn.mock.calls).toEqual([[expect.stringContaining('although the node is shutting down')]]);
+    end();
+    await execution.ended;
+  });
+
   it('can be longer than the maximum delay of setTimeout', async () => {
     const { fixture, end } = held();
     const execution = fixture.start({ timeoutMs: 2 ** 32 });

@@ -160,6 +160,7 @@ export class Execution {
   /** The reason that the handler passed to `ctx.cancel`. Once set, the cancel is the only possible outcome. */
   #cancelReason: string | undefined;
   #abortReason: Error | undefined;
+  #isShutDown = false;
   #trace: ExecutionTrace | undefined;
   /** Undefined until the handler calls its first step. For a job that has step records, this is set from the start. */
   #steps: JobSteps | undefined;
@@ -330,7 +331,9 @@ export class Execution {
 
   /** Aborts the handler's signal. Nothing is recorded, because this execution no longer holds the claim. */
   abort(kind: AbortKind): void {
-    if (this.#handlerState === 'ended') return;
+    // A cancel can still arrive after the shutdown. It must not restart the repeated warnings about a hung handler.
+    if (this.#handlerState === 'ended' || this.#isShutDown) return;
+    this.#isShutDown = kind === 'shutdown';
     this.#cut();
     this.#stop(kind);
   }
