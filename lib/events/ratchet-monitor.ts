@@ -165,8 +165,13 @@ export interface WaitingFeature {
 /** The state of Ratchet in this process, as plain values. {@link RatchetMonitor.snapshot} returns it. */
 export interface RatchetSnapshot {
   readonly state: 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';
-  /** The reason why the node failed to start. Present only if the node will never start. */
+  /** The reason why the node failed to start. Present only if waiting does not help, as with a wrong password. */
   readonly startFault?: string;
+  /**
+   * How long the app has been running without its database, in milliseconds. Present only with
+   * `startup.onDatabaseDown: 'continue'`, until the database has been migrated and checked.
+   */
+  readonly waitingForDatabaseMs?: number;
   /** The module option `worker`. */
   readonly worker: boolean | 'drain';
   readonly node: {

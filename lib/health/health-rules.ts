@@ -45,6 +45,7 @@ export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
   const { state, startFault, worker, heartbeat, faults } = snapshot;
   if (startFault !== undefined) return `The node cannot start: ${startFault}`;
   if (state === 'idle' || state === 'starting') {
+    if (snapshot.waitingForDatabaseMs !== undefined) return describeWait(snapshot.waitingForDatabaseMs);
     return faults.standing.length > 0
       ? `Ratchet has not started yet. ${describeFailing(faults.standing)}`
       : 'Ratchet has not started yet.';
@@ -66,6 +67,9 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
   const { coordinator, partitions, faults, lanes, heartbeat, state, eventLoop } = snapshot;
   const found: string[] = [];
   if (state !== 'running') return found;
+  if (snapshot.waitingForDatabaseMs !== undefined) {
+    return snapshot.startFault === undefined ? [describeWait(snapshot.waitingForDatabaseMs)] : found;
+  }
   if (coordinator.state === 'down') {
     const consequence = snapshot.worker
       ? 'This node does not receive wakeups from other nodes, so it finds new jobs only by polling.'
@@ -151,6 +155,13 @@ function describeEncryption({ writes, waitingFor, problems }: EncryptionStatus):
     );
   }
   return found;
+}
+
+function describeWait(sinceMs: number): string {
+  return (
+    `The database has not been available since the app started ${Math.round(sinceMs / 1_000)} s ago. ` +
+    'Ratchet keeps trying to connect.'
+  );
 }
 
 function describeFailing(operations: readonly string[]): string {

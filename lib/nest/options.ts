@@ -389,12 +389,15 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
     | {
         /**
          * `'wait'` keeps trying to connect until `timeout` has passed. `'fail'` fails the boot immediately.
+         * `'continue'` starts the app without the database, and keeps trying in the background. Until the database is
+         * migrated and checked, no jobs run and calls fail as in any outage.
          *
          * @defaultValue `'wait'`
          */
-        onDatabaseDown?: 'wait' | 'fail' | undefined;
+        onDatabaseDown?: 'wait' | 'fail' | 'continue' | undefined;
         /**
-         * How long the boot waits for the database with `onDatabaseDown: 'wait'`.
+         * How long the boot waits for the database with `onDatabaseDown: 'wait'`. With `'continue'`, this is how
+         * long the boot waits for the migrations of a database that replies.
          *
          * @defaultValue `'60s'`
          */

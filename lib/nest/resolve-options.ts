@@ -40,7 +40,7 @@ export interface ResolvedOptions {
   /** The limits of the in-memory buffer for jobs that are enqueued with `durability: 'buffered'`. */
   readonly intake: { readonly jobs: number; readonly bytes: number };
   readonly pool: { readonly exchange: number; readonly client: number };
-  readonly startup: { readonly onDatabaseDown: 'wait' | 'fail'; readonly timeoutMs: number };
+  readonly startup: { readonly onDatabaseDown: 'wait' | 'fail' | 'continue'; readonly timeoutMs: number };
   /** Whether the app's guards and interceptors apply to handlers. */
   readonly enhancers: EnhancerSettings;
   readonly redact: Redact;
@@ -365,7 +365,11 @@ function readPool(pool: OptionSection, worker: boolean): ResolvedOptions['pool']
 
 function readStartup(startup: OptionSection): ResolvedOptions['startup'] {
   return {
-    onDatabaseDown: startup.oneOf('onDatabaseDown', ['wait', 'fail'], DEFAULTS.startup.onDatabaseDown),
+    onDatabaseDown: startup.oneOf(
+      'onDatabaseDown',
+      ['wait', 'fail', 'continue'],
+      DEFAULTS.startup.onDatabaseDown,
+    ),
     timeoutMs: startup.duration('timeout', DEFAULTS.startup.timeout, 0, '1d'),
   };
 }

@@ -34,6 +34,7 @@ import { HandlerTransactions } from '../worker/execution/handler-transactions.js
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import type { WorkerParts } from '../worker/runtime.js';
+import { BackgroundOpen } from './background-open.js';
 import {
   ENCRYPTED_SCHEDULES,
   ENCRYPTED_STORE,
@@ -48,6 +49,8 @@ const TOKENS = {
   options: RESOLVED_OPTIONS as Token<ResolvedOptions>,
   nodeId: NODE_ID as Token<string>,
   store: ENCRYPTED_STORE as Token<StoreConnection>,
+  /** The service is `null` unless `startup.onDatabaseDown` is `'continue'`. */
+  background: BackgroundOpen as Token<BackgroundOpen | null>,
   locks: LockStore,
   schedules: ENCRYPTED_SCHEDULES as Token<ScheduleStore>,
   keys: KeyRing,

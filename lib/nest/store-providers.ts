@@ -18,6 +18,7 @@ import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
 import type { StoreConnection, StoreContext } from '../store/store.js';
 import { Clock } from '../support/timing/clock.js';
+import { BackgroundOpen } from './background-open.js';
 import { jobStoreOf, withJobStore } from './job-store-adapter.js';
 import {
   CONNECTION,
@@ -55,9 +56,12 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
       [RESOLVED_OPTIONS, NODE_ID, ModulesContainer, ModuleRef, EngineEvents, HandlerRegistry],
       storeContext,
     ),
-    factoryProvider(CONNECTION, [RESOLVED_OPTIONS, STORE_CONTEXT], connect),
+    factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS], (options: ResolvedOptions) =>
+      options.startup.onDatabaseDown === 'continue' ? new BackgroundOpen(options) : null,
+    ),
+    factoryProvider(CONNECTION, [BackgroundOpen, RESOLVED_OPTIONS, STORE_CONTEXT], guarded(connect)),
     portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
-    factoryProvider(STORE, [CONNECTION, JobStore, STORE_CONTEXT], withJobStore),
+    factoryProvider(STORE, [BackgroundOpen, CONNECTION, JobStore, STORE_CONTEXT], guarded(withJobStore)),
     factoryProvider(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
     fromStore('lockStore', requireLocks),
     fromStore('coordinator', (store) => store.coordinator?.() ?? new NoCoordinator()),
@@ -78,6 +82,14 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
   ];
 }
 
+/** Wraps the factory of a connection, so that `BackgroundOpen` guards the connection if the app has one. */
+function guarded<Given extends unknown[]>(factory: (...given: Given) => Promise<StoreConnection | null>) {
+  return async (background: BackgroundOpen | null, ...given: Given): Promise<StoreConnection | null> => {
+    const store = await factory(...given);
+    return store && background ? background.guard(store) : store;
+  };
+}
+
 export function missingLimits(): LimitStore {
   return missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits'));
 }
@@ -96,7 +108,8 @@ function storeContext(
     schema,
     migrations,
     pool,
-    startup,
+    // With `'continue'`, `BackgroundOpen` repeats the attempts, so the store must not wait.
+    startup: { ...startup, onDatabaseDown: startup.onDatabaseDown === 'wait' ? 'wait' : 'fail' },
     handlerTransactions,
     graceMs: engine.heartbeat.graceMs,
     // The clock is looked up on each use instead of being injected. A custom clock may inject `JobStore`, which would

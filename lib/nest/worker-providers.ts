@@ -38,6 +38,7 @@ import { providerWithServices, type Services } from './services.js';
 const WORKER_SERVICES = [
   'options',
   'store',
+  'background',
   'locks',
   'schedules',
   'buckets',
@@ -95,6 +96,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const {
     options,
     store: connection,
+    background,
     features,
     keys,
     steps,
@@ -122,6 +124,14 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     tally,
     features: features ?? undefined,
     waker: steps?.waker,
+    lateStore: background && {
+      waiting: () => background.waiting,
+      async whenReady() {
+        await background.whenOpen(settings.worker !== false);
+        // These hooks found no database at boot.
+        await Promise.all([keys.onApplicationBootstrap(), features?.onApplicationBootstrap()]);
+      },
+    },
     version: PACKAGE_VERSION,
     drainsFirst: options.handlerTransactions !== undefined,
     resources: resources.filter((resource) => resource !== undefined),

@@ -6,8 +6,8 @@
  * Three rules apply to every part:
  * - All times come from the store's clock. The clocks of the nodes never matter.
  * - A method that fails either changes nothing, or rejects with a `StoreError` of the kind `unknown`.
- * - The engine sends no request before `open` has resolved. It may create the coordinator earlier, and may call `close`
- *   without `open`.
+ * - The engine sends no request before `open` has resolved, except `migrations.version`. It may create the coordinator
+ *   earlier, and may call `close` without `open`.
  */
 import type { ModulesContainer } from '@nestjs/core';
 import type { EngineEvents } from '../events/engine-events.js';
@@ -97,7 +97,7 @@ export interface StoreConnection<Tx = unknown> {
 
   /**
    * Creates or checks the tables, depending on the option `migrations`. Many nodes may call this method at the same
-   * time.
+   * time. If the method rejects, Ratchet may call it again (`startup.onDatabaseDown: 'continue'`).
    */
   open(): Promise<void>;
   /**

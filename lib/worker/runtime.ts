@@ -45,7 +45,16 @@ export interface DrainOptions {
   readonly timeout?: Duration;
 }
 
+/** A store that may still be waiting for its database after the boot (`startup.onDatabaseDown: 'continue'`). */
+export interface LateStore {
+  /** Returns undefined once the store is open. `fault` is an error that is not an outage, such as a wrong password. */
+  waiting(): { readonly sinceMs: number; readonly fault: string | undefined } | undefined;
+  /** Resolves when the node can start. Never rejects, and never resolves if the store is closed first. */
+  whenReady(): Promise<void>;
+}
+
 export interface WorkerParts {
+  readonly lateStore?: LateStore | null | undefined;
   readonly settings: WorkerSettings;
   readonly handlers: HandlerRegistry;
   readonly identity: NodeIdentityProvider;
@@ -154,14 +163,16 @@ export class RatchetRuntime
 
   /** Returns the same snapshot as {@link RatchetMonitor.snapshot}. It does not query the database and never throws. */
   snapshot(): RatchetSnapshot {
-    const { identity, coordinator, settings } = this.#parts;
+    const { identity, coordinator, settings, lateStore } = this.#parts;
+    const waiting = lateStore?.waiting();
     const own = {
       state: this.state,
       running: this.running,
       worker: settings.worker,
-      startFault: this.#startFault,
+      startFault: this.#startFault ?? waiting?.fault,
     };
-    return snapshotOf(identity, coordinator, own, this.#node?.report());
+    const snapshot = snapshotOf(identity, coordinator, own, this.#node?.report());
+    return waiting ? { ...snapshot, waitingForDatabaseMs: waiting.sinceMs } : snapshot;
   }
 
   /**
@@ -297,11 +308,18 @@ export class RatchetRuntime
     this.#parts.boot.forgetReminders();
     if (this.#parts.settings.shutdownSignals)
       this.#unwatchSignals = onUnhandledSignal((signal) => this.#shutDown(signal));
-    if (!this.#parts.settings.worker) {
-      this.#state = 'running';
-      return;
-    }
-    this.#state = 'starting';
+    const { settings, lateStore } = this.#parts;
+    this.#state = settings.worker ? 'starting' : 'running';
+    if (!lateStore?.waiting()) return await this.#startNode();
+    void lateStore
+      .whenReady()
+      .then(() => this.#startNode())
+      .catch((error: unknown) => this.#reportStartError(error));
+  }
+
+  /** Does nothing in a process without a worker, or after a drain has begun. */
+  async #startNode(): Promise<void> {
+    if (this.#state !== 'starting') return;
     this.#unwatchRejections = watchRejections(this.#logger);
     const node = this.#parts.createNode(this.#logger);
     this.#node = node;
