@@ -296,6 +296,8 @@ export {
   type Availability,
 } from './store/cluster-coordinator.js';
 export { BroadcastCoordinator, type BroadcastOptions } from './cluster/coordinators/broadcast-coordinator.js';
+export { BrokerCoordinator, type BrokerOptions } from './cluster/brokers/broker-coordinator.js';
+export type { Broker, BrokerLink, BrokerSend } from './cluster/brokers/broker.js';
 export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
