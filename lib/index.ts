@@ -21,6 +21,12 @@ export type {
   RatchetSettings,
 } from './nest/options.js';
 export type { EmbeddedDatabaseOptions, RatchetConnectionOptions } from './stores/postgres/options.js';
+export {
+  getJobSchedulerToken,
+  getRatchetToken,
+  InjectJobScheduler,
+} from './nest/instances/instance-tokens.js';
+export { type RatchetInstance, RatchetInstances } from './nest/instances/ratchet-instances.js';
 export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
 export type { AnyTransaction, RatchetTypes, TransactionHandles } from './jobs/transaction-types.js';

@@ -335,7 +335,11 @@ export class EngineEvents {
   tracer: JobTracer | undefined;
   readonly #onListenerError: (event: EngineEvent, error: unknown) => void;
 
-  constructor(onListenerError: (event: EngineEvent, error: unknown) => void = () => {}) {
+  /** @param instance - The name of the instance, which public events carry. Undefined for the default instance. */
+  constructor(
+    onListenerError: (event: EngineEvent, error: unknown) => void = () => {},
+    readonly instance?: string,
+  ) {
     this.#onListenerError = onListenerError;
     for (const [deprecated, current] of RENAMED_EVENTS) {
       const listeners = new Map<Listener, Demand>();

@@ -164,6 +164,8 @@ export interface WaitingFeature {
 
 /** The state of Ratchet in this process, as plain values. {@link RatchetMonitor.snapshot} returns it. */
 export interface RatchetSnapshot {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   readonly state: 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';
   /** The reason why the node failed to start. Present only if waiting does not help, as with a wrong password. */
   readonly startFault?: string;

@@ -26,6 +26,7 @@ import { defaultBufferSize, readLanes } from '../settings/lanes.js';
 import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
+import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
 
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {
@@ -59,19 +60,31 @@ export interface ResolvedOptions {
  * The options that an options factory must not return. These options define providers, so Nest needs them before the
  * factory runs.
  */
-const EXTRAS = new Set(['isGlobal', 'imports', 'extraProviders', ...Object.keys(PORT_TOKENS)]);
+const EXTRAS = new Set([
+  'name',
+  'group',
+  'isGlobal',
+  'imports',
+  'extraProviders',
+  ...Object.keys(PORT_TOKENS),
+]);
 
 /**
  * Validates the options and fills in the defaults, for both `forRoot` and `forRootAsync`.
  *
  * @param hasJobStore - True if the app has a custom `jobStore`, and therefore needs no database.
+ * @param instance - The name of the instance that the options are for.
  * @throws InvalidOptionError with every problem that was found.
  */
-export function resolveOptions(raw: RatchetOptionsInput, hasJobStore = false): ResolvedOptions {
+export function resolveOptions(
+  raw: RatchetOptionsInput,
+  hasJobStore = false,
+  instance = DEFAULT_INSTANCE,
+): ResolvedOptions {
   requireOptions(raw);
   return readingOptions(() =>
     OptionSection.collect(raw, (reader) => {
-      const resolved = read(reader, hasJobStore);
+      const resolved = read(reader, hasJobStore, instance);
       reader.refuseUnasked((key) =>
         EXTRAS.has(key)
           ? 'cannot be returned by the options factory, because Nest needs it before the factory runs. ' +
@@ -130,6 +143,16 @@ export function readingOptions<T>(read: () => T): T {
   return readInput(undefined, 'options', refusal, read);
 }
 
+/** Runs `read`. If the options of a named instance are invalid, the error says which instance that is. */
+export function namingInstance<T>(instance: string, read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    if (instance === DEFAULT_INSTANCE || !(error instanceof InvalidOptionError)) throw error;
+    throw new InvalidOptionError(error.problems, { cause: error.cause }, `RatchetModule "${instance}"`);
+  }
+}
+
 const readRedact = accept.when(
   (value): value is Redact => typeof value === 'function',
   'a function that returns a value with its secrets hidden',
@@ -143,7 +166,7 @@ const readOnError = accept.when(
   'a function such as (error, ctx) => report(error)',
 );
 
-function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
+function read(reader: OptionSection, hasJobStore: boolean, instance: string): ResolvedOptions {
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
   const recurring = reader.section('recurring', (section) => ({
     convergenceMs: section.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d'),
@@ -154,6 +177,7 @@ function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
   return {
     engine: {
       ...readEngine(reader, worker),
+      ...instanceField(instance),
       ...(encryption && { encryption: true }),
       recurring: { convergenceMs: recurring.convergenceMs },
     },

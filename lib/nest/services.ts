@@ -44,9 +44,11 @@ import {
   WORKER_PARTS,
 } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
+import { InstanceRoute } from '../jobs/instance-route.js';
 
 const TOKENS = {
   options: RESOLVED_OPTIONS as Token<ResolvedOptions>,
+  route: InstanceRoute,
   nodeId: NODE_ID as Token<string>,
   store: ENCRYPTED_STORE as Token<StoreConnection>,
   /** The service is `null` unless `startup.onDatabaseDown` is `'continue'`. */

@@ -34,6 +34,7 @@ import {
 } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
 import { providerWithServices } from './services.js';
+import { getRatchetToken } from './instances/instance-tokens.js';
 
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
 
@@ -102,6 +103,7 @@ function storeContext(
   events: EngineEvents,
   handlers: HandlerRegistry,
 ): StoreContext {
+  const clockToken = getRatchetToken(Clock, engine.instance);
   return {
     nodeId,
     worker: engine.worker,
@@ -114,7 +116,7 @@ function storeContext(
     graceMs: engine.heartbeat.graceMs,
     // The clock is looked up on each use instead of being injected. A custom clock may inject `JobStore`, which would
     // create a cycle.
-    clock: { now: () => moduleRef.get(Clock).now() },
+    clock: { now: () => moduleRef.get<Clock>(clockToken).now() },
     modules,
     events,
     declaredLimits: () => declaredLimits(handlers.all()),

@@ -48,6 +48,7 @@ const WORKER_SERVICES = [
   'retryPolicy',
   'clock',
   'nodeId',
+  'route',
   'handlers',
   'messages',
   'events',
@@ -104,6 +105,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     retryPolicy,
     children,
     nodeId,
+    route,
     ...services
   } = injected;
   const { clock, events, logs, transactions, intake, coordinator, handlers } = services;
@@ -140,6 +142,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
       new Executor({
         ...execution,
         nodeId,
+        route,
         outages,
         holdLimit,
         breakers,

@@ -16,7 +16,7 @@ import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { type Duration, durationMs } from '../support/input/values.js';
-import { type LineLogger, loggerOf } from '../support/logging/line-logger.js';
+import { type LineLogger, loggerOf, withInstanceLoggers } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import type { DebugPoints, DrainStep, EngineEvents } from '../events/engine-events.js';
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
@@ -98,6 +98,7 @@ const STEP_LIMITS = {
 const BOOT_OVERTIME_MS = 1_500;
 /** A warning is logged if the app has not begun to close this long after the drain. */
 const NOT_CLOSED_MS = 5_000;
+const LONG_WAIT_FOR_OTHERS_MS = 200;
 
 /**
  * Starts, drains and closes the worker of this process. Nest does this through its lifecycle hooks. Call
@@ -166,6 +167,7 @@ export class RatchetRuntime
     const { identity, coordinator, settings, lateStore } = this.#parts;
     const waiting = lateStore?.waiting();
     const own = {
+      instance: settings.instance,
       state: this.state,
       running: this.running,
       worker: settings.worker,
@@ -300,7 +302,8 @@ export class RatchetRuntime
   }
 
   #startOnce(): Promise<void> {
-    if (this.#state === 'idle') this.#starting = this.#start();
+    if (this.#state === 'idle')
+      this.#starting = withInstanceLoggers(this.#parts.settings.instance, () => this.#start());
     return this.#starting ?? Promise.resolve();
   }
 
@@ -489,9 +492,10 @@ export class RatchetRuntime
     const { clock, resources, settings } = this.#parts;
     const drainedBefore = this.#state === 'drained';
     await this.drain();
+    const waitedLong = await this.#awaitOtherDrains();
     const deadline = this.#deadline as DrainDeadline;
     // The deadline of an earlier drain may have passed long ago. Move it, so that the closing steps still get time.
-    if (drainedBefore) deadline.moveTo(Math.min(deadline.leftMs, settings.drainTimeoutMs));
+    if (drainedBefore || waitedLong) deadline.moveTo(Math.min(deadline.leftMs, settings.drainTimeoutMs));
     const beganMs = clock.monotonicMs();
     const stopped = this.#node?.stop() ?? Promise.resolve();
     await Promise.all([
@@ -508,6 +512,17 @@ export class RatchetRuntime
     // Keep watching for unhandled rejections until all handlers have ended, because a handler that outlives the drain
     // can still cause one.
     void this.#node.whenEnded().then(this.#unwatchRejections);
+  }
+
+  /**
+   * Waits for the other instances of the app that are still draining, because their handlers may enqueue jobs on this
+   * instance. Returns true if the wait was long enough to use up the time of the closing steps.
+   */
+  async #awaitOtherDrains(): Promise<boolean> {
+    const { boot, clock } = this.#parts;
+    const beganMs = clock.monotonicMs();
+    await Promise.all(boot.drainsInProgress());
+    return clock.monotonicMs() - beganMs > LONG_WAIT_FOR_OTHERS_MS;
   }
 
   /** Closes one resource. An error is only logged, so that the other resources are still closed. */
