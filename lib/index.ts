@@ -617,3 +617,4 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchedAnswer,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchMarks,
 } from './store/watched-jobs.js';
+export type { SpoolStatus } from './events/ratchet-monitor.js';

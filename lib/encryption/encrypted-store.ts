@@ -139,6 +139,7 @@ function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Statis
 
 function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
   const { jobs, steps, transactions } = store;
+  const restore = jobs.restore?.bind(jobs);
   return override(store, {
     jobs: override(jobs, {
       insert(given, transaction) {
@@ -149,6 +150,10 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
         // Jobs that opt out do not wait for a slow KMS.
         return given.every(({ isPlain }) => isPlain) ? send(PLAIN_WRITER) : cipher.write(send);
       },
+      ...(restore && {
+        restore: (given) =>
+          cipher.write((writer) => restore(given.map((job) => ({ ...job, ...storedJob(writer, job) })))),
+      }),
     }),
     steps:
       steps &&

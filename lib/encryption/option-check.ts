@@ -36,9 +36,11 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
 
   guardStore(store: StoreConnection): StoreConnection {
     const { jobs, steps, transactions } = store;
+    const restore = jobs.restore?.bind(jobs);
     return override(store, {
       jobs: override(jobs, {
         insert: (given, transaction) => this.#before(transaction, () => jobs.insert(given, transaction)),
+        ...(restore && { restore: (given) => this.#before(undefined, () => restore(given)) }),
       }),
       steps:
         steps &&

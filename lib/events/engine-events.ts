@@ -139,6 +139,8 @@ export interface EngineEventMap {
   enqueued: JobEnqueuedEvent;
   /** A job that was enqueued with `durability: 'buffered'` could not be saved. */
   unsaved: JobUnsavedEvent;
+  /** A job was stored in the spool. */
+  spooled: Omit<JobUnsavedEvent, 'error'>;
   /** This process canceled a job. */
   job_canceled: EngineEventMap['withdrawn'];
   /** @deprecated Use `job_canceled`. */

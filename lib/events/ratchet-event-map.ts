@@ -12,6 +12,8 @@ export interface RatchetEventMap {
   'job.enqueued': JobEnqueuedEvent;
   /** A job with `durability: 'buffered'` could not be saved, or it is unknown whether the job was saved. */
   'job.unsaved': JobUnsavedEvent;
+  /** A job was stored in the spool. The process that restores the job emits `job.enqueued`. */
+  'job.spooled': JobEvent;
   /** This node has claimed a job and is about to call its handler. */
   'job.started': JobStartedEvent;
   /** A job succeeded, and its success has been recorded. */

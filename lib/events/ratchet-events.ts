@@ -176,6 +176,7 @@ type Bridge<N extends RatchetEventName> = (
 export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'job.enqueued': (engine, emit) => engine.on('enqueued', emit),
   'job.unsaved': (engine, emit) => engine.on('unsaved', emit),
+  'job.spooled': (engine, emit) => engine.on('spooled', emit),
   'job.started': (engine, emit) =>
     engine.on('job_started', (claimed) => emit({ ...executionOf(claimed), waitedMs: claimed.waitedMs })),
   'job.succeeded': (engine, emit) =>

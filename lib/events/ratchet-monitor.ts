@@ -6,6 +6,14 @@
 import type { EncryptionStatus } from './encryption-status.js';
 import type { LaneBlockedEvent } from './ratchet-event-map.js';
 
+/** The state of the spool in one process. */
+export interface SpoolStatus {
+  /** True while new jobs go to the spool, because the database is away. */
+  readonly active: boolean;
+  /** The error of the last `put`, if that call failed. */
+  readonly problem?: string;
+}
+
 /** The functions from which a {@link RatchetMonitor} gets its data. */
 export interface MonitorSources {
   snapshot(): RatchetSnapshot;
@@ -198,6 +206,8 @@ export interface RatchetSnapshot {
   readonly waitingFeatures?: readonly WaitingFeature[];
   /** The state of encryption in this process. Absent without the module option `encryption`. */
   readonly encryption?: EncryptionStatus;
+  /** The state of the spool in this process. Absent without the module option `spool`. */
+  readonly spool?: SpoolStatus;
   /** The state of the heartbeats. Undefined until the node is registered, and always with `worker: false`. */
   readonly heartbeat?: HeartbeatSnapshot;
   /** The lag of the event loop. Undefined until the node is registered, and always with `worker: false`. */

@@ -155,6 +155,8 @@ export class EngineMeter implements JobMeter {
     const { state } = node.coordinator;
     coordinator.set(node.worker && state !== 'none' ? Number(state === 'connected') : undefined);
     this.#showEncryption(node.encryption);
+    this.instruments.spool.set(node.spool && Number(node.spool.active));
+    if (node.spool) this.instruments.spooled.of();
   }
 
   #showEncryption(status: RatchetSnapshot['encryption']): void {
@@ -233,6 +235,7 @@ export class EngineMeter implements JobMeter {
       by: (payload: EngineEventMap[E]) => number = () => 1,
     ) => events.on(event, (payload) => (series.value += by(payload)));
     count('unsaved', unsaved.of());
+    events.on('spooled', () => (this.instruments.spooled.of().value += 1));
     count('node_dead', deadNodes.of());
     count('failover', lossyFailovers.of(), ({ wentBackInTime }) => Number(wentBackInTime));
     count('rescued', crashes.of(), ({ recovered, failed }) => recovered + failed);

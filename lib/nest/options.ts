@@ -262,6 +262,27 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `'24h'`
    */
   idempotencyExpiry?: Duration | undefined;
+  /** Stores new jobs in a second place while the database is away. See docs/spool.md. */
+  spool?:
+    | {
+        /** Stores an entry durably, and resolves afterwards. Pass the entry to `JobScheduler.restore` later. */
+        put?: ((entry: string, id: string) => PromiseLike<unknown>) | undefined;
+        /** The name of another instance that keeps the entries, and moves them back. Set either this or `put`. */
+        instance?: string | undefined;
+        /**
+         * How long an enqueue waits for a silent database before it uses the spool.
+         *
+         * @defaultValue `'1s'`
+         */
+        after?: Duration | undefined;
+        /**
+         * How long `put` may take.
+         *
+         * @defaultValue `'5s'`
+         */
+        timeout?: Duration | undefined;
+      }
+    | undefined;
   /** Limits for the in-memory buffer of jobs that were enqueued with `durability: 'buffered'` and are not saved yet. */
   intake?:
     | {

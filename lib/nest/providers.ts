@@ -64,6 +64,7 @@ import {
 import { encryptionProviders } from './encryption-providers.js';
 import { acceptsLimits } from './job-store-adapter.js';
 import { providerWithServices, type Services } from './services.js';
+import { spoolProviders } from './spool-providers.js';
 import { storeProviders } from './store-providers.js';
 import type { StoreConnection } from '../store/store.js';
 import { unlessMissing } from '../store/missing-part.js';
@@ -96,6 +97,7 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     ...eventProviders(),
     handlersProvider(),
     ...enqueueProviders(),
+    ...spoolProviders(),
     // Statistics use real time instead of the replaceable clock, because the database uses real time too.
     factoryProvider(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
     ...workerProviders(ports),
@@ -259,8 +261,8 @@ function enqueueProviders(): Provider[] {
     ),
     providerWithServices(
       Intake,
-      [...INTAKE_SERVICES, 'lanes'],
-      (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, logger }),
+      [...INTAKE_SERVICES, 'lanes', 'spool'],
+      (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, spool: given.spool, logger }),
     ),
     providerWithServices(FeatureActivator, FEATURE_SERVICES, featureActivator),
     providerWithServices(
@@ -306,6 +308,8 @@ function enqueueProviders(): Provider[] {
         'results',
         'reasons',
         'logs',
+        'restorer',
+        'spool',
         'steps',
         'options',
         'encryption',

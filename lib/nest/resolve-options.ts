@@ -5,6 +5,7 @@
 import { types } from 'node:util';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
+import type { SpoolSettings } from '../client/spool/spool.js';
 import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
@@ -15,6 +16,7 @@ import { accept, type InputRefusal, isPlainObject, readInput } from '../support/
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
+import { readInstanceName } from '../jobs/instance-route.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
@@ -44,6 +46,11 @@ export interface ResolvedOptions {
   readonly startup: { readonly onDatabaseDown: 'wait' | 'fail' | 'continue'; readonly timeoutMs: number };
   /** Whether the app's guards and interceptors apply to handlers. */
   readonly enhancers: EnhancerSettings;
+  /** Exactly one of `put` and `instance` is set. */
+  readonly spool?: Omit<SpoolSettings, 'put'> & {
+    readonly put: SpoolSettings['put'] | undefined;
+    readonly instance: string | undefined;
+  };
   readonly redact: Redact;
   readonly encryption?: EncryptionSettings;
   /** Set for the command line, which can show an encrypted database without its keys. See `WITHOUT_KEYS`. */
@@ -198,6 +205,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
     intake: reader.section('intake', readIntake),
+    ...(reader.has('spool') && { spool: reader.section('spool', readSpool) }),
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
     startup: reader.section('startup', readStartup),
     enhancers: reader.section('enhancers', readEnhancers),
@@ -377,6 +385,25 @@ function readIntake(intake: OptionSection): ResolvedOptions['intake'] {
   return {
     jobs: intake.whole('bufferedJobs', DEFAULTS.intake.bufferedJobs, 1, 1_000_000),
     bytes: intake.whole('bufferedBytes', DEFAULTS.intake.bufferedBytes, 1_000, 1_000_000_000),
+  };
+}
+
+function readSpool(spool: OptionSection): NonNullable<ResolvedOptions['spool']> {
+  const put = spool.peek('put');
+  const hasInstance = spool.has('instance');
+  if (hasInstance && put !== undefined)
+    spool.refuse('put', 'cannot be combined with instance. Remove one of them.');
+  // The value is not shown, because it may be a URL with a password.
+  if (!hasInstance && typeof put !== 'function')
+    spool.refuse(
+      'put',
+      'must be a function that stores an entry durably, such as (entry, id) => publish(entry, id). Or set spool.instance.',
+    );
+  return {
+    put: put as SpoolSettings['put'] | undefined,
+    instance: spool.get('instance', readInstanceName),
+    afterMs: spool.duration('after', DEFAULTS.spool.after, '10ms', '1m'),
+    timeoutMs: spool.duration('timeout', DEFAULTS.spool.timeout, '10ms', '1m'),
   };
 }
 

@@ -13,6 +13,8 @@ import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RatchetLimits } from '../client/ratchet-limits.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
+import { Restorer } from '../client/spool/restorer.js';
+import { Spool } from '../client/spool/spool.js';
 import { StepParts } from '../client/step-parts.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
@@ -43,6 +45,7 @@ import {
   type Token,
   WORKER_PARTS,
 } from './ports.js';
+import { SpareLink } from './spare-link.js';
 import type { ResolvedOptions } from './resolve-options.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
 
@@ -73,6 +76,11 @@ const TOKENS = {
   /** The service is `null` if the store cannot have nodes of an older release, and in the test kit. */
   features: FeatureActivator as Token<FeatureActivator | null>,
   intake: Intake,
+  /** The service is `null` without the option `spool`. */
+  spool: Spool as Token<Spool | null>,
+  restorer: Restorer,
+  /** The service is `null` without the option `spool.instance`. */
+  spare: SpareLink as Token<SpareLink | null>,
   maker: JobMaker,
   children: ChildIntake,
   results: ResultWaiter,

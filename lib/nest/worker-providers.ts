@@ -4,6 +4,7 @@
  */
 import type { Provider } from '@nestjs/common';
 import { FeatureActivator } from '../client/feature-activator.js';
+import { Spool } from '../client/spool/spool.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
@@ -87,7 +88,7 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     factoryProvider(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
     factoryProvider(
       RatchetMonitor,
-      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator, RatchetEncryption],
+      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator, RatchetEncryption, Spool],
       ratchetMonitor,
     ),
   ];
@@ -163,13 +164,14 @@ function ratchetMonitor(
   { engine }: ResolvedOptions,
   features: FeatureActivator | null,
   encryption: RatchetEncryption,
+  spool: Spool | null,
 ): RatchetMonitor {
   const { graceMs } = engine.heartbeat;
   return new RatchetMonitor({
     snapshot: () => ({
       ...runtime.snapshot(),
       ...(features?.waiting.length && { waitingFeatures: features.waiting }),
-      ...defined({ encryption: encryption.status() }),
+      ...defined({ encryption: encryption.status(), spool: spool?.status() }),
     }),
     nodes: async () => (await nodes.nodes()).map((node) => nodeInfo(node, graceMs)),
   });

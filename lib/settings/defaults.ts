@@ -29,6 +29,7 @@ export const DEFAULTS = Object.freeze({
   shutdownSignals: true,
   idempotencyExpiry: '24h',
   intake: Object.freeze({ bufferedJobs: 10_000, bufferedBytes: 16_000_000 }),
+  spool: Object.freeze({ after: '1s', timeout: '5s' }),
   keepLogs: false,
   limits: Object.freeze({
     payloadBytes: 1_000_000,

@@ -225,3 +225,4 @@ export type {
 } from './upkeep.js';
 export type { HeldQueue, WaitCycle, WaitGraph, WaitLink } from './wait-graph.js';
 export type { LiveJob, WatchedAnswer, WatchMarks } from './watched-jobs.js';
+export type { SpooledJob } from './spooled-job.js';

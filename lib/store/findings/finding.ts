@@ -11,6 +11,7 @@ import { roundedDuration } from './words.js';
 export const FINDING_CODES = [
   'database_unreachable',
   'database_read_only',
+  'spool_active',
   'schema_missing',
   'schema_behind',
   'schema_ahead',

@@ -19,6 +19,7 @@ import { describeDebounce } from './store/limits/debounce.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
 import { describeCases } from './store/scene.js';
+import { describeSpool } from './store/spool.js';
 import { describeActions, describeStatistics, describeTallies } from './store/statistics.js';
 import { describeBatches } from './store/steps/batches.js';
 import { describeRecords } from './store/steps/records.js';
@@ -68,6 +69,7 @@ export function describeStoreContract(
     describeReleasedCases(suite);
     describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
     describeCases(suite, 'discard', ['discard'], describeDiscard);
+    describeCases(suite, 'spool', ['restore'], describeSpool);
     describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
     describeCases(suite, 'support for a worker', [], describeWorkerSupport);
     describeCases(suite, 'steps: records', ['steps'], describeRecords);

@@ -37,6 +37,7 @@ const CHECKS = {
   errorGroups: ({ jobs }) => jobs.features?.errorGroups,
   countWorkflows: ({ jobs }) => jobs.countWorkflows !== undefined,
   holderOf: ({ jobs }) => jobs.holderOf !== undefined,
+  restore: ({ jobs }) => jobs.restore !== undefined,
   discard: ({ jobs }) => jobs.discard !== undefined,
   progressOfBatches: ({ jobs }) => jobs.progressOfBatches !== undefined,
   claimAhead: ({ queue }) => queue.features?.claimAhead,
