@@ -413,7 +413,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          * `'continue'` starts the app without the database, and keeps trying in the background. Until the database is
          * migrated and checked, no jobs run and calls fail as in any outage.
          *
-         * @defaultValue `'wait'`
+         * @defaultValue `'wait'`, or `'continue'` for a named instance with the option `connection`
          */
         onDatabaseDown?: 'wait' | 'fail' | 'continue' | undefined;
         /**

@@ -159,7 +159,12 @@ function eventProviders(): Provider[] {
       ({ coordinator, nodeId, options, events }) => {
         if (coordinator instanceof BrokerCoordinator) {
           const { schema, engine } = options;
-          coordinator.serve({ schema, worker: engine.worker !== false, onHealth: healthToEvents(events) });
+          coordinator.serve({
+            schema,
+            instance: engine.instance,
+            worker: engine.worker !== false,
+            onHealth: healthToEvents(events),
+          });
         }
         return new ClusterMessages(coordinator, nodeId);
       },

@@ -39,6 +39,12 @@ export const CORE_EXPORTS = [
 ];
 
 /**
+ * The names that this process has passed to `forRoot`. `manualRatchet` needs them before Nest has scanned the app, to
+ * override the providers of every instance.
+ */
+export const CONFIGURED_NAMES = new Set<string>();
+
+/**
  * Holds all providers of one instance. Apps import `RatchetModule`, which imports and re-exports this module. This
  * module is not global, so Nest shuts it down according to its position in the module graph. Ratchet therefore stops
  * before a `TypeOrmModule` that was imported later closes the database.
@@ -56,6 +62,7 @@ export class RatchetCoreModule {
     extras: RatchetExtras,
     imports: NonNullable<ModuleMetadata['imports']>,
   ): DynamicModule {
+    CONFIGURED_NAMES.add(identity.name);
     const engine = engineProviders(extras, RatchetCoreModule);
     const instance = instanceMetadata(identity, engine, extras.extraProviders);
     return {

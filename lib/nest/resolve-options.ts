@@ -190,7 +190,7 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     },
     ...(encryption && { encryption }),
     ...(mayLackKeys && { mayLackKeys }),
-    store: readStore(reader, hasJobStore),
+    store: readStore(reader, hasJobStore, instance),
     nodeId: reader.text(
       'nodeId',
       (value) => value.length <= 64 && /\S/u.test(value) && /^[^\p{Cc}\p{Cs}]+$/u.test(value),
@@ -207,7 +207,9 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     intake: reader.section('intake', readIntake),
     ...(reader.has('spool') && { spool: reader.section('spool', readSpool) }),
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
-    startup: reader.section('startup', readStartup),
+    startup: reader.section('startup', (startup) =>
+      readStartup(startup, instance !== DEFAULT_INSTANCE && reader.has('connection')),
+    ),
     enhancers: reader.section('enhancers', readEnhancers),
     redact: reader.get('redact', readRedact) ?? redactSecrets,
     recurringTimeZone: recurring.timeZone,
@@ -218,14 +220,14 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
 }
 
 /** Reads the option `store`, or one of the three options that are shorthands for the PostgreSQL store. */
-function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefined {
+function readStore(reader: OptionSection, hasJobStore: boolean, instance: string): Store | undefined {
   const shorthands = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (!reader.has('store')) {
     // `handlerTransactions` needs a database even with a custom `jobStore`, because Ratchet uses a second connection to
     // the database of those transactions.
     const needsDatabase = reader.has('handlerTransactions') || reader.keys().includes('connection');
     if (hasJobStore && shorthands.length === 0 && !needsDatabase) return undefined;
-    return new PostgresStore(readDatabase(reader));
+    return new PostgresStore(readDatabase(reader, instanceField(instance).instance));
   }
   if (shorthands.length > 0)
     reader.refuse('store', `cannot be combined with ${shorthands.join(' or ')}. Remove one of them.`);
@@ -414,12 +416,13 @@ function readPool(pool: OptionSection, worker: boolean): ResolvedOptions['pool']
   };
 }
 
-function readStartup(startup: OptionSection): ResolvedOptions['startup'] {
+/** @param isOptional - True for a named instance with its own connection, whose outage must not stop the other instances. */
+function readStartup(startup: OptionSection, isOptional: boolean): ResolvedOptions['startup'] {
   return {
     onDatabaseDown: startup.oneOf(
       'onDatabaseDown',
       ['wait', 'fail', 'continue'],
-      DEFAULTS.startup.onDatabaseDown,
+      isOptional ? 'continue' : DEFAULTS.startup.onDatabaseDown,
     ),
     timeoutMs: startup.duration('timeout', DEFAULTS.startup.timeout, 0, '1d'),
   };

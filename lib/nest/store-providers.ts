@@ -35,6 +35,8 @@ import {
 import type { ResolvedOptions } from './resolve-options.js';
 import { providerWithServices } from './services.js';
 import { getRatchetToken } from './instances/instance-tokens.js';
+import { exclusiveStore } from './instances/exclusive-store.js';
+import { InstanceDirectory } from './instances/instance-directory.js';
 
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
 
@@ -60,7 +62,11 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
     factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS], (options: ResolvedOptions) =>
       options.startup.onDatabaseDown === 'continue' ? new BackgroundOpen(options) : null,
     ),
-    factoryProvider(CONNECTION, [BackgroundOpen, RESOLVED_OPTIONS, STORE_CONTEXT], guarded(connect)),
+    factoryProvider(
+      CONNECTION,
+      [BackgroundOpen, RESOLVED_OPTIONS, STORE_CONTEXT, InstanceDirectory],
+      guarded(connect),
+    ),
     portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
     factoryProvider(STORE, [BackgroundOpen, CONNECTION, JobStore, STORE_CONTEXT], guarded(withJobStore)),
     factoryProvider(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
@@ -127,12 +133,17 @@ function storeContext(
  * Connects to the store, and checks that it has all required parts. Returns `null` if the app has a custom `jobStore`
  * and no database.
  */
-async function connect({ store }: ResolvedOptions, context: StoreContext): Promise<StoreConnection | null> {
+async function connect(
+  options: ResolvedOptions,
+  context: StoreContext,
+  directory: InstanceDirectory,
+): Promise<StoreConnection | null> {
+  const { store } = options;
   if (!store) return null;
   const connection = (await store.connect(context)) as Partial<StoreConnection> | undefined;
   const lacking: string[] = REQUIRED_PARTS.filter((part) => !connection?.[part]);
   if (connection?.steps && !connection.waitGraph) lacking.push('waitGraph');
-  if (lacking.length === 0) return connection as StoreConnection;
+  if (lacking.length === 0) return exclusiveStore(connection as StoreConnection, options, directory);
   await connection?.disconnect?.();
   const problem =
     `returned an incomplete connection. The result of connect() must also have ${lacking.join(', ')}. ` +

@@ -127,6 +127,12 @@ export interface StoreConnection<Tx = unknown> {
    * this method when job outcomes could not be saved or a transaction has failed. Must not throw.
    */
   repairFor?(error: unknown): Repair | undefined;
+  /**
+   * Identifies the data of this connection, such as its server, database and schema. Connections that see the same jobs
+   * return the same string, and other connections do not. The string may change when the server restarts. Without this
+   * method, Ratchet cannot notice that two instances of an app share their jobs.
+   */
+  location?(): Promise<string>;
   /** Counts the database connections, for the log line at boot. Must not reject. */
   countConnections?(coordinator: ClusterCoordinator): Promise<ConnectionCounts | undefined>;
   /**

@@ -1,4 +1,5 @@
 /** Named instances on memory stores: which instance runs what, and what is rejected. */
+import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
 import { Injectable, type ModuleMetadata } from '@nestjs/common';
 import { Test, type TestingModule } from '@nestjs/testing';
 import {

@@ -31,7 +31,7 @@ export interface BrokerOptions {
    * The name of the Redis channel, NATS subject, AMQP exchange or JMS topic. Set this if apps with different databases
    * share a broker.
    *
-   * @defaultValue `ratchet.<schema>`
+   * @defaultValue `ratchet.<schema>`, or `ratchet.<schema>.<name>` for a named instance
    */
   readonly channel?: string | undefined;
   /**
@@ -52,6 +52,8 @@ export interface BrokerOptions {
 export interface BrokerHost {
   /** The database schema of Ratchet. The default channel name is derived from it. */
   readonly schema: string;
+  /** The name of a named instance, which is added to the default channel name. */
+  readonly instance?: string | undefined;
   /** True if this process runs jobs. A process that does not run jobs only sends messages, and never subscribes. */
   readonly worker: boolean;
   /** Called when the state of the connection changes. */
@@ -102,7 +104,7 @@ const MIN_MESSAGE_BYTES = 1_000;
  * ```
  */
 export abstract class BrokerCoordinator extends BroadcastCoordinator {
-  readonly #logger = loggerOf('RatchetCoordinator');
+  #logger = loggerOf('RatchetCoordinator');
   readonly #once = new Throttle();
   readonly #broker: Broker;
   readonly #brokerName: string;
@@ -132,6 +134,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   /** Gives the coordinator the module's settings. `RatchetModule` calls this method, so your app does not need to. */
   serve(host: BrokerHost): void {
     this.#host = host;
+    this.#logger = loggerOf('RatchetCoordinator', host.instance);
     if (!this.#link || !this.#isOpen()) return;
     // A provider of the app has already registered a listener, which opened a connection before the schema was known.
     // The default channel name depends on the schema, so drop that connection and let a new one open.
@@ -198,10 +201,10 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   /** Opens a connection to the broker and pings it regularly. Returns after the connection has been lost and closed. */
   async #keepLink(): Promise<void> {
     const host = this.#host;
-    const { schema, worker } = host;
+    const { schema, instance, worker } = host;
     const isWanted = (): boolean => this.#isOpen() && host === this.#host;
     const link = new Link({
-      channel: this.#channel ?? channelOf(schema),
+      channel: this.#channel ?? channelOf(schema) + (instance === undefined ? '' : `.${instance}`),
       timeoutMs: this.#timing.replyMs,
       onText: worker ? (text) => this.receive(text) : undefined,
     });

@@ -48,6 +48,7 @@ export class InstanceEntry implements InstanceIdentity {
 export class InstanceDirectory {
   /** The default instance comes first, and the others follow by name. So the order of imports does not matter. */
   readonly entries: readonly InstanceEntry[];
+  readonly #locations = new Map<string, string>();
   #cronAdopter: string | undefined;
 
   /** @throws ModuleImportedTwiceError, InstanceError */
@@ -78,6 +79,13 @@ export class InstanceDirectory {
 
   routeOf(name: string): InstanceRoute {
     return new InstanceRoute(this.entry(name), this.entries);
+  }
+
+  /** Reserves a store's `location` for the instance `name`. Returns the instance that reserved that location first. */
+  claimLocation(location: string, name: string): string {
+    const owner = this.#locations.get(location) ?? name;
+    this.#locations.set(location, owner);
+    return owner;
   }
 
   /**

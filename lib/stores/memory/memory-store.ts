@@ -2,6 +2,7 @@
  * Implements `Store` in memory, for `memoryStore()` and the test kit. The store keeps the data of each schema, and
  * gives each app that connects its own session.
  */
+import { randomUUID } from 'node:crypto';
 import type { Store, StoreConnection, StoreContext } from '../../store/store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { MemoryLimits } from './limits/memory-limits.js';
@@ -29,6 +30,7 @@ const realNowMs = Date.now;
 
 export class MemoryStore implements Store {
   readonly #schemas = new Map<string, MemoryData>();
+  readonly #id = randomUUID();
 
   /**
    * @param options - The test kit passes `isRealTime: false`, because its clock only moves when the test says so.
@@ -64,6 +66,7 @@ export class MemoryStore implements Store {
       tallies: statistics,
       reasons: new MemoryReasons(session, waitGraph, limits),
       testing: memoryTestSupport(session),
+      location: () => Promise.resolve(`${this.#id} ${context.schema}`),
       open: () => Promise.resolve(),
       close: () => session.close(),
       coordinator: () => new MemoryCoordinator(data.listeners),

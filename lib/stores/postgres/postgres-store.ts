@@ -7,6 +7,7 @@ import type { DatabaseChoice } from './database-choice.js';
 import { type DatabaseLink, openDatabase } from './database.js';
 import { partitionRepair, PartitionUpkeep } from './history/partition-upkeep.js';
 import { PostgresWaitGraph } from './limits/postgres-wait-graph.js';
+import { locationOf } from './location.js';
 import { loginOf } from './login.js';
 import { MIGRATIONS } from './migrations/index.js';
 import { Migrator } from './migrations/migrator.js';
@@ -119,6 +120,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
         worker: worker !== false,
         onHealth: healthToEvents(context.events),
       }),
+    location: () => locationOf(session.client, session.schemaName),
     async countConnections(coordinator) {
       const max = await maxConnections(session.client).catch(() => undefined);
       if (max === undefined) return undefined;

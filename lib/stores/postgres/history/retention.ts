@@ -102,7 +102,7 @@ class Round {
  * left behind anyway, for example after a partition was dropped by hand.
  */
 export class Retention {
-  static readonly #logger = loggerOf('RatchetStore');
+  readonly #logger = loggerOf('RatchetStore');
   readonly #patient: PatientClient;
   /**
    * The expired partitions that could not be dropped yet, but whose payloads are already deleted. This set keeps
@@ -213,7 +213,7 @@ export class Retention {
           for (const step of this.#dropStatements(partition)) await send(step);
           dropped.push(partition.name);
         } catch (error) {
-          Retention.#logger.warn(
+          this.#logger.warn(
             `Retention could not drop the partition ${partition.name}, and will try again in its next run: ` +
               redactedMessage(error),
           );

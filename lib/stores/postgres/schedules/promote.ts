@@ -107,7 +107,7 @@ const MAX_LOG_LINES = 5;
  * as broken. Otherwise the insert would be retried for ever, and the user would never see the problem.
  */
 export class Promotion {
-  static readonly #logger = loggerOf('RatchetStore');
+  readonly #logger = loggerOf('RatchetStore');
 
   constructor(private readonly session: PostgresSession) {}
 
@@ -173,7 +173,7 @@ export class Promotion {
   }
 
   static #logBroken(id: string, fault: string): void {
-    Promotion.#logger.error(
+    this.#logger.error(
       `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
         `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
     );
