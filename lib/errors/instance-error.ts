@@ -1,15 +1,26 @@
-/**
- * The error of named instances. The package does not export the class, so users recognize the error by its code.
- */
+/** The errors of named instances. The package does not export the classes, so users recognize the errors by their codes. */
 import { RatchetError } from './ratchet-error.js';
 
-export type InstanceErrorCode = 'INSTANCE_CONFLICT' | 'UNKNOWN_INSTANCE' | 'WRONG_INSTANCE';
+export class InstanceConflictError extends RatchetError {
+  readonly code = 'INSTANCE_CONFLICT';
 
-export class InstanceError extends RatchetError {
-  constructor(
-    readonly code: InstanceErrorCode,
-    message: string,
-  ) {
-    super(`${code}: ${message}`);
+  constructor(message: string) {
+    super(`INSTANCE_CONFLICT: ${message}`);
+  }
+}
+
+export class UnknownInstanceError extends RatchetError {
+  readonly code = 'UNKNOWN_INSTANCE';
+
+  constructor(message: string) {
+    super(`UNKNOWN_INSTANCE: ${message}`);
+  }
+}
+
+export class WrongInstanceError extends RatchetError {
+  readonly code = 'WRONG_INSTANCE';
+
+  constructor(message: string) {
+    super(`WRONG_INSTANCE: ${message}`);
   }
 }

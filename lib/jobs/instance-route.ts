@@ -3,7 +3,7 @@
  * its handlers, and the client uses it to reject a call on the wrong instance. Whatever names no instance belongs to the
  * default instance only, so that nothing runs once for each database by accident.
  */
-import { InstanceError } from '../errors/instance-error.js';
+import { UnknownInstanceError, WrongInstanceError } from '../errors/instance-error.js';
 import { listOf, nearest, showValue } from '../errors/wording.js';
 import { accept } from '../support/input/reader.js';
 
@@ -59,7 +59,7 @@ export class InstanceRoute implements InstanceIdentity {
     return target !== undefined && this.all.some(({ group }) => group === target);
   }
 
-  /** @throws InstanceError with the code `UNKNOWN_INSTANCE` if the app has no such instance or group. */
+  /** @throws An error with the code `UNKNOWN_INSTANCE` if the app has no such instance or group. */
   requireKnown(subject: string, target = DEFAULT_INSTANCE): void {
     if (this.membersOf(target).length > 0) return;
     const problem =
@@ -68,12 +68,12 @@ export class InstanceRoute implements InstanceIdentity {
           'RatchetModule.forRoot() without a name.'
         : `belongs to ${showValue(target)}, but this app has no instance or group of that name. ` +
           `Correct the option instance, or add RatchetModule.forRoot({ name: '${target}', … }).`;
-    throw new InstanceError('UNKNOWN_INSTANCE', `${subject} ${problem} ${knownNames(this.all, target)}`);
+    throw new UnknownInstanceError(`${subject} ${problem} ${knownNames(this.all, target)}`);
   }
 
   /**
    * @param fix - Replaces the advice to use the scheduler of the right instance.
-   * @throws InstanceError with the code `WRONG_INSTANCE` or `UNKNOWN_INSTANCE` unless this instance owns `target`.
+   * @throws An error with the code `WRONG_INSTANCE` or `UNKNOWN_INSTANCE` unless this instance owns `target`.
    */
   requireOwn(subject: string, target = DEFAULT_INSTANCE, fix?: string): void {
     if (this.owns(target)) return;
@@ -82,8 +82,7 @@ export class InstanceRoute implements InstanceIdentity {
       ? [`the group "${target}"`, `pick('${target}', key)`]
       : [describeInstance(target), `get('${target}')`];
     const advice = fix ?? `Use RatchetInstances.${lookup}, or change the option instance of the definition.`;
-    throw new InstanceError(
-      'WRONG_INSTANCE',
+    throw new WrongInstanceError(
       `${subject} belongs to ${owner}, but the call was made on ${describeInstance(this.name)}. ${advice}`,
     );
   }

@@ -25,7 +25,7 @@ import { createTestDatabase, type TestDatabase } from '../support/database.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
 import { until } from '../support/until.js';
 
-const Work = defineJob<void, string>('work', { instance: 'all' });
+const Work = defineJob<undefined, string>('work', { instance: 'all' });
 const inMemory = (name?: string, more = {}) =>
   RatchetModule.forRoot({ name, group: 'all', store: memoryStore(), ...more });
 
@@ -34,7 +34,7 @@ class Jobs {
   run: (instance: string) => Promise<unknown> = () => Promise.resolve();
 
   @Job(Work)
-  async work(_: void, { instance = '' }: JobContext): Promise<string> {
+  async work(_: unknown, { instance = '' }: JobContext): Promise<string> {
     await this.run(instance);
     return instance;
   }

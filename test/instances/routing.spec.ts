@@ -20,8 +20,8 @@ import {
 } from '../../lib/index.js';
 import { memoryStore } from '../../lib/stores/memory/index.js';
 
-const Mail = defineJob<void, string>('mail');
-const Charge = defineJob<void, string>('charge', { instance: 'billing' });
+const Mail = defineJob<undefined, string>('mail');
+const Charge = defineJob<undefined, string>('charge', { instance: 'billing' });
 const Decline = defineJob('decline', { instance: 'billing', maxRetries: 0 });
 const Mistake = defineJob<{ call: string }, string>('mistake', { instance: 'billing' });
 const Sync = defineJob<{ account: string }, string>('sync', { instance: 'shards' });
@@ -42,12 +42,12 @@ class Jobs {
   }
 
   @Job(Mail)
-  mail(_: void, ctx: JobContext): string {
+  mail(_: unknown, ctx: JobContext): string {
     return String(ctx.instance);
   }
 
   @Job(Charge)
-  charge(_: void, ctx: JobContext): string {
+  charge(_: unknown, ctx: JobContext): string {
     return String(ctx.instance);
   }
 
@@ -57,7 +57,7 @@ class Jobs {
   }
 
   @OnJobFailure(Decline)
-  declined(_: void, __: unknown, ctx: JobContext): void {
+  declined(_: unknown, __: unknown, ctx: JobContext): void {
     this.onFailure(ctx.instance);
   }
 

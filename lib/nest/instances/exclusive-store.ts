@@ -4,7 +4,7 @@
  * URLs can lead to the same database.
  */
 import { override } from '../../encryption/override.js';
-import { InstanceError } from '../../errors/instance-error.js';
+import { InstanceConflictError } from '../../errors/instance-error.js';
 import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';
 import { isOutage } from '../../store/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
@@ -27,8 +27,7 @@ export function exclusiveStore(
     const owner = directory.claimLocation(`${store.name} ${await store.location?.()}`, name);
     if (owner === name) return;
     const [first, second] = [owner, name].sort();
-    throw new InstanceError(
-      'INSTANCE_CONFLICT',
+    throw new InstanceConflictError(
       `The instances "${first}" and "${second}" use the same database and the same schema "${schema}", so they would ` +
         "take each other's jobs and schedules. Give one of them another database, or another option schema.",
     );

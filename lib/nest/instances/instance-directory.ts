@@ -5,7 +5,7 @@
 import type { InjectionToken } from '@nestjs/common';
 import { ModuleRef, type ModulesContainer } from '@nestjs/core';
 import { ModuleImportedTwiceError } from '../../errors/boot-errors.js';
-import { InstanceError } from '../../errors/instance-error.js';
+import { InstanceConflictError, UnknownInstanceError } from '../../errors/instance-error.js';
 import { listOf, showValue } from '../../errors/wording.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import {
@@ -51,7 +51,7 @@ export class InstanceDirectory {
   readonly #locations = new Map<string, string>();
   #cronAdopter: string | undefined;
 
-  /** @throws ModuleImportedTwiceError, InstanceError */
+  /** @throws ModuleImportedTwiceError, InstanceConflictError */
   constructor(modules: ModulesContainer) {
     const sortKey = ({ name }: InstanceEntry): string => (name === DEFAULT_INSTANCE ? '' : name);
     this.entries = [...modules.values()]
@@ -65,7 +65,7 @@ export class InstanceDirectory {
     requireDistinctNames(this.entries);
   }
 
-  /** @throws InstanceError with the code `UNKNOWN_INSTANCE`. */
+  /** @throws An error with the code `UNKNOWN_INSTANCE`. */
   entry(name: string): InstanceEntry {
     const entry = this.entries.find((candidate) => candidate.name === name);
     if (entry) return entry;
@@ -74,7 +74,7 @@ export class InstanceDirectory {
       : name === DEFAULT_INSTANCE
         ? 'This app has only named instances, so pass a name.'
         : `This app has no instance named ${showValue(name)}.`;
-    throw new InstanceError('UNKNOWN_INSTANCE', `${problem} ${knownNames(this.entries, name)}`);
+    throw new UnknownInstanceError(`${problem} ${knownNames(this.entries, name)}`);
   }
 
   routeOf(name: string): InstanceRoute {
@@ -92,14 +92,13 @@ export class InstanceDirectory {
    * Gives the app's `@Cron` methods to the instance `name`. `@Cron` cannot name an instance, so the option `adoptCron`
    * decides.
    *
-   * @throws InstanceError if another instance has that option too.
+   * @throws An error if another instance has that option too.
    */
   adoptCron(name: string): void {
     this.#cronAdopter ??= name;
     if (this.#cronAdopter === name) return;
     const both = [this.#cronAdopter, name].sort().map((each) => `"${each}"`);
-    throw new InstanceError(
-      'INSTANCE_CONFLICT',
+    throw new InstanceConflictError(
       `The instances ${listOf(both, 'and')} both have the option adoptCron, so each @Cron method would run twice. ` +
         'Set adoptCron on one instance only.',
     );
@@ -111,8 +110,7 @@ function requireDistinctNames(entries: readonly InstanceIdentity[]): void {
     const count = entries.filter((other) => other.name === name).length;
     if (count > 1) throw new ModuleImportedTwiceError(count, name);
     if (entries.some(({ group }) => group === name)) {
-      throw new InstanceError(
-        'INSTANCE_CONFLICT',
+      throw new InstanceConflictError(
         `"${name}" is the name of an instance and of a group, so the option instance of a job would be ambiguous. ` +
           'Rename the group.',
       );

@@ -1,7 +1,7 @@
 /** Implements `RatchetInstances`, through which an app reaches its instances by name, by group or by key. */
 import { JobScheduler } from '../../client/job-scheduler.js';
 import { InvalidOptionError } from '../../errors/boot-errors.js';
-import { InstanceError } from '../../errors/instance-error.js';
+import { UnknownInstanceError } from '../../errors/instance-error.js';
 import { showValue, wrongValue } from '../../errors/wording.js';
 import type { RatchetEventName } from '../../events/ratchet-event-map.js';
 import { type RatchetEventListener, RatchetEvents } from '../../events/ratchet-events.js';
@@ -103,8 +103,7 @@ export class RatchetInstances {
       (instance) => instance.group !== undefined && instance.group === group,
     );
     if (members.length > 0) return members;
-    throw new InstanceError(
-      'UNKNOWN_INSTANCE',
+    throw new UnknownInstanceError(
       `This app has no group named ${showValue(group)}. Set the option group in RatchetModule.forRoot(). ` +
         knownNames(this.#directory.entries, group),
     );
