@@ -6,7 +6,7 @@ import { freePort } from '../../../lib/stores/postgres/embedded/embedded-postgre
 import { PASSWORD, Server, USER } from './server.js';
 
 /** A second user, whose password has characters that STOMP escapes in other headers. */
-export const ODD_LOGIN = { username: 'odd', password: 'a:b\\x,ü €' };
+export const ODD_LOGIN = { username: 'odd', password: 'a:b\\n,ü €' };
 
 export interface ActiveMq {
   readonly server: Server;
