@@ -18,7 +18,7 @@ import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
 import type { Backlog } from './backlog-reporter.js';
 import { makeInstruments } from './instruments.js';
 import type { MetricsSettings } from './metrics-options.js';
-import type { Distribution, Value } from './series.js';
+import type { Distribution, Labels, Value } from './series.js';
 
 /** The label value for all lanes, job names or limits beyond `maxLanes` or `maxNames`. */
 const OTHER = '_other';
@@ -72,8 +72,8 @@ type Bounds = Pick<MetricsSettings, 'maxLanes' | 'maxNames'>;
  */
 export class EngineMeter implements JobMeter {
   readonly instruments = makeInstruments();
-  readonly #wakeups = this.instruments.wakeups.of();
-  readonly #stepIns = this.instruments.stepIns.of();
+  readonly #wakeups: Value;
+  readonly #stepIns: Value;
   readonly #lanes = new Map<string, LaneSeries>();
   readonly #limits = new Set<string>();
   readonly #admitted = { lanes: 0, names: 0, limits: 0 };
@@ -82,7 +82,12 @@ export class EngineMeter implements JobMeter {
   constructor(
     private readonly bounds: Bounds,
     private readonly logger: LineLogger,
-  ) {}
+    fixedLabels: Labels = {},
+  ) {
+    for (const instrument of Object.values(this.instruments)) instrument.fixedLabels = fixedLabels;
+    this.#wakeups = this.instruments.wakeups.of();
+    this.#stepIns = this.instruments.stepIns.of();
+  }
 
   /** Starts to measure jobs, events and database requests. The meter stays attached until the app ends. */
   attachTo(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
