@@ -182,6 +182,7 @@ export {
 export type { ScheduleOptions } from './schedules/schedule-options.js';
 export type { RuleSource } from './schedules/time/recurrence-rule.js';
 
+export type { ArchivedJob, ArchiveJobs } from './nest/archive-option.js';
 export type { JobInfo, JobPage } from './client/job-info.js';
 export { JobScheduler } from './client/job-scheduler.js';
 export type {

@@ -19,6 +19,7 @@ import { migrate, sql } from './commands/migrations.js';
 import { rotateKey } from './commands/rotate-key.js';
 import { schedules } from './commands/schedules.js';
 import { batch, signal, steps } from './commands/steps.js';
+import { stopArchiving } from './commands/stop-archiving.js';
 import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
@@ -57,6 +58,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     signal,
     ...LIMIT_ACTIONS,
     'rotate-key': rotateKey,
+    'stop-archiving': stopArchiving,
     migrate,
     sql,
   }),

@@ -287,6 +287,9 @@ export interface EngineEventMap {
   drain: { readonly step: DrainStep; readonly running: number; readonly tookMs: number };
   /** The application is closing, and the drain has finished. */
   closing: Record<string, never>;
+  /** The app's function `retention.archive` has stored one page of jobs. */
+  archived: { readonly jobs: number };
+  archive_failed: Record<string, never>;
   maintenance: { readonly task: string; readonly outcome: 'done' | 'elsewhere' | 'failed' };
 }
 

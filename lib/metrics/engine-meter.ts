@@ -248,6 +248,8 @@ export class EngineMeter implements JobMeter {
     count('schedule_fired', occurrences.of('fired'));
     count('schedule_skipped', occurrences.of('skipped'));
     count('schedule_missed', occurrences.of('missed'), (missed) => missed.count);
+    count('archived', this.instruments.archived.of(), ({ jobs }) => jobs);
+    count('archive_failed', this.instruments.archiveFailures.of());
     events.on('lost', (job) => this.settled(job, 'lost'));
     events.on('job_failed_in_rescue', (job) => (this.#job(job).dead.value += 1));
   }

@@ -205,6 +205,14 @@ export function makeInstruments() {
       name: 'ratchet.spool.active',
       help: '1 while this process sends new jobs to the spool, otherwise 0.',
     }),
+    archived: new Counter({
+      name: 'ratchet.archive.jobs',
+      help: 'Number of expired jobs that this node archived with the option retention.archive.',
+    }),
+    archiveFailures: new Counter({
+      name: 'ratchet.archive.failures',
+      help: 'Number of attempts to archive expired jobs that failed or timed out on this node.',
+    }),
     heartbeat: new Gauge({
       name: 'ratchet.heartbeat.age',
       help: 'Time since the last heartbeat of this node that the database acknowledged.',

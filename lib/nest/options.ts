@@ -12,6 +12,7 @@ import type { EncryptionOptions } from '../encryption/encryption-options.js';
 import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
 import type { WithRetry } from '../jobs/retry-option.js';
 import type { JobPriority } from '../jobs/priority.js';
+import type { ArchiveJobs } from './archive-option.js';
 import type { Store } from '../store/store.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
 
@@ -355,7 +356,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         logBytes?: number | undefined;
       }
     | undefined;
-  /** How long finished jobs and executions stay in the database. Each duration must be at least `'1h'`. */
+  /** How long finished jobs and executions stay in the database. Each period must be at least `'1h'`. */
   retention?:
     | {
         /**
@@ -384,6 +385,19 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          * @defaultValue `'30d'`
          */
         deadLetter?: Duration | undefined;
+        /**
+         * Gets pages of ended jobs, with their payloads, before retention deletes them. One worker at a time calls the
+         * function, and each job arrives at least once. While the function fails, no node deletes those jobs.
+         *
+         * Archiving stays on if you remove the option. To turn it off, run `npx nestjs-ratchet stop-archiving`.
+         */
+        archive?: ArchiveJobs | undefined;
+        /**
+         * How long one call of `archive` may take before it counts as failed, from 100 ms to 1 hour.
+         *
+         * @defaultValue `'5m'`
+         */
+        archiveTimeout?: Duration | undefined;
       }
     | undefined;
   /** The sizes of Ratchet's database connection pools. */

@@ -25,6 +25,7 @@ import { readDatabase } from '../stores/postgres/database-choice.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
+import { type ArchiveSettings, readArchive } from './archive-option.js';
 import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
@@ -53,6 +54,7 @@ export interface ResolvedOptions {
   };
   readonly redact: Redact;
   readonly encryption?: EncryptionSettings;
+  readonly archive?: ArchiveSettings;
   /** Set for the command line, which can show an encrypted database without its keys. See `WITHOUT_KEYS`. */
   readonly mayLackKeys?: true;
   /** The time zone for schedules that do not set their own. */
@@ -181,14 +183,22 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
   }));
   const mayLackKeys = reader.peek('encryption') === WITHOUT_KEYS;
   const encryption = mayLackKeys ? undefined : readEncryption(reader);
+  const engine = readEngine(reader, worker);
+  const { archive, ...retention } = reader.section('retention', (section) => ({
+    ...readRetention(section),
+    archive: readArchive(section),
+  }));
   return {
     engine: {
-      ...readEngine(reader, worker),
+      ...engine,
+      retention,
+      ...(archive && { archives: true }),
       ...instanceField(instance),
       ...(encryption && { encryption: true }),
       recurring: { convergenceMs: recurring.convergenceMs },
     },
     ...(encryption && { encryption }),
+    ...(archive && { archive }),
     ...(mayLackKeys && { mayLackKeys }),
     store: readStore(reader, hasJobStore, instance),
     nodeId: reader.text(
@@ -257,7 +267,7 @@ function describeStoreMistake(value: unknown): string {
 function readEngine(
   reader: OptionSection,
   worker: WorkerSettings['worker'],
-): Omit<WorkerSettings, 'recurring'> {
+): Omit<WorkerSettings, 'recurring' | 'retention'> {
   const maxCrashRedeliveries = reader.whole('maxCrashRedeliveries', DEFAULTS.maxCrashRedeliveries, 0, 1_000);
   const concurrency = reader.whole('concurrency', DEFAULTS.concurrency, 1, 10_000);
   return {
@@ -280,7 +290,6 @@ function readEngine(
     context: readContext(reader),
     onError: reader.get('onError', readOnError),
     limits: reader.section('limits', readLimits),
-    retention: reader.section('retention', readRetention),
   };
 }
 

@@ -167,6 +167,12 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
       );
     if (options.encryption && !store.dataKeys)
       throw new StoreCapabilityError(store.name, 'the module option encryption', 'data keys');
+    if (options.archive && !store.archive)
+      throw new StoreCapabilityError(
+        store.name,
+        'the module option retention.archive',
+        'support for archiving',
+      );
     await store.open();
     return store;
   } catch (error) {

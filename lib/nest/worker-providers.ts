@@ -124,6 +124,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     ...services,
     settings,
     store: connection,
+    archive: options.archive,
     tally,
     features: features ?? undefined,
     waker: steps?.waker,

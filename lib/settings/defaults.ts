@@ -39,6 +39,7 @@ export const DEFAULTS = Object.freeze({
     logBytes: 256_000,
   }),
   retention: Object.freeze({
+    archiveTimeout: '5m',
     history: '7d',
     historyBytes: 20_000_000_000,
     executions: '30d',

@@ -70,6 +70,8 @@ export interface WorkerSettings {
     readonly logLines: number;
     readonly logBytes: number;
   };
+  /** True if the node has the option `retention.archive`. */
+  readonly archives?: boolean | undefined;
   readonly retention: {
     readonly historyMs: number;
     readonly historyBytes: number;

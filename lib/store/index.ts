@@ -74,6 +74,18 @@ export type {
   WaitingFor,
   WaitingForLimit,
 } from './job-control.js';
+export {
+  type ArchiveFailure,
+  type ArchivePage,
+  type ArchivePosition,
+  type ArchiveProgress,
+  type ArchiveSource,
+  type ArchiveSpan,
+  type ArchiveState,
+  type ArchiveStore,
+  deletableBeforeMs,
+  NOTHING_ARCHIVED,
+} from './archive-store.js';
 export type { DataKeyStore, StoredDataKey } from './data-key-store.js';
 export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './job-logs.js';
 export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './job-queue.js';

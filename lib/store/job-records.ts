@@ -123,7 +123,7 @@ export interface JobRecords<Tx = unknown> {
 
   /**
    * Deletes data that is older than its retention period. When `signal` aborts, the method stops soon, and the next
-   * call deletes the rest.
+   * call deletes the rest. A store with the part `archive` must keep the jobs that are not archived yet.
    */
   retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult>;
 

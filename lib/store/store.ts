@@ -14,6 +14,7 @@ import type { EngineEvents } from '../events/engine-events.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { Clock } from '../support/timing/clock.js';
 import type { ActionLog } from './action-log.js';
+import type { ArchiveStore } from './archive-store.js';
 import type { BucketStore } from './bucket-store.js';
 import type { ClusterCoordinator } from './cluster-coordinator.js';
 import type { DataKeyStore } from './data-key-store.js';
@@ -88,6 +89,8 @@ export interface StoreConnection<Tx = unknown> {
   readonly actions?: ActionLog | undefined;
   /** Needed for the module option `encryption`. */
   readonly dataKeys?: DataKeyStore | undefined;
+  /** Needed for the module option `retention.archive`. */
+  readonly archive?: ArchiveStore | undefined;
   /** Needed for the commands `migrate` and `status`. */
   readonly migrations?: Migrations | undefined;
   /** Needed for the option `transaction` and for transactional handlers. */

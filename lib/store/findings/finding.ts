@@ -48,6 +48,8 @@ export const FINDING_CODES = [
   'autovacuum_off',
   'autovacuum_lagging',
   'partitions_missing',
+  'archive_failing',
+  'archive_stalled',
   'schedule_broken',
   'backlog_old',
   'jobs_failed',

@@ -7,6 +7,7 @@ import type { Store, StoreConnection, StoreContext } from '../../store/store.js'
 import type { Clock } from '../../support/timing/clock.js';
 import { MemoryLimits } from './limits/memory-limits.js';
 import { MemoryActionLog } from './memory-action-log.js';
+import { MemoryArchive } from './memory-archive.js';
 import { MemoryDataKeys } from './memory-data-keys.js';
 import { MemoryBuckets } from './memory-buckets.js';
 import { MemoryCoordinator } from './memory-coordinator.js';
@@ -56,6 +57,7 @@ export class MemoryStore implements Store {
       nodes: new MemoryNodes(session),
       actions: new MemoryActionLog(session),
       dataKeys: new MemoryDataKeys(session),
+      archive: new MemoryArchive(session),
       locks: new MemoryLocks(session),
       buckets: new MemoryBuckets(session),
       schedules: new MemorySchedules(session),

@@ -3,6 +3,7 @@
  * because the released suites (`describeJobStoreContract` and the others) must not become stricter.
  */
 import { contractRunner } from './contract-runner.js';
+import { describeArchive } from './store/archive.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
 import { describeDataKeys } from './store/data-keys.js';
@@ -99,6 +100,7 @@ export function describeStoreContract(
     describeCases(suite, 'tallies', ['statistics', 'tallies'], describeTallies);
     describeCases(suite, 'actions', ['actions'], describeActions);
     describeCases(suite, 'data keys', ['dataKeys'], describeDataKeys);
+    describeCases(suite, 'archive', ['archive'], describeArchive);
     describeCases(suite, 'reasons: one job', ['reasons'], describeJobFacts);
     describeCases(suite, 'reasons: examination', ['reasons', 'examination'], describeExamination);
     describeCases(suite, 'transactions of the app', ['transactions'], describeJoining);

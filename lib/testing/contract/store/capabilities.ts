@@ -21,6 +21,7 @@ const CHECKS = {
   reasons: (store) => store.reasons,
   actions: (store) => store.actions,
   dataKeys: (store) => store.dataKeys,
+  archive: (store) => store.archive,
   transactions: (store) => store.transactions,
   migrations: (store) => store.migrations,
   examination: (store) => store.reasons?.examination,
