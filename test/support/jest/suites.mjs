@@ -22,7 +22,7 @@ const SUITES = {
   slow: [
     'sample/(lanes|recurring)/',
     'test/buckets/fleet(-mutations|\\.property)',
-    'test/cli/(cluster|encryption)',
+    'test/cli/(cluster|encryption|instances)',
     'test/clients/contract',
     'test/cluster/heartbeat-set-ups',
     'test/docs/snippets',
