@@ -19,21 +19,19 @@ import type { AwaitedJob, Results } from './results/result-waiter.js';
 class AwaitableHandle implements JobHandle<never> {
   readonly id: string;
   readonly created: boolean;
-  declare readonly spooled?: true;
-  readonly #results: Pick<Results, 'result'>;
+  readonly #results: Results;
   readonly #job: AwaitedJob;
   readonly #saved: Promise<void> | undefined;
 
   constructor(
-    results: Pick<Results, 'result'>,
-    { id, created, spooled }: Pick<JobHandle, 'id' | 'created' | 'spooled'>,
+    results: Results,
+    { id, created }: { readonly id: string; readonly created: boolean },
     about: KnownJob | undefined,
     within: JobArrival | undefined,
     saved?: Promise<void>,
   ) {
     this.id = id;
     this.created = created;
-    if (spooled) this.spooled = true;
     this.#results = results;
     this.#job = { id, about: about && { name: about.name, lane: about.lane }, within };
     this.#saved = saved;
@@ -53,9 +51,9 @@ class BufferedArrival implements JobArrival {
   readonly reason = "the job is not saved yet, because it was enqueued with durability: 'buffered'";
   isOver = false;
 
-  constructor(buffered: Buffered) {
-    const end = (): void => void (this.isOver = !buffered.isSpooled);
-    buffered.saved.then(end, end);
+  constructor(saved: Promise<void>) {
+    const end = (): void => void (this.isOver = true);
+    saved.then(end, end);
   }
 
   holds(): boolean {
@@ -67,16 +65,10 @@ class BufferedArrival implements JobArrival {
 export function bufferedHandles(
   results: Results,
   jobs: readonly NewJob[],
-  buffered: Buffered,
+  { saved }: Buffered,
 ): JobHandle<never>[] {
-  const { saved } = buffered;
-  const arrival = new BufferedArrival(buffered);
+  const arrival = new BufferedArrival(saved);
   return jobs.map((job) => new AwaitableHandle(results, { id: job.id, created: true }, job, arrival, saved));
-}
-
-/** Returns the handle for a job in the spool. `restorer` waits for the job's restore, and then for its result. */
-export function spooledHandle(restorer: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
-  return new AwaitableHandle(restorer, { id: job.id, created: true, spooled: true }, job, undefined);
 }
 
 /** Returns a handle for a job id. Pass `created: true` if the current call created the job. */

@@ -4,7 +4,7 @@
  * measurement, and their histograms accept only single values, not precomputed counts.
  */
 import { optionError, type PrometheusRegistry } from './metrics-options.js';
-import { type Collection, groupByMetric, type Histogram, type Instrument, type Value } from './series.js';
+import type { Collection, Histogram, Instrument, Value } from './series.js';
 
 type Sample = Value & { readonly metricName?: string };
 
@@ -24,8 +24,7 @@ function prometheusName({ spec, kind }: Instrument): string {
  * @throws InvalidOptionError if the registry already contains one of the metrics.
  */
 export function register(registry: PrometheusRegistry, { instruments, refresh }: Collection): () => void {
-  const groups = groupByMetric(instruments);
-  const names = groups.map(([first]) => prometheusName(first));
+  const names = instruments.map(prometheusName);
   const taken = names.find((name) => registry.getSingleMetric(name));
   if (taken) {
     throw optionError(
@@ -34,7 +33,7 @@ export function register(registry: PrometheusRegistry, { instruments, refresh }:
         'or give each app its own registry.',
     );
   }
-  for (const group of groups) registry.registerMetric(new Collector(group, refresh));
+  for (const instrument of instruments) registry.registerMetric(new Collector(instrument, refresh));
   return () => {
     for (const name of names) registry.removeSingleMetric(name);
   };
@@ -52,10 +51,9 @@ class Collector {
   readonly aggregator: 'max' | 'sum';
 
   constructor(
-    private readonly instruments: readonly [Instrument, ...Instrument[]],
+    private readonly instrument: Instrument,
     private readonly refresh: Collection['refresh'],
   ) {
-    const [instrument] = instruments;
     this.name = prometheusName(instrument);
     this.help = instrument.spec.help;
     this.type = instrument.kind;
@@ -65,13 +63,7 @@ class Collector {
   async get(): Promise<object> {
     await this.refresh();
     const { name, help, type, aggregator } = this;
-    return {
-      name,
-      help,
-      type,
-      aggregator,
-      values: this.instruments.flatMap((instrument) => this.#samples(instrument)),
-    };
+    return { name, help, type, aggregator, values: this.#samples() };
   }
 
   reset(): void {
@@ -79,7 +71,8 @@ class Collector {
     // them.
   }
 
-  #samples(instrument: Instrument): Sample[] {
+  #samples(): Sample[] {
+    const { instrument } = this;
     if (instrument.kind === 'histogram') return histogramSamples(this.name, instrument);
     if (instrument.kind === 'gauge' && !instrument.known) return [];
     // Return copies, because the registry writes its default labels into the samples.

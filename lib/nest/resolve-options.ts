@@ -5,7 +5,6 @@
 import { types } from 'node:util';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
-import type { SpoolSettings } from '../client/spool/spool.js';
 import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
@@ -16,7 +15,6 @@ import { accept, type InputRefusal, isPlainObject, readInput } from '../support/
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
-import { readInstanceName } from '../jobs/instance-route.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
@@ -25,11 +23,9 @@ import { readDatabase } from '../stores/postgres/database-choice.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
-import { type ArchiveSettings, readArchive } from './archive-option.js';
 import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
-import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
 
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {
@@ -44,17 +40,11 @@ export interface ResolvedOptions {
   /** The limits of the in-memory buffer for jobs that are enqueued with `durability: 'buffered'`. */
   readonly intake: { readonly jobs: number; readonly bytes: number };
   readonly pool: { readonly exchange: number; readonly client: number };
-  readonly startup: { readonly onDatabaseDown: 'wait' | 'fail' | 'continue'; readonly timeoutMs: number };
+  readonly startup: { readonly onDatabaseDown: 'wait' | 'fail'; readonly timeoutMs: number };
   /** Whether the app's guards and interceptors apply to handlers. */
   readonly enhancers: EnhancerSettings;
-  /** Exactly one of `put` and `instance` is set. */
-  readonly spool?: Omit<SpoolSettings, 'put'> & {
-    readonly put: SpoolSettings['put'] | undefined;
-    readonly instance: string | undefined;
-  };
   readonly redact: Redact;
   readonly encryption?: EncryptionSettings;
-  readonly archive?: ArchiveSettings;
   /** Set for the command line, which can show an encrypted database without its keys. See `WITHOUT_KEYS`. */
   readonly mayLackKeys?: true;
   /** The time zone for schedules that do not set their own. */
@@ -69,31 +59,19 @@ export interface ResolvedOptions {
  * The options that an options factory must not return. These options define providers, so Nest needs them before the
  * factory runs.
  */
-const EXTRAS = new Set([
-  'name',
-  'group',
-  'isGlobal',
-  'imports',
-  'extraProviders',
-  ...Object.keys(PORT_TOKENS),
-]);
+const EXTRAS = new Set(['isGlobal', 'imports', 'extraProviders', ...Object.keys(PORT_TOKENS)]);
 
 /**
  * Validates the options and fills in the defaults, for both `forRoot` and `forRootAsync`.
  *
  * @param hasJobStore - True if the app has a custom `jobStore`, and therefore needs no database.
- * @param instance - The name of the instance that the options are for.
  * @throws InvalidOptionError with every problem that was found.
  */
-export function resolveOptions(
-  raw: RatchetOptionsInput,
-  hasJobStore = false,
-  instance = DEFAULT_INSTANCE,
-): ResolvedOptions {
+export function resolveOptions(raw: RatchetOptionsInput, hasJobStore = false): ResolvedOptions {
   requireOptions(raw);
   return readingOptions(() =>
     OptionSection.collect(raw, (reader) => {
-      const resolved = read(reader, hasJobStore, instance);
+      const resolved = read(reader, hasJobStore);
       reader.refuseUnasked((key) =>
         EXTRAS.has(key)
           ? 'cannot be returned by the options factory, because Nest needs it before the factory runs. ' +
@@ -152,16 +130,6 @@ export function readingOptions<T>(read: () => T): T {
   return readInput(undefined, 'options', refusal, read);
 }
 
-/** Runs `read`. If the options of a named instance are invalid, the error says which instance that is. */
-export function namingInstance<T>(instance: string, read: () => T): T {
-  try {
-    return read();
-  } catch (error) {
-    if (instance === DEFAULT_INSTANCE || !(error instanceof InvalidOptionError)) throw error;
-    throw new InvalidOptionError(error.problems, { cause: error.cause }, `RatchetModule "${instance}"`);
-  }
-}
-
 const readRedact = accept.when(
   (value): value is Redact => typeof value === 'function',
   'a function that returns a value with its secrets hidden',
@@ -175,7 +143,7 @@ const readOnError = accept.when(
   'a function such as (error, ctx) => report(error)',
 );
 
-function read(reader: OptionSection, hasJobStore: boolean, instance: string): ResolvedOptions {
+function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
   const recurring = reader.section('recurring', (section) => ({
     convergenceMs: section.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d'),
@@ -183,24 +151,15 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
   }));
   const mayLackKeys = reader.peek('encryption') === WITHOUT_KEYS;
   const encryption = mayLackKeys ? undefined : readEncryption(reader);
-  const engine = readEngine(reader, worker);
-  const { archive, ...retention } = reader.section('retention', (section) => ({
-    ...readRetention(section),
-    archive: readArchive(section),
-  }));
   return {
     engine: {
-      ...engine,
-      retention,
-      ...(archive && { archives: true }),
-      ...instanceField(instance),
+      ...readEngine(reader, worker),
       ...(encryption && { encryption: true }),
       recurring: { convergenceMs: recurring.convergenceMs },
     },
     ...(encryption && { encryption }),
-    ...(archive && { archive }),
     ...(mayLackKeys && { mayLackKeys }),
-    store: readStore(reader, hasJobStore, instance),
+    store: readStore(reader, hasJobStore),
     nodeId: reader.text(
       'nodeId',
       (value) => value.length <= 64 && /\S/u.test(value) && /^[^\p{Cc}\p{Cs}]+$/u.test(value),
@@ -215,11 +174,8 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
     intake: reader.section('intake', readIntake),
-    ...(reader.has('spool') && { spool: reader.section('spool', readSpool) }),
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
-    startup: reader.section('startup', (startup) =>
-      readStartup(startup, instance !== DEFAULT_INSTANCE && reader.has('connection')),
-    ),
+    startup: reader.section('startup', readStartup),
     enhancers: reader.section('enhancers', readEnhancers),
     redact: reader.get('redact', readRedact) ?? redactSecrets,
     recurringTimeZone: recurring.timeZone,
@@ -230,14 +186,14 @@ function read(reader: OptionSection, hasJobStore: boolean, instance: string): Re
 }
 
 /** Reads the option `store`, or one of the three options that are shorthands for the PostgreSQL store. */
-function readStore(reader: OptionSection, hasJobStore: boolean, instance: string): Store | undefined {
+function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefined {
   const shorthands = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (!reader.has('store')) {
     // `handlerTransactions` needs a database even with a custom `jobStore`, because Ratchet uses a second connection to
     // the database of those transactions.
     const needsDatabase = reader.has('handlerTransactions') || reader.keys().includes('connection');
     if (hasJobStore && shorthands.length === 0 && !needsDatabase) return undefined;
-    return new PostgresStore(readDatabase(reader, instanceField(instance).instance));
+    return new PostgresStore(readDatabase(reader));
   }
   if (shorthands.length > 0)
     reader.refuse('store', `cannot be combined with ${shorthands.join(' or ')}. Remove one of them.`);
@@ -267,7 +223,7 @@ function describeStoreMistake(value: unknown): string {
 function readEngine(
   reader: OptionSection,
   worker: WorkerSettings['worker'],
-): Omit<WorkerSettings, 'recurring' | 'retention'> {
+): Omit<WorkerSettings, 'recurring'> {
   const maxCrashRedeliveries = reader.whole('maxCrashRedeliveries', DEFAULTS.maxCrashRedeliveries, 0, 1_000);
   const concurrency = reader.whole('concurrency', DEFAULTS.concurrency, 1, 10_000);
   return {
@@ -290,6 +246,7 @@ function readEngine(
     context: readContext(reader),
     onError: reader.get('onError', readOnError),
     limits: reader.section('limits', readLimits),
+    retention: reader.section('retention', readRetention),
   };
 }
 
@@ -399,25 +356,6 @@ function readIntake(intake: OptionSection): ResolvedOptions['intake'] {
   };
 }
 
-function readSpool(spool: OptionSection): NonNullable<ResolvedOptions['spool']> {
-  const put = spool.peek('put');
-  const hasInstance = spool.has('instance');
-  if (hasInstance && put !== undefined)
-    spool.refuse('put', 'cannot be combined with instance. Remove one of them.');
-  // The value is not shown, because it may be a URL with a password.
-  if (!hasInstance && typeof put !== 'function')
-    spool.refuse(
-      'put',
-      'must be a function that stores an entry durably, such as (entry, id) => publish(entry, id). Or set spool.instance.',
-    );
-  return {
-    put: put as SpoolSettings['put'] | undefined,
-    instance: spool.get('instance', readInstanceName),
-    afterMs: spool.duration('after', DEFAULTS.spool.after, '10ms', '1m'),
-    timeoutMs: spool.duration('timeout', DEFAULTS.spool.timeout, '10ms', '1m'),
-  };
-}
-
 function readPool(pool: OptionSection, worker: boolean): ResolvedOptions['pool'] {
   return {
     exchange: pool.whole('exchange', DEFAULTS.pool.exchange, 1, 50),
@@ -425,14 +363,9 @@ function readPool(pool: OptionSection, worker: boolean): ResolvedOptions['pool']
   };
 }
 
-/** @param isOptional - True for a named instance with its own connection, whose outage must not stop the other instances. */
-function readStartup(startup: OptionSection, isOptional: boolean): ResolvedOptions['startup'] {
+function readStartup(startup: OptionSection): ResolvedOptions['startup'] {
   return {
-    onDatabaseDown: startup.oneOf(
-      'onDatabaseDown',
-      ['wait', 'fail', 'continue'],
-      isOptional ? 'continue' : DEFAULTS.startup.onDatabaseDown,
-    ),
+    onDatabaseDown: startup.oneOf('onDatabaseDown', ['wait', 'fail'], DEFAULTS.startup.onDatabaseDown),
     timeoutMs: startup.duration('timeout', DEFAULTS.startup.timeout, 0, '1d'),
   };
 }

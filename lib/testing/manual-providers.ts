@@ -60,7 +60,6 @@ export const TESTER_SERVICES = [
   'messages',
   'events',
   'nodeId',
-  'route',
 ] as const;
 
 export interface TesterSetUp {

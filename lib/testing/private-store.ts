@@ -54,7 +54,6 @@ export function privateConnection(
     waitGraph,
     reasons: store.reasons,
     dataKeys: store.dataKeys,
-    archive: store.archive,
     testing,
     open: () => store.open(),
     close: () => Promise.resolve(),

@@ -87,18 +87,7 @@ interface ActiveExecution {
 
 /** The services of the application under test that the tester uses. */
 export interface RatchetTesterParts extends Services<
-  [
-    'handlers',
-    'retryPolicy',
-    'children',
-    'intake',
-    'logs',
-    'results',
-    'messages',
-    'events',
-    'nodeId',
-    'route',
-  ]
+  ['handlers', 'retryPolicy', 'children', 'intake', 'logs', 'results', 'messages', 'events', 'nodeId']
 > {
   readonly source: JobSource;
   readonly clock: VirtualClock;
@@ -260,7 +249,6 @@ export class TestExecutions {
       children,
       retryPolicy: thrown.retryPolicy,
       nodeId,
-      route: this.parts.route,
       logs,
       events: this.parts.events,
       transactions: transactions ?? noTransactions,

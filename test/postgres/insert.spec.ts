@@ -64,7 +64,6 @@ describe('PostgresJobStore.insert', () => {
           | 'batch'
           | 'calledAtMs'
           | 'isBuffered'
-          | 'mayBeSpooled'
         >
       ]: NewJob[F][];
     } = {

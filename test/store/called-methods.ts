@@ -20,7 +20,6 @@ const PARTS: Readonly<Record<string, string>> = {
   'StoreConnection.reasons': 'ReasonStore',
   'StoreConnection.actions': 'ActionLog',
   'StoreConnection.dataKeys': 'DataKeyStore',
-  'StoreConnection.archive': 'ArchiveStore',
   'StoreConnection.migrations': 'Migrations',
   'StoreConnection.transactions': 'Transactions',
   'StoreConnection.testing': 'TestSupport',

@@ -10,10 +10,8 @@ import type * as Amqp from 'amqplib';
 import { hasMethods } from '../../support/input/shapes.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
-import { realTime, sleep } from '../../support/timing/clock.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
-import type { Broker, BrokerLink, BrokerSend } from './broker.js';
-import { PermanentlyClosed } from './link.js';
+import { type Broker, PermanentlyClosed, type Link, type Send } from './link.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
@@ -100,14 +98,10 @@ function fromManager(manager: Manager): Broker {
  * Returns a function that opens a channel, with at most one request in flight. A connection that the broker has blocked
  * does not reply, and each further request would use up one of the app's channel numbers.
  */
-function createChannelOpener(holder: Manager): (link: BrokerLink) => Promise<Amqp.ConfirmChannel> {
+function createChannelOpener(holder: Manager): (link: Link) => Promise<Amqp.ConfirmChannel> {
   let isOpening = false;
   return async (link) => {
-    const closed = link.closeSignal();
-    while (isOpening || !holder.connection) {
-      await sleep(realTime, POLL_MS, closed, { background: true });
-      closed.throwIfAborted();
-    }
+    while (isOpening || !holder.connection) await link.wait(POLL_MS);
     isOpening = true;
     try {
       return await holder.connection.createConfirmChannel();
@@ -147,7 +141,7 @@ function fromOptions({ url: given, socketOptions, ...options }: ClientOptions): 
   };
 }
 
-async function join(channel: Amqp.ConfirmChannel, link: BrokerLink): Promise<BrokerSend> {
+async function join(channel: Amqp.ConfirmChannel, link: Link): Promise<Send> {
   const exchange = link.channel;
   channel.on('error', link.lose).on('close', link.lose);
   link.onClose(() => channel.close());
@@ -167,7 +161,9 @@ async function join(channel: Amqp.ConfirmChannel, link: BrokerLink): Promise<Bro
     await channel.consume(
       queue,
       (message) =>
-        message ? link.receive(message.content) : link.lose(new Error("this node's queue was deleted")),
+        message
+          ? link.receive(message.content.toString())
+          : link.lose(new Error("this node's queue was deleted")),
       { noAck: true },
     );
     await channel.bindQueue(queue, exchange, '');

@@ -25,7 +25,7 @@ import { Publisher } from './publisher.js';
 /** Describes the limits of the transport that a {@link BroadcastCoordinator} uses. */
 export interface BroadcastOptions {
   /**
-   * The size of the largest string that the transport can carry, in bytes. Ratchet never sends more than the default.
+   * The size of the largest string that the transport can carry, in bytes.
    *
    * @defaultValue `64_000`
    */
@@ -92,8 +92,7 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
 
   constructor({ maxBytes = MAX_BYTES, intervalMs }: BroadcastOptions = {}) {
     super();
-    // `receive` ignores longer strings, so a transport with a higher limit must not get them.
-    this.#maxBytes = Math.min(maxBytes, MAX_BYTES);
+    this.#maxBytes = maxBytes;
     this.#publisher = new Publisher({
       clock: realTime,
       intervalMs,

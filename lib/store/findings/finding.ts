@@ -11,7 +11,6 @@ import { roundedDuration } from './words.js';
 export const FINDING_CODES = [
   'database_unreachable',
   'database_read_only',
-  'spool_active',
   'schema_missing',
   'schema_behind',
   'schema_ahead',
@@ -48,8 +47,6 @@ export const FINDING_CODES = [
   'autovacuum_off',
   'autovacuum_lagging',
   'partitions_missing',
-  'archive_failing',
-  'archive_stalled',
   'schedule_broken',
   'backlog_old',
   'jobs_failed',

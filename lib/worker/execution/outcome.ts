@@ -291,11 +291,7 @@ export const logAbout = neverThrowing(({ id, name, executions }: LoggedJob, writ
 export class ExecutionLog {
   static readonly #logger = loggerOf('RatchetExecutor');
 
-  /** @param instance - The name of a named instance. */
-  constructor(
-    private readonly job: LoggedJob,
-    private readonly instance?: string,
-  ) {}
+  constructor(private readonly job: LoggedJob) {}
 
   error(line: string, stack?: string): void {
     this.#write('error', line, stack);
@@ -310,8 +306,7 @@ export class ExecutionLog {
   }
 
   #write(level: keyof LineLogger, line: string, stack?: string): void {
-    const { job, instance } = this;
-    const logger = instance === undefined ? ExecutionLog.#logger : loggerOf('RatchetExecutor', instance);
-    logAbout(job, () => logger[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
+    const { job } = this;
+    logAbout(job, () => ExecutionLog.#logger[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
   }
 }
