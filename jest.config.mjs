@@ -36,7 +36,7 @@ export default {
   moduleNameMapper: {
     '^(\\.{1,2}/.*)\\.js$': '$1',
     '^nestjs-ratchet$': '<rootDir>/lib/index.ts',
-    '^nestjs-ratchet/(redis|nats|amqp)$': '<rootDir>/lib/cluster/brokers/$1.ts',
+    '^nestjs-ratchet/(redis|nats|amqp|stomp)$': '<rootDir>/lib/cluster/brokers/$1.ts',
     '^nestjs-ratchet/class-validator$': '<rootDir>/lib/class-validator/index.ts',
     '^nestjs-ratchet/dashboard$': '<rootDir>/lib/dashboard/index.ts',
     '^nestjs-ratchet/embedded$': '<rootDir>/lib/stores/postgres/embedded/index.ts',

@@ -21,6 +21,12 @@ export type {
   RatchetSettings,
 } from './nest/options.js';
 export type { EmbeddedDatabaseOptions, RatchetConnectionOptions } from './stores/postgres/options.js';
+export {
+  getJobSchedulerToken,
+  getRatchetToken,
+  InjectJobScheduler,
+} from './nest/instances/instance-tokens.js';
+export { type RatchetInstance, RatchetInstances } from './nest/instances/ratchet-instances.js';
 export { type PortOverride, RATCHET_OPTIONS, type RatchetExtras, type RatchetPorts } from './nest/ports.js';
 
 export type { AnyTransaction, RatchetTypes, TransactionHandles } from './jobs/transaction-types.js';
@@ -176,6 +182,7 @@ export {
 export type { ScheduleOptions } from './schedules/schedule-options.js';
 export type { RuleSource } from './schedules/time/recurrence-rule.js';
 
+export type { ArchivedJob, ArchiveJobs } from './nest/archive-option.js';
 export type { JobInfo, JobPage } from './client/job-info.js';
 export { JobScheduler } from './client/job-scheduler.js';
 export type {
@@ -296,6 +303,8 @@ export {
   type Availability,
 } from './store/cluster-coordinator.js';
 export { BroadcastCoordinator, type BroadcastOptions } from './cluster/coordinators/broadcast-coordinator.js';
+export { BrokerCoordinator, type BrokerOptions } from './cluster/brokers/broker-coordinator.js';
+export type { Broker, BrokerLink, BrokerSend } from './cluster/brokers/broker.js';
 export { DefaultNodeIdentity, NodeIdentityProvider } from './cluster/node-identity.js';
 export { type LockAcquisition, type LocksRegistry, RatchetLocks } from './cluster/ratchet-locks.js';
 export { StartupCoordinator } from './cluster/startup-coordinator.js';
@@ -609,3 +618,4 @@ export {
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchedAnswer,
   /** @deprecated Import it from `nestjs-ratchet/store`. */ type WatchMarks,
 } from './store/watched-jobs.js';
+export type { SpoolStatus } from './events/ratchet-monitor.js';

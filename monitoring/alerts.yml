@@ -8,19 +8,19 @@ groups:
       # A job with limits counts as due only while its limits would let it start. Jobs that wait for a limit, a signal,
       # a time or a batch do not trigger this alert.
       - alert: RatchetJobsWaiting
-        expr: max by (lane) (ratchet_backlog_oldest_age_seconds or ratchet_backlog_oldest_age) > 300
+        expr: max by (ratchet_instance, lane) (ratchet_backlog_oldest_age_seconds or ratchet_backlog_oldest_age) > 300
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: 'The oldest due job in lane {{ $labels.lane }} has been waiting for {{ $value | humanizeDuration }}.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}The oldest due job in lane {{ $labels.lane }} has been waiting for {{ $value | humanizeDuration }}.'
           description: 'Run `npx nestjs-ratchet diagnose`. If it finds no problem, raise `concurrency` or add worker nodes.'
 
       - alert: RatchetNoWorker
-        expr: absent(ratchet_slots > 0)
+        expr: (group by (ratchet_instance) (ratchet_backlog_reporter) unless group by (ratchet_instance) (ratchet_slots > 0)) or absent(ratchet_slots > 0 or ratchet_backlog_reporter)
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: 'Prometheus receives no metrics from any worker node.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Prometheus receives no metrics from any worker node.'
           description: 'Start a worker. If a worker is already running, check that Prometheus can scrape it.'
 
       - alert: RatchetLaneBlocked
@@ -28,7 +28,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: 'Lane {{ $labels.lane }} has due jobs, but no slot on {{ $labels.instance }} has become free for 5 minutes.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Lane {{ $labels.lane }} has due jobs, but no slot on {{ $labels.instance }} has become free for 5 minutes.'
           description: 'Run `npx nestjs-ratchet diagnose`. If the running jobs hang, restart the node. If they are only slow, raise `concurrency`.'
 
       - alert: RatchetHeartbeatLate
@@ -36,14 +36,14 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} has stopped claiming jobs, because the database does not acknowledge its heartbeats.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}{{ $labels.instance }} has stopped claiming jobs, because the database does not acknowledge its heartbeats.'
           description: 'Check the connection from that node to the database.'
 
       - alert: RatchetJobsUnsaved
         expr: increase(ratchet_jobs_unsaved_total[15m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} could not save buffered jobs, so these jobs are lost.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}{{ $labels.instance }} could not save buffered jobs, so these jobs are lost.'
           description: 'See the log of that process for the cause, and enqueue the jobs again.'
 
       - alert: RatchetKeyUnavailable
@@ -51,7 +51,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} cannot use an encryption key, so it delays the jobs that need the key, and may reject enqueues.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}{{ $labels.instance }} cannot use an encryption key, so it delays the jobs that need the key, and may reject enqueues.'
           description: 'Run `npx nestjs-ratchet diagnose`, or read the log of that process. Add the missing key, or restore the access to the KMS.'
 
       - alert: RatchetHandlersHung
@@ -59,52 +59,52 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Handlers in lane {{ $labels.lane }} on {{ $labels.instance }} are still running after a timeout or cancel, and occupy slots.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Handlers in lane {{ $labels.lane }} on {{ $labels.instance }} are still running after a timeout or cancel, and occupy slots.'
           description: 'Run `npx nestjs-ratchet diagnose` to see which handlers hang. Restart the node, and make the handlers stop when `ctx.signal` is aborted.'
 
       - alert: RatchetDeadLetterGrows
-        expr: sum by (name) (increase(ratchet_jobs_dead_total[15m])) > 0
+        expr: sum by (ratchet_instance, name) (increase(ratchet_jobs_dead_total[15m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: 'Jobs named {{ $labels.name }} failed permanently and moved to the dead letter.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Jobs named {{ $labels.name }} failed permanently and moved to the dead letter.'
           description: 'Run `npx nestjs-ratchet jobs --errors` to see the errors. Fix the cause, and then run the jobs again with the `redrive` command.'
 
       - alert: RatchetManyFailures
-        expr: sum by (name) (rate(ratchet_executions_ended_total{outcome=~"retried|failed"}[5m])) / sum by (name) (rate(ratchet_executions_ended_total{outcome!~"waited|undoing|undone"}[5m])) > 0.1
+        expr: sum by (ratchet_instance, name) (rate(ratchet_executions_ended_total{outcome=~"retried|failed"}[5m])) / sum by (ratchet_instance, name) (rate(ratchet_executions_ended_total{outcome!~"waited|undoing|undone"}[5m])) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the executions of job {{ $labels.name }} are failing.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}{{ $value | humanizePercentage }} of the executions of job {{ $labels.name }} are failing.'
           description: 'Run `npx nestjs-ratchet jobs --name NAME` to list the jobs, and `npx nestjs-ratchet explain ID` to see why a job failed.'
 
       - alert: RatchetServiceDown
-        expr: sum by (name) (increase(ratchet_executions_outages_total[15m])) > 0 unless sum by (name) (increase(ratchet_executions_ended_total{outcome="succeeded"}[15m])) > 0
+        expr: sum by (ratchet_instance, name) (increase(ratchet_executions_outages_total[15m])) > 0 unless sum by (ratchet_instance, name) (increase(ratchet_executions_ended_total{outcome="succeeded"}[15m])) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: 'Jobs named {{ $labels.name }} keep being snoozed because a service that they call is down. None of them succeeds.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Jobs named {{ $labels.name }} keep being snoozed because a service that they call is down. None of them succeeds.'
           description: 'Run `npx nestjs-ratchet jobs --name NAME` to list the jobs, and `npx nestjs-ratchet explain ID` to see the error. After 24 hours of outage, each further error uses a retry.'
 
       - alert: RatchetLimitPaused
-        expr: max by (limit) (ratchet_limit_jobs{state="waiting"}) > 0 and max by (limit) (ratchet_limit_paused) > 0
+        expr: max by (ratchet_instance, limit) (ratchet_limit_jobs{state="waiting"}) > 0 and max by (ratchet_instance, limit) (ratchet_limit_paused) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: 'Limit {{ $labels.limit }} is still paused. Jobs waiting for it: {{ $value | humanize }}.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Limit {{ $labels.limit }} is still paused. Jobs waiting for it: {{ $value | humanize }}.'
           description: 'Resume the limit with `npx nestjs-ratchet resume-limit NAME`. If the pause is planned, silence this alert.'
 
       - alert: RatchetCrashes
-        expr: sum(increase(ratchet_crashes_total[15m])) > 0
+        expr: sum by (ratchet_instance) (increase(ratchet_crashes_total[15m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: 'A node died while it was running jobs.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}A node died while it was running jobs.'
           description: 'Check whether the process was killed because it ran out of memory, or because your platform allows less time for shutdown than `drainTimeout`.'
 
       - alert: RatchetSchedulesMissed
-        expr: sum(increase(ratchet_schedule_occurrences_total{outcome="missed"}[15m])) > 0
+        expr: sum by (ratchet_instance) (increase(ratchet_schedule_occurrences_total{outcome="missed"}[15m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: 'Recurring schedules have missed occurrences.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Recurring schedules have missed occurrences.'
           description: 'Run `npx nestjs-ratchet schedules` to list the schedules, and `npx nestjs-ratchet schedules ID` to see the occurrences of a schedule.'
 
       - alert: RatchetEventLoopStalls
@@ -112,23 +112,23 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'The event loop of {{ $labels.instance }} is repeatedly blocked for more than 1 second.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}The event loop of {{ $labels.instance }} is repeatedly blocked for more than 1 second.'
           description: 'Move CPU-heavy work to a worker thread.'
 
       - alert: RatchetDatabaseErrors
-        expr: sum by (kind) (rate(ratchet_database_errors_total{kind=~"unavailable|unknown|fatal"}[5m])) > 0
+        expr: sum by (ratchet_instance, kind) (rate(ratchet_database_errors_total{kind=~"unavailable|unknown|fatal"}[5m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Database requests keep failing with errors of the kind "{{ $labels.kind }}".'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Database requests keep failing with errors of the kind "{{ $labels.kind }}".'
           description: 'See the logs of the nodes for the error and how to fix it.'
 
       - alert: RatchetDatabaseSlow
-        expr: histogram_quantile(0.95, sum by (le, operation) (rate(ratchet_database_duration_seconds_bucket{operation=~"claim|record|exchange"}[5m]) or rate(ratchet_database_duration_bucket{operation=~"claim|record|exchange"}[5m]))) > 0.25
+        expr: histogram_quantile(0.95, sum by (ratchet_instance, le, operation) (rate(ratchet_database_duration_seconds_bucket{operation=~"claim|record|exchange"}[5m]) or rate(ratchet_database_duration_bucket{operation=~"claim|record|exchange"}[5m]))) > 0.25
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'More than 5% of the "{{ $labels.operation }}" requests to the database take longer than 250 ms.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}More than 5% of the "{{ $labels.operation }}" requests to the database take longer than 250 ms.'
           description: 'Run `npx nestjs-ratchet diagnose`. It checks for long transactions, and whether autovacuum is falling behind.'
 
       - alert: RatchetWakeupsDown
@@ -136,21 +136,21 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} receives no wakeups from other nodes, so it finds new jobs only by polling.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}{{ $labels.instance }} receives no wakeups from other nodes, so it finds new jobs only by polling.'
           description: 'Give Ratchet a direct database connection instead of a pooler, or use another coordinator.'
 
       - alert: RatchetEncryptionWaiting
-        expr: max(ratchet_encryption_state{state="waiting"}) > 0
+        expr: max by (ratchet_instance) (ratchet_encryption_state{state="waiting"}) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: 'New values are still stored unencrypted, because some nodes cannot decrypt.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}New values are still stored unencrypted, because some nodes cannot decrypt.'
           description: 'Run `npx nestjs-ratchet diagnose` to see those nodes, and finish the deploy.'
 
       - alert: RatchetBacklogUnreported
-        expr: absent(ratchet_backlog_reporter == 1)
+        expr: max by (ratchet_instance) (ratchet_backlog_reporter) == 0 or absent(ratchet_backlog_reporter)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'No process reports the backlog, so the alert RatchetJobsWaiting cannot fire.'
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}No process reports the backlog, so the alert RatchetJobsWaiting cannot fire.'
           description: 'Check that the database is reachable, and that Prometheus scrapes at least one process whose `backlogLease` is not false.'

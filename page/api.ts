@@ -4,7 +4,7 @@
  */
 import { useEffect, useState } from 'preact/hooks';
 import type { Answers } from '../lib/dashboard/api.js';
-import { type Query, queryText } from './route.js';
+import { instance, type Query, queryText } from './route.js';
 import { Shared, useShared } from './shared.js';
 
 /** The type that `T` has after it was sent as JSON: each `Date` becomes a string. */
@@ -45,11 +45,11 @@ export function refresh(): void {
 }
 
 export function get<Route extends keyof Answers>(route: Route, query: Query): Promise<Answer<Route>> {
-  return call(route + queryText(query), { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
+  return call(route + queryText({ ...query, instance }), { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
 }
 
 export function post<T>(route: 'preview' | 'actions', body: unknown): Promise<T> {
-  return call(route, {
+  return call(route + queryText({ instance }), {
     method: 'POST',
     headers: { 'content-type': 'application/json' },
     body: JSON.stringify(body),

@@ -9,11 +9,12 @@ import { Confirmations, MayAct, RefusedActions } from './parts/actions.js';
 import { Icon, type IconName } from './parts/icon.js';
 import { Empty } from './parts/layout.js';
 import { Name } from './parts/values.js';
-import { linkTo, route, type ViewProps } from './route.js';
+import { instance, linkTo, route, type ViewProps } from './route.js';
 import { useShared } from './shared.js';
 import { switchTheme, theme } from './theme.js';
 import { Activity } from './views/activity.js';
 import { DeadLetter } from './views/dead-letter.js';
+import { InstancePicker, Instances } from './views/instances.js';
 import { Job } from './views/job.js';
 import { Jobs } from './views/jobs.js';
 import { Lanes } from './views/lanes.js';
@@ -33,6 +34,7 @@ interface ViewEntry {
 }
 
 const VIEWS: readonly ViewEntry[] = [
+  { path: 'instances', title: 'All instances', View: Instances, icon: 'server' },
   { path: '', title: 'Overview', View: Overview, icon: 'pulse' },
   { path: 'jobs', title: 'Jobs', View: Jobs, icon: 'list' },
   { path: 'job', title: 'Job', View: Job, below: 'jobs' },
@@ -53,7 +55,7 @@ function App() {
   const main = useRef<HTMLElement>(null);
   const shown = useRef(view);
   useLayoutEffect(() => {
-    document.title = `${place?.title ?? 'Not found'} · Ratchet`;
+    document.title = `${place?.title ?? 'Not found'}${instance ? ` · ${instance}` : ''} · Ratchet`;
     // Move the focus to the new view, so that keyboard and screen reader users continue there, as after a page load.
     if (shown.current !== view) main.current?.focus();
     shown.current = view;
@@ -70,10 +72,12 @@ function App() {
       </button>
       <aside>
         <span class="brand">Ratchet</span>
+        {session?.instances && <InstancePicker names={session.instances} view={place?.below ?? view} />}
         <nav aria-label="Views">
           {VIEWS.map(
             ({ path, title, icon }) =>
-              icon && (
+              icon &&
+              (path !== 'instances' || session?.instances) && (
                 <a href={linkTo(path)} aria-current={path === (place?.below ?? view) && 'page'}>
                   <Icon name={icon} />
                   {title}

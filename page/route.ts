@@ -40,3 +40,13 @@ export function linkTo(view: string, query: Query = {}): string {
 export function literal(name: string): string {
   return listItem(name);
 }
+
+/**
+ * The instance that this page shows, if the URL names one. Choosing another instance loads the page again, so no data
+ * or open confirmation of one instance can ever be sent to another.
+ */
+export const instance = new URLSearchParams(location.search).get('instance') ?? undefined;
+
+export function linkToInstance(name: string, view: string, query?: Query): string {
+  return queryText({ instance: name }) + linkTo(view, query);
+}

@@ -32,7 +32,7 @@ npm start -- --output DIR  where the invoices go (sample/output)
 DATABASE_URL=postgres://… uses your PostgreSQL. The sample uses only its own two schemas:
 sample_shop and sample_ratchet.
 
-COORDINATOR_URL=redis://…, nats://… or amqp://… sends the wakeups through that broker.
+COORDINATOR_URL=redis://…, nats://…, amqp://… or stomp://… sends the wakeups through that broker.
 `;
 
 /** Parses the command line. Returns `undefined` if the user asked for help, and throws on an unknown flag. */

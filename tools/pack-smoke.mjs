@@ -251,12 +251,12 @@ async function brokers() {
   checks.equal(
     'brokers: either package of a broker will do',
     await node('brokers.cjs', ...preferred),
-    'Redis at broker:1\nNATS at broker:1\nAMQP at broker:1',
+    'Redis at broker:1\nNATS at broker:1\nAMQP at broker:1\nSTOMP at broker:1',
   );
   checks.equal(
     'brokers: what is not installed is named',
     await node('brokers.cjs', ...preferred, 'redis', 'nats', 'amqplib'),
-    /^(BROKER_PACKAGE_MISSING Run `npm install .+`\.\n?){3}$/,
+    /^(BROKER_PACKAGE_MISSING Run `npm install .+`\.\n){3}STOMP at broker:1$/,
   );
 }
 

@@ -2,6 +2,7 @@
  * Defines what a command receives and returns. The files in commands/ implement `Command`, and run.ts calls them.
  * A command never prints. It returns its output both as JSON and as lines of text, and run.ts prints one of the two.
  */
+import type { INestApplicationContext } from '@nestjs/common';
 import type { Exit } from './failure.js';
 import type { Arguments, Flag, FlagName } from './flags.js';
 import type { Session } from './session.js';
@@ -17,7 +18,21 @@ export interface Command {
   readonly ownFlags?: Partial<Record<FlagName, Flag>>;
   /** The maximum number of positional arguments after the command's name. The default is 0. */
   readonly maxWords?: number;
+  /** True if the command runs on the default instance when no instance is chosen. Other commands then ask for a choice. */
+  readonly usesDefaultInstance?: boolean;
+  /** Returns the id by which the command's instance can be found, if the arguments have such an id. */
+  lookup?(call: CommandContext): Lookup | undefined;
   run(call: CommandContext): CommandResult | Promise<CommandResult>;
+}
+
+/** An id to search for in all instances. */
+export interface Lookup {
+  /** What the id names, such as `job`. */
+  readonly thing: string;
+  readonly id: string;
+  /** True if no two instances can have the same id. */
+  readonly isUnique: boolean;
+  readonly isIn: (app: INestApplicationContext) => Promise<boolean>;
 }
 
 export interface CommandContext {

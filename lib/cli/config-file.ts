@@ -5,9 +5,12 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
+import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
-import { isPlainObject } from '../support/input/reader.js';
+import { OptionSection } from '../support/input/option-section.js';
+import { accept, isPlainObject } from '../support/input/reader.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import type { RatchetPorts } from '../nest/ports.js';
 import { DATA_FIELDS } from '../admin/operator/redaction.js';
@@ -20,6 +23,15 @@ export interface Config extends Pick<RatchetPorts, 'coordinator'> {
   readonly encryption?: unknown;
 }
 
+/** One entry of the export `instances`. `Session` validates the values when the instance is used. */
+export interface InstanceConfig {
+  readonly name: string;
+  /** Absent for the default instance if the file does not list it. `DATABASE_URL` then gives its database. */
+  readonly options?: Readonly<Record<(typeof INSTANCE_OPTIONS)[number], unknown>>;
+}
+
+const INSTANCE_OPTIONS = ['connection', 'schema', 'redact', 'encryption', 'coordinator'] as const;
+
 /**
  * The `redact` hook that is used if the app's hook is unknown. It hides job data completely, because only the app knows which
  * parts are secret.
@@ -28,12 +40,16 @@ function hideData(placeholder: string): Redact {
   return (value, { field }) => (DATA_FIELDS.includes(field) ? placeholder : redactSecrets(value));
 }
 
-export async function loadConfig(file: string | undefined): Promise<Config> {
-  if (file === undefined) return { redact: hideData('[hidden without --config]') };
-  const path = resolve(file);
-  const refuse = (problem: string, ...fix: string[]): never => {
-    throw new Failure('usage', `--config: The file ${path} ${problem}`, ...fix);
+function refusalFor(file: string): (problem: string, ...fix: string[]) => never {
+  return (problem, ...fix) => {
+    throw new Failure('usage', `--config: The file ${resolve(file)} ${problem}`, ...fix);
   };
+}
+
+/** Imports the file, and returns the objects that can hold its exports. */
+async function importLevels(file: string): Promise<Record<string, unknown>[]> {
+  const path = resolve(file);
+  const refuse = refusalFor(file);
   if (!existsSync(path)) refuse('does not exist.');
   let exported: unknown = await import(pathToFileURL(path).href).catch((error: unknown) =>
     refuse(
@@ -50,11 +66,79 @@ export async function loadConfig(file: string | undefined): Promise<Config> {
   // export that was compiled to CommonJS is nested one level deeper.
   const levels: Record<string, unknown>[] = [];
   for (; levels.length < 3 && isPlainObject(exported); exported = exported['default']) levels.push(exported);
-  // Node detects only some named exports of a CommonJS module, so the others may exist only on the default export.
-  const find = (name: string): unknown => levels.find((level) => level[name] !== undefined)?.[name];
-  const redact = levels.map((level) => level['redact']).find((hook) => typeof hook === 'function');
+  return levels;
+}
+
+/** Node detects only some named exports of a CommonJS module, so the others may exist only on the default export. */
+function findExport(levels: readonly Record<string, unknown>[], name: string): unknown {
+  return levels.find((level) => level[name] !== undefined)?.[name];
+}
+
+/**
+ * Returns the entries of the export `instances`, or `undefined` if there is no such export.
+ *
+ * @param options - Without `isNeeded`, a file that cannot be loaded is left to `loadConfig`. Some commands never need it.
+ */
+export async function loadInstances(
+  file: string | undefined,
+  { isNeeded }: { readonly isNeeded: boolean },
+): Promise<InstanceConfig[] | undefined> {
+  if (file === undefined) return undefined;
+  const refuse = refusalFor(file);
+  const levels = await importLevels(file).catch((error: unknown) => {
+    if (isNeeded) throw error;
+    return [];
+  });
+  const given = await resolveExport(findExport(levels, 'instances')).catch((error: unknown) =>
+    refuse(`exports "instances", which failed: ${messageWithoutKeys(error)}`),
+  );
+  if (given === undefined) return undefined;
+  if (!isPlainObject(given) || Object.keys(given).length === 0)
+    return refuse(
+      'must export "instances" as an object with one entry for each name, such as { billing: { connection: url } }.',
+    );
+  try {
+    return OptionSection.collect({ instances: given }, (root) =>
+      root.section('instances', (instances) => instances.keys().map((name) => readInstance(instances, name))),
+    );
+  } catch (error) {
+    if (!(error instanceof InvalidOptionError)) throw error;
+    throw new Failure(
+      'usage',
+      ...error.problems.map(({ option, problem }) => `--config: ${option} ${problem}`),
+    );
+  }
+}
+
+function readInstance(instances: OptionSection, name: string): InstanceConfig {
+  const entry = instances.peek(name);
+  // An entry may be just a URL. A variable that is not set fails only the commands that use this instance.
+  if (!isPlainObject(entry))
+    return { name, options: { connection: entry } as Required<InstanceConfig>['options'] };
+  return instances.section(name, (section) => {
+    section.get(
+      'redact',
+      accept.when((hook): hook is Redact => typeof hook === 'function', 'a function'),
+    );
+    const options = Object.fromEntries(INSTANCE_OPTIONS.map((key) => [key, section.peek(key)]));
+    return { name, options: options as Required<InstanceConfig>['options'] };
+  });
+}
+
+/** Returns the options for one instance. Of the file's other exports, a named instance inherits only `redact`. */
+export async function loadConfig(file: string | undefined, instance?: InstanceConfig): Promise<Config> {
+  if (file === undefined) return { redact: hideData('[hidden without --config]') };
+  const refuse = refusalFor(file);
+  const levels = await importLevels(file);
+  const inherited = (instance?.name ?? DEFAULT_INSTANCE) === DEFAULT_INSTANCE ? levels : [];
+  const find = (name: 'encryption' | 'coordinator'): unknown =>
+    instance?.options?.[name] ?? findExport(inherited, name);
+  const redact = [instance?.options ?? {}, ...levels]
+    .map((level) => Reflect.get(level, 'redact') as unknown)
+    .find((hook) => typeof hook === 'function');
   const given = find('encryption');
-  if (!redact && (given === undefined || find('redact') !== undefined))
+  const hasOtherUse = (given ?? findExport(levels, 'instances')) !== undefined;
+  if (!redact && (!hasOtherUse || findExport(levels, 'redact') !== undefined))
     refuse(
       'does not export a function named "redact".',
       "To use the default redaction, add this line: export { redactSecrets as redact } from 'nestjs-ratchet';",

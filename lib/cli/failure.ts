@@ -32,6 +32,8 @@ export type Exit = keyof typeof EXIT;
  */
 export class Failure extends Error {
   readonly lines: readonly string[];
+  /** The instance on which the command failed, if the `--config` file exports instances. */
+  instance?: string;
 
   constructor(
     readonly exit: Exit,

@@ -77,6 +77,8 @@ const OTHERS = {
     value: 'FILE',
     help: "a module that exports your app's options redact and encryption; without it, payloads are hidden",
   },
+  instance: { value: 'NAME', help: 'use this instance of the export "instances" of --config' },
+  all: { help: 'run on all instances of --config' },
   timeout: { value: 'DURATION', help: "how long to wait for the database's first response (default: 5s)" },
   json: { help: 'print the result as JSON, for scripts' },
   help: { short: 'h', help: 'print this help' },
@@ -93,6 +95,7 @@ export const COMMON_FLAGS: readonly FlagName[] = [
   'envFile',
   'schema',
   'config',
+  'instance',
   'timeout',
   'json',
   'help',
@@ -149,6 +152,11 @@ export class Arguments {
     for (const flag of this.#flags) {
       const { name, typed, value } = flag;
       if (!name) return notFoundMessage('flag', typed, accepted.map(formatFlag));
+      // Without instances, a user who types `--all` usually means all jobs, and the message for unknown flags says how.
+      if (name === 'all' && !accepted.includes(name))
+        return this.has('config')
+          ? `This command does not accept ${typed}. Run it for one instance at a time, with --instance NAME.`
+          : notFoundMessage('flag', typed, accepted.map(formatFlag));
       if (!accepted.includes(name)) return `This command does not accept ${typed}.`;
       const wanted = FLAGS[name].value;
       if (!wanted && value !== undefined) return `${typed} does not take a value.`;

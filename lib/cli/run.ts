@@ -19,9 +19,11 @@ import { migrate, sql } from './commands/migrations.js';
 import { rotateKey } from './commands/rotate-key.js';
 import { schedules } from './commands/schedules.js';
 import { batch, signal, steps } from './commands/steps.js';
+import { stopArchiving } from './commands/stop-archiving.js';
 import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
+import { runOnInstances } from './instances.js';
 import { PASS_KEYS, Session } from './session.js';
 import { aligned, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
 
@@ -57,6 +59,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     signal,
     ...LIMIT_ACTIONS,
     'rotate-key': rotateKey,
+    'stop-archiving': stopArchiving,
     migrate,
     sql,
   }),
@@ -84,13 +87,13 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
       afterwards,
     } = await runCommand(flags, session, terminal, warn);
     out(flags.has('json') ? safeJson(json) : safeLines(lines));
-    const lacksKeys = !session.hasKeys && lines.some((line) => line.includes(UNREADABLE));
+    const lacksKeys = session.lacksKeys && lines.some((line) => line.includes(UNREADABLE));
     err(safeLines(lacksKeys ? [...hints, `Some values are encrypted. ${PASS_KEYS}`] : hints));
     await afterwards?.();
     return EXIT[exit];
   } catch (error) {
-    const { exit, message, lines } = failureOf(error);
-    if (flags.has('json')) out(safeJson({ error: { kind: exit, message } }));
+    const { exit, message, lines, instance } = failureOf(error);
+    if (flags.has('json')) out(safeJson({ instance, error: { kind: exit, message } }));
     err(safeLines(lines));
     return EXIT[exit];
   } finally {
@@ -146,7 +149,7 @@ function runCommand(
   const inFiles = loadEnvFiles(flags.texts('envFile'), env);
   const warning = urlWarning(inFiles.get('DATABASE_URL'), env['DATABASE_URL']);
   if (warning && !flags.has('url')) warn(warning);
-  return command.run({
+  return runOnInstances(command, {
     words,
     exactWords: flags.exactWords.slice(1),
     flags,

@@ -18,7 +18,7 @@ import type { RatchetOptions } from '../nest/options.js';
 import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
 import { PROGRAM } from '../store/findings/fixes.js';
 import { inTime, realTime } from '../support/timing/clock.js';
-import { loadConfig } from './config-file.js';
+import { type InstanceConfig, loadConfig } from './config-file.js';
 import { hasDotEnv } from './env-file.js';
 import { Failure } from './failure.js';
 import type { Arguments } from './flags.js';
@@ -48,19 +48,44 @@ interface AppOptions {
 
 export class Session {
   /** True if the app was created with the keys from `--config`. */
-  hasKeys = false;
+  #hasKeys = false;
+  readonly #instanceSessions: Session[] = [];
   readonly #opened: { close(): Promise<void> }[] = [];
   #database: Promise<Database> | undefined;
 
   constructor(
     private readonly flags: Arguments,
     private readonly env: NodeJS.ProcessEnv,
+    private readonly instance?: InstanceConfig,
   ) {}
 
+  /** True if a command may have read values without their keys. */
+  get lacksKeys(): boolean {
+    const sessions = this.#instanceSessions.length > 0 ? this.#instanceSessions : [this];
+    return sessions.some((session) => !session.#hasKeys);
+  }
+
+  get hasUrl(): boolean {
+    return this.#givenUrl !== '';
+  }
+
+  /** Returns the session for an instance of the `--config` file. That session is closed together with this one. */
+  forInstance(instance: InstanceConfig): Session {
+    const session = new Session(this.flags, this.env, instance);
+    this.#instanceSessions.push(session);
+    return session;
+  }
+
+  /** True if the instance has the same URL and schema as this session. */
+  isSameAs({ options }: InstanceConfig): boolean {
+    return options?.connection === this.#givenUrl && (options.schema ?? DEFAULTS.schema) === this.schema;
+  }
+
   get schema(): string {
-    const schema = this.flags.text('schema')?.toLowerCase() ?? DEFAULTS.schema;
+    const typed = this.flags.text('schema')?.toLowerCase();
+    const schema = (typed ?? this.instance?.options?.schema ?? DEFAULTS.schema) as string;
     // `resolveOptions` requires a database option. `'embedded'` is only a placeholder here, and no database is started.
-    check('--schema', { schema, database: 'embedded' });
+    check(typed === undefined ? this.#inConfig('schema') : '--schema', { schema, database: 'embedded' });
     return schema;
   }
 
@@ -73,7 +98,7 @@ export class Session {
     connections = 4,
     needsKeys,
   }: AppOptions = {}): Promise<INestApplicationContext> {
-    const config = await loadConfig(this.flags.text('config'));
+    const config = await loadConfig(this.flags.text('config'), this.instance);
     const given = { encryption: config.encryption, database: 'embedded' } as RatchetOptions;
     const { encryption } = check((option) => `--config: ${option}`, given);
     if (needsKeys && !encryption) {
@@ -82,7 +107,7 @@ export class Session {
         : '';
       throw new Failure('usage', `This command needs your keys${cause}. ${PASS_KEYS}`);
     }
-    this.hasKeys = encryption !== undefined;
+    this.#hasKeys = encryption !== undefined;
     const database = await this.database();
     if (database.version < database.needed && !anySchema)
       throw new Failure('database', ...this.describe(database));
@@ -117,7 +142,7 @@ export class Session {
     const fix = `To apply the migrations, run: ${this.suggest('migrate')}`;
     if (version > 0) return [`${schema} is out of date. It is at migration ${version} of ${needed}.`, fix];
     const elsewhere = schemas
-      .filter((name) => name !== this.schema)
+      .filter((name) => name !== this.schema && !this.instance)
       .map((name) => `Or did you mean --schema ${shellWord(name)}?`);
     return [`${schema} does not contain Ratchet's tables.`, fix, ...elsewhere];
   }
@@ -131,8 +156,13 @@ export class Session {
     const url = this.flags.has('url') ? ['--url', 'URL'] : [];
     const schema = this.flags.has('schema') ? ['--schema', this.schema] : [];
     const envFiles = this.flags.texts('envFile').map((file) => `--env-file=${file}`);
+    const instance = this.instance ? [`--config=${this.flags.text('config') ?? ''}`] : [];
+    if (this.instance && schema.length === 0) instance.push(`--instance=${this.instance.name}`);
     const flagsAt = words.includes('--') ? words.indexOf('--') : words.length;
-    return [PROGRAM, ...words.toSpliced(flagsAt, 0, ...schema, ...envFiles, ...url).map(shellWord)].join(' ');
+    return [
+      PROGRAM,
+      ...words.toSpliced(flagsAt, 0, ...schema, ...instance, ...envFiles, ...url).map(shellWord),
+    ].join(' ');
   }
 
   /** Rewrites the commands in a suggested fix, so that they use the same database and schema as this session. */
@@ -149,12 +179,33 @@ export class Session {
 
   async close(): Promise<void> {
     for (const opened of this.#opened.splice(0)) await opened.close();
+    await Promise.all(this.#instanceSessions.map((session) => session.close()));
   }
 
-  /** The validated database URL, without the quotes and line endings that an env file may leave around it. */
-  get #url(): string {
+  #inConfig(option: string): string {
+    return `--config: instances.${this.instance?.name ?? ''}.${option}`;
+  }
+
+  /** The URL of `--url` or `DATABASE_URL`, without the quotes and line endings that an env file may leave around it. */
+  get #givenUrl(): string {
     const given = (this.flags.text('url') ?? this.env['DATABASE_URL'] ?? '').trim();
-    const connection = given.replace(/^(["'])(.*)\1$/s, '$2');
+    return given.replace(/^(["'])(.*)\1$/s, '$2');
+  }
+
+  /** The validated database URL. An instance of the `--config` file never falls back to `DATABASE_URL`. */
+  get #url(): string {
+    if (this.instance?.options) {
+      const { connection } = this.instance.options;
+      const name = this.#inConfig('connection');
+      if (typeof connection !== 'string' || !connection.trim())
+        throw new Failure(
+          'usage',
+          `${name} must be a database URL. If it comes from an environment variable, set that variable.`,
+        );
+      check(name, { connection });
+      return connection;
+    }
+    const connection = this.#givenUrl;
     if (!connection)
       throw new Failure(
         'usage',

@@ -19,19 +19,21 @@ import type { AwaitedJob, Results } from './results/result-waiter.js';
 class AwaitableHandle implements JobHandle<never> {
   readonly id: string;
   readonly created: boolean;
-  readonly #results: Results;
+  declare readonly spooled?: true;
+  readonly #results: Pick<Results, 'result'>;
   readonly #job: AwaitedJob;
   readonly #saved: Promise<void> | undefined;
 
   constructor(
-    results: Results,
-    { id, created }: { readonly id: string; readonly created: boolean },
+    results: Pick<Results, 'result'>,
+    { id, created, spooled }: Pick<JobHandle, 'id' | 'created' | 'spooled'>,
     about: KnownJob | undefined,
     within: JobArrival | undefined,
     saved?: Promise<void>,
   ) {
     this.id = id;
     this.created = created;
+    if (spooled) this.spooled = true;
     this.#results = results;
     this.#job = { id, about: about && { name: about.name, lane: about.lane }, within };
     this.#saved = saved;
@@ -51,9 +53,9 @@ class BufferedArrival implements JobArrival {
   readonly reason = "the job is not saved yet, because it was enqueued with durability: 'buffered'";
   isOver = false;
 
-  constructor(saved: Promise<void>) {
-    const end = (): void => void (this.isOver = true);
-    saved.then(end, end);
+  constructor(buffered: Buffered) {
+    const end = (): void => void (this.isOver = !buffered.isSpooled);
+    buffered.saved.then(end, end);
   }
 
   holds(): boolean {
@@ -65,10 +67,16 @@ class BufferedArrival implements JobArrival {
 export function bufferedHandles(
   results: Results,
   jobs: readonly NewJob[],
-  { saved }: Buffered,
+  buffered: Buffered,
 ): JobHandle<never>[] {
-  const arrival = new BufferedArrival(saved);
+  const { saved } = buffered;
+  const arrival = new BufferedArrival(buffered);
   return jobs.map((job) => new AwaitableHandle(results, { id: job.id, created: true }, job, arrival, saved));
+}
+
+/** Returns the handle for a job in the spool. `restorer` waits for the job's restore, and then for its result. */
+export function spooledHandle(restorer: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
+  return new AwaitableHandle(restorer, { id: job.id, created: true, spooled: true }, job, undefined);
 }
 
 /** Returns a handle for a job id. Pass `created: true` if the current call created the job. */

@@ -40,12 +40,15 @@ import {
   type JobCompleterOptions,
   type JobOrigin,
 } from './job-completer.js';
+import type { InstanceRoute } from '../jobs/instance-route.js';
 
 export interface JobMakerOptions extends JobCompleterOptions {
   readonly payloadBytes: number;
   readonly idempotencyExpiryMs: number;
   /** The handlers of this process. `enqueueNamed` looks up a job's definition here. */
-  readonly handlers?: Pick<HandlerRegistry, 'find'>;
+  readonly handlers?: Pick<HandlerRegistry, 'find'> & Partial<Pick<HandlerRegistry, 'findElsewhere'>>;
+  /** Without a route, as in a handler that a test calls directly, the jobs of every instance are accepted. */
+  readonly route?: InstanceRoute;
 }
 
 /** The fields of a new job that come from the enqueue options and the definition. */
@@ -96,6 +99,16 @@ export class JobMaker {
 
   constructor(private readonly options: JobMakerOptions) {
     this.#completer = new JobCompleter(options);
+  }
+
+  get route(): InstanceRoute | undefined {
+    return this.options.route;
+  }
+
+  /** Throws if the definition's jobs belong to another instance. */
+  requireOwn(definition: JobDefinition, fix?: string): void {
+    this.#requireDefinition(definition);
+    this.route?.requireOwn(`The job ${JSON.stringify(definition.name)}`, definition.instance, fix);
   }
 
   /**
@@ -215,8 +228,11 @@ export class JobMaker {
     const isReserved = handler?.failureOf || handler?.definition.name.endsWith(RECURRING_SUFFIX);
     const known = isReserved ? undefined : handler?.definition;
     if (known && (version === undefined || version === known.version)) return known;
+    // The name of a job that another instance of this process runs must not bypass the routing.
+    const elsewhere = handler ? undefined : this.options.handlers?.findElsewhere?.(name);
+    if (elsewhere) this.requireOwn(elsewhere);
     try {
-      const placeholder = makeDefinition(name, { version });
+      const placeholder = makeDefinition(name, { version, instance: this.route?.name });
       this.#placeholders.add(placeholder);
       return placeholder;
     } catch (error) {
@@ -284,6 +300,8 @@ export class JobMaker {
   #defaultSettings(definition: JobDefinition): EnqueueSettings {
     let settings = this.#defaults.get(definition);
     if (!settings) {
+      // The check is here so that it runs only once for each definition that passes.
+      this.requireOwn(definition);
       settings = { lane: definition.lane, priority: rankOf(definition.priority), tags: [], delayMs: 0 };
       // A job that is enqueued by name may have only a placeholder definition here. Its real definition is unknown, and
       // may have `history: 'drop'`.

@@ -60,7 +60,7 @@ import { type JobInfo, jobInfo, type JobPage } from './job-info.js';
 import { iterateJobs, markUndone } from './job-reading.js';
 import { sendSignal } from './signals.js';
 import type { StepParts } from './step-parts.js';
-import { bufferedHandles, handleOf, handlesOf, handleTo } from './job-handle.js';
+import { bufferedHandles, handleOf, handlesOf, handleTo, spooledHandle } from './job-handle.js';
 import {
   isBuffered,
   type JobMaker,
@@ -72,6 +72,8 @@ import {
 } from './job-maker.js';
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { Results } from './results/result-waiter.js';
+import type { Restorer } from './spool/restorer.js';
+import type { Spool } from './spool/spool.js';
 
 /** The dependencies of a {@link JobScheduler}. `RatchetModule` provides them. */
 export interface JobSchedulerParts {
@@ -82,6 +84,8 @@ export interface JobSchedulerParts {
   readonly events: EngineEvents;
   readonly results: Results;
   readonly reasons: ReasonStore;
+  readonly spool?: Pick<Spool, 'status'> | null;
+  readonly restorer: Pick<Restorer, 'restore' | 'result'>;
   /** The encryption of this process, for `diagnose`. Undefined if the process is a node. */
   readonly encryption?: EncryptionSource | undefined;
   readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
@@ -195,6 +199,8 @@ export class JobScheduler {
     const validating = maker.makeMany(definition, items, options);
     if (buffered) return await this.#buffer(validating);
     const inserted = await submitTraced(events, validating, (jobs) => intake.submitMany(jobs, transaction));
+    if (inserted[0]?.isSpooled)
+      return (await validating).map((job) => spooledHandle(this.#parts.restorer, job));
     return handlesOf(this.#parts.results, await validating, inserted);
   }
 
@@ -230,6 +236,16 @@ export class JobScheduler {
     return this.#steps('batch').batches.handle(
       readStepInput('batch', 'id', id, readBatchId),
     ) as BatchHandle<Result>;
+  }
+
+  /**
+   * Saves the jobs of an entry that `spool.put` received. Acknowledge the entry only afterwards. Safe to repeat for 30
+   * days, also on several nodes at once.
+   *
+   * @throws An error with `retryable: true` if the entry should be tried again later, as during an outage.
+   */
+  restore(entry: string | Uint8Array): Promise<void> {
+    return this.#parts.restorer.restore(entry);
   }
 
   /**
@@ -361,7 +377,7 @@ export class JobScheduler {
    * for (const { severity, sentence, fix } of await scheduler.diagnose()) console.log(severity, sentence, fix);
    */
   diagnose(): Promise<readonly Finding[]> {
-    return diagnose(this.#parts.reasons, this.#parts.encryption?.status());
+    return diagnose(this.#parts.reasons, this.#parts.encryption?.status(), this.#parts.spool?.status());
   }
 
   /**
@@ -655,6 +671,7 @@ export class JobScheduler {
       return handle as JobHandle<never>;
     }
     const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
+    if (inserted.isSpooled) return spooledHandle(this.#parts.restorer, await validating);
     return handleOf(results, await validating, inserted);
   }
 

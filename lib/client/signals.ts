@@ -26,12 +26,13 @@ export function sendSignal(
 ): Promise<void> {
   const isSignal = (value: unknown): value is SignalDefinition =>
     isPlainObject(value) && typeof value['name'] === 'string' && typeof value['for'] === 'function';
-  const { name, schema } = readStepInput(
+  const { name, schema, instance } = readStepInput(
     'signal',
     'signal',
     signal,
     accept.when(isSignal, 'a signal from defineSignal(). Pass the key as an option, and do not call for().'),
   );
+  maker.route?.requireOwn(`The signal ${JSON.stringify(name)}`, instance);
   const {
     key = '',
     id = uuidv7(),

@@ -29,7 +29,7 @@ const LOCKED_RETRY_DELAYS_MS = [1, 2, 5, 10, 20, 50, 100, 200];
 const CLOSE_MS = 1_000;
 
 export class Waker extends Loop {
-  static readonly #logger = loggerOf('RatchetSteps');
+  readonly #logger = loggerOf('RatchetSteps');
   /**
    * The periodic task that wakes waiting jobs and ends finished batches. It is started only in a process that runs a
    * worker.
@@ -159,7 +159,7 @@ export class Waker extends Loop {
 
   #failed(error: unknown): void {
     if (this.state === 'stopped' || !this.#warnings.allows()) return;
-    Waker.#logger.warn(
+    this.#logger.warn(
       'Jobs that wait for a signal or a batch could not be woken. A worker tries again every second. ' +
         `Error: ${redactedMessage(error)}`,
     );

@@ -27,7 +27,7 @@ export const MAX_TICKET = 2 ** 31 - 1;
  * enqueued the job.
  */
 export class ClusterMessages {
-  static readonly #logger = loggerOf('RatchetCluster');
+  readonly #logger = loggerOf('RatchetCluster');
 
   readonly #wakeupListeners = new Listeners<Wakeup>();
   readonly #signalListeners = new Listeners<ClusterSignal>();
@@ -179,7 +179,7 @@ export class ClusterMessages {
   #failed(method: string, error: unknown): void {
     if (this.#failing.has(method)) return;
     this.#failing.add(method);
-    ClusterMessages.#logger.error(
+    this.#logger.error(
       `The coordinator's ${method}() failed. Nodes still find new jobs by polling, so jobs may start later. ` +
         `Cause: ${redactedMessage(error)}`,
       describeError(error).stack,

@@ -25,11 +25,30 @@ import { Refusal } from './http.js';
 export type Providers = Pick<INestApplicationContext, 'get'>;
 
 /** The result type of each GET route, before it is serialized to JSON. */
-export type Answers = ReadAnswers & { readonly session: Session };
+export type Answers = ReadAnswers & {
+  readonly session: Session;
+  readonly instances: readonly InstanceSummary[];
+};
 
 export type ReadAnswers = { readonly [Route in keyof Reads]: Awaited<ReturnType<Reads[Route]>> };
 
+/** One instance in the overview of all instances. The figures are absent unless its status is `up`. */
+export interface InstanceSummary {
+  readonly name: string;
+  readonly status: 'up' | 'down' | 'silent';
+  /** The reason why the status is `down`. */
+  readonly error?: string;
+  readonly due?: number;
+  readonly waiting?: number;
+  readonly delayed?: number;
+  readonly findings?: ReadAnswers['findings'];
+  /** True if the instance has the job that the parameter `id` names. With `id`, the figures are absent. */
+  readonly hasJob?: boolean;
+}
+
 export interface Session {
+  /** The instances that the user may read. Absent in an app with one unnamed instance. */
+  readonly instances?: readonly string[];
   readonly actor: string;
   readonly mayAct: boolean;
   /** The actions that the guard refuses whatever their target is. Absent if the guard refuses all actions, or none. */

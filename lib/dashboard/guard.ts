@@ -68,6 +68,8 @@ export interface DashboardGuardContext<Request = DashboardRequest> {
    * when the page loads, to decide whether to show the action buttons.
    */
   readonly access: 'read' | 'act';
+  /** The instance that the request reads or changes. Undefined in an app with one unnamed instance. */
+  readonly instance?: string | undefined;
   /** The action that is asked for. Ratchet sets this field whenever `access` is `act`. */
   readonly action?: DashboardAction | undefined;
   /**
@@ -109,7 +111,7 @@ export interface DashboardGuard<Request = DashboardRequest> {
   authorize(context: DashboardGuardContext<Request>): DashboardVerdict | Promise<DashboardVerdict>;
 }
 
-export type Question = Pick<DashboardGuardContext, 'access' | 'action' | 'reveal' | 'job'>;
+export type Question = Pick<DashboardGuardContext, 'access' | 'instance' | 'action' | 'reveal' | 'job'>;
 
 /**
  * Returns the name of the user who sent a request. Throws a `Refusal` if the guard refuses.

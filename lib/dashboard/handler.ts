@@ -1,6 +1,6 @@
 /**
  * Handles every dashboard request, independent of the HTTP server: it checks the origin, the guard and the size limits,
- * and then calls the route. `RatchetDashboardModule` and `serveDashboard` use it. Every error must become an HTTP
+ * and then calls the route. `InstanceRouter` has one handler for each instance. Every error must become an HTTP
  * reply.
  */
 import { describeError, errorText } from '../errors/describe-error.js';

@@ -30,7 +30,7 @@ import {
   takesNoArgument,
   thisMachineOnly,
 } from './guard.js';
-import { DashboardHandler } from './handler.js';
+import { InstanceRouter } from './instance-router.js';
 import {
   stripSegments,
   type Call,
@@ -167,7 +167,7 @@ export class RatchetDashboardModule implements NestModule {
       .getGlobalPrefixOptions()
       .exclude?.some(({ pathRegex }) => pathRegex.test(path));
     const fullPath = plainPath((isExcluded ? '' : this.config.getGlobalPrefix()) + path);
-    const handler = new DashboardHandler(this.providers, await this.#gate(fullPath));
+    const handler = new InstanceRouter(this.providers, await this.#gate(fullPath));
     const answer: Answer = (mountedAt, call) =>
       isExactSpelling(mountedAt, fullPath)
         ? handler.answer(call)

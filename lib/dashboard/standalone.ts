@@ -13,7 +13,7 @@ import { OptionSection } from '../support/input/option-section.js';
 import { accept } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import { isSameSecret } from './basic-auth.js';
-import { DashboardHandler } from './handler.js';
+import { InstanceRouter } from './instance-router.js';
 import { stripSegments, hasLocalhostHeader, Refusal, send } from './http.js';
 
 /** Options of {@link serveDashboard}. */
@@ -71,7 +71,7 @@ export async function serveDashboard(
   }));
   // The token goes in the path instead of a cookie, because browsers send a cookie to every port of the same host.
   const token = randomBytes(16).toString('hex');
-  const handler = new DashboardHandler(app, ({ raw: { headers, url = '' } }) => {
+  const handler = new InstanceRouter(app, ({ raw: { headers, url = '' } }) => {
     if (hasLocalhostHeader(headers) && isSameSecret(url.split(/[/?]/)[1] ?? '', token)) return actor;
     throw new Refusal(
       403,

@@ -5,6 +5,7 @@
  * A process that has neither the option `encryption` nor a worker gets the wrappers for reading too, so that it never
  * shows an envelope.
  */
+import type { ArchiveStore } from '../store/archive-store.js';
 import type { JobRecords } from '../store/job-records.js';
 import { unlessMissing } from '../store/missing-part.js';
 import type { ReasonStore } from '../store/reason-store.js';
@@ -37,12 +38,13 @@ export function encryptedStore(store: StoreConnection, parts: EncryptedStorePart
 }
 
 function forReading(store: StoreConnection, cipher: Cipher): StoreConnection {
-  const { jobs, steps, reasons } = store;
+  const { jobs, steps, reasons, archive } = store;
   const statistics = unlessMissing(store.statistics);
   return override(store, {
     jobs: readableJobs(jobs, cipher),
     steps: steps && readableSteps(steps, cipher),
     reasons: reasons && readableReasons(reasons, cipher),
+    archive: archive && readableArchive(archive, cipher),
     ...(statistics && { statistics: readableStatistics(statistics, cipher) }),
   });
 }
@@ -77,6 +79,15 @@ function readableJobs(jobs: JobRecords, cipher: Cipher): JobRecords {
       return cipher.read((reader) =>
         lines.map((line) => withFault(reader, { ...line, message: reader.text('log line', line.message) })),
       );
+    },
+  });
+}
+
+function readableArchive(archive: ArchiveStore, cipher: Cipher): ArchiveStore {
+  return override(archive, {
+    async page(...request) {
+      const page = await archive.page(...request);
+      return cipher.read((reader) => ({ ...page, jobs: page.jobs.map((job) => readJobView(reader, job)) }));
     },
   });
 }
@@ -139,6 +150,7 @@ function readableStatistics(statistics: StatisticsStore, cipher: Cipher): Statis
 
 function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
   const { jobs, steps, transactions } = store;
+  const restore = jobs.restore?.bind(jobs);
   return override(store, {
     jobs: override(jobs, {
       insert(given, transaction) {
@@ -149,6 +161,10 @@ function forWriting(store: StoreConnection, cipher: Cipher): StoreConnection {
         // Jobs that opt out do not wait for a slow KMS.
         return given.every(({ isPlain }) => isPlain) ? send(PLAIN_WRITER) : cipher.write(send);
       },
+      ...(restore && {
+        restore: (given) =>
+          cipher.write((writer) => restore(given.map((job) => ({ ...job, ...storedJob(writer, job) })))),
+      }),
     }),
     steps:
       steps &&

@@ -73,6 +73,11 @@ export class KeyRing implements OnApplicationBootstrap {
     return this.parts.settings !== undefined;
   }
 
+  /** The key for new values with its wrapping, if this process has such a key. */
+  get writer(): { readonly key: DataKey; readonly stored: StoredDataKey } | undefined {
+    return this.#writer;
+  }
+
   /** True if the store had no data key when it was last read. Nothing is encrypted then. */
   get isStoreEmpty(): boolean {
     return this.#isStoreEmpty;

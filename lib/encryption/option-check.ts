@@ -31,18 +31,16 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
   async onApplicationBootstrap(): Promise<void> {
     if (this.connectsLazily) return;
     await within(realTime, MAX_WAIT_MS, this.#start());
-    if (!this.#refusal) return;
-    const problem =
-      'is missing, but the jobs in this database are encrypted. Set the option as in the other processes of the app. ' +
-      'To stop using encryption, see "Turning encryption off" in docs/security.md.';
-    throw new InvalidOptionError([{ option: 'encryption', problem }]);
+    if (this.#refusal) throw missingOptionError();
   }
 
   guardStore(store: StoreConnection): StoreConnection {
     const { jobs, steps, transactions } = store;
+    const restore = jobs.restore?.bind(jobs);
     return override(store, {
       jobs: override(jobs, {
         insert: (given, transaction) => this.#before(transaction, () => jobs.insert(given, transaction)),
+        ...(restore && { restore: (given) => this.#before(undefined, () => restore(given)) }),
       }),
       steps:
         steps &&
@@ -95,4 +93,11 @@ export class EncryptionOptionCheck implements OnApplicationBootstrap {
     }
     this.#isDone = true;
   }
+}
+
+export function missingOptionError(): InvalidOptionError {
+  const problem =
+    'is missing, but the jobs in this database are encrypted. Set the option as in the other processes of the app. ' +
+    'To stop using encryption, see "Turning encryption off" in docs/security.md.';
+  return new InvalidOptionError([{ option: 'encryption', problem }]);
 }

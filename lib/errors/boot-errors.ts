@@ -30,15 +30,17 @@ export class InvalidOptionError extends RatchetError {
   }
 }
 
-/** `RatchetModule.forRoot` or `forRootAsync` was called more than once for the same application. */
+/** `RatchetModule.forRoot` or `forRootAsync` was called more than once with the same name, or without a name. */
 export class ModuleImportedTwiceError extends RatchetError {
   override readonly code = 'MODULE_IMPORTED_TWICE';
 
-  constructor(count: number) {
+  constructor(count: number, instance = 'default') {
+    const how = instance === 'default' ? 'without a name' : `with the name "${instance}"`;
     super(
-      `MODULE_IMPORTED_TWICE: RatchetModule.forRoot was called ${count} times, so Ratchet would run ${count} times ` +
-        'in this application. Call forRoot only once, in the root module. Other modules can inject JobScheduler ' +
-        'without importing anything. If several modules must import Ratchet, share the object that forRoot returned.',
+      `MODULE_IMPORTED_TWICE: RatchetModule.forRoot was called ${count} times ${how}, so that instance would run ` +
+        `${count} times in this application. Call forRoot only once, in the root module. Other modules can inject ` +
+        'JobScheduler without importing anything. If several modules must import Ratchet, share the object that ' +
+        'forRoot returned. To use several databases, give each call its own name.',
     );
   }
 }

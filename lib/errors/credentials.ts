@@ -59,7 +59,7 @@ const AFTER_SCHEME = /(:\\?\/\\?\/)((?:(?!:\\?\/\\?\/)[^\s"]){1,4096}(?: …)?)/
 const MAX_SCHEME_LENGTH = 32;
 /** Matches the schemes of databases and brokers. People often leave the password unescaped in these URLs. */
 const SERVER_SCHEME =
-  /\b(?:postgres(?:ql)?|cockroachdb|mysql2?|mariadb|mssql|sqlserver|oracle|clickhouse|mongodb|rediss?|valkeys?|amqps?|nats|kafka|mqtts?)(?:\+\w+)?$/i;
+  /\b(?:postgres(?:ql)?|cockroachdb|mysql2?|mariadb|mssql|sqlserver|oracle|clickhouse|mongodb|rediss?|valkeys?|amqps?|nats|kafka|mqtts?|stomps?)(?:\+\w+){0,2}$/i;
 /**
  * Matches the schemes in which `host:` can only be followed by a port. Other schemes may allow a path there, as in
  * `s3://bucket:folder/file`.

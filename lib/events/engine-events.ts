@@ -139,6 +139,8 @@ export interface EngineEventMap {
   enqueued: JobEnqueuedEvent;
   /** A job that was enqueued with `durability: 'buffered'` could not be saved. */
   unsaved: JobUnsavedEvent;
+  /** A job was stored in the spool. */
+  spooled: Omit<JobUnsavedEvent, 'error'>;
   /** This process canceled a job. */
   job_canceled: EngineEventMap['withdrawn'];
   /** @deprecated Use `job_canceled`. */
@@ -285,6 +287,9 @@ export interface EngineEventMap {
   drain: { readonly step: DrainStep; readonly running: number; readonly tookMs: number };
   /** The application is closing, and the drain has finished. */
   closing: Record<string, never>;
+  /** The app's function `retention.archive` has stored one page of jobs. */
+  archived: { readonly jobs: number };
+  archive_failed: Record<string, never>;
   maintenance: { readonly task: string; readonly outcome: 'done' | 'elsewhere' | 'failed' };
 }
 
@@ -335,7 +340,11 @@ export class EngineEvents {
   tracer: JobTracer | undefined;
   readonly #onListenerError: (event: EngineEvent, error: unknown) => void;
 
-  constructor(onListenerError: (event: EngineEvent, error: unknown) => void = () => {}) {
+  /** @param instance - The name of the instance, which public events carry. Undefined for the default instance. */
+  constructor(
+    onListenerError: (event: EngineEvent, error: unknown) => void = () => {},
+    readonly instance?: string,
+  ) {
     this.#onListenerError = onListenerError;
     for (const [deprecated, current] of RENAMED_EVENTS) {
       const listeners = new Map<Listener, Demand>();

@@ -12,6 +12,8 @@ export interface RatchetEventMap {
   'job.enqueued': JobEnqueuedEvent;
   /** A job with `durability: 'buffered'` could not be saved, or it is unknown whether the job was saved. */
   'job.unsaved': JobUnsavedEvent;
+  /** A job was stored in the spool. The process that restores the job emits `job.enqueued`. */
+  'job.spooled': JobEvent;
   /** This node has claimed a job and is about to call its handler. */
   'job.started': JobStartedEvent;
   /** A job succeeded, and its success has been recorded. */
@@ -85,6 +87,8 @@ export type RatchetEvent = {
 
 /** The fields that identify an occurrence of a recurring schedule. */
 export interface OccurrenceEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   readonly scheduleId: string;
   /** The time for which the occurrence was planned. */
   readonly scheduledFor: Date;
@@ -123,6 +127,8 @@ export interface ScheduleSkippedEvent extends OccurrenceEvent {
 
 /** The data of `fallback.opened` and `fallback.retired`. */
 export interface FallbackEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   /** The id of the fallback bucket. */
   readonly bucket: string;
   readonly lane: string;
@@ -130,6 +136,8 @@ export interface FallbackEvent {
 
 /** The data of `limit.changed`. */
 export interface LimitChangedEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   /** The name of the limit. */
   readonly limit: string;
   /** The method of `RatchetLimits` that was called. */
@@ -140,6 +148,8 @@ export interface LimitChangedEvent {
 
 /** The data of `limit.held`. */
 export interface LimitHeldEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   /** The name of the limit. */
   readonly limit: string;
   /**
@@ -153,6 +163,8 @@ export interface LimitHeldEvent {
 
 /** The data of `breaker.closed`. */
 export interface BreakerEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   /** The name of the limit. */
   readonly limit: string;
   /** The limit key that the breaker belongs to. Absent if all jobs of the limit share the breaker. */
@@ -171,6 +183,8 @@ export interface BreakerOpenedEvent extends BreakerEvent {
 
 /** An action that a person performed in the dashboard or on the command line. This is the data of `operator.acted`. */
 export interface OperatorActedEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   /**
    * Who performed the action. In the dashboard, this is the name that the guard returned. On the command line, it is
    * the operating system user and the database user.
@@ -185,6 +199,8 @@ export interface OperatorActedEvent {
 
 /** The fields that identify a job in an event. */
 export interface JobEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   readonly jobId: string;
   /** The name of the job's definition. */
   readonly name: string;
@@ -347,6 +363,8 @@ export interface JobLostEvent extends ExecutionEvent {
 
 /** The data of `lane.blocked`. */
 export interface LaneBlockedEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   readonly lane: string;
   /** The names of the jobs that hold the slots. */
   readonly handlers: readonly string[];
@@ -360,6 +378,8 @@ export interface LaneBlockedEvent {
 
 /** The data of `job.canceled`. */
 export interface JobCanceledEvent {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   readonly jobId: string;
   /** The name of the job's definition. Absent if the job was replaced by an enqueue with `onConflict: 'replace'`. */
   readonly name?: string;

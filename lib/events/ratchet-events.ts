@@ -116,7 +116,7 @@ export class RatchetEvents {
   #createGroup<N extends RatchetEventName>(name: N): ListenerGroup {
     const registrations = new Set<Registration>();
     const unsubscribe = BRIDGES[name](this.#engine, (payload) =>
-      this.#callListeners(name, registrations, payload),
+      this.#callListeners(name, registrations, withInstance(this.#engine, payload)),
     );
     const group = { registrations, unsubscribe };
     this.#groups.set(name, group);
@@ -176,6 +176,7 @@ type Bridge<N extends RatchetEventName> = (
 export const BRIDGES: { readonly [N in RatchetEventName]: Bridge<N> } = {
   'job.enqueued': (engine, emit) => engine.on('enqueued', emit),
   'job.unsaved': (engine, emit) => engine.on('unsaved', emit),
+  'job.spooled': (engine, emit) => engine.on('spooled', emit),
   'job.started': (engine, emit) =>
     engine.on('job_started', (claimed) => emit({ ...executionOf(claimed), waitedMs: claimed.waitedMs })),
   'job.succeeded': (engine, emit) =>
@@ -260,8 +261,14 @@ const CHANNELS = new Map(EVENT_NAMES.map((name) => [name, channel(`nestjs-ratche
 export function publishOnChannels(engine: EngineEvents): void {
   for (const [name, eventChannel] of CHANNELS) {
     const source: Source = { on: (event, listener) => engine.on(event, listener, eventChannel) };
-    BRIDGES[name](source, (event) => inOwnContext(() => eventChannel.publish(Object.freeze(event))));
+    BRIDGES[name](source, (event) =>
+      inOwnContext(() => eventChannel.publish(Object.freeze(withInstance(engine, event)))),
+    );
   }
+}
+
+function withInstance<Event extends object>({ instance }: EngineEvents, event: Event): Event {
+  return instance === undefined ? event : { ...event, instance };
 }
 
 function onFallback(

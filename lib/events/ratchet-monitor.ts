@@ -6,6 +6,14 @@
 import type { EncryptionStatus } from './encryption-status.js';
 import type { LaneBlockedEvent } from './ratchet-event-map.js';
 
+/** The state of the spool in one process. */
+export interface SpoolStatus {
+  /** True while new jobs go to the spool, because the database is away. */
+  readonly active: boolean;
+  /** The error of the last `put`, if that call failed. */
+  readonly problem?: string;
+}
+
 /** The functions from which a {@link RatchetMonitor} gets its data. */
 export interface MonitorSources {
   snapshot(): RatchetSnapshot;
@@ -164,9 +172,16 @@ export interface WaitingFeature {
 
 /** The state of Ratchet in this process, as plain values. {@link RatchetMonitor.snapshot} returns it. */
 export interface RatchetSnapshot {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string;
   readonly state: 'idle' | 'starting' | 'running' | 'draining' | 'drained' | 'closed';
-  /** The reason why the node failed to start. Present only if the node will never start. */
+  /** The reason why the node failed to start. Present only if waiting does not help, as with a wrong password. */
   readonly startFault?: string;
+  /**
+   * How long the app has been running without its database, in milliseconds. Present only with
+   * `startup.onDatabaseDown: 'continue'`, until the database has been migrated and checked.
+   */
+  readonly waitingForDatabaseMs?: number;
   /** The module option `worker`. */
   readonly worker: boolean | 'drain';
   readonly node: {
@@ -191,6 +206,8 @@ export interface RatchetSnapshot {
   readonly waitingFeatures?: readonly WaitingFeature[];
   /** The state of encryption in this process. Absent without the module option `encryption`. */
   readonly encryption?: EncryptionStatus;
+  /** The state of the spool in this process. Absent without the module option `spool`. */
+  readonly spool?: SpoolStatus;
   /** The state of the heartbeats. Undefined until the node is registered, and always with `worker: false`. */
   readonly heartbeat?: HeartbeatSnapshot;
   /** The lag of the event loop. Undefined until the node is registered, and always with `worker: false`. */

@@ -44,7 +44,11 @@ export function whyNotLive({ state, startFault, eventLoop }: RatchetSnapshot): s
 export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
   const { state, startFault, worker, heartbeat, faults } = snapshot;
   if (startFault !== undefined) return `The node cannot start: ${startFault}`;
+  // A process with a working spool can still accept jobs, so an outage must not take it out of service.
+  const canSpool = snapshot.spool !== undefined && snapshot.spool.problem === undefined;
+  if (canSpool && state === 'starting' && snapshot.waitingForDatabaseMs !== undefined) return undefined;
   if (state === 'idle' || state === 'starting') {
+    if (snapshot.waitingForDatabaseMs !== undefined) return describeWait(snapshot.waitingForDatabaseMs);
     return faults.standing.length > 0
       ? `Ratchet has not started yet. ${describeFailing(faults.standing)}`
       : 'Ratchet has not started yet.';
@@ -52,7 +56,7 @@ export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
   if (state !== 'running') return `Ratchet is no longer running. Its state is "${state}".`;
   if (!worker) return undefined;
   if (!heartbeat) return 'The node has no heartbeat.';
-  if (!heartbeat.held) {
+  if (!heartbeat.held && !canSpool) {
     const { acknowledgedAgeMs: ageMs, graceMs } = heartbeat;
     const last =
       ageMs === undefined ? 'None has succeeded so far' : `The last successful one was ${ageMs} ms ago`;
@@ -65,7 +69,20 @@ export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
 export function degradations(snapshot: RatchetSnapshot): string[] {
   const { coordinator, partitions, faults, lanes, heartbeat, state, eventLoop } = snapshot;
   const found: string[] = [];
+  if (snapshot.spool && snapshot.waitingForDatabaseMs !== undefined)
+    found.push(describeWait(snapshot.waitingForDatabaseMs));
+  if (snapshot.spool?.active) {
+    const { problem } = snapshot.spool;
+    found.push(
+      problem === undefined
+        ? 'New jobs go to the spool, because the database is not available.'
+        : `Enqueues fail, because neither the database nor the spool is available: ${problem}`,
+    );
+  }
   if (state !== 'running') return found;
+  if (snapshot.waitingForDatabaseMs !== undefined) {
+    return snapshot.startFault === undefined ? [describeWait(snapshot.waitingForDatabaseMs)] : found;
+  }
   if (coordinator.state === 'down') {
     const consequence = snapshot.worker
       ? 'This node does not receive wakeups from other nodes, so it finds new jobs only by polling.'
@@ -151,6 +168,13 @@ function describeEncryption({ writes, waitingFor, problems }: EncryptionStatus):
     );
   }
   return found;
+}
+
+function describeWait(sinceMs: number): string {
+  return (
+    `The database has not been available since the app started ${Math.round(sinceMs / 1_000)} s ago. ` +
+    'Ratchet keeps trying to connect.'
+  );
 }
 
 function describeFailing(operations: readonly string[]): string {

@@ -5,5 +5,10 @@
  *
  * @module nestjs-ratchet/health
  */
-export { RatchetHealthIndicator, type HealthDetails, type HealthResult } from './ratchet-health.indicator.js';
+export {
+  RatchetHealthIndicator,
+  type HealthCheckOptions,
+  type HealthDetails,
+  type HealthResult,
+} from './ratchet-health.indicator.js';
 export { RatchetHealthModule } from './ratchet-health.module.js';

@@ -3,7 +3,13 @@
  * dependency `@nestjs/terminus` for `RatchetHealthModule`. A check must never query the database.
  */
 
-import { HealthPackageMissingError, type RatchetMonitor, type RatchetSnapshot } from '../index.js';
+import {
+  HealthPackageMissingError,
+  InvalidOptionError,
+  type RatchetInstances,
+  RatchetMonitor,
+  type RatchetSnapshot,
+} from '../index.js';
 import { degradations, whyNotLive, whyNotReady } from './health-rules.js';
 
 /**
@@ -23,6 +29,21 @@ export interface HealthDetails extends Record<string, unknown> {
    * Problems that need attention but do not make the check fail, with one message for each. Absent if there are none.
    */
   readonly degraded?: readonly string[];
+  /** The instance that the other details describe. Absent in an app with one unnamed instance. */
+  readonly instance?: string;
+  /** The result of each instance, by name. Present only if the check covers several instances. */
+  readonly instances?: Readonly<Record<string, { readonly status: 'up' | 'down' } & HealthDetails>>;
+}
+
+/**
+ * Chooses the instances that decide a check. By default, the unnamed instance decides, and problems of the named
+ * instances are listed in `degraded`. An app with only named instances is down if all of them are down.
+ */
+export interface HealthCheckOptions {
+  /** Checks only the instance with this name. The check throws if there is no such instance. */
+  readonly instance?: string | undefined;
+  /** If true, the status is down as soon as one instance is down. */
+  readonly requireAll?: boolean | undefined;
 }
 
 /**
@@ -33,7 +54,7 @@ export type HealthResult<K extends string> = Record<K, { readonly status: 'up' |
 
 /**
  * Health checks for `@nestjs/terminus`. The checks only read the in-memory state of this process. A check never queries
- * the database, waits or throws.
+ * a database or waits, and throws only for invalid options.
  *
  * @example
  * ```ts
@@ -41,11 +62,13 @@ export type HealthResult<K extends string> = Record<K, { readonly status: 'up' |
  * ```
  */
 export class RatchetHealthIndicator {
-  readonly #monitor: RatchetMonitor;
+  readonly #source: RatchetMonitor | RatchetInstances;
   readonly #sessions: HealthSessions;
 
-  constructor(monitor: RatchetMonitor, sessions: HealthSessions) {
-    this.#monitor = monitor;
+  constructor(monitor: RatchetMonitor, sessions: HealthSessions);
+  constructor(instances: RatchetInstances, sessions: HealthSessions);
+  constructor(source: RatchetMonitor | RatchetInstances, sessions: HealthSessions) {
+    this.#source = source;
     this.#sessions = sessions;
   }
 
@@ -56,8 +79,14 @@ export class RatchetHealthIndicator {
    *
    * @param key - The key of the result in the health response. The default is `'ratchet'`.
    */
-  isLive<const K extends string = 'ratchet'>(key?: K): HealthResult<K> {
-    return this.#check(key, whyNotLive);
+  isLive<const K extends string = 'ratchet'>(key?: K): HealthResult<K>;
+  /** The liveness check of one named instance, or of all instances. */
+  isLive<const K extends string = 'ratchet'>(
+    key: K | undefined,
+    options: HealthCheckOptions,
+  ): HealthResult<K>;
+  isLive<const K extends string>(key?: K, options?: HealthCheckOptions): HealthResult<K> {
+    return this.#check(key, whyNotLive, options);
   }
 
   /**
@@ -69,20 +98,84 @@ export class RatchetHealthIndicator {
    *
    * @param key - The key of the result in the health response. The default is `'ratchet'`.
    */
-  isReady<const K extends string = 'ratchet'>(key?: K): HealthResult<K> {
-    return this.#check(key, whyNotReady);
+  isReady<const K extends string = 'ratchet'>(key?: K): HealthResult<K>;
+  /** The readiness check of one named instance, or of all instances. */
+  isReady<const K extends string = 'ratchet'>(
+    key: K | undefined,
+    options: HealthCheckOptions,
+  ): HealthResult<K>;
+  isReady<const K extends string>(key?: K, options?: HealthCheckOptions): HealthResult<K> {
+    return this.#check(key, whyNotReady, options);
   }
 
   #check<K extends string>(
     key: K | undefined,
     rule: (snapshot: RatchetSnapshot) => string | undefined,
+    options: HealthCheckOptions = {},
   ): HealthResult<K> {
+    const { instance, requireAll = false } = checked(options);
     const session = this.#sessions.check(key ?? ('ratchet' as K));
-    const snapshot = this.#monitor.snapshot();
-    const reason = rule(snapshot);
-    const details = detailsOf(snapshot);
-    return reason === undefined ? session.up(details) : session.down({ reason, ...details });
+    const results = this.#monitors(instance).map(([name, monitor]): InstanceResult => {
+      const snapshot = monitor.snapshot();
+      const reason = rule(snapshot);
+      return { name, details: { ...(reason !== undefined && { reason }), ...detailsOf(snapshot) } };
+    });
+    const details = combine(results, requireAll);
+    return details.reason === undefined ? session.up(details) : session.down(details);
   }
+
+  #monitors(only: string | undefined): (readonly [name: string, monitor: RatchetMonitor])[] {
+    const source = this.#source;
+    if ('snapshot' in source) return [[UNNAMED, source]];
+    const instances = only === undefined ? source.list() : [source.get(only)];
+    return instances.map((instance) => [instance.name, instance.get(RatchetMonitor)]);
+  }
+}
+
+const UNNAMED = 'default';
+
+/** A misspelled option must throw, because the check would otherwise report on the wrong instance. */
+function checked(options: HealthCheckOptions): HealthCheckOptions {
+  const given: unknown = options;
+  const types: Partial<Record<string, string>> = { instance: 'string', requireAll: 'boolean' };
+  const isValid =
+    typeof given === 'object' &&
+    given !== null &&
+    Object.entries(given).every(([key, value]) => value === undefined || typeof value === types[key]);
+  if (isValid) return options;
+  const problem = `must be an object such as { instance: 'billing' } or { requireAll: true }, but it is ${JSON.stringify(given)}.`;
+  throw new InvalidOptionError([{ option: 'options', problem }], undefined, 'RatchetHealthIndicator');
+}
+
+interface InstanceResult {
+  readonly name: string;
+  readonly details: HealthDetails;
+}
+
+/** Returns the details of the instance that decides the check, with the problems of the other instances added. */
+function combine(results: readonly InstanceResult[], requireAll: boolean): HealthDetails {
+  const isUp = ({ details }: InstanceResult): boolean => details.reason === undefined;
+  const deciding =
+    (requireAll ? results.find((result) => !isUp(result)) : undefined) ??
+    results.find(({ name }) => name === UNNAMED) ??
+    results.find(isUp) ??
+    results[0];
+  const { name: instance, details: own } = deciding as InstanceResult;
+  if (results.length === 1) return instance === UNNAMED ? own : { ...own, instance };
+  const degraded = results.flatMap(({ name, details }) => {
+    const problems = [
+      ...(name === instance || !details.reason ? [] : [details.reason]),
+      ...(details.degraded ?? []),
+    ];
+    return problems.map((problem) => `Instance "${name}": ${problem}`);
+  });
+  const instances = Object.fromEntries(
+    results.map((result) => [
+      result.name,
+      { status: isUp(result) ? 'up' : 'down', ...result.details } as const,
+    ]),
+  );
+  return { ...own, ...(degraded.length > 0 && { degraded }), instance, instances };
 }
 
 function detailsOf(snapshot: RatchetSnapshot): HealthDetails {

@@ -1,6 +1,6 @@
 /** Defines `RatchetHealthModule`, the Nest module that apps import to get the health indicator. */
 import { Module } from '@nestjs/common';
-import { RatchetMonitor } from '../index.js';
+import { RatchetInstances } from '../index.js';
 import { loadTerminus, RatchetHealthIndicator } from './ratchet-health.indicator.js';
 
 /**
@@ -14,9 +14,9 @@ import { loadTerminus, RatchetHealthIndicator } from './ratchet-health.indicator
   providers: [
     {
       provide: RatchetHealthIndicator,
-      inject: [RatchetMonitor],
-      useFactory: async (monitor: RatchetMonitor) =>
-        new RatchetHealthIndicator(monitor, await loadTerminus()),
+      inject: [RatchetInstances],
+      useFactory: async (instances: RatchetInstances) =>
+        new RatchetHealthIndicator(instances, await loadTerminus()),
     },
   ],
   exports: [RatchetHealthIndicator],

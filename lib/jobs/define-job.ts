@@ -25,11 +25,13 @@ import { JOB_PRIORITIES } from './priority.js';
 import { RECURRING_SUFFIX } from './recurrence.js';
 import { readRetry } from './retry-option.js';
 import { sortLimits } from './turns.js';
+import { instanceField, readInstanceName } from './instance-route.js';
 
 /** The job that calls a failure handler has the name of the failed job, followed by this suffix. */
 export const FAILURE_SUFFIX = '#failed';
 
 const POLICY_RULES = {
+  instance: readInstanceName,
   lane: accept.nullOr(JOB_RULES.lane),
   priority: accept.nullOr(accept.oneOf(JOB_PRIORITIES, "'lowest', 'low', 'normal', 'high' or 'critical'")),
   maxRetries: JOB_RULES.maxRetries,
@@ -107,6 +109,7 @@ export function makeDefinition(givenName: unknown, givenPolicy: unknown = {}): J
     return Object.freeze({
       name,
       version,
+      ...instanceField(policy.instance),
       lane: policy.lane ?? 'default',
       priority: policy.priority ?? 'normal',
       maxRetries,
@@ -190,6 +193,7 @@ export function differingKey(first: JobDefinition, other: JobDefinition): keyof 
   const keys = [
     'name',
     'version',
+    'instance',
     'lane',
     'priority',
     'maxRetries',

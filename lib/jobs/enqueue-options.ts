@@ -215,6 +215,11 @@ export interface JobHandle<Result = unknown> {
    */
   readonly created: boolean;
   /**
+   * True if the database was away, so the job is in the spool until it is restored. Its idempotency key has not been
+   * checked yet, so `created` is true even for a repeated key. `result()` then returns the result of the earlier job.
+   */
+  readonly spooled?: true;
+  /**
    * Resolves when a job with `durability: 'buffered'` is committed. All jobs of one `enqueueMany` call are saved
    * together. For any other job the promise is already resolved, even if your own transaction has not committed yet.
    *

@@ -12,13 +12,22 @@ export const FEATURES = ['context', 'debounce', 'expiry', 'schedule-dates'] as c
 /** Only a node with the module option `encryption` registers with this feature. Jobs are never reserved for it. */
 export const ENCRYPTION_FEATURE = 'encryption';
 
+/** Every node of this release registers with this feature. Its retention deletes no job that is not archived yet. */
+export const ARCHIVE_FEATURE = 'archive';
+
+/** A node has this feature only if it sets the option `retention.archive`. The feature is never activated. */
+export const ARCHIVE_OPTION = 'archive-option';
+
 /** Returns the features that a node with these settings registers with. */
 export function featuresOf(settings: {
   readonly context?: unknown;
   readonly encryption?: unknown;
+  readonly archives?: boolean | undefined;
 }): string[] {
   return [
     ...FEATURES,
+    ARCHIVE_FEATURE,
+    ...(settings.archives ? [ARCHIVE_OPTION] : []),
     ...(settings.context ? [CONTEXT_OPTION] : []),
     ...(settings.encryption ? [ENCRYPTION_FEATURE] : []),
   ];

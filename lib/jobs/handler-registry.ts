@@ -75,6 +75,11 @@ export abstract class HandlerRegistry {
   abstract find(name: string): RegisteredHandler | undefined;
   /** Returns the handlers that run stored jobs. The methods of schedules with scope `node` are not included. */
   abstract all(): readonly RegisteredHandler[];
+  /** Returns the definition of a job whose handler is in this process, but belongs to another instance. */
+  // eslint-disable-next-line @typescript-eslint/no-unused-vars -- a registry without other instances needs no name
+  findElsewhere(name: string): JobDefinition | undefined {
+    return undefined;
+  }
   /** Returns the recurring schedules that are declared with decorators. */
   schedules(): readonly AnnotatedSchedule[] {
     return [];

@@ -51,6 +51,13 @@ export interface JobPolicy<Payload = unknown> extends WithRetry, LimitPolicy<Pay
    * `forRoot({ limits })`, which sets sizes in bytes.
    */
   limits?: readonly LimitDefinition<NoInfer<Payload>>[] | undefined;
+  /**
+   * The instance, or the group of instances, that stores and runs the jobs. Every other instance rejects them. See the
+   * module options `name` and `group`.
+   *
+   * @defaultValue `'default'`, the instance without a name
+   */
+  instance?: string | undefined;
   /** The lane (queue) in which the jobs run. @defaultValue `'default'` */
   lane?: string | undefined;
   /** How urgent the jobs are. @defaultValue `'normal'` */
@@ -161,6 +168,8 @@ declare const types: unique symbol;
 export interface JobDefinition<In = unknown, Out = In, Result = unknown> {
   readonly name: string;
   readonly version: number;
+  /** The instance or group that the jobs belong to. Undefined for the default instance. */
+  readonly instance?: string | undefined;
   readonly lane: string;
   readonly priority: JobPriority;
   /** How many times a job is retried after a failure. If undefined, the module option `maxRetries` applies. */
@@ -254,6 +263,8 @@ export abstract class JobContext<out P = unknown> {
    */
   // This field is not abstract, so that apps' existing subclasses without the field still compile.
   declare readonly idempotencyKey?: string | undefined;
+  /** The name of the instance that runs this job, or `'default'`. Pass it to `RatchetInstances.get`. */
+  declare readonly instance?: string | undefined;
   /** The id of the OpenTelemetry trace that this execution belongs to. Needs `nestjs-ratchet/metrics`. */
   declare readonly traceId?: string | undefined;
   /**

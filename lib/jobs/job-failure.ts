@@ -111,6 +111,7 @@ export function failureDefinition(definition: JobDefinition, policy: unknown = {
     lane: own['lane'] ?? definition.lane,
     keepLogs: own['keepLogs'] ?? definition.keepLogs,
     encrypted: definition.encrypted,
+    instance: definition.instance,
   });
   return Object.freeze({ ...made, name, schema: FAILURE_SCHEMA });
 }

@@ -13,6 +13,7 @@ import { readLimitKey } from './limits.js';
 import type { Recorded } from './recorded.js';
 import type { WithRetry } from './retry-option.js';
 import type { Transactional } from './transactional.js';
+import { instanceField, readInstanceName } from './instance-route.js';
 
 /**
  * An offset that is added to a job's stored `version` when its first step is recorded. A node never runs a job whose
@@ -106,6 +107,8 @@ export interface SignalWait<Value = unknown> {
   readonly signal: string;
   readonly key: string;
   readonly sinceMs: number;
+  /** The `instance` of the signal's definition. */
+  readonly instance?: string | undefined;
   /** Exists only for the compiler, and is never set at run time. */
   readonly [value]?: Value;
 }
@@ -174,6 +177,8 @@ export interface SignalOptions<Transaction> {
 export interface SignalDefinition<Payload = unknown> {
   readonly name: string;
   readonly schema: StandardSchemaV1 | undefined;
+  /** The instance or group that the signal belongs to. Undefined for the default instance. */
+  readonly instance?: string | undefined;
   /** Describes a wait for the next signal with this key. Pass the result to `ctx.waitForSignal` or `ctx.waitForAny`. */
   for(key?: string | number, options?: SignalWaitOptions): SignalWait<Payload>;
 }
@@ -211,7 +216,8 @@ export const SIGNAL_RULES = {
  *
  * @typeParam Payload - The data that the signal carries. The data must be JSON.
  * @param options - `schema` is any Standard Schema, and validates a payload when it is sent. The waiting job receives
- * the payload as it was sent, not the schema's output.
+ * the payload as it was sent, not the schema's output. `instance` is the instance or group of the jobs that wait for
+ * the signal, and defaults to the instance without a name.
  * @throws InvalidStepError if the name or an option is invalid.
  *
  * @example
@@ -219,24 +225,27 @@ export const SIGNAL_RULES = {
  */
 export function defineSignal<Payload = void>(
   name: string,
-  options?: { schema?: StandardSchemaV1<Payload, unknown> | undefined },
+  options?: { schema?: StandardSchemaV1<Payload, unknown> | undefined; instance?: string | undefined },
 ): SignalDefinition<Payload> {
   readStepInput('defineSignal', 'name', name, readStepName);
   const isSchema = (given: unknown): given is StandardSchemaV1 =>
     typeof (given as Partial<StandardSchemaV1> | null)?.['~standard'] === 'object';
-  const { schema } = readStepInput('defineSignal', 'options', options, (input) =>
+  const { schema, instance } = readStepInput('defineSignal', 'options', options, (input) =>
     input.orEmpty().fields({
       schema: accept.when(isSchema, 'a Standard Schema, such as a zod, valibot or arktype schema'),
+      instance: readInstanceName,
     }),
   );
   const call = `${name}.for`;
   return Object.freeze({
     name,
     schema,
+    ...instanceField(instance),
     // Count the arguments, so that a key that is undefined by mistake is rejected instead of becoming a wait without a
     // key.
     for: (...given: [key?: unknown, options?: unknown]) => ({
       signal: name,
+      ...instanceField(instance),
       key: given.length === 0 ? '' : readStepInput(call, 'key', given[0], SIGNAL_RULES.key),
       sinceMs:
         readStepInput(call, 'options', given[1], (input) =>

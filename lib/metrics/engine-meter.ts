@@ -18,7 +18,7 @@ import { faultKindOf, type StoreFaultKind } from '../store/store-fault.js';
 import type { Backlog } from './backlog-reporter.js';
 import { makeInstruments } from './instruments.js';
 import type { MetricsSettings } from './metrics-options.js';
-import type { Distribution, Value } from './series.js';
+import type { Distribution, Labels, Value } from './series.js';
 
 /** The label value for all lanes, job names or limits beyond `maxLanes` or `maxNames`. */
 const OTHER = '_other';
@@ -72,8 +72,8 @@ type Bounds = Pick<MetricsSettings, 'maxLanes' | 'maxNames'>;
  */
 export class EngineMeter implements JobMeter {
   readonly instruments = makeInstruments();
-  readonly #wakeups = this.instruments.wakeups.of();
-  readonly #stepIns = this.instruments.stepIns.of();
+  readonly #wakeups: Value;
+  readonly #stepIns: Value;
   readonly #lanes = new Map<string, LaneSeries>();
   readonly #limits = new Set<string>();
   readonly #admitted = { lanes: 0, names: 0, limits: 0 };
@@ -82,7 +82,12 @@ export class EngineMeter implements JobMeter {
   constructor(
     private readonly bounds: Bounds,
     private readonly logger: LineLogger,
-  ) {}
+    fixedLabels: Labels = {},
+  ) {
+    for (const instrument of Object.values(this.instruments)) instrument.fixedLabels = fixedLabels;
+    this.#wakeups = this.instruments.wakeups.of();
+    this.#stepIns = this.instruments.stepIns.of();
+  }
 
   /** Starts to measure jobs, events and database requests. The meter stays attached until the app ends. */
   attachTo(events: EngineEvents, store: Pick<StoreConnection, 'watchRequests'>): void {
@@ -155,6 +160,8 @@ export class EngineMeter implements JobMeter {
     const { state } = node.coordinator;
     coordinator.set(node.worker && state !== 'none' ? Number(state === 'connected') : undefined);
     this.#showEncryption(node.encryption);
+    this.instruments.spool.set(node.spool && Number(node.spool.active));
+    if (node.spool) this.instruments.spooled.of();
   }
 
   #showEncryption(status: RatchetSnapshot['encryption']): void {
@@ -233,6 +240,7 @@ export class EngineMeter implements JobMeter {
       by: (payload: EngineEventMap[E]) => number = () => 1,
     ) => events.on(event, (payload) => (series.value += by(payload)));
     count('unsaved', unsaved.of());
+    events.on('spooled', () => (this.instruments.spooled.of().value += 1));
     count('node_dead', deadNodes.of());
     count('failover', lossyFailovers.of(), ({ wentBackInTime }) => Number(wentBackInTime));
     count('rescued', crashes.of(), ({ recovered, failed }) => recovered + failed);
@@ -240,6 +248,8 @@ export class EngineMeter implements JobMeter {
     count('schedule_fired', occurrences.of('fired'));
     count('schedule_skipped', occurrences.of('skipped'));
     count('schedule_missed', occurrences.of('missed'), (missed) => missed.count);
+    count('archived', this.instruments.archived.of(), ({ jobs }) => jobs);
+    count('archive_failed', this.instruments.archiveFailures.of());
     events.on('lost', (job) => this.settled(job, 'lost'));
     events.on('job_failed_in_rescue', (job) => (this.#job(job).dead.value += 1));
   }

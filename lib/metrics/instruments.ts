@@ -29,6 +29,10 @@ export function makeInstruments() {
       name: 'ratchet.jobs.unsaved',
       help: 'Number of buffered jobs that were lost because they could not be saved.',
     }),
+    spooled: new Counter({
+      name: 'ratchet.jobs.spooled',
+      help: 'Number of jobs that this process stored in the spool.',
+    }),
     started: new Counter({
       name: 'ratchet.executions.started',
       help: 'Number of job executions that started.',
@@ -196,6 +200,18 @@ export function makeInstruments() {
     keyProblems: new Gauge({
       name: 'ratchet.encryption.key_problems',
       help: 'Number of reasons why this process cannot use data keys that it needs, such as a missing key or a KMS outage.',
+    }),
+    spool: new Gauge({
+      name: 'ratchet.spool.active',
+      help: '1 while this process sends new jobs to the spool, otherwise 0.',
+    }),
+    archived: new Counter({
+      name: 'ratchet.archive.jobs',
+      help: 'Number of expired jobs that this node archived with the option retention.archive.',
+    }),
+    archiveFailures: new Counter({
+      name: 'ratchet.archive.failures',
+      help: 'Number of attempts to archive expired jobs that failed or timed out on this node.',
     }),
     heartbeat: new Gauge({
       name: 'ratchet.heartbeat.age',

@@ -5,7 +5,16 @@
 import type { Meter } from '@opentelemetry/api';
 import { neverThrowing } from '../support/logging/line-logger.js';
 import type { ProducedHistograms } from './metric-producer.js';
-import type { Collection, Histogram, InstrumentSpec, Labels } from './series.js';
+import {
+  type Collection,
+  type Counter,
+  type Gauge,
+  groupByMetric,
+  type Histogram,
+  INSTANCE_LABEL,
+  type InstrumentSpec,
+  type Labels,
+} from './series.js';
 
 type Attributes = Record<string, string | undefined>;
 
@@ -39,13 +48,16 @@ export function messagingAttributes(
  * value.
  */
 export function observe(meter: Meter, { instruments, refresh }: Collection): void {
-  for (const instrument of instruments) {
-    if (instrument.kind === 'histogram') continue;
-    const { spec, kind } = instrument;
+  const observed = instruments.filter(
+    (instrument): instrument is Counter | Gauge => instrument.kind !== 'histogram',
+  );
+  for (const group of groupByMetric(observed)) {
+    const [{ spec, kind }] = group;
     const create = kind === 'counter' ? 'createObservableCounter' : 'createObservableGauge';
     meter[create](nameOf(spec), optionsOf(spec)).addCallback(async (result) => {
       await refresh();
-      for (const { value, labels } of instrument.all()) result.observe(value, attributesOf(spec, labels));
+      for (const { value, labels } of group.flatMap((instrument) => instrument.all()))
+        result.observe(value, attributesOf(spec, labels));
     });
   }
 }
@@ -78,28 +90,32 @@ export function bucketReader(
   histograms: readonly Histogram[],
 ): () => ProducedHistograms {
   const startTime = timeNow();
-  const metricOf = (histogram: Histogram) => {
-    const { spec, bounds } = histogram;
+  const metricOf = (group: [Histogram, ...Histogram[]]) => {
+    const [{ spec, bounds }] = group;
     const endTime = timeNow();
     return {
       descriptor: { name: nameOf(spec), ...optionsOf(spec), valueType: DOUBLE },
       aggregationTemporality: CUMULATIVE,
       dataPointType: HISTOGRAM,
-      dataPoints: histogram.all().map(({ labels, counts, sum }) => ({
-        startTime,
-        endTime,
-        attributes: attributesOf(spec, labels),
-        value: {
-          buckets: { boundaries: [...bounds], counts: [...counts] },
-          sum,
-          count: counts.reduce((a, b) => a + b),
-        },
-      })),
+      dataPoints: group
+        .flatMap((histogram) => histogram.all())
+        .map(({ labels, counts, sum }) => ({
+          startTime,
+          endTime,
+          attributes: attributesOf(spec, labels),
+          value: {
+            buckets: { boundaries: [...bounds], counts: [...counts] },
+            sum,
+            count: counts.reduce((a, b) => a + b),
+          },
+        })),
     };
   };
   return () => ({
     scope,
-    metrics: histograms.map(metricOf).filter(({ dataPoints }) => dataPoints.length > 0),
+    metrics: groupByMetric(histograms)
+      .map(metricOf)
+      .filter(({ dataPoints }) => dataPoints.length > 0),
   });
 }
 
@@ -117,5 +133,8 @@ function optionsOf({ help, unit, messaging }: InstrumentSpec): { description: st
 }
 
 function attributesOf({ messaging }: InstrumentSpec, labels: Labels): Attributes {
-  return messaging ? messagingAttributes(messaging.operation, labels['name'], labels['lane']) : labels;
+  if (!messaging) return labels;
+  const attributes = messagingAttributes(messaging.operation, labels['name'], labels['lane']);
+  const instance = labels[INSTANCE_LABEL];
+  return instance === undefined ? attributes : { ...attributes, [INSTANCE_LABEL]: instance };
 }

@@ -4,7 +4,7 @@
  * measurement, and their histograms accept only single values, not precomputed counts.
  */
 import { optionError, type PrometheusRegistry } from './metrics-options.js';
-import type { Collection, Histogram, Instrument, Value } from './series.js';
+import { type Collection, groupByMetric, type Histogram, type Instrument, type Value } from './series.js';
 
 type Sample = Value & { readonly metricName?: string };
 
@@ -24,7 +24,8 @@ function prometheusName({ spec, kind }: Instrument): string {
  * @throws InvalidOptionError if the registry already contains one of the metrics.
  */
 export function register(registry: PrometheusRegistry, { instruments, refresh }: Collection): () => void {
-  const names = instruments.map(prometheusName);
+  const groups = groupByMetric(instruments);
+  const names = groups.map(([first]) => prometheusName(first));
   const taken = names.find((name) => registry.getSingleMetric(name));
   if (taken) {
     throw optionError(
@@ -33,7 +34,7 @@ export function register(registry: PrometheusRegistry, { instruments, refresh }:
         'or give each app its own registry.',
     );
   }
-  for (const instrument of instruments) registry.registerMetric(new Collector(instrument, refresh));
+  for (const group of groups) registry.registerMetric(new Collector(group, refresh));
   return () => {
     for (const name of names) registry.removeSingleMetric(name);
   };
@@ -51,9 +52,10 @@ class Collector {
   readonly aggregator: 'max' | 'sum';
 
   constructor(
-    private readonly instrument: Instrument,
+    private readonly instruments: readonly [Instrument, ...Instrument[]],
     private readonly refresh: Collection['refresh'],
   ) {
+    const [instrument] = instruments;
     this.name = prometheusName(instrument);
     this.help = instrument.spec.help;
     this.type = instrument.kind;
@@ -63,7 +65,13 @@ class Collector {
   async get(): Promise<object> {
     await this.refresh();
     const { name, help, type, aggregator } = this;
-    return { name, help, type, aggregator, values: this.#samples() };
+    return {
+      name,
+      help,
+      type,
+      aggregator,
+      values: this.instruments.flatMap((instrument) => this.#samples(instrument)),
+    };
   }
 
   reset(): void {
@@ -71,8 +79,7 @@ class Collector {
     // them.
   }
 
-  #samples(): Sample[] {
-    const { instrument } = this;
+  #samples(instrument: Instrument): Sample[] {
     if (instrument.kind === 'histogram') return histogramSamples(this.name, instrument);
     if (instrument.kind === 'gauge' && !instrument.known) return [];
     // Return copies, because the registry writes its default labels into the samples.

@@ -27,6 +27,8 @@ export interface Value {
 /** All series of one metric, with one series for each combination of label values. */
 abstract class Family<Series> {
   readonly #series = new Map<string, Series>();
+  /** The labels that every series gets, such as the name of the instance. Set them before the first series is created. */
+  fixedLabels: Labels = {};
 
   constructor(readonly spec: InstrumentSpec) {}
 
@@ -39,7 +41,10 @@ abstract class Family<Series> {
     let series = this.#series.get(key);
     if (!series) {
       const { labels = [] } = this.spec;
-      series = this.make(Object.fromEntries(labels.map((label, index) => [label, values[index] ?? ''])));
+      series = this.make({
+        ...Object.fromEntries(labels.map((label, index) => [label, values[index] ?? ''])),
+        ...this.fixedLabels,
+      });
       this.#series.set(key, series);
     }
     return series;
@@ -136,6 +141,20 @@ export class Distribution {
 }
 
 export type Instrument = Counter | Gauge | Histogram;
+
+/** Prometheus uses the label `instance` for the scraped process, so the name of a Ratchet instance needs another. */
+export const INSTANCE_LABEL = 'ratchet_instance';
+
+/** Groups the instruments of several instances by metric, because an exporter accepts each metric only once. */
+export function groupByMetric<T extends Instrument>(instruments: readonly T[]): [T, ...T[]][] {
+  const groups = new Map<string, [T, ...T[]]>();
+  for (const instrument of instruments) {
+    const group = groups.get(instrument.spec.name);
+    if (group) group.push(instrument);
+    else groups.set(instrument.spec.name, [instrument]);
+  }
+  return [...groups.values()];
+}
 
 /** The metrics that an exporter (Prometheus or OpenTelemetry) receives. */
 export interface Collection {

@@ -13,9 +13,11 @@ import { HttpAdapterHost, type ModuleRef } from '@nestjs/core';
 import type * as Api from '@opentelemetry/api';
 import { MetricsPackageMissingError } from '../errors/subpath-errors.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { loggerOf } from '../support/logging/line-logger.js';
+import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import { loggerOf, withInstanceLoggers } from '../support/logging/line-logger.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { OPEN_STORE, RESOLVED_OPTIONS } from '../nest/ports.js';
+import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { EngineEvents } from '../events/engine-events.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import { Redaction } from '../admin/operator/redaction.js';
@@ -36,7 +38,7 @@ import {
 import { bucketReader, forward, observe } from './open-telemetry.js';
 import { type MetricsPage, PageRoute, RatchetMetrics } from './page.js';
 import { register } from './prometheus.js';
-import type { Collection } from './series.js';
+import { type Collection, INSTANCE_LABEL, type Labels } from './series.js';
 import { SpanTracer } from './tracer.js';
 
 const SCOPE = 'nestjs-ratchet';
@@ -67,6 +69,13 @@ export async function loadPeers({ prometheus, openTelemetry }: MetricsSettings):
   }
 }
 
+/** The metrics of one instance. */
+interface Measured {
+  readonly instance: RatchetInstance;
+  readonly meter: EngineMeter;
+  readonly reporter: BacklogReporter | undefined;
+}
+
 export class Telemetry
   extends RatchetMetrics
   implements OnModuleInit, OnApplicationBootstrap, OnModuleDestroy, OnApplicationShutdown
@@ -74,8 +83,7 @@ export class Telemetry
   override url: string | undefined = undefined;
   readonly #logger = loggerOf('RatchetMetrics');
   readonly #closers: (() => void)[] = [];
-  #meter: EngineMeter | undefined;
-  #reporter: BacklogReporter | undefined;
+  #measured: readonly Measured[] = [];
   #refreshing: Promise<void> | undefined;
 
   constructor(
@@ -104,11 +112,16 @@ export class Telemetry
   async onModuleInit(): Promise<void> {
     const { prometheus, openTelemetry } = this.settings;
     const { api } = this.peers;
-    const events = this.#getProvider(EngineEvents);
-    if (events.meter ?? events.tracer)
-      throw optionError('forRoot', 'was called twice for this app. Call it once, with all options.');
-    if (api && openTelemetry?.traces) events.tracer = this.#tracer(api, openTelemetry.traces === 'link');
-    if (prometheus ?? openTelemetry?.metrics) this.#measure(events);
+    const instances = this.#getProvider(RatchetInstances).list();
+    if (api && openTelemetry?.traces) this.#checkContextManager(api);
+    for (const instance of instances) {
+      const events = instance.get(EngineEvents);
+      if (events.meter ?? events.tracer)
+        throw optionError('forRoot', 'was called twice for this app. Call it once, with all options.');
+      if (api && openTelemetry?.traces)
+        events.tracer = this.#tracer(api, openTelemetry.traces === 'link', instance);
+    }
+    if (prometheus ?? openTelemetry?.metrics) this.#measure(instances);
     try {
       if (prometheus) await this.#serve(prometheus);
     } catch (error) {
@@ -119,11 +132,13 @@ export class Telemetry
   }
 
   onApplicationBootstrap(): void {
-    this.#meter?.reserveSeries(
-      this.#getProvider(HandlerRegistry)
-        .all()
-        .map(({ definition }) => definition),
-    );
+    for (const { instance, meter } of this.#measured)
+      meter.reserveSeries(
+        instance
+          .get(HandlerRegistry)
+          .all()
+          .map(({ definition }) => definition),
+      );
   }
 
   /**
@@ -131,51 +146,67 @@ export class Telemetry
    * is still open.
    */
   async onModuleDestroy(): Promise<void> {
-    await this.#reporter?.stop();
+    await Promise.all(this.#measured.map(async ({ reporter }) => await reporter?.stop()));
   }
 
   onApplicationShutdown(): void {
     for (const close of this.#closers.splice(0)) close();
   }
 
-  #tracer(api: typeof Api, links: boolean): SpanTracer {
+  #checkContextManager(api: typeof Api): void {
     const probe = api.ROOT_CONTEXT.setValue(Symbol(), true);
     if (api.context.with(probe, () => api.context.active()) !== probe)
       this.#logger.warn(
         'No OpenTelemetry context manager is registered, so jobs are not connected to the traces of their callers. ' +
           `${START_THE_SDK}, or set openTelemetry.traces to false.`,
       );
-    const tracer = api.trace.getTracer(SCOPE, PACKAGE_VERSION);
-    const redaction = new Redaction(this.#getProvider<ResolvedOptions>(RESOLVED_OPTIONS).redact);
-    return new SpanTracer({ api, tracer, links, redaction, logger: this.#logger });
   }
 
-  #measure(events: EngineEvents): void {
-    const { backlogLeaseMs: leaseMs, openTelemetry } = this.settings;
+  #tracer(api: typeof Api, links: boolean, instance: RatchetInstance): SpanTracer {
+    const tracer = api.trace.getTracer(SCOPE, PACKAGE_VERSION);
+    const redaction = new Redaction(instance.get<ResolvedOptions>(RESOLVED_OPTIONS).redact);
+    return new SpanTracer({
+      api,
+      tracer,
+      links,
+      redaction,
+      logger: this.#logger,
+      attributes: labelsOf(instance),
+    });
+  }
+
+  #measure(instances: readonly RatchetInstance[]): void {
     const { registry, api } = this.peers;
-    const logger = this.#logger;
-    const monitor = this.#getProvider(RatchetMonitor);
-    const meter = (this.#meter = new EngineMeter(this.settings, logger));
-    if (leaseMs !== undefined) {
-      const [statistics, locks] = [this.#getProvider(RatchetStatistics), this.#getProvider(LockStore)];
-      const limits = this.#getProvider(LimitStore);
-      this.#reporter = new BacklogReporter({
-        statistics,
-        limits: unlessMissing(limits),
-        locks,
-        nodeId: monitor.snapshot().node.id,
-        leaseMs,
-        logger,
-      });
-    }
+    this.#measured = instances.map((instance) => this.#measuredOf(instance));
     const collection = {
-      instruments: Object.values(meter.instruments),
+      instruments: this.#measured.flatMap(({ meter }) => Object.values(meter.instruments)),
       // Every metric calls `refresh` during a collection, so concurrent calls share one promise.
-      refresh: () => (this.#refreshing ??= this.#refresh(meter, monitor)),
+      refresh: () => (this.#refreshing ??= this.#refresh()),
     };
     if (registry) this.#closers.push(register(registry, collection));
-    if (api && openTelemetry?.metrics) this.#observe(api, collection);
-    meter.attachTo(events, this.#getProvider<StoreConnection>(OPEN_STORE));
+    if (api && this.settings.openTelemetry?.metrics) this.#observe(api, collection);
+    for (const { instance, meter } of this.#measured)
+      meter.attachTo(instance.get(EngineEvents), instance.get<StoreConnection>(OPEN_STORE));
+  }
+
+  #measuredOf(instance: RatchetInstance): Measured {
+    const { backlogLeaseMs: leaseMs } = this.settings;
+    const labels = labelsOf(instance);
+    const logger = labels
+      ? withInstanceLoggers(instance.name, () => loggerOf('RatchetMetrics'))
+      : this.#logger;
+    const reporter =
+      leaseMs === undefined
+        ? undefined
+        : new BacklogReporter({
+            statistics: instance.get(RatchetStatistics),
+            limits: unlessMissing(instance.get(LimitStore)),
+            locks: instance.get(LockStore),
+            nodeId: instance.get(RatchetMonitor).snapshot().node.id,
+            leaseMs,
+            logger,
+          });
+    return { instance, meter: new EngineMeter(this.settings, logger, labels), reporter };
   }
 
   #observe(api: typeof Api, collection: Collection): void {
@@ -194,12 +225,15 @@ export class Telemetry
     else for (const histogram of histograms) forward(meter, histogram);
   }
 
-  async #refresh(meter: EngineMeter, monitor: RatchetMonitor): Promise<void> {
-    const { backlog, limits } = (await this.#reporter?.read()) ?? {};
+  /** The instances are read side by side, so silent databases delay a collection no longer than a single one does. */
+  async #refresh(): Promise<void> {
+    const figures = await Promise.all(this.#measured.map(async ({ reporter }) => await reporter?.read()));
     this.#refreshing = undefined;
-    meter.showNode(monitor.snapshot());
-    meter.showBacklog(backlog);
-    meter.showLimits(limits);
+    for (const [index, { instance, meter }] of this.#measured.entries()) {
+      meter.showNode(instance.get(RatchetMonitor).snapshot());
+      meter.showBacklog(figures[index]?.backlog);
+      meter.showLimits(figures[index]?.limits);
+    }
   }
 
   async #serve({ path, port, host }: PrometheusSettings): Promise<void> {
@@ -236,4 +270,9 @@ export class Telemetry
       );
     }
   }
+}
+
+/** The unnamed instance has no label, so its series keep their identity when an app adds a named instance. */
+function labelsOf({ name }: RatchetInstance): Labels | undefined {
+  return name === DEFAULT_INSTANCE ? undefined : { [INSTANCE_LABEL]: name };
 }

@@ -43,6 +43,8 @@ export interface SpanTracerParts {
   readonly links: boolean;
   readonly redaction: Redaction;
   readonly logger: LineLogger;
+  /** The attributes that every span gets, such as the name of the instance. */
+  readonly attributes?: Api.Attributes | undefined;
 }
 
 export class SpanTracer implements JobTracer {
@@ -79,7 +81,7 @@ export class SpanTracer implements JobTracer {
       const carried = this.#extract(job.trace);
       const sender = api.trace.getSpanContext(carried);
       if (sender && !isSampled(sender) && !links) return this.#traceOf(job, carried, sender.traceId);
-      const attributes = attributesOf('process', job);
+      const attributes = attributesOf('process', job, this.parts.attributes);
       attributes['messaging.message.id'] = job.id;
       attributes['ratchet.execution'] = job.executions;
       const options = {
@@ -105,7 +107,7 @@ export class SpanTracer implements JobTracer {
     if (!first) return;
     let span = api.trace.getSpan(caller);
     if (!span || isSampled(span.spanContext())) {
-      const attributes = attributesOf('send', first);
+      const attributes = attributesOf('send', first, this.parts.attributes);
       if (jobs.length === 1) attributes['messaging.message.id'] = first.id;
       else attributes['messaging.batch.message_count'] = jobs.length;
       if (jobs.some(({ lane }) => lane !== first.lane)) attributes['ratchet.lane'] = undefined;
@@ -218,8 +220,12 @@ function isSampled({ traceFlags }: Api.SpanContext): boolean {
   return (traceFlags & 1) === 1;
 }
 
-function attributesOf(operation: 'send' | 'process', { name, lane }: TracedJob): Api.Attributes {
+function attributesOf(
+  operation: 'send' | 'process',
+  { name, lane }: TracedJob,
+  fixed: Api.Attributes | undefined,
+): Api.Attributes {
   const attributes = messagingAttributes(operation, name, lane);
   attributes['messaging.operation.type'] = operation;
-  return attributes;
+  return fixed ? { ...attributes, ...fixed } : attributes;
 }

@@ -1,17 +1,12 @@
 /**
- * Fails the boot if the app imports `RatchetModule` twice, loads two copies of this package, or provides one of
- * Ratchet's tokens in its own module. `RatchetModule` and the testing module run these checks. This file also reads the
- * version of the package.
+ * Fails the boot if the app loads two copies of this package, or provides one of Ratchet's tokens in its own module.
+ * `RatchetModule` and the testing module run these checks. This file also reads the version of the package.
  */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { ModulesContainer } from '@nestjs/core';
-import {
-  ModuleImportedTwiceError,
-  PackageLoadedTwiceError,
-  PortOutsideModuleError,
-} from '../errors/boot-errors.js';
+import { PackageLoadedTwiceError, PortOutsideModuleError } from '../errors/boot-errors.js';
 import { RatchetEvents } from '../events/ratchet-events.js';
 import { JobScheduler } from '../client/job-scheduler.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
@@ -42,14 +37,11 @@ const RESERVED_TOKENS: readonly (readonly [token: { readonly name: string }, opt
 
 /**
  * Throws for mistakes in the module graph that Nest accepts, and whose only symptom would be that jobs do not run: two
- * imports of `RatchetModule`, two copies of the package, or a Ratchet token that another module provides.
+ * copies of the package, or a Ratchet token that another module provides.
  */
 export function guardModuleGraph(modules: ModulesContainer, core: unknown): void {
   refuseSecondCopy();
-  const all = [...modules.values()];
-  const engines = all.filter((module) => module.metatype === core).length;
-  if (engines > 1) throw new ModuleImportedTwiceError(engines);
-  for (const module of all) {
+  for (const module of modules.values()) {
     if (module.metatype === core) continue;
     for (const [token, option] of RESERVED_TOKENS) {
       if (module.providers.has(token as never))

@@ -12,6 +12,7 @@ import type { EncryptionOptions } from '../encryption/encryption-options.js';
 import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
 import type { WithRetry } from '../jobs/retry-option.js';
 import type { JobPriority } from '../jobs/priority.js';
+import type { ArchiveJobs } from './archive-option.js';
 import type { Store } from '../store/store.js';
 import type { Redact } from '../support/logging/redact-secrets.js';
 
@@ -262,6 +263,27 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
    * @defaultValue `'24h'`
    */
   idempotencyExpiry?: Duration | undefined;
+  /** Stores new jobs in a second place while the database is away. See docs/spool.md. */
+  spool?:
+    | {
+        /** Stores an entry durably, and resolves afterwards. Pass the entry to `JobScheduler.restore` later. */
+        put?: ((entry: string, id: string) => PromiseLike<unknown>) | undefined;
+        /** The name of another instance that keeps the entries, and moves them back. Set either this or `put`. */
+        instance?: string | undefined;
+        /**
+         * How long an enqueue waits for a silent database before it uses the spool.
+         *
+         * @defaultValue `'1s'`
+         */
+        after?: Duration | undefined;
+        /**
+         * How long `put` may take.
+         *
+         * @defaultValue `'5s'`
+         */
+        timeout?: Duration | undefined;
+      }
+    | undefined;
   /** Limits for the in-memory buffer of jobs that were enqueued with `durability: 'buffered'` and are not saved yet. */
   intake?:
     | {
@@ -334,7 +356,7 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
         logBytes?: number | undefined;
       }
     | undefined;
-  /** How long finished jobs and executions stay in the database. Each duration must be at least `'1h'`. */
+  /** How long finished jobs and executions stay in the database. Each period must be at least `'1h'`. */
   retention?:
     | {
         /**
@@ -363,6 +385,19 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
          * @defaultValue `'30d'`
          */
         deadLetter?: Duration | undefined;
+        /**
+         * Gets pages of ended jobs, with their payloads, before retention deletes them. One worker at a time calls the
+         * function, and each job arrives at least once. While the function fails, no node deletes those jobs.
+         *
+         * Archiving stays on if you remove the option. To turn it off, run `npx nestjs-ratchet stop-archiving`.
+         */
+        archive?: ArchiveJobs | undefined;
+        /**
+         * How long one call of `archive` may take before it counts as failed, from 100 ms to 1 hour.
+         *
+         * @defaultValue `'5m'`
+         */
+        archiveTimeout?: Duration | undefined;
       }
     | undefined;
   /** The sizes of Ratchet's database connection pools. */
@@ -389,12 +424,15 @@ export interface RatchetSettings<Ambient = DefaultAmbient> extends WithRetry {
     | {
         /**
          * `'wait'` keeps trying to connect until `timeout` has passed. `'fail'` fails the boot immediately.
+         * `'continue'` starts the app without the database, and keeps trying in the background. Until the database is
+         * migrated and checked, no jobs run and calls fail as in any outage.
          *
-         * @defaultValue `'wait'`
+         * @defaultValue `'wait'`, or `'continue'` for a named instance with the option `connection`
          */
-        onDatabaseDown?: 'wait' | 'fail' | undefined;
+        onDatabaseDown?: 'wait' | 'fail' | 'continue' | undefined;
         /**
-         * How long the boot waits for the database with `onDatabaseDown: 'wait'`.
+         * How long the boot waits for the database with `onDatabaseDown: 'wait'`. With `'continue'`, this is how
+         * long the boot waits for the migrations of a database that replies.
          *
          * @defaultValue `'60s'`
          */

@@ -24,6 +24,7 @@ import { JobStore } from '../store/job-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { ScheduleStore } from '../store/schedule-store.js';
 import { Clock } from '../support/timing/clock.js';
+import { DEFAULT_INSTANCE, type InstanceIdentity, readInstanceName } from '../jobs/instance-route.js';
 
 /**
  * Your replacement for a part of Ratchet: a class, or a Nest provider without its `provide` token. The replacement can
@@ -103,6 +104,18 @@ export interface RatchetPorts {
  * do not return them from the factory.
  */
 export interface RatchetExtras extends RatchetPorts {
+  /**
+   * Creates a named instance, which has its own database or schema, its own slots and its own providers. Inject its
+   * scheduler with `@InjectJobScheduler(name)`. A name has 1 to 48 letters, digits, `_` and `-`.
+   *
+   * @defaultValue `'default'`
+   */
+  name?: string | undefined;
+  /**
+   * Adds the instance to a group. A job whose `instance` is the group can be enqueued on every instance of that group,
+   * and `RatchetInstances.pick` chooses one by a key.
+   */
+  group?: string | undefined;
   /**
    * Makes `JobScheduler` and Ratchet's other providers available in every module, without an import.
    *
@@ -184,13 +197,20 @@ const ALLOWED_PORT_VALUES =
  *
  * @throws InvalidOptionError with every problem that was found.
  */
-export function readExtras(extras: RatchetExtrasInput): { readonly isGlobal: boolean } {
+export function readExtras(extras: RatchetExtrasInput): InstanceIdentity & { readonly isGlobal: boolean } {
   return OptionSection.collect({ ...extras }, (options) => {
     const isGlobal = options.flag('isGlobal', true);
     for (const key of ['imports', 'extraProviders']) options.get(key, accept.when(Array.isArray, 'an array'));
     for (const port of Object.keys(PORT_TOKENS))
       options.get(port, accept.when(isProvider, ALLOWED_PORT_VALUES));
-    return { isGlobal };
+    const name = options.get('name', readInstanceName) ?? DEFAULT_INSTANCE;
+    const group = options.get('group', readInstanceName);
+    if (group === DEFAULT_INSTANCE)
+      options.refuse(
+        'group',
+        "cannot be 'default', because that is the name of the instance without a name.",
+      );
+    return { isGlobal, name, group };
   });
 }
 

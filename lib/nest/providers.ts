@@ -31,7 +31,7 @@ import { DebugPoints, EngineEvents } from '../events/engine-events.js';
 import { publishOnChannels, RatchetEvents } from '../events/ratchet-events.js';
 import { Operator } from '../admin/operator/operator.js';
 import type { RatchetOptions } from './options.js';
-import { type ResolvedOptions, resolveOptions } from './resolve-options.js';
+import { namingInstance, type ResolvedOptions, resolveOptions } from './resolve-options.js';
 import { listedNodes, PortReasonStore } from '../client/reasons/port-reason-store.js';
 import { SchedulerChildIntake } from '../client/child-intake.js';
 import { FeatureActivator } from '../client/feature-activator.js';
@@ -64,6 +64,7 @@ import {
 import { encryptionProviders } from './encryption-providers.js';
 import { acceptsLimits } from './job-store-adapter.js';
 import { providerWithServices, type Services } from './services.js';
+import { spoolProviders } from './spool-providers.js';
 import { storeProviders } from './store-providers.js';
 import type { StoreConnection } from '../store/store.js';
 import { unlessMissing } from '../store/missing-part.js';
@@ -71,18 +72,24 @@ import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import type { Transactions } from '../store/transactions.js';
 import { StreamEnds } from './stream-ends.js';
 import { workerProviders } from './worker-providers.js';
+import { instanceField, InstanceRoute } from '../jobs/instance-route.js';
+import { InstanceDirectory } from './instances/instance-directory.js';
 
 /**
  * Returns all providers of the core module.
  *
- * @param core - The class of the core module. The boot fails if the app contains that module more than once.
+ * @param core - The class of the core module. The boot fails if another module provides one of Ratchet's tokens.
  */
 export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] {
   return [
-    factoryProvider(RESOLVED_OPTIONS, [RATCHET_OPTIONS, ModulesContainer], (raw: RatchetOptions, modules) => {
-      guardModuleGraph(modules, core);
-      return resolveOptions(raw, Boolean(ports.jobStore));
-    }),
+    factoryProvider(
+      RESOLVED_OPTIONS,
+      [RATCHET_OPTIONS, ModulesContainer, InstanceRoute],
+      (raw: RatchetOptions, modules, { name }) => {
+        guardModuleGraph(modules, core);
+        return namingInstance(name, () => resolveOptions(raw, Boolean(ports.jobStore), name));
+      },
+    ),
     ...portProviders(ports),
     factoryProvider(NODE_ID, [NodeIdentityProvider], checkedNodeId),
     ...storeProviders(ports),
@@ -90,6 +97,7 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     ...eventProviders(),
     handlersProvider(),
     ...enqueueProviders(),
+    ...spoolProviders(),
     // Statistics use real time instead of the replaceable clock, because the database uses real time too.
     factoryProvider(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
     ...workerProviders(ports),
@@ -135,7 +143,7 @@ function checkedNodeId(identity: NodeIdentityProvider): string {
 /** Returns the providers that pass events and messages within Ratchet, to the app, and to other nodes. */
 function eventProviders(): Provider[] {
   return [
-    factoryProvider(EngineEvents, [], engineEvents),
+    factoryProvider(EngineEvents, [InstanceRoute], engineEvents),
     factoryProvider(RatchetEvents, [EngineEvents], ratchetEvents),
     StreamEnds,
     providerWithServices(
@@ -151,7 +159,12 @@ function eventProviders(): Provider[] {
       ({ coordinator, nodeId, options, events }) => {
         if (coordinator instanceof BrokerCoordinator) {
           const { schema, engine } = options;
-          coordinator.serve({ schema, worker: engine.worker !== false, onHealth: healthToEvents(events) });
+          coordinator.serve({
+            schema,
+            instance: engine.instance,
+            worker: engine.worker !== false,
+            onHealth: healthToEvents(events),
+          });
         }
         return new ClusterMessages(coordinator, nodeId);
       },
@@ -159,14 +172,14 @@ function eventProviders(): Provider[] {
   ];
 }
 
-function engineEvents(): EngineEvents {
+function engineEvents({ name }: InstanceRoute): EngineEvents {
   const logger = loggerOf('RatchetEvents');
   return new EngineEvents((event, error) => {
     logger.error(
       `A listener of the internal event "${event}" threw an error: ${redactedMessage(error)}`,
       describeError(error).stack,
     );
-  });
+  }, instanceField(name).instance);
 }
 
 /**
@@ -207,14 +220,30 @@ export function ratchetEvents(engine: EngineEvents, clock: Clock = realTime): Ra
 export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider {
   return factoryProvider(
     HandlerRegistry,
-    [DiscoveryService, ExternalContextCreator, ModulesContainer, RESOLVED_OPTIONS],
-    (discovery, creator, modules, options: ResolvedOptions) => {
+    [
+      DiscoveryService,
+      ExternalContextCreator,
+      ModulesContainer,
+      RESOLVED_OPTIONS,
+      InstanceRoute,
+      InstanceDirectory,
+    ],
+    (discovery, creator, modules, options: ResolvedOptions, route, directory) => {
       const { enhancers: wanted, recurringTimeZone: timeZone, engine, adoptCron } = options;
       const defaults = { timeZone, payloadBytes: engine.limits.payloadBytes };
       // If guards and interceptors are both off, handlers are called directly, without Nest's context creator.
       const enhancers =
         wanted.guards || wanted.interceptors ? new HandlerEnhancers(creator, modules, wanted) : undefined;
-      const explorer = new JobExplorer(discovery, new JobMetadataAccessor(adoptCron), enhancers, defaults);
+      if (adoptCron) directory.adoptCron(route.name);
+      const { builtInHandlers } = directory.entry(route.name);
+      const explorer = new JobExplorer(
+        discovery,
+        new JobMetadataAccessor(adoptCron),
+        enhancers,
+        defaults,
+        route,
+        builtInHandlers,
+      );
       return new Registry(explorer, () => {
         if (adoptCron) refuseLocalCron(modules);
       });
@@ -237,15 +266,16 @@ function enqueueProviders(): Provider[] {
     ),
     providerWithServices(
       Intake,
-      [...INTAKE_SERVICES, 'lanes'],
-      (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, logger }),
+      [...INTAKE_SERVICES, 'lanes', 'spool'],
+      (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, spool: given.spool, logger }),
     ),
     providerWithServices(FeatureActivator, FEATURE_SERVICES, featureActivator),
     providerWithServices(
       JobMaker,
-      ['options', 'handlers', 'store', 'features'],
-      ({ options: { engine, idempotencyExpiryMs }, handlers, store, features }) =>
+      ['options', 'handlers', 'store', 'features', 'route'],
+      ({ options: { engine, idempotencyExpiryMs }, handlers, store, features, route }) =>
         new JobMaker({
+          route,
           payloadBytes: engine.limits.payloadBytes,
           idempotencyExpiryMs,
           handlers,
@@ -283,6 +313,8 @@ function enqueueProviders(): Provider[] {
         'results',
         'reasons',
         'logs',
+        'restorer',
+        'spool',
         'steps',
         'options',
         'encryption',
@@ -435,6 +467,7 @@ function operatorProvider(): Provider {
         store: store.jobs,
         steps: store.steps,
         log: store.actions,
+        archiving: { archive: store.archive, examination: store.reasons?.examination },
       }),
   );
 }

@@ -1,17 +1,9 @@
 /**
- * Defines the two internal modules that `RatchetModule` imports. The split into modules controls the order in
- * which Nest calls the startup and shutdown hooks.
+ * Defines the internal module that holds the providers of one instance. `RatchetModule` imports it. The split into
+ * modules controls the order in which Nest calls the startup and shutdown hooks.
  */
-import {
-  type DynamicModule,
-  Inject,
-  Module,
-  type ModuleMetadata,
-  type OnApplicationBootstrap,
-  type OnModuleDestroy,
-  type Provider,
-} from '@nestjs/common';
-import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
+import { type DynamicModule, Module, type ModuleMetadata, type Provider } from '@nestjs/common';
+import { DiscoveryModule } from '@nestjs/core';
 import { RatchetEvents } from '../events/ratchet-events.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import { Operator } from '../admin/operator/operator.js';
@@ -20,35 +12,16 @@ import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RatchetLimits } from '../client/ratchet-limits.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
+import { type InstanceIdentity, InstanceRoute } from '../jobs/instance-route.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
-import { PORT_TOKENS, type RatchetExtras } from './ports.js';
+import { INSTANCE_IDENTITY, InstanceDirectory } from './instances/instance-directory.js';
+import { getRatchetToken, renameProviders, tokenOf } from './instances/instance-tokens.js';
+import { RatchetInstancesModule } from './instances/instances.module.js';
+import { drainsInProgress, JointShutdown } from './instances/joint-shutdown.js';
+import { factoryProvider, PORT_TOKENS, RATCHET_OPTIONS, type RatchetExtras } from './ports.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { engineProviders } from './providers.js';
-
-/**
- * Notifies `AppBoot` when the bootstrap hooks of all other modules have finished. Nest has no hook after
- * `onApplicationBootstrap`. But it calls that hook module by module, starting with the module that is farthest from the
- * root module. This module sets its distance from the root to -1, so its bootstrap hook runs last and its shutdown hook
- * runs first.
- */
-@Module({ providers: [AppBoot], exports: [AppBoot] })
-class RatchetBootModule implements OnApplicationBootstrap, OnModuleDestroy {
-  constructor(
-    @Inject(ModulesContainer) modules: ModulesContainer,
-    @Inject(AppBoot) private readonly boot: AppBoot,
-  ) {
-    for (const module of modules.values()) if (module.metatype === RatchetBootModule) module.distance = -1;
-  }
-
-  onApplicationBootstrap(): void {
-    this.boot.end();
-  }
-
-  async onModuleDestroy(): Promise<void> {
-    await this.boot.beforeShutdown?.();
-  }
-}
 
 /** The providers that an app can inject. */
 export const CORE_EXPORTS = [
@@ -66,9 +39,15 @@ export const CORE_EXPORTS = [
 ];
 
 /**
- * Holds all of Ratchet's providers. Apps import `RatchetModule`, which imports and re-exports this module. This module
- * is not global, so Nest shuts it down according to its position in the module graph. Ratchet therefore stops before a
- * `TypeOrmModule` that was imported later closes the database.
+ * The names that this process has passed to `forRoot`. `manualRatchet` needs them before Nest has scanned the app, to
+ * override the providers of every instance.
+ */
+export const CONFIGURED_NAMES = new Set<string>();
+
+/**
+ * Holds all providers of one instance. Apps import `RatchetModule`, which imports and re-exports this module. This
+ * module is not global, so Nest shuts it down according to its position in the module graph. Ratchet therefore stops
+ * before a `TypeOrmModule` that was imported later closes the database.
  */
 @Module({})
 export class RatchetCoreModule {
@@ -78,19 +57,67 @@ export class RatchetCoreModule {
    * @param options - The providers of the unvalidated options, as `ConfigurableModuleBuilder` created them.
    */
   static make(
+    identity: InstanceIdentity,
     options: readonly Provider[],
     extras: RatchetExtras,
     imports: NonNullable<ModuleMetadata['imports']>,
   ): DynamicModule {
+    CONFIGURED_NAMES.add(identity.name);
+    const engine = engineProviders(extras, RatchetCoreModule);
+    const instance = instanceMetadata(identity, engine, extras.extraProviders);
     return {
       module: RatchetCoreModule,
-      imports: [DiscoveryModule, RatchetBootModule, ...imports],
+      imports: [...instance.imports, ...imports],
+      // The factory of the options runs before its own instance exists, so what it injects is not renamed.
       providers: [
-        ...options,
-        ...(extras.extraProviders ?? []),
-        ...engineProviders(extras, RatchetCoreModule),
+        ...renameProviders(identity.name, options, new Set([RATCHET_OPTIONS])),
+        ...instance.providers,
       ],
-      exports: [...CORE_EXPORTS],
+      exports: instance.exports,
     };
   }
+}
+
+/**
+ * Returns the metadata of the module of one instance, with that instance's tokens. The test kit uses this too.
+ *
+ * @param engine - The providers of the engine, with the tokens of the default instance.
+ */
+export function instanceMetadata(
+  identity: InstanceIdentity,
+  engine: readonly Provider[],
+  extraProviders: readonly Provider[] = [],
+): Required<Omit<ModuleMetadata, 'controllers'>> {
+  const { name } = identity;
+  const own = [...engine, ...linkProviders(name)];
+  const tokens = new Set([RATCHET_OPTIONS, ...own.map(tokenOf)]);
+  return {
+    imports: [DiscoveryModule, RatchetInstancesModule],
+    providers: [
+      { provide: INSTANCE_IDENTITY, useValue: identity },
+      ...renameProviders(name, [...extraProviders, ...own], tokens),
+    ],
+    exports: [RatchetInstancesModule, ...CORE_EXPORTS.map((token) => getRatchetToken(token, name))],
+  };
+}
+
+/** Returns the providers that link one instance to the other instances of the app. */
+function linkProviders(name: string): Provider[] {
+  return [
+    factoryProvider(InstanceRoute, [InstanceDirectory], (directory) => directory.routeOf(name)),
+    factoryProvider(
+      AppBoot,
+      [InstanceDirectory],
+      (directory) => new AppBoot(() => drainsInProgress(directory)),
+    ),
+    {
+      provide: JointShutdown,
+      // This provider injects everything that the instance exports, so its factory runs when the instance is complete.
+      inject: [InstanceDirectory, ...CORE_EXPORTS],
+      useFactory: (directory: InstanceDirectory) => {
+        directory.entry(name).markCreated();
+        return new JointShutdown(directory);
+      },
+    },
+  ];
 }

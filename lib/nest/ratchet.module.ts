@@ -27,6 +27,8 @@ import { RatchetCoreModule } from './ratchet-core.module.js';
  * because Nest treats any other key as an ordinary option.
  */
 const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
+  name: undefined,
+  group: undefined,
   isGlobal: true,
   imports: [],
   extraProviders: [],
@@ -50,9 +52,9 @@ const EXTRAS: { [Key in keyof Required<RatchetExtras>]: RatchetExtras[Key] } = {
 function shellOverCore(definition: DynamicModule, given: RatchetExtrasInput): DynamicModule {
   refuseSecondCopy();
   // With forRootAsync, Nest has already put `imports` into the definition, because the options factory needs them too.
-  const { isGlobal } = readExtras({ ...given, imports: definition.imports ?? given.imports });
+  const { isGlobal, ...identity } = readExtras({ ...given, imports: definition.imports ?? given.imports });
   const extras = { ...given, isGlobal };
-  const core = RatchetCoreModule.make(definition.providers ?? [], extras, [
+  const core = RatchetCoreModule.make(identity, definition.providers ?? [], extras, [
     ...(definition.imports ?? []),
     ...(extras.imports ?? []),
   ]);
@@ -87,7 +89,8 @@ export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableMo
 
 /**
  * Runs durable background jobs on your app's PostgreSQL database. Import this module once, in the root module. Every
- * module can then inject `JobScheduler`, and methods with `@Job` run as handlers.
+ * module can then inject `JobScheduler`, and methods with `@Job` run as handlers. For each further database, import the
+ * module again with the option `name`.
  *
  * The node drains (lets its running jobs finish) on `app.close()`. The node also drains on SIGTERM or SIGINT, if the
  * process has no other listener for that signal.
@@ -104,7 +107,7 @@ export type RatchetModuleAsyncOptions<Ambient = DefaultAmbient> = ConfigurableMo
 @Module({})
 export class RatchetModule extends ConfigurableModuleClass {
   /**
-   * Configures Ratchet. Call this once, in the root module.
+   * Configures Ratchet. Call this in the root module, once for each instance.
    *
    * @param options - The {@link RatchetModuleOptions}. Numbers, booleans and durations may also be strings.
    * @throws InvalidOptionError with a list of all invalid options. Most options are checked at boot. The call itself

@@ -5,6 +5,7 @@
 import { types } from 'node:util';
 import type { HandlerTransactionSource } from '../stores/postgres/clients/client.js';
 import { at, hasMethods } from '../support/input/shapes.js';
+import type { SpoolSettings } from '../client/spool/spool.js';
 import { type EncryptionSettings, readEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
@@ -15,6 +16,7 @@ import { accept, type InputRefusal, isPlainObject, readInput } from '../support/
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
+import { readInstanceName } from '../jobs/instance-route.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
@@ -23,9 +25,11 @@ import { readDatabase } from '../stores/postgres/database-choice.js';
 import { PostgresStore } from '../stores/postgres/lazy-store.js';
 import { DEFAULTS } from '../settings/defaults.js';
 import { defaultBufferSize, readLanes } from '../settings/lanes.js';
+import { type ArchiveSettings, readArchive } from './archive-option.js';
 import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
+import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
 
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {
@@ -40,11 +44,17 @@ export interface ResolvedOptions {
   /** The limits of the in-memory buffer for jobs that are enqueued with `durability: 'buffered'`. */
   readonly intake: { readonly jobs: number; readonly bytes: number };
   readonly pool: { readonly exchange: number; readonly client: number };
-  readonly startup: { readonly onDatabaseDown: 'wait' | 'fail'; readonly timeoutMs: number };
+  readonly startup: { readonly onDatabaseDown: 'wait' | 'fail' | 'continue'; readonly timeoutMs: number };
   /** Whether the app's guards and interceptors apply to handlers. */
   readonly enhancers: EnhancerSettings;
+  /** Exactly one of `put` and `instance` is set. */
+  readonly spool?: Omit<SpoolSettings, 'put'> & {
+    readonly put: SpoolSettings['put'] | undefined;
+    readonly instance: string | undefined;
+  };
   readonly redact: Redact;
   readonly encryption?: EncryptionSettings;
+  readonly archive?: ArchiveSettings;
   /** Set for the command line, which can show an encrypted database without its keys. See `WITHOUT_KEYS`. */
   readonly mayLackKeys?: true;
   /** The time zone for schedules that do not set their own. */
@@ -59,19 +69,31 @@ export interface ResolvedOptions {
  * The options that an options factory must not return. These options define providers, so Nest needs them before the
  * factory runs.
  */
-const EXTRAS = new Set(['isGlobal', 'imports', 'extraProviders', ...Object.keys(PORT_TOKENS)]);
+const EXTRAS = new Set([
+  'name',
+  'group',
+  'isGlobal',
+  'imports',
+  'extraProviders',
+  ...Object.keys(PORT_TOKENS),
+]);
 
 /**
  * Validates the options and fills in the defaults, for both `forRoot` and `forRootAsync`.
  *
  * @param hasJobStore - True if the app has a custom `jobStore`, and therefore needs no database.
+ * @param instance - The name of the instance that the options are for.
  * @throws InvalidOptionError with every problem that was found.
  */
-export function resolveOptions(raw: RatchetOptionsInput, hasJobStore = false): ResolvedOptions {
+export function resolveOptions(
+  raw: RatchetOptionsInput,
+  hasJobStore = false,
+  instance = DEFAULT_INSTANCE,
+): ResolvedOptions {
   requireOptions(raw);
   return readingOptions(() =>
     OptionSection.collect(raw, (reader) => {
-      const resolved = read(reader, hasJobStore);
+      const resolved = read(reader, hasJobStore, instance);
       reader.refuseUnasked((key) =>
         EXTRAS.has(key)
           ? 'cannot be returned by the options factory, because Nest needs it before the factory runs. ' +
@@ -130,6 +152,16 @@ export function readingOptions<T>(read: () => T): T {
   return readInput(undefined, 'options', refusal, read);
 }
 
+/** Runs `read`. If the options of a named instance are invalid, the error says which instance that is. */
+export function namingInstance<T>(instance: string, read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    if (instance === DEFAULT_INSTANCE || !(error instanceof InvalidOptionError)) throw error;
+    throw new InvalidOptionError(error.problems, { cause: error.cause }, `RatchetModule "${instance}"`);
+  }
+}
+
 const readRedact = accept.when(
   (value): value is Redact => typeof value === 'function',
   'a function that returns a value with its secrets hidden',
@@ -143,7 +175,7 @@ const readOnError = accept.when(
   'a function such as (error, ctx) => report(error)',
 );
 
-function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
+function read(reader: OptionSection, hasJobStore: boolean, instance: string): ResolvedOptions {
   const worker = reader.get('worker', accept.flagOr(['drain'], "true, 'drain' or false")) ?? DEFAULTS.worker;
   const recurring = reader.section('recurring', (section) => ({
     convergenceMs: section.duration('convergence', DEFAULTS.recurring.convergence, 0, '30d'),
@@ -151,15 +183,24 @@ function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
   }));
   const mayLackKeys = reader.peek('encryption') === WITHOUT_KEYS;
   const encryption = mayLackKeys ? undefined : readEncryption(reader);
+  const engine = readEngine(reader, worker);
+  const { archive, ...retention } = reader.section('retention', (section) => ({
+    ...readRetention(section),
+    archive: readArchive(section),
+  }));
   return {
     engine: {
-      ...readEngine(reader, worker),
+      ...engine,
+      retention,
+      ...(archive && { archives: true }),
+      ...instanceField(instance),
       ...(encryption && { encryption: true }),
       recurring: { convergenceMs: recurring.convergenceMs },
     },
     ...(encryption && { encryption }),
+    ...(archive && { archive }),
     ...(mayLackKeys && { mayLackKeys }),
-    store: readStore(reader, hasJobStore),
+    store: readStore(reader, hasJobStore, instance),
     nodeId: reader.text(
       'nodeId',
       (value) => value.length <= 64 && /\S/u.test(value) && /^[^\p{Cc}\p{Cs}]+$/u.test(value),
@@ -174,8 +215,11 @@ function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
     migrations: reader.oneOf('migrations', ['auto', 'check', 'off'], DEFAULTS.migrations),
     idempotencyExpiryMs: reader.duration('idempotencyExpiry', DEFAULTS.idempotencyExpiry, '1s'),
     intake: reader.section('intake', readIntake),
+    ...(reader.has('spool') && { spool: reader.section('spool', readSpool) }),
     pool: reader.section('pool', (pool) => readPool(pool, worker !== false)),
-    startup: reader.section('startup', readStartup),
+    startup: reader.section('startup', (startup) =>
+      readStartup(startup, instance !== DEFAULT_INSTANCE && reader.has('connection')),
+    ),
     enhancers: reader.section('enhancers', readEnhancers),
     redact: reader.get('redact', readRedact) ?? redactSecrets,
     recurringTimeZone: recurring.timeZone,
@@ -186,14 +230,14 @@ function read(reader: OptionSection, hasJobStore: boolean): ResolvedOptions {
 }
 
 /** Reads the option `store`, or one of the three options that are shorthands for the PostgreSQL store. */
-function readStore(reader: OptionSection, hasJobStore: boolean): Store | undefined {
+function readStore(reader: OptionSection, hasJobStore: boolean, instance: string): Store | undefined {
   const shorthands = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (!reader.has('store')) {
     // `handlerTransactions` needs a database even with a custom `jobStore`, because Ratchet uses a second connection to
     // the database of those transactions.
     const needsDatabase = reader.has('handlerTransactions') || reader.keys().includes('connection');
     if (hasJobStore && shorthands.length === 0 && !needsDatabase) return undefined;
-    return new PostgresStore(readDatabase(reader));
+    return new PostgresStore(readDatabase(reader, instanceField(instance).instance));
   }
   if (shorthands.length > 0)
     reader.refuse('store', `cannot be combined with ${shorthands.join(' or ')}. Remove one of them.`);
@@ -223,7 +267,7 @@ function describeStoreMistake(value: unknown): string {
 function readEngine(
   reader: OptionSection,
   worker: WorkerSettings['worker'],
-): Omit<WorkerSettings, 'recurring'> {
+): Omit<WorkerSettings, 'recurring' | 'retention'> {
   const maxCrashRedeliveries = reader.whole('maxCrashRedeliveries', DEFAULTS.maxCrashRedeliveries, 0, 1_000);
   const concurrency = reader.whole('concurrency', DEFAULTS.concurrency, 1, 10_000);
   return {
@@ -246,7 +290,6 @@ function readEngine(
     context: readContext(reader),
     onError: reader.get('onError', readOnError),
     limits: reader.section('limits', readLimits),
-    retention: reader.section('retention', readRetention),
   };
 }
 
@@ -356,6 +399,25 @@ function readIntake(intake: OptionSection): ResolvedOptions['intake'] {
   };
 }
 
+function readSpool(spool: OptionSection): NonNullable<ResolvedOptions['spool']> {
+  const put = spool.peek('put');
+  const hasInstance = spool.has('instance');
+  if (hasInstance && put !== undefined)
+    spool.refuse('put', 'cannot be combined with instance. Remove one of them.');
+  // The value is not shown, because it may be a URL with a password.
+  if (!hasInstance && typeof put !== 'function')
+    spool.refuse(
+      'put',
+      'must be a function that stores an entry durably, such as (entry, id) => publish(entry, id). Or set spool.instance.',
+    );
+  return {
+    put: put as SpoolSettings['put'] | undefined,
+    instance: spool.get('instance', readInstanceName),
+    afterMs: spool.duration('after', DEFAULTS.spool.after, '10ms', '1m'),
+    timeoutMs: spool.duration('timeout', DEFAULTS.spool.timeout, '10ms', '1m'),
+  };
+}
+
 function readPool(pool: OptionSection, worker: boolean): ResolvedOptions['pool'] {
   return {
     exchange: pool.whole('exchange', DEFAULTS.pool.exchange, 1, 50),
@@ -363,9 +425,14 @@ function readPool(pool: OptionSection, worker: boolean): ResolvedOptions['pool']
   };
 }
 
-function readStartup(startup: OptionSection): ResolvedOptions['startup'] {
+/** @param isOptional - True for a named instance with its own connection, whose outage must not stop the other instances. */
+function readStartup(startup: OptionSection, isOptional: boolean): ResolvedOptions['startup'] {
   return {
-    onDatabaseDown: startup.oneOf('onDatabaseDown', ['wait', 'fail'], DEFAULTS.startup.onDatabaseDown),
+    onDatabaseDown: startup.oneOf(
+      'onDatabaseDown',
+      ['wait', 'fail', 'continue'],
+      isOptional ? 'continue' : DEFAULTS.startup.onDatabaseDown,
+    ),
     timeoutMs: startup.duration('timeout', DEFAULTS.startup.timeout, 0, '1d'),
   };
 }

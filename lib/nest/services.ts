@@ -13,6 +13,8 @@ import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RatchetLimits } from '../client/ratchet-limits.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
+import { Restorer } from '../client/spool/restorer.js';
+import { Spool } from '../client/spool/spool.js';
 import { StepParts } from '../client/step-parts.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
@@ -34,6 +36,7 @@ import { HandlerTransactions } from '../worker/execution/handler-transactions.js
 import { LogKeeper } from '../worker/execution/log-keeper.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import type { WorkerParts } from '../worker/runtime.js';
+import { BackgroundOpen } from './background-open.js';
 import {
   ENCRYPTED_SCHEDULES,
   ENCRYPTED_STORE,
@@ -42,12 +45,17 @@ import {
   type Token,
   WORKER_PARTS,
 } from './ports.js';
+import { SpareLink } from './spare-link.js';
 import type { ResolvedOptions } from './resolve-options.js';
+import { InstanceRoute } from '../jobs/instance-route.js';
 
 const TOKENS = {
   options: RESOLVED_OPTIONS as Token<ResolvedOptions>,
+  route: InstanceRoute,
   nodeId: NODE_ID as Token<string>,
   store: ENCRYPTED_STORE as Token<StoreConnection>,
+  /** The service is `null` unless `startup.onDatabaseDown` is `'continue'`. */
+  background: BackgroundOpen as Token<BackgroundOpen | null>,
   locks: LockStore,
   schedules: ENCRYPTED_SCHEDULES as Token<ScheduleStore>,
   keys: KeyRing,
@@ -68,6 +76,11 @@ const TOKENS = {
   /** The service is `null` if the store cannot have nodes of an older release, and in the test kit. */
   features: FeatureActivator as Token<FeatureActivator | null>,
   intake: Intake,
+  /** The service is `null` without the option `spool`. */
+  spool: Spool as Token<Spool | null>,
+  restorer: Restorer,
+  /** The service is `null` without the option `spool.instance`. */
+  spare: SpareLink as Token<SpareLink | null>,
   maker: JobMaker,
   children: ChildIntake,
   results: ResultWaiter,

@@ -18,6 +18,7 @@ import { ScheduleStore } from '../store/schedule-store.js';
 import { StatisticsStore } from '../store/statistics-store.js';
 import type { StoreConnection, StoreContext } from '../store/store.js';
 import { Clock } from '../support/timing/clock.js';
+import { BackgroundOpen } from './background-open.js';
 import { jobStoreOf, withJobStore } from './job-store-adapter.js';
 import {
   CONNECTION,
@@ -33,6 +34,9 @@ import {
 } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
 import { providerWithServices } from './services.js';
+import { getRatchetToken } from './instances/instance-tokens.js';
+import { exclusiveStore } from './instances/exclusive-store.js';
+import { InstanceDirectory } from './instances/instance-directory.js';
 
 const REQUIRED_PARTS = ['jobs', 'queue', 'nodes', 'locks', 'open', 'close'] as const;
 
@@ -55,9 +59,16 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
       [RESOLVED_OPTIONS, NODE_ID, ModulesContainer, ModuleRef, EngineEvents, HandlerRegistry],
       storeContext,
     ),
-    factoryProvider(CONNECTION, [RESOLVED_OPTIONS, STORE_CONTEXT], connect),
+    factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS], (options: ResolvedOptions) =>
+      options.startup.onDatabaseDown === 'continue' ? new BackgroundOpen(options) : null,
+    ),
+    factoryProvider(
+      CONNECTION,
+      [BackgroundOpen, RESOLVED_OPTIONS, STORE_CONTEXT, InstanceDirectory],
+      guarded(connect),
+    ),
     portProvider(ports, 'jobStore', { inject: [CONNECTION], useFactory: jobStoreOf }),
-    factoryProvider(STORE, [CONNECTION, JobStore, STORE_CONTEXT], withJobStore),
+    factoryProvider(STORE, [BackgroundOpen, CONNECTION, JobStore, STORE_CONTEXT], guarded(withJobStore)),
     factoryProvider(OPEN_STORE, [STORE, RESOLVED_OPTIONS], open),
     fromStore('lockStore', requireLocks),
     fromStore('coordinator', (store) => store.coordinator?.() ?? new NoCoordinator()),
@@ -78,6 +89,14 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
   ];
 }
 
+/** Wraps the factory of a connection, so that `BackgroundOpen` guards the connection if the app has one. */
+function guarded<Given extends unknown[]>(factory: (...given: Given) => Promise<StoreConnection | null>) {
+  return async (background: BackgroundOpen | null, ...given: Given): Promise<StoreConnection | null> => {
+    const store = await factory(...given);
+    return store && background ? background.guard(store) : store;
+  };
+}
+
 export function missingLimits(): LimitStore {
   return missingPart(LimitStore, () => new LimitsUnsupportedError('RatchetLimits'));
 }
@@ -90,18 +109,20 @@ function storeContext(
   events: EngineEvents,
   handlers: HandlerRegistry,
 ): StoreContext {
+  const clockToken = getRatchetToken(Clock, engine.instance);
   return {
     nodeId,
     worker: engine.worker,
     schema,
     migrations,
     pool,
-    startup,
+    // With `'continue'`, `BackgroundOpen` repeats the attempts, so the store must not wait.
+    startup: { ...startup, onDatabaseDown: startup.onDatabaseDown === 'wait' ? 'wait' : 'fail' },
     handlerTransactions,
     graceMs: engine.heartbeat.graceMs,
     // The clock is looked up on each use instead of being injected. A custom clock may inject `JobStore`, which would
     // create a cycle.
-    clock: { now: () => moduleRef.get(Clock).now() },
+    clock: { now: () => moduleRef.get<Clock>(clockToken).now() },
     modules,
     events,
     declaredLimits: () => declaredLimits(handlers.all()),
@@ -112,12 +133,17 @@ function storeContext(
  * Connects to the store, and checks that it has all required parts. Returns `null` if the app has a custom `jobStore`
  * and no database.
  */
-async function connect({ store }: ResolvedOptions, context: StoreContext): Promise<StoreConnection | null> {
+async function connect(
+  options: ResolvedOptions,
+  context: StoreContext,
+  directory: InstanceDirectory,
+): Promise<StoreConnection | null> {
+  const { store } = options;
   if (!store) return null;
   const connection = (await store.connect(context)) as Partial<StoreConnection> | undefined;
   const lacking: string[] = REQUIRED_PARTS.filter((part) => !connection?.[part]);
   if (connection?.steps && !connection.waitGraph) lacking.push('waitGraph');
-  if (lacking.length === 0) return connection as StoreConnection;
+  if (lacking.length === 0) return exclusiveStore(connection as StoreConnection, options, directory);
   await connection?.disconnect?.();
   const problem =
     `returned an incomplete connection. The result of connect() must also have ${lacking.join(', ')}. ` +
@@ -141,6 +167,12 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
       );
     if (options.encryption && !store.dataKeys)
       throw new StoreCapabilityError(store.name, 'the module option encryption', 'data keys');
+    if (options.archive && !store.archive)
+      throw new StoreCapabilityError(
+        store.name,
+        'the module option retention.archive',
+        'support for archiving',
+      );
     await store.open();
     return store;
   } catch (error) {

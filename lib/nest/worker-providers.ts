@@ -4,6 +4,7 @@
  */
 import type { Provider } from '@nestjs/common';
 import { FeatureActivator } from '../client/feature-activator.js';
+import { Spool } from '../client/spool/spool.js';
 import { RatchetEncryption } from '../encryption/ratchet-encryption.js';
 import { createBeater } from '../worker/heartbeat/worker-thread-beater.js';
 import { type NodeInfo, RatchetMonitor } from '../events/ratchet-monitor.js';
@@ -38,6 +39,7 @@ import { providerWithServices, type Services } from './services.js';
 const WORKER_SERVICES = [
   'options',
   'store',
+  'background',
   'locks',
   'schedules',
   'buckets',
@@ -47,6 +49,7 @@ const WORKER_SERVICES = [
   'retryPolicy',
   'clock',
   'nodeId',
+  'route',
   'handlers',
   'messages',
   'events',
@@ -85,7 +88,7 @@ export function workerProviders(ports: RatchetPorts): Provider[] {
     factoryProvider(RatchetRuntime, [WORKER_PARTS], ratchetRuntime),
     factoryProvider(
       RatchetMonitor,
-      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator, RatchetEncryption],
+      [RatchetRuntime, OPEN_STORE, RESOLVED_OPTIONS, FeatureActivator, RatchetEncryption, Spool],
       ratchetMonitor,
     ),
   ];
@@ -95,6 +98,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
   const {
     options,
     store: connection,
+    background,
     features,
     keys,
     steps,
@@ -102,6 +106,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     retryPolicy,
     children,
     nodeId,
+    route,
     ...services
   } = injected;
   const { clock, events, logs, transactions, intake, coordinator, handlers } = services;
@@ -119,9 +124,18 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
     ...services,
     settings,
     store: connection,
+    archive: options.archive,
     tally,
     features: features ?? undefined,
     waker: steps?.waker,
+    lateStore: background && {
+      waiting: () => background.waiting,
+      async whenReady() {
+        await background.whenOpen(settings.worker !== false);
+        // These hooks found no database at boot.
+        await Promise.all([keys.onApplicationBootstrap(), features?.onApplicationBootstrap()]);
+      },
+    },
     version: PACKAGE_VERSION,
     drainsFirst: options.handlerTransactions !== undefined,
     resources: resources.filter((resource) => resource !== undefined),
@@ -130,6 +144,7 @@ function workerParts(injected: Services<typeof WORKER_SERVICES>, ports: RatchetP
       new Executor({
         ...execution,
         nodeId,
+        route,
         outages,
         holdLimit,
         breakers,
@@ -150,13 +165,14 @@ function ratchetMonitor(
   { engine }: ResolvedOptions,
   features: FeatureActivator | null,
   encryption: RatchetEncryption,
+  spool: Spool | null,
 ): RatchetMonitor {
   const { graceMs } = engine.heartbeat;
   return new RatchetMonitor({
     snapshot: () => ({
       ...runtime.snapshot(),
       ...(features?.waiting.length && { waitingFeatures: features.waiting }),
-      ...defined({ encryption: encryption.status() }),
+      ...defined({ encryption: encryption.status(), spool: spool?.status() }),
     }),
     nodes: async () => (await nodes.nodes()).map((node) => nodeInfo(node, graceMs)),
   });

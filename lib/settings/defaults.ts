@@ -29,6 +29,7 @@ export const DEFAULTS = Object.freeze({
   shutdownSignals: true,
   idempotencyExpiry: '24h',
   intake: Object.freeze({ bufferedJobs: 10_000, bufferedBytes: 16_000_000 }),
+  spool: Object.freeze({ after: '1s', timeout: '5s' }),
   keepLogs: false,
   limits: Object.freeze({
     payloadBytes: 1_000_000,
@@ -38,6 +39,7 @@ export const DEFAULTS = Object.freeze({
     logBytes: 256_000,
   }),
   retention: Object.freeze({
+    archiveTimeout: '5m',
     history: '7d',
     historyBytes: 20_000_000_000,
     executions: '30d',

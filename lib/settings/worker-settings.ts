@@ -8,6 +8,8 @@ import type { JobPriority } from '../jobs/priority.js';
 
 /** The module options that the worker needs, with defaults filled in and durations in milliseconds. */
 export interface WorkerSettings {
+  /** The name of the instance. Absent for the default instance. */
+  readonly instance?: string | undefined;
   /** Whether this process runs jobs. With `'drain'`, it runs no jobs, but still rescues the jobs of stopped nodes. */
   readonly worker: boolean | 'drain';
   /** The settings of the lanes in the `lanes` option, by lane name. */
@@ -68,6 +70,8 @@ export interface WorkerSettings {
     readonly logLines: number;
     readonly logBytes: number;
   };
+  /** True if the node has the option `retention.archive`. */
+  readonly archives?: boolean | undefined;
   readonly retention: {
     readonly historyMs: number;
     readonly historyBytes: number;

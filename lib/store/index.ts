@@ -74,6 +74,18 @@ export type {
   WaitingFor,
   WaitingForLimit,
 } from './job-control.js';
+export {
+  type ArchiveFailure,
+  type ArchivePage,
+  type ArchivePosition,
+  type ArchiveProgress,
+  type ArchiveSource,
+  type ArchiveSpan,
+  type ArchiveState,
+  type ArchiveStore,
+  deletableBeforeMs,
+  NOTHING_ARCHIVED,
+} from './archive-store.js';
 export type { DataKeyStore, StoredDataKey } from './data-key-store.js';
 export type { JobLogLevel, JobLogLine, LogLimits, StoredLogLine } from './job-logs.js';
 export type { Failover, FailoverWatcher, JobQueue, LateOutcome, QueueFeatures } from './job-queue.js';
@@ -225,3 +237,4 @@ export type {
 } from './upkeep.js';
 export type { HeldQueue, WaitCycle, WaitGraph, WaitLink } from './wait-graph.js';
 export type { LiveJob, WatchedAnswer, WatchMarks } from './watched-jobs.js';
+export type { SpooledJob } from './spooled-job.js';

@@ -21,6 +21,7 @@ import type {
 } from './job-control.js';
 import type { LogLimits, StoredLogLine } from './job-logs.js';
 import type { Inserted, NewJob } from './new-job.js';
+import type { SpooledJob } from './spooled-job.js';
 import type { RetentionRequest, RetentionResult } from './upkeep.js';
 import type { WatchedAnswer, WatchMarks } from './watched-jobs.js';
 
@@ -45,6 +46,14 @@ export interface JobRecords<Tx = unknown> {
    * the transaction.
    */
   insert(jobs: readonly NewJob[], transaction?: Tx): Promise<readonly Inserted[]>;
+
+  /**
+   * Inserts jobs from the spool like `insert`, and commits a receipt for each job with them, which lasts 30 days. A job
+   * that has a receipt, or was saved earlier, is not inserted and is reported as `existing`. Needed for the spool.
+   */
+  restore?(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]>;
+  /** Maps each id that has a receipt to its job, which is an earlier job if the idempotency key was taken. */
+  restoredIds?(ids: readonly string[]): Promise<ReadonlyMap<string, string>>;
 
   /** Returns a live or ended job, or `undefined` if the job does not exist. */
   get(id: string): Promise<JobView | undefined>;
@@ -114,7 +123,7 @@ export interface JobRecords<Tx = unknown> {
 
   /**
    * Deletes data that is older than its retention period. When `signal` aborts, the method stops soon, and the next
-   * call deletes the rest.
+   * call deletes the rest. A store with the part `archive` must keep the jobs that are not archived yet.
    */
   retain(request: RetentionRequest, signal?: AbortSignal): Promise<RetentionResult>;
 

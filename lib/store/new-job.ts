@@ -66,6 +66,8 @@ export interface NewJob extends Readonly<PlainAttributes> {
   readonly calledAtMs?: number;
   /** Set if the enqueue returned before the job was saved, so the caller may already have sent a signal. */
   readonly isBuffered?: true;
+  /** Set if the job may also be in the spool. The insert must fail with the kind `bad_row` if the job has a receipt. */
+  readonly mayBeSpooled?: true;
   /**
    * Set if the job's definition has `history: 'drop'` or is unknown. The job may then leave no row after it succeeds.
    */

@@ -5,6 +5,7 @@
 import type { RowHolder } from '../errors/control-errors.js';
 import type { BatchProgress } from '../jobs/batches.js';
 import type { PriorityRank } from '../jobs/priority.js';
+import type { ArchiveState } from './archive-store.js';
 import type { ExecutionView, JobView, WaitingForLimit } from './job-control.js';
 import type { FindingDraft } from './findings/finding.js';
 import type { BacklogView } from './statistics-store.js';
@@ -179,6 +180,8 @@ export interface NodesFacts {
   readonly lostCommitsAt?: Date;
   /** The features that are in use but not active, sorted by name. */
   readonly wantedFeatures?: readonly string[];
+  /** The result of `ArchiveStore.state`. */
+  readonly archive?: ArchiveState | undefined;
   readonly lostBuckets: readonly { readonly id: string; readonly lane: string; readonly node: string }[];
 }
 

@@ -6,14 +6,15 @@
  * Three rules apply to every part:
  * - All times come from the store's clock. The clocks of the nodes never matter.
  * - A method that fails either changes nothing, or rejects with a `StoreError` of the kind `unknown`.
- * - The engine sends no request before `open` has resolved. It may create the coordinator earlier, and may call `close`
- *   without `open`.
+ * - The engine sends no request before `open` has resolved, except `migrations.version`. It may create the coordinator
+ *   earlier, and may call `close` without `open`.
  */
 import type { ModulesContainer } from '@nestjs/core';
 import type { EngineEvents } from '../events/engine-events.js';
 import type { LineLogger } from '../support/logging/line-logger.js';
 import type { Clock } from '../support/timing/clock.js';
 import type { ActionLog } from './action-log.js';
+import type { ArchiveStore } from './archive-store.js';
 import type { BucketStore } from './bucket-store.js';
 import type { ClusterCoordinator } from './cluster-coordinator.js';
 import type { DataKeyStore } from './data-key-store.js';
@@ -88,6 +89,8 @@ export interface StoreConnection<Tx = unknown> {
   readonly actions?: ActionLog | undefined;
   /** Needed for the module option `encryption`. */
   readonly dataKeys?: DataKeyStore | undefined;
+  /** Needed for the module option `retention.archive`. */
+  readonly archive?: ArchiveStore | undefined;
   /** Needed for the commands `migrate` and `status`. */
   readonly migrations?: Migrations | undefined;
   /** Needed for the option `transaction` and for transactional handlers. */
@@ -97,7 +100,7 @@ export interface StoreConnection<Tx = unknown> {
 
   /**
    * Creates or checks the tables, depending on the option `migrations`. Many nodes may call this method at the same
-   * time.
+   * time. If the method rejects, Ratchet may call it again (`startup.onDatabaseDown: 'continue'`).
    */
   open(): Promise<void>;
   /**
@@ -127,6 +130,12 @@ export interface StoreConnection<Tx = unknown> {
    * this method when job outcomes could not be saved or a transaction has failed. Must not throw.
    */
   repairFor?(error: unknown): Repair | undefined;
+  /**
+   * Identifies the data of this connection, such as its server, database and schema. Connections that see the same jobs
+   * return the same string, and other connections do not. The string may change when the server restarts. Without this
+   * method, Ratchet cannot notice that two instances of an app share their jobs.
+   */
+  location?(): Promise<string>;
   /** Counts the database connections, for the log line at boot. Must not reject. */
   countConnections?(coordinator: ClusterCoordinator): Promise<ConnectionCounts | undefined>;
   /**

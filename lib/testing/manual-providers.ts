@@ -60,6 +60,7 @@ export const TESTER_SERVICES = [
   'messages',
   'events',
   'nodeId',
+  'route',
 ] as const;
 
 export interface TesterSetUp {

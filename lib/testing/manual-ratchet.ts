@@ -17,6 +17,9 @@ import { ManualRuntime } from './manual-runtime.js';
 import { SharedStore } from './shared-store.js';
 import { readScheduleFilter, type ScheduleFilter, type SchedulesOption } from './test-schedules.js';
 import { RecordingIntake, type Traces } from './traces.js';
+import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import { renameProviders } from '../nest/instances/instance-tokens.js';
+import { CONFIGURED_NAMES } from '../nest/ratchet-core.module.js';
 
 /** The part of `TestingModuleBuilder` from `@nestjs/testing` that {@link manualRatchet} uses. */
 export interface OverridableBuilder {
@@ -48,7 +51,7 @@ export interface ManualRatchetOptions {
 /**
  * Stops an application under test from running jobs automatically. You run the jobs with {@link RatchetTester} instead,
  * one at a time. Everything else stays real, including the database. Moving the tester's clock changes the time only
- * for this application's store.
+ * for this application's store. Each named instance gets a tester of its own.
  *
  * @param builder - The testing module builder of an application that imports `RatchetModule`.
  * @returns The same builder.
@@ -68,8 +71,15 @@ export function manualRatchet<Builder extends OverridableBuilder>(
 ): Builder {
   readInput(jobs, 'manualRatchet.jobs', optionRefusal, accept.oneOf(['own', 'all'], '"own" or "all"'));
   const fires = readOption(schedules, 'manualRatchet.schedules', readScheduleFilter);
-  for (const { provide, inject, useFactory: factory } of overrides(jobs === 'own', fires))
-    builder.overrideProvider(provide).useFactory({ factory, inject });
+  const ofDefault = overrides(jobs === 'own', fires);
+  // The overrides inject only providers of their own instance. Nest ignores the override of a token that the app lacks.
+  const tokens = new Set(ofDefault.flatMap(({ provide, inject = [] }) => [provide, ...inject]));
+  for (const name of new Set([DEFAULT_INSTANCE, ...CONFIGURED_NAMES])) {
+    for (const provider of renameProviders(name, ofDefault, tokens)) {
+      const { provide, inject, useFactory: factory } = provider as FactoryProvider;
+      builder.overrideProvider(provide).useFactory({ factory, inject });
+    }
+  }
   return builder;
 }
 

@@ -54,6 +54,7 @@ export function privateConnection(
     waitGraph,
     reasons: store.reasons,
     dataKeys: store.dataKeys,
+    archive: store.archive,
     testing,
     open: () => store.open(),
     close: () => Promise.resolve(),

@@ -19,6 +19,7 @@ import {
 } from './test-executions.js';
 import { type ScheduleFilter, TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
+import { getRatchetToken } from '../nest/instances/instance-tokens.js';
 
 /**
  * While the test clock moves forward, it stops each time a recurring schedule is due, at most this many times per move.
@@ -114,12 +115,14 @@ export class RatchetTester {
    * Returns the tester of an application.
    *
    * @param app - The result of `Test.createTestingModule(…).compile()` or of `createNestApplication()`.
+   * @param instance - The name of the instance. Each instance has its own tester, with its own clock.
    * @throws NoTesterError if the application uses neither `RatchetTestingModule` nor `manualRatchet`.
    */
-  static of(app: AppUnderTest): RatchetTester {
+  static of(app: AppUnderTest, instance?: string): RatchetTester {
+    const token = getRatchetToken(RatchetRuntime, instance) as typeof RatchetRuntime;
     try {
       // Only a `ManualRuntime` has a `tester` property.
-      const runtime = app.get(RatchetRuntime, { strict: false });
+      const runtime = app.get(token, { strict: false });
       if ('tester' in runtime && runtime.tester instanceof RatchetTester) return runtime.tester;
     } catch {
       // `app.get` throws if the app has no Ratchet module. That case also ends in `NoTesterError`.

@@ -4,7 +4,7 @@
  */
 
 import { type DynamicModule, type FactoryProvider, Module, type Provider } from '@nestjs/common';
-import { DiscoveryModule, ModulesContainer } from '@nestjs/core';
+import { ModulesContainer } from '@nestjs/core';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { Intake } from '../client/intake/intake.js';
 import { LaneWatch } from '../cluster/lane-watch.js';
@@ -39,7 +39,7 @@ import {
   RECURRING_SERVICES,
   recurringScheduler,
 } from '../nest/providers.js';
-import { CORE_EXPORTS } from '../nest/ratchet-core.module.js';
+import { instanceMetadata } from '../nest/ratchet-core.module.js';
 import { type ResolvedOptions, resolveOptions } from '../nest/resolve-options.js';
 import { providerWithServices, type Services } from '../nest/services.js';
 import { BucketStore } from '../store/bucket-store.js';
@@ -55,7 +55,6 @@ import { accept, isDate, isPlainObject } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import { Clock, realTime } from '../support/timing/clock.js';
 import { HandlerTransactions } from '../worker/execution/handler-transactions.js';
-import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime, type WorkerParts } from '../worker/runtime.js';
 import type { JobSource } from './job-source.js';
 import { manualProviders, TESTER_SERVICES, testerOf } from './manual-providers.js';
@@ -65,13 +64,14 @@ import { ImmediateIntake, privateConnection } from './private-store.js';
 import { RatchetTester } from './ratchet-tester.js';
 import { readScheduleFilter, type SchedulesOption } from './test-schedules.js';
 import { TestingNeedsDatabaseError } from './testing-errors.js';
+import { getRatchetToken } from '../nest/instances/instance-tokens.js';
 
 /**
  * The options of `RatchetTestingModule.forRoot`. They include the settings of `RatchetModule`, so a test can reuse the
  * app's settings. Settings for connections, polling and shutdown are validated, but have no effect.
  */
 export type RatchetTestingOptions = Omit<RatchetSettings, 'transaction'> &
-  Pick<RatchetExtras, 'isGlobal' | 'imports' | 'extraProviders' | 'retryPolicy'> & {
+  Pick<RatchetExtras, 'name' | 'group' | 'isGlobal' | 'imports' | 'extraProviders' | 'retryPolicy'> & {
     /**
      * The time at which the clock starts. The clock then only moves when the tester moves it.
      *
@@ -146,12 +146,18 @@ export class RatchetTestingModule {
   static forRoot(options?: RatchetTestingOptions): DynamicModule;
   static forRoot(options: TestingOptionsInput = {}): DynamicModule {
     requireObject(options);
+    const { isGlobal, ...identity } = readExtras({
+      isGlobal: options.isGlobal,
+      name: options.name,
+      group: options.group,
+    });
+    const instance = instanceMetadata(identity, providers(options), options.extraProviders);
     return {
       module: RatchetTestingModule,
-      global: readExtras({ isGlobal: options.isGlobal }).isGlobal,
-      imports: [DiscoveryModule, ...(options.imports ?? [])],
-      providers: [...(options.extraProviders ?? []), ...providers(options)],
-      exports: [...CORE_EXPORTS, RatchetTester],
+      global: isGlobal,
+      imports: [...instance.imports, ...(options.imports ?? [])],
+      providers: instance.providers,
+      exports: [...instance.exports, getRatchetToken(RatchetTester, identity.name)],
     };
   }
 }
@@ -173,6 +179,8 @@ const DATABASE_OPTIONS: readonly string[] = [
   ...Object.keys(PORT_TOKENS).filter((port) => port !== 'retryPolicy'),
 ];
 const MODULE_ONLY_OPTIONS: readonly string[] = [
+  'name',
+  'group',
   'isGlobal',
   'imports',
   'extraProviders',
@@ -195,7 +203,11 @@ function resolveTestingOptions(options: TestingOptionsInput, clock: Clock): Reso
     }
     if (!MODULE_ONLY_OPTIONS.includes(key)) settings[key] = value;
   }
-  const resolved = resolveOptions({ ...settings, store: new MemoryStore(clock, { isRealTime: false }) });
+  const resolved = resolveOptions(
+    { ...settings, store: new MemoryStore(clock, { isRealTime: false }) },
+    false,
+    options.name,
+  );
   // A worker refuses to boot if it has transactional handlers but no database. Setting `worker: false` avoids that
   // check, so the test fails only when such a handler is about to run.
   return { ...resolved, handlerTransactions: undefined, engine: { ...resolved.engine, worker: false } };
@@ -211,7 +223,7 @@ function providers(options: TestingOptionsInput): Provider[] {
   const ordinary = engineProviders({ retryPolicy: options.retryPolicy }, RatchetTestingModule).filter(
     (provider) => !('provide' in provider && leftOut.has(provider.provide)),
   );
-  return [AppBoot, ...ordinary, ...own];
+  return [...ordinary, ...own];
 }
 
 function ownProviders(options: TestingOptionsInput): FactoryProvider[] {

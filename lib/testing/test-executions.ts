@@ -87,7 +87,18 @@ interface ActiveExecution {
 
 /** The services of the application under test that the tester uses. */
 export interface RatchetTesterParts extends Services<
-  ['handlers', 'retryPolicy', 'children', 'intake', 'logs', 'results', 'messages', 'events', 'nodeId']
+  [
+    'handlers',
+    'retryPolicy',
+    'children',
+    'intake',
+    'logs',
+    'results',
+    'messages',
+    'events',
+    'nodeId',
+    'route',
+  ]
 > {
   readonly source: JobSource;
   readonly clock: VirtualClock;
@@ -249,6 +260,7 @@ export class TestExecutions {
       children,
       retryPolicy: thrown.retryPolicy,
       nodeId,
+      route: this.parts.route,
       logs,
       events: this.parts.events,
       transactions: transactions ?? noTransactions,

@@ -38,6 +38,7 @@ import type { Executor } from './execution/execution.js';
 import type { HandlerTransactions } from './execution/handler-transactions.js';
 import type { Beater } from './heartbeat/beater.js';
 import { LateOutcomes } from './late-outcomes.js';
+import { Archiver, type ArchiverParts } from './maintenance/archiver.js';
 import { Maintenance } from './maintenance/maintenance.js';
 import { NodeLimits } from './node-limits.js';
 import { BlockedLanes } from './node/blocked-lanes.js';
@@ -76,6 +77,8 @@ export interface WorkerInput extends Omit<WorkerParts, 'createNode'> {
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;
   readonly encryption?: EncryptionSource | undefined;
+  /** Undefined without the option `retention.archive`. */
+  readonly archive?: Pick<ArchiverParts, 'write' | 'timeoutMs'> | undefined;
   /** The version of this package. */
   readonly version: string;
   readonly createExecutor: (holdLimit: HoldLimit, breakers: Breakers | undefined) => Executor;
@@ -209,6 +212,19 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
   const watched = { jobs, bucketStore, limitStore, settings, handlers, limits, lanes, buckets };
   const upkeep = store.upkeep?.(clock, logger);
   const { historyMs, historyBytes, executionsMs, deadLetterMs } = settings.retention;
+  const retention = { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs };
+  const createArchiver = (nodeId: string): Archiver | undefined =>
+    input.archive &&
+    store.archive &&
+    new Archiver({
+      ...basics,
+      ...input.archive,
+      nodeId,
+      store: store.archive,
+      jobs,
+      retention,
+      isEncrypted: Boolean(settings.encryption),
+    });
   const createMaintenance = (ref: NodeRef): Maintenance =>
     new Maintenance({
       ...basics,
@@ -222,7 +238,8 @@ function assembleNode(input: WorkerInput, logger: LineLogger): WorkerNode {
       schedules:
         scheduleStore &&
         new ScheduleSweep({ store: scheduleStore, ...settings.recurring, historyMs, logger }),
-      retention: { historyMs, historyBytes, executionMs: executionsMs, deadLetterMs },
+      retention,
+      archiver: createArchiver(ref.id),
       maxCrashRedeliveries,
       onError: (task, error) => void faults.failed(task, error),
     });

@@ -37,9 +37,8 @@ export interface BreakerWatch {
   ended(settlement?: Settlement): void;
 }
 
-const logger = loggerOf('RatchetLimits');
-
 export class Breakers {
+  readonly #logger = loggerOf('RatchetLimits');
   #queued: BreakerReport[] = [];
   #sending: Promise<void> | undefined;
 
@@ -116,7 +115,7 @@ export class Breakers {
           this.#announce(change);
         }
       } catch (error) {
-        logger.warn(
+        this.#logger.warn(
           `The results of ${counted(reports.length, 'job')} could not be reported to their circuit breakers, ` +
             `so a breaker may open or close later than it should. Cause: ${redactedMessage(error)}`,
         );
@@ -132,7 +131,9 @@ export class Breakers {
     const subject = `The circuit breaker of ${key ? `key ${showValue(key)} of ` : ''}limit ${showValue(limit)}`;
     const event = { limit, ...(key && { key }), jobId: claim.id };
     if (change === 'closed') {
-      logger.log(`${subject} has closed, because the trial job ${claim.id} succeeded. Jobs start again.`);
+      this.#logger.log(
+        `${subject} has closed, because the trial job ${claim.id} succeeded. Jobs start again.`,
+      );
       events.emit('breaker_closed', event);
       return;
     }
@@ -140,7 +141,7 @@ export class Breakers {
     const why = afterTrial
       ? `stays open, because the trial job ${claim.id} failed`
       : `has opened after ${counted(breaker.failures, 'failure')} within ${roundedDuration(breaker.windowMs)}`;
-    logger.warn(
+    this.#logger.warn(
       `${subject} ${why}. One trial job may start in ${roundedDuration(breaker.holdMs)}. ` +
         'The other jobs wait, and use no retries. To close the breaker yourself, resume the limit.',
     );

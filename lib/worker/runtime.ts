@@ -16,7 +16,7 @@ import type { HandlerRegistry } from '../jobs/handler-registry.js';
 import type { WorkerSettings } from '../settings/worker-settings.js';
 import type { ClusterCoordinator } from '../store/cluster-coordinator.js';
 import { type Duration, durationMs } from '../support/input/values.js';
-import { type LineLogger, loggerOf } from '../support/logging/line-logger.js';
+import { type LineLogger, loggerOf, withInstanceLoggers } from '../support/logging/line-logger.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import type { DebugPoints, DrainStep, EngineEvents } from '../events/engine-events.js';
 import type { RatchetSnapshot } from '../events/ratchet-monitor.js';
@@ -45,7 +45,16 @@ export interface DrainOptions {
   readonly timeout?: Duration;
 }
 
+/** A store that may still be waiting for its database after the boot (`startup.onDatabaseDown: 'continue'`). */
+export interface LateStore {
+  /** Returns undefined once the store is open. `fault` is an error that is not an outage, such as a wrong password. */
+  waiting(): { readonly sinceMs: number; readonly fault: string | undefined } | undefined;
+  /** Resolves when the node can start. Never rejects, and never resolves if the store is closed first. */
+  whenReady(): Promise<void>;
+}
+
 export interface WorkerParts {
+  readonly lateStore?: LateStore | null | undefined;
   readonly settings: WorkerSettings;
   readonly handlers: HandlerRegistry;
   readonly identity: NodeIdentityProvider;
@@ -89,6 +98,7 @@ const STEP_LIMITS = {
 const BOOT_OVERTIME_MS = 1_500;
 /** A warning is logged if the app has not begun to close this long after the drain. */
 const NOT_CLOSED_MS = 5_000;
+const LONG_WAIT_FOR_OTHERS_MS = 200;
 
 /**
  * Starts, drains and closes the worker of this process. Nest does this through its lifecycle hooks. Call
@@ -154,14 +164,17 @@ export class RatchetRuntime
 
   /** Returns the same snapshot as {@link RatchetMonitor.snapshot}. It does not query the database and never throws. */
   snapshot(): RatchetSnapshot {
-    const { identity, coordinator, settings } = this.#parts;
+    const { identity, coordinator, settings, lateStore } = this.#parts;
+    const waiting = lateStore?.waiting();
     const own = {
+      instance: settings.instance,
       state: this.state,
       running: this.running,
       worker: settings.worker,
-      startFault: this.#startFault,
+      startFault: this.#startFault ?? waiting?.fault,
     };
-    return snapshotOf(identity, coordinator, own, this.#node?.report());
+    const snapshot = snapshotOf(identity, coordinator, own, this.#node?.report());
+    return waiting ? { ...snapshot, waitingForDatabaseMs: waiting.sinceMs } : snapshot;
   }
 
   /**
@@ -289,7 +302,8 @@ export class RatchetRuntime
   }
 
   #startOnce(): Promise<void> {
-    if (this.#state === 'idle') this.#starting = this.#start();
+    if (this.#state === 'idle')
+      this.#starting = withInstanceLoggers(this.#parts.settings.instance, () => this.#start());
     return this.#starting ?? Promise.resolve();
   }
 
@@ -297,11 +311,18 @@ export class RatchetRuntime
     this.#parts.boot.forgetReminders();
     if (this.#parts.settings.shutdownSignals)
       this.#unwatchSignals = onUnhandledSignal((signal) => this.#shutDown(signal));
-    if (!this.#parts.settings.worker) {
-      this.#state = 'running';
-      return;
-    }
-    this.#state = 'starting';
+    const { settings, lateStore } = this.#parts;
+    this.#state = settings.worker ? 'starting' : 'running';
+    if (!lateStore?.waiting()) return await this.#startNode();
+    void lateStore
+      .whenReady()
+      .then(() => this.#startNode())
+      .catch((error: unknown) => this.#reportStartError(error));
+  }
+
+  /** Does nothing in a process without a worker, or after a drain has begun. */
+  async #startNode(): Promise<void> {
+    if (this.#state !== 'starting') return;
     this.#unwatchRejections = watchRejections(this.#logger);
     const node = this.#parts.createNode(this.#logger);
     this.#node = node;
@@ -471,9 +492,10 @@ export class RatchetRuntime
     const { clock, resources, settings } = this.#parts;
     const drainedBefore = this.#state === 'drained';
     await this.drain();
+    const waitedLong = await this.#awaitOtherDrains();
     const deadline = this.#deadline as DrainDeadline;
     // The deadline of an earlier drain may have passed long ago. Move it, so that the closing steps still get time.
-    if (drainedBefore) deadline.moveTo(Math.min(deadline.leftMs, settings.drainTimeoutMs));
+    if (drainedBefore || waitedLong) deadline.moveTo(Math.min(deadline.leftMs, settings.drainTimeoutMs));
     const beganMs = clock.monotonicMs();
     const stopped = this.#node?.stop() ?? Promise.resolve();
     await Promise.all([
@@ -490,6 +512,17 @@ export class RatchetRuntime
     // Keep watching for unhandled rejections until all handlers have ended, because a handler that outlives the drain
     // can still cause one.
     void this.#node.whenEnded().then(this.#unwatchRejections);
+  }
+
+  /**
+   * Waits for the other instances of the app that are still draining, because their handlers may enqueue jobs on this
+   * instance. Returns true if the wait was long enough to use up the time of the closing steps.
+   */
+  async #awaitOtherDrains(): Promise<boolean> {
+    const { boot, clock } = this.#parts;
+    const beganMs = clock.monotonicMs();
+    await Promise.all(boot.drainsInProgress());
+    return clock.monotonicMs() - beganMs > LONG_WAIT_FOR_OTHERS_MS;
   }
 
   /** Closes one resource. An error is only logged, so that the other resources are still closed. */

@@ -11,7 +11,7 @@ import type { SignalAction } from '../../lib/admin/operator/signal-action.js';
 import type { JobInfo } from '../../lib/client/job-info.js';
 import { type Fault, type Json, post, refresh } from '../api.js';
 import { inLocalTime } from '../local-time.js';
-import { filled, type Query, queryText, route } from '../route.js';
+import { filled, instance, type Query, queryText, route } from '../route.js';
 import { Shared, useShared } from '../shared.js';
 import { Icon } from './icon.js';
 
@@ -215,6 +215,7 @@ function Confirmation({ action: wish, about, fields = [], onDone }: Question) {
       onClose={() => question.set(undefined)}
     >
       <h2 id="question">{title}?</h2>
+      {instance && <p>Instance: {instance}</p>}
       {about && <blockquote>{about}</blockquote>}
       {fields.length > 0 && (
         <div class="filters">

@@ -22,26 +22,32 @@ import {
 } from '../parts/values.js';
 import { WaitsFor } from '../parts/waiting.js';
 import { linkTo, literal, type Query, type ViewProps } from '../route.js';
+import { JobElsewhere } from './instances.js';
 import { Timeline } from './timeline.js';
 
 type JobReport = Answer<'job'>;
 type Found = JobReport & { job: NonNullable<JobReport['job']> };
 
 export function Job({ query: { id } }: ViewProps) {
+  const answer = useAnswer('job', { id }, 3_000);
+  const isMissing = answer.data ? !answer.data.job : answer.fault !== undefined;
   return (
-    <Loaded from={useAnswer('job', { id }, 3_000)}>
-      {({ job, ...story }) =>
-        job ? (
-          <JobPage job={job} {...story} />
-        ) : (
-          <Card>
-            <Empty icon="list" title="Job not found">
-              {story.explanation.sentence}
-            </Empty>
-          </Card>
-        )
-      }
-    </Loaded>
+    <>
+      {isMissing && <JobElsewhere id={id} />}
+      <Loaded from={answer}>
+        {({ job, ...story }) =>
+          job ? (
+            <JobPage job={job} {...story} />
+          ) : (
+            <Card>
+              <Empty icon="list" title="Job not found">
+                {story.explanation.sentence}
+              </Empty>
+            </Card>
+          )
+        }
+      </Loaded>
+    </>
   );
 }
 

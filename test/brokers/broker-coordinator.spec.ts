@@ -1,10 +1,17 @@
 /** Tests of the broker coordinators that need no server. `npm run test:brokers` runs the others, in servers/. */
 import { describe, expect, it, jest } from '@jest/globals';
+import {
+  type Broker,
+  BrokerCoordinator,
+  type BrokerLink,
+  type BrokerOptions,
+  type BrokerSend,
+} from 'nestjs-ratchet';
 import { AmqpCoordinator } from 'nestjs-ratchet/amqp';
 import { NatsCoordinator } from 'nestjs-ratchet/nats';
 import { RedisCoordinator } from 'nestjs-ratchet/redis';
-import { BrokerCoordinator, type BrokerOptions } from '../../lib/cluster/brokers/broker-coordinator.js';
-import { type Broker, Link, type Send } from '../../lib/cluster/brokers/link.js';
+import { StompCoordinator } from 'nestjs-ratchet/stomp';
+import { Link } from '../../lib/cluster/brokers/link.js';
 import { Waiters } from '../../lib/support/timing/clock.js';
 import { until } from '../support/until.js';
 import { Parties } from './parties.js';
@@ -13,12 +20,12 @@ const parties = new Parties();
 
 class MemoryBroker implements Broker {
   readonly name = 'Memory';
-  readonly links = new Set<Link>();
+  readonly links = new Set<BrokerLink>();
   attempts = 0;
   delivers = true;
   admit = async (): Promise<void> => {};
 
-  async open(link: Link): Promise<Send> {
+  async open(link: BrokerLink): Promise<BrokerSend> {
     this.attempts += 1;
     await this.admit();
     this.links.add(link);
@@ -102,6 +109,60 @@ describe('BrokerCoordinator', () => {
     expect(parties.lines.at(-1)).toContain('Sending on channel');
   });
 
+  it('is down, not connected, in a process that only sends if open() returns no function', async () => {
+    const coordinator = new Coordinator({ name: 'Mute', open: async () => undefined as never });
+    coordinator.serve({ schema: 'ratchet', worker: false });
+    await parties.add(coordinator).is('down');
+    expect(coordinator.health().detail).toBe('Mute: open() must return the function that sends a string');
+  });
+
+  it('accepts a message as bytes, and reports a message of any other type as unrecognized', async () => {
+    const broker = new MemoryBroker();
+    const party = await parties.add(new Coordinator(broker)).is('connected');
+    const [link] = [...broker.links] as [BrokerLink];
+    const messages = [{ kind: 'wakeup', lane: 'größe', priority: 2, source: 'a' }];
+    link.receive(new TextEncoder().encode(`x${JSON.stringify({ v: 1, from: 'app', messages })}`).subarray(1));
+    for (const other of [null, 7, { v: 1 }]) link.receive(other as never);
+    expect(party.lanes).toEqual(['größe']);
+    expect(parties.lines.at(-1)).toContain('does not recognize');
+  });
+
+  it("shows neither the credentials in a broker's name nor the boolean of a close event", async () => {
+    const broker = Object.assign(new MemoryBroker(), { name: 'bus://me:hunter2@host' });
+    await parties.add(new Coordinator(broker)).is('connected');
+    [...broker.links][0]!.lose(false);
+    await until(() => parties.lines.length > 1);
+    expect(parties.lines[1]).toContain('of bus://host (the connection ended)');
+  });
+
+  it.each([1_000, 1_000_000])(
+    'delivers a large batch through a broker with maxBytes %d',
+    async (maxBytes) => {
+      const broker = new MemoryBroker();
+      const listener = await parties.add(new Coordinator(broker)).is('connected');
+      const open = async (link: BrokerLink): Promise<BrokerSend> => {
+        const send = await broker.open(link);
+        return async (text) => Buffer.byteLength(text) <= maxBytes && send(text);
+      };
+      const speaker = await parties.add(new Coordinator({ name: 'Limited', maxBytes, open })).is('connected');
+      for (let n = 0; n < 1_000; n += 1) speaker.wake(String(n).padStart(50, '0'));
+      await until(() => listener.lanes.length === 1_000);
+    },
+  );
+
+  it.each([
+    ['bus://me:hunter2@host', 'must pass a broker to super()'],
+    [{ name: 'Bus' }, 'the method open'],
+    [
+      { name: 'Bus', open() {}, maxBytes: 64 },
+      'maxBytes must be a number of at least 1000, but it is the number 64',
+    ],
+  ])('rejects the broker %j', (broker, words) => {
+    const make = (): unknown => new Coordinator(broker as Broker);
+    expect(make).toThrow(words);
+    expect(make).not.toThrow('hunter2');
+  });
+
   it.each([
     [{ channel: 'shop.*' }, /coordinator\.channel must be a name .*, but it is the string "shop\.\*"/],
     [{ channel: 'amq.shop' }, 'cannot start with "amq."'],
@@ -127,6 +188,7 @@ describe.each([
   ['redis', RedisCoordinator],
   ['nats', NatsCoordinator],
   ['amqp', AmqpCoordinator],
+  ['stomp', StompCoordinator],
 ])('the first constructor argument of the %s coordinator', (scheme, Made) => {
   it.each([
     [undefined, 'environment variable'],

@@ -6,7 +6,7 @@
  * argv: database URL, node id, JSON of module options, URL of the compiled library, URL for the side tables. Prints a line per
  * event for the parent. With `nodes` among the options the process is so many nodes, which die together. With `holdAt` the loop
  * that reaches this debug point stays there. With `brokerUrl` that broker carries the wakeups. With `limited` the jobs `chaos.hold`
- * of one `key` run one at a time.
+ * of one `key` run one at a time. With `archivePages` the node archives that many pages, and hangs in the next.
  */
 import { existsSync } from 'node:fs';
 import 'reflect-metadata';
@@ -15,7 +15,7 @@ import { ModuleRef, NestFactory } from '@nestjs/core';
 import pg from 'pg';
 
 const [url, nodeId, options, library, sideUrl = url] = process.argv.slice(2);
-const { nodes = 1, holdAt, brokerUrl, limited, ...settings } = JSON.parse(options);
+const { nodes = 1, holdAt, brokerUrl, limited, archivePages, ...settings } = JSON.parse(options);
 const { defineJob, Job, NoCoordinator, OnJobFailure, RatchetModule, UnrecoverableError } = await import(
   library
 );
@@ -234,6 +234,18 @@ if (settings.coordinator === 'none') settings.coordinator = NoCoordinator;
 if (brokerUrl) {
   const [Coordinator] = Object.values(await inner(`cluster/brokers/${brokerUrl.split(':')[0]}.js`));
   settings.coordinator = { useFactory: () => new Coordinator(brokerUrl, { pingInterval: '1s' }) };
+}
+
+if (archivePages !== undefined) {
+  let pages = 0;
+  settings.retention = {
+    async archive(jobs) {
+      await write('insert into side_archive select unnest($1::uuid[])', [jobs.map(({ id }) => id)]);
+      if (pages++ < archivePages) return;
+      say('held');
+      await never;
+    },
+  };
 }
 
 /** At init, since the first claim leaves during the bootstrap. */

@@ -5,7 +5,7 @@ import { ALERTS, dashboardQueries } from './scrape.js';
 
 const apps = new HandlerApps();
 
-const SELECTOR = /\b((?:ratchet|messaging)_\w+)(?![\w="])(\{.*?\})?/g;
+const SELECTOR = /\b((?:ratchet|messaging)_(?!instance\b)\w+)(?![\w="])(\{.*?\})?/g;
 const MESSAGING_NAMES: Record<string, string> = {
   messaging_client_sent_messages_total: 'ratchet_jobs_enqueued_total',
   messaging_client_consumed_messages_total: 'ratchet_executions_started_total',
@@ -18,9 +18,13 @@ function metricOf(name: string): string {
   return MESSAGING_NAMES[bare] ?? bare;
 }
 
-/** The first line of the page that has the selector's name and labels. Prometheus itself adds `job`. */
+/**
+ * The first line of the page that has the selector's name and labels. Prometheus itself adds `job`, and only
+ * named instances have `ratchet_instance`.
+ */
 function lineOf(page: string, [, name, matchers = '']: RegExpMatchArray): string | undefined {
-  const labels = matchers.match(/\w+(?=[=!]~?")/g)?.filter((label) => label !== 'job') ?? [];
+  const labels =
+    matchers.match(/\w+(?=[=!]~?")/g)?.filter((label) => !/^(job|ratchet_instance)$/.test(label)) ?? [];
   return page
     .match(new RegExp(`^${name}[{ ].*`, 'gm'))
     ?.find((line) => labels.every((label) => new RegExp(`[{,]${label}="`).test(line)));
@@ -36,7 +40,8 @@ function problemsOf(query: string, page: string): string[] {
   // A query may copy the job's name from messaging_destination_name.
   const ungrouped = (query.match(/(?<=by \([\w, ]*)\w+/g) ?? []).filter(
     (label) =>
-      !/^(job|instance)$/.test(label) && !new RegExp(`[{,](messaging_destination_)?${label}="`).test(lines),
+      !/^(job|instance|ratchet_instance)$/.test(label) &&
+      !new RegExp(`[{,](messaging_destination_)?${label}="`).test(lines),
   );
   return [...missing, ...ungrouped].map((what) => `no ${what} for ${query}`);
 }

@@ -70,5 +70,7 @@ export function dashboardQueries(): string[] {
     ...templating.list
       .filter(({ type }) => type === 'query')
       .map(({ query }) => query.replace(/^label_values\((.*), (\w+)\)$/, 'count by ($2) ($1)')),
-  ].map((query) => query.replace(/\$__(rate_interval|range)/g, '5m').replace(/\$(job|lane)/g, '.*'));
+  ].map((query) =>
+    query.replace(/\$__(rate_interval|range)/g, '5m').replace(/\$(job|lane|ratchet_instance)/g, '.*'),
+  );
 }

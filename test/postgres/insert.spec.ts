@@ -64,6 +64,7 @@ describe('PostgresJobStore.insert', () => {
           | 'batch'
           | 'calledAtMs'
           | 'isBuffered'
+          | 'mayBeSpooled'
         >
       ]: NewJob[F][];
     } = {

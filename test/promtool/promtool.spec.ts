@@ -49,6 +49,31 @@ describe('promtool', () => {
   });
 });
 
+describe('promtool, with a healthy unnamed instance and an unhealthy named instance', () => {
+  it('fires every alert for the named instance only', async () => {
+    const page = await scrape(await workedApp(apps));
+    const named = page
+      .replace(/^(ratchet_\w+) /gm, '$1{} ')
+      .replace(/^(ratchet_\w+)\{/gm, '$1{ratchet_instance="billing",');
+    const course = (series: string, value: number): [number, number] => {
+      if (!series.includes('billing')) return [/lag/.test(series) ? 0 : value, 0];
+      return /^ratchet_slots|outcome="succeeded"|reporter|connected|grace|le="\d/.test(series)
+        ? [0, 0]
+        : [1_000, 1];
+    };
+    const names = readFileSync(ALERTS, 'utf8').match(/(?<=alert: )\w+/g)!;
+    expect(
+      play(page + named, course, [
+        ['count(ALERTS{ratchet_instance=""}) or vector(0)', 0],
+        [
+          'count(group by (alertname) (ALERTS{ratchet_instance="billing",alertstate="firing"}))',
+          names.length,
+        ],
+      ]),
+    ).toBe('');
+  });
+});
+
 describe.each(['prom-client', 'exporter', 'collector'])('promtool, with the series of the %s', (way) => {
   it('finds data for each query of the dashboard', async () => {
     const page = (await pagesOf(apps))[way]!;

@@ -20,6 +20,7 @@ const PARTS: Readonly<Record<string, string>> = {
   'StoreConnection.reasons': 'ReasonStore',
   'StoreConnection.actions': 'ActionLog',
   'StoreConnection.dataKeys': 'DataKeyStore',
+  'StoreConnection.archive': 'ArchiveStore',
   'StoreConnection.migrations': 'Migrations',
   'StoreConnection.transactions': 'Transactions',
   'StoreConnection.testing': 'TestSupport',

@@ -16,6 +16,7 @@ export function testScheduler(
   parts: Given<JobSchedulerParts, 'intake' | 'maker' | 'store' | 'messages'>,
 ): JobScheduler {
   return new JobScheduler({
+    restorer: undefined as never,
     events: new EngineEvents(),
     results: noResults,
     reasons: noReasons,

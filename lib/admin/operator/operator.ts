@@ -21,6 +21,8 @@ import { redactedMessage } from '../../support/logging/redact-error.js';
 import type { Redact } from '../../support/logging/redact-secrets.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
 import type { NodeInfo } from '../../events/ratchet-monitor.js';
+import { ARCHIVE_OPTION } from '../../jobs/features.js';
+import type { ArchiveStore } from '../../store/archive-store.js';
 import type { Examination } from '../../store/reason-store.js';
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { OperatorActedEvent } from '../../events/ratchet-event-map.js';
@@ -61,6 +63,11 @@ export interface OperatorParts extends Services {
   readonly encryption: RatchetEncryption;
   /** Supplies the state of encryption on each node. Undefined if the database cannot be encrypted. */
   readonly examination: Pick<Examination, 'nodes'> | undefined;
+  /** The parts of the store that show whether archiving is on, and turn it off. */
+  readonly archiving: {
+    readonly archive: ArchiveStore | undefined;
+    readonly examination: Pick<Examination, 'nodes'> | undefined;
+  };
 }
 
 export interface ShownNode extends NodeInfo {
@@ -145,6 +152,26 @@ export class Operator {
     const sentence = rotationSentence(rotation);
     await this.#record(uuidv7(), eventOf('rotate_key', by, sentence));
     return { ...rotation, sentence };
+  }
+
+  /** Says whether archiving is on, and which live nodes have the option `retention.archive`. */
+  async archiving(): Promise<{ isOn: boolean; nodes: string[] }> {
+    const { archive, examination } = this.#parts.archiving;
+    const nodes = (await examination?.nodes())?.cluster.nodes ?? [];
+    return {
+      isOn: (await archive?.state()) !== undefined,
+      nodes: nodes.flatMap(({ id, silent, features }) =>
+        !silent && features?.includes(ARCHIVE_OPTION) ? id : [],
+      ),
+    };
+  }
+
+  /** Turns archiving off, records who did that, and returns the recorded sentence. */
+  async stopArchiving(by: Actor): Promise<string> {
+    await this.#parts.archiving.archive?.turnOff();
+    const sentence = 'Turned archiving off. Retention now deletes expired jobs without archiving them.';
+    await this.#record(uuidv7(), eventOf('stop_archiving', by, sentence));
+    return sentence;
   }
 
   /** Adds the state of encryption, which each node reports with its heartbeats. */

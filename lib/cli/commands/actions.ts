@@ -23,6 +23,7 @@ import { RatchetBuckets } from '../../client/ratchet-buckets.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { Failure } from '../failure.js';
 import { FILTER_FLAGS } from '../flags.js';
+import { lookupOf } from '../lookups.js';
 import { notFoundMessage, findLooseMatch, paragraphs, section } from '../text.js';
 import { jobTable, laneHints } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
@@ -89,6 +90,13 @@ function actionCommand(summary: string, verb: JobActionKind | undefined, targets
     ],
     flags: verb ? [...FILTER_FLAGS, 'yes'] : ['yes'],
     maxWords: Infinity,
+    lookup({ words: [first], exactWords, flags }) {
+      if (flags.hasFilter) return undefined;
+      if (verb && exactWords.length === 1 && isUuid(first)) return lookupOf('job', first);
+      const target = (Object.keys(targets) as Target[]).find((one) => one === first?.toLowerCase());
+      const [, id, surplus] = exactWords;
+      return target && target !== 'lane' && id && surplus === undefined ? lookupOf(target, id) : undefined;
+    },
     run(call) {
       const other = others.find(([target]) => target === call.words[0]?.toLowerCase());
       if (other) return actOnTarget(call, other[0] as Target, other[1][0]);

@@ -21,6 +21,8 @@ const LATEST_ACTIONS = 5;
 export const status: Command = {
   summary: 'Show the schema, lanes, nodes, buckets, recent actions, and paused, held or changed limits',
   usages: [['', 'print an overview; exits with 1 only if the schema is missing or needs migrations']],
+  flags: ['all'],
+  usesDefaultInstance: true,
   async run({ session }) {
     const database = await session.database();
     const { version, needed } = database;
@@ -113,6 +115,8 @@ function age(ms: number | undefined): string | undefined {
 export const diagnose: Command = {
   summary: 'Check the cluster and the database for problems',
   usages: [['', 'list each problem with its fix, worst first; exits with 6 if a problem is critical']],
+  flags: ['all'],
+  usesDefaultInstance: true,
   async run({ session }) {
     const found = await (await session.app({ anySchema: true })).get(Operator).findings();
     const findings = found.map((finding) => {
@@ -134,6 +138,7 @@ export const dashboard: Command = {
   summary: 'Serve the dashboard on 127.0.0.1',
   usages: [['', 'print a URL with an access token, and serve the dashboard until you press Ctrl-C']],
   flags: ['port'],
+  usesDefaultInstance: true,
   async run({ flags, session, interruption }) {
     const port = flags.read('port', accept.integer(0, 65_535));
     const served = await serveDashboard(await session.app(), { port, actor: await session.actor() });

@@ -16,6 +16,7 @@ import type { SearchPage } from '../../admin/statistics/ratchet-statistics.js';
 import { realTime } from '../../support/timing/clock.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { FILTER_FLAGS } from '../flags.js';
+import { lookupOf } from '../lookups.js';
 import { timelineLines, waitsText } from '../step-text.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
@@ -30,7 +31,8 @@ export const jobs: Command = {
     ['[FILTER]', 'list jobs, newest first; for example --status failed --lane mail'],
     ['--errors', 'list the errors of the failed jobs, with a count for each error'],
   ],
-  flags: [...FILTER_FLAGS, 'errors', 'limit', 'cursor'],
+  flags: [...FILTER_FLAGS, 'errors', 'limit', 'cursor', 'all'],
+  usesDefaultInstance: true,
   run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
 };
 
@@ -107,6 +109,7 @@ export const explain: Command = {
   summary: 'Explain why a job has its current status',
   usages: [['ID', "show the reason and what to do, then the job's details, steps, executions and log"]],
   maxWords: 1,
+  lookup: (call) => lookupOf('job', readIdArgument(call, 'job')),
   async run(call) {
     const { session } = call;
     const id = readIdArgument(call, 'job');

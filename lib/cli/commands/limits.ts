@@ -20,7 +20,8 @@ export const limits: Command = {
     ['NAME', 'show one limit and its 20 busiest keys; --limit changes that number'],
     ['NAME --key KEY', 'show one key of the limit'],
   ],
-  flags: ['key', 'limit'],
+  flags: ['key', 'limit', 'all'],
+  usesDefaultInstance: true,
   maxWords: 1,
   run: (call) => (call.exactWords[0] === undefined ? listLimits(call) : showLimit(call, call.exactWords[0])),
 };

@@ -7,6 +7,7 @@ import { Operator } from '../../admin/operator/operator.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RecurringScheduleInfo } from '../../client/schedules/schedule-info.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
+import { lookupOf } from '../lookups.js';
 import { facts, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 export const schedules: Command = {
@@ -15,8 +16,10 @@ export const schedules: Command = {
     ['', 'list all schedules, with their last and next occurrence'],
     ['ID', 'show one schedule and the outcomes of its latest occurrences'],
   ],
-  flags: ['limit', 'cursor'],
+  flags: ['limit', 'cursor', 'all'],
   maxWords: 1,
+  usesDefaultInstance: true,
+  lookup: ({ exactWords: [id] }) => (id === undefined ? undefined : lookupOf('schedule', id)),
   run: (call) =>
     call.exactWords[0] === undefined ? listSchedules(call) : showSchedule(call, call.exactWords[0]),
 };

@@ -7,6 +7,7 @@ import { readAction } from '../../admin/operator/action.js';
 import { Operator } from '../../admin/operator/operator.js';
 import { countsText } from '../../admin/operator/step-words.js';
 import type { Command } from '../command.js';
+import { lookupOf } from '../lookups.js';
 import { timelineLines } from '../step-text.js';
 import { facts } from '../text.js';
 import { act, ACTION_APP_OPTIONS } from './actions.js';
@@ -18,6 +19,7 @@ export const steps: Command = {
   flags: ['limit'],
   ownFlags: { limit: { value: 'N', help: 'show only the last N steps, 1 to 1000 (default: 200)' } },
   maxWords: 1,
+  lookup: (call) => lookupOf('job', readIdArgument(call, 'job')),
   async run(call) {
     const id = readIdArgument(call, 'job');
     const { limit } = call.flags;
@@ -33,6 +35,7 @@ export const batch: Command = {
   summary: 'Show the progress of a batch',
   usages: [['ID', 'show the status and job counts of the batch; "jobs --batch ID" lists its jobs']],
   maxWords: 1,
+  lookup: (call) => lookupOf('batch', readIdArgument(call, 'batch')),
   async run(call) {
     const id = readIdArgument(call, 'batch');
     const progress = await (await call.session.app()).get(Operator).batch(id);

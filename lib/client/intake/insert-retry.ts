@@ -41,6 +41,9 @@ const PARALLEL_LOOKUPS = 4;
  */
 const MAX_LOOKUPS = 100;
 
+/** The jobs that were handed to the spool. Such a job can exist although its own insert did not commit. */
+export const offeredToSpool = new WeakSet<NewJob>();
+
 /** Makes an insert retry until the database and the data key are available again, however long the outage lasts. */
 export interface UnlimitedRetry {
   /** Aborting this signal ends the retries. Jobs that are not confirmed by then are either unsaved or in doubt. */
@@ -148,6 +151,7 @@ export class InsertRetry {
     if (clash) return await this.#lookUpEach(jobs);
     const sample = jobs.filter(isAlwaysCreated).at(-1);
     if (sample && !(await this.store.get(sample.id))) return jobs;
+    if (sample && offeredToSpool.has(sample)) return await this.#lookUpEach(jobs);
     const doubtful = jobs.filter((job) => !isAlwaysCreated(job));
     // Idempotency keys prevent duplicates, so sending these jobs again is safe, and cheaper than one lookup per job.
     if (doubtful.length > MAX_LOOKUPS && doubtful.every(hasIdempotencyKey)) return doubtful;

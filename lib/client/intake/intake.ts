@@ -18,6 +18,7 @@ import { allOrNothing, debounceKeyOf, type Inserted, isDueAtOnce, type NewJob } 
 import { realTime, within } from '../../support/timing/clock.js';
 import type { MaybePromise } from '../../support/timing/maybe-promise.js';
 import type { JobRecords } from '../../store/job-records.js';
+import { explainNotSpooled, type Spool } from '../spool/spool.js';
 import {
   requireAccepted,
   type Accepted,
@@ -35,7 +36,7 @@ import type { TransactionEnd } from '../../store/transaction-end.js';
  * The insert result of a job. `within` is set if the job was written in the caller's transaction. Such a job exists
  * only if and when that transaction commits.
  */
-export type Submitted = Accepted & { readonly within?: TransactionEnd };
+export type Submitted = Accepted & { readonly within?: TransactionEnd; readonly isSpooled?: true };
 
 /** The worker of this process, which can claim new jobs as part of their insert. Such jobs need no wakeup. */
 export interface JobTaker {
@@ -67,6 +68,8 @@ export interface IntakeOptions {
   readonly buffer: BacklogLimits;
   /** Logs buffered jobs that could not be saved. */
   readonly logger?: LineLogger;
+  /** Takes the jobs that the database cannot take, if the app has the option `spool`. */
+  readonly spool?: Spool | null;
 }
 
 /**
@@ -98,6 +101,8 @@ export class Intake {
   /** Counts the jobs with a business key or idempotency key whose insert is queued or in progress in `#keyed`. */
   readonly #waiting: Backlog;
   readonly #outstanding = new Outstanding();
+  readonly #spool: Spool | undefined;
+  readonly #dependents: Pick<Intake, 'flush'>[] = [];
   #taker: JobTaker | undefined;
 
   constructor({ store, messages, events, transactions, ambient, limits, ...options }: IntakeOptions) {
@@ -110,7 +115,8 @@ export class Intake {
     const committed = this.#afterCommit.bind(this);
     this.#batcher = new InsertBatcher({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
     this.#report = new UnsavedReport(options.logger ?? SILENT, events);
-    this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report);
+    this.#spool = options.spool ?? undefined;
+    this.#buffer = new SaveBuffer(this.#inserts, committed, options.buffer, this.#report, this.#spool);
     this.#ambient = ambient;
     this.transactions = transactions;
   }
@@ -165,7 +171,12 @@ export class Intake {
     afterCommit?: () => void,
   ): Promise<T> {
     const joined = this.#joinTransaction(transaction);
-    if (!joined) return await this.#outstanding.add(work(undefined)).finally(afterCommit);
+    if (!joined) {
+      const reject = (error: unknown): never => {
+        throw this.#explained(error, 'a batch or a signal');
+      };
+      return await this.#outstanding.add(work(undefined)).catch(reject).finally(afterCommit);
+    }
     return await joined.inTurn(async () => {
       try {
         await joined.requireOpen();
@@ -186,6 +197,11 @@ export class Intake {
     if (!this.transactions.pin) return transaction;
     const handle = transaction ?? this.ambientTransaction();
     return handle === undefined ? undefined : this.transactions.pin(handle);
+  }
+
+  /** Keeps this intake open at shutdown until `other`, which spools into this intake, has no unsaved jobs. */
+  closeAfter(other: Pick<Intake, 'flush'>): void {
+    this.#dependents.push(other);
   }
 
   /** Lets the worker of this process claim new jobs as part of their insert. */
@@ -212,8 +228,9 @@ export class Intake {
     return this.#buffer.jobs;
   }
 
-  /** Resolves when every job that was submitted so far is saved or rejected. Never rejects. */
+  /** Called by a drain. Resolves when every job that was submitted so far is saved, spooled or rejected. Never rejects. */
   async flush(): Promise<void> {
+    this.#spool?.beginDrain();
     await Promise.all([Promise.allSettled(this.#outstanding), this.#buffer.flush()]);
   }
 
@@ -231,7 +248,9 @@ export class Intake {
    * This can happen if a handler keeps running after the drain while the database is unreachable.
    */
   async close(): Promise<void> {
+    for (const other of this.#dependents) await other.flush();
     await Promise.all([Promise.allSettled(this.#outstanding), this.#closeBuffer()]);
+    this.#spool?.close();
     this.#report.logNow();
     await this.transactions.close();
   }
@@ -253,11 +272,25 @@ export class Intake {
     // Prevent an unhandled rejection. The promise is awaited later, or never if this method throws.
     validating?.catch(() => undefined);
     const handle = given ?? this.ambientTransaction();
-    return handle === undefined ? undefined : this.transactions.join(handle, job);
+    try {
+      return handle === undefined ? undefined : this.transactions.join(handle, job);
+    } catch (error) {
+      throw this.#explained(error, 'a call in a transaction');
+    }
   }
 
-  async #commit(jobs: readonly NewJob[], canBatch: boolean): Promise<readonly Accepted[]> {
+  #explained(error: unknown, what: string): unknown {
+    return this.#spool ? explainNotSpooled(error, what) : error;
+  }
+
+  async #commit(jobs: readonly NewJob[], canBatch: boolean): Promise<readonly Submitted[]> {
     try {
+      if (this.#spool) {
+        const insert = (): Promise<readonly Accepted[]> =>
+          this.#insert(this.#noteUnservedLanes(jobs), canBatch);
+        const inserted = await this.#outstanding.add(this.#spool.save(jobs, insert));
+        return inserted ?? jobs.map(({ id }) => ({ outcome: 'created', id, isSpooled: true }));
+      }
       return await this.#outstanding.add(this.#insert(this.#noteUnservedLanes(jobs), canBatch));
     } catch (error) {
       throw enqueueError(
@@ -322,7 +355,7 @@ export class Intake {
       });
     } catch (error) {
       // The store may have sent the insert while joining, so `inTurn` itself can fail with the insert's error.
-      throw enqueueError(error, []);
+      throw this.#explained(enqueueError(error, []), 'a call in a transaction');
     }
   }
 

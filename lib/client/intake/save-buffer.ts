@@ -14,6 +14,7 @@ import type { EngineEvents } from '../../events/engine-events.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import { faultKindOf } from '../../store/store-fault.js';
 import { Alarm, realTime } from '../../support/timing/clock.js';
+import type { Spool } from '../spool/spool.js';
 import { Backlog, type BacklogLimits, InsertBatcher } from './insert-batcher.js';
 import { enqueueError, type InsertRetry } from './insert-retry.js';
 
@@ -23,6 +24,8 @@ const UNBOUNDED: BacklogLimits = { jobs: Infinity, bytes: Infinity };
 export interface Buffered {
   /** Resolves when the jobs are committed. An ignored rejection does not cause an `unhandledRejection`. */
   readonly saved: Promise<void>;
+  /** True once a drain has put the jobs into the spool instead of the database. */
+  readonly isSpooled?: boolean;
 }
 
 interface Caller {
@@ -54,6 +57,7 @@ export class SaveBuffer {
     committed: (jobs: readonly NewJob[], inserted: readonly Inserted[]) => void,
     limits: BacklogLimits,
     private readonly report: UnsavedReport,
+    private readonly spool?: Spool,
   ) {
     this.#taken = new Backlog(limits);
     this.#waiting = new Backlog(limits);
@@ -116,12 +120,14 @@ export class SaveBuffer {
 
   #take(jobs: readonly NewJob[]): Buffered {
     this.#taken.enter(jobs);
-    return { saved: this.#outstanding.add(this.#save(jobs)) };
+    const state = { isSpooled: false };
+    return Object.assign(state, { saved: this.#outstanding.add(this.#save(jobs, state)) });
   }
 
-  async #save(jobs: readonly NewJob[]): Promise<void> {
+  async #save(jobs: readonly NewJob[], state: { isSpooled: boolean }): Promise<void> {
     try {
-      await this.#batcher.add(jobs);
+      if (this.spool) state.isSpooled = await this.spool.saveBuffered(jobs, () => this.#batcher.add(jobs));
+      else await this.#batcher.add(jobs);
     } catch (cause) {
       const error = enqueueError(
         cause,

@@ -6,6 +6,7 @@ import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
+import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { isUuid } from '../../support/input/values.js';
 import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
@@ -15,6 +16,7 @@ import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
 import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
+import { spoolFindings } from './spool-findings.js';
 import { withCancelReason } from './step-reasons.js';
 import { firstLine } from '../../store/findings/words.js';
 
@@ -50,8 +52,9 @@ export async function explain(store: ReasonStore, id: string): Promise<Explanati
 export async function diagnose(
   { examination }: ReasonStore,
   encryption?: EncryptionStatus,
+  spool?: SpoolStatus,
 ): Promise<readonly Finding[]> {
-  const own = [...keyFindings('This process', encryption, 'client')];
+  const own = [...keyFindings('This process', encryption, 'client'), ...spoolFindings(spool)];
   if (!examination) return [...own, NOT_EXAMINABLE].map(withMend);
   const findings: FindingDraft[] = [];
   const check = async (

@@ -16,6 +16,7 @@ import {
   undrain,
   UNBLOCK_EVENT_LOOP,
 } from '../../store/findings/fixes.js';
+import { archiveFindings } from './archive-findings.js';
 import { keyFindings, plainValueFindings } from './encryption-reasons.js';
 import { featureFindings } from './feature-reasons.js';
 import { slotsOf, STALLED_MS, stallOf, sum } from './nodes.js';
@@ -45,6 +46,7 @@ export function* nodeFindings(facts: NodesFacts): Iterable<FindingDraft> {
   const { now, cluster, crashed, lostCommitsAt, lostBuckets } = facts;
   yield* featureFindings(facts);
   yield* plainValueFindings(facts);
+  yield* archiveFindings(facts);
   for (const node of cluster.nodes) {
     for (const finding of findingsOf(node, now))
       yield { ...finding, data: { node: node.id, ...finding.data } };

@@ -62,7 +62,7 @@ type Decided = Exclude<OccurrenceOutcome, { readonly outcome: 'disabled' }>;
 
 export interface ScheduleControlParts {
   readonly store: ScheduleStore<unknown>;
-  readonly maker: Pick<JobMaker, 'payload' | 'scheduleExtras' | 'tagsOf'>;
+  readonly maker: Pick<JobMaker, 'requireOwn' | 'payload' | 'scheduleExtras' | 'tagsOf'>;
   /** Undefined if the store cannot have nodes of an older release. */
   readonly features?: FeatureGate | undefined;
   readonly messages: ClusterMessages;
@@ -292,6 +292,7 @@ export class ScheduleControl {
     const { id, label, source, options, job, businessKey } = request;
     const rule = parseRule(source, options.timeZone ?? this.#parts.timeZone, { hashSeed: id, owner: label });
     refuseLongJitter(label, options.jitterMs, rule);
+    this.#parts.maker.requireOwn(job);
     const payload = await this.#parts.maker.payload(job, request.payload);
     const identity = { id, origin: 'api', owner: undefined, scope: 'cluster', businessKey } as const;
     const spec = scheduleSpecOf(identity, rule, templateOf(job, payload), options, label);
@@ -305,6 +306,7 @@ export class ScheduleControl {
     if (row.template.unreadable) throw row.template.unreadable;
     const { label, payload } = patch;
     const { context: storedContext, inheritedTags } = parseExtras(row.template.extras);
+    if (patch.job) maker.requireOwn(patch.job);
     const definition = patch.job ?? this.#knownDefinition(row.template);
     if (payload && !definition && inheritedTags) {
       const problem =

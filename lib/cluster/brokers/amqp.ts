@@ -10,8 +10,10 @@ import type * as Amqp from 'amqplib';
 import { hasMethods } from '../../support/input/shapes.js';
 import { describeError } from '../../errors/describe-error.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
+import { realTime, sleep } from '../../support/timing/clock.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
-import { type Broker, PermanentlyClosed, type Link, type Send } from './link.js';
+import type { Broker, BrokerLink, BrokerSend } from './broker.js';
+import { PermanentlyClosed } from './link.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
@@ -98,10 +100,14 @@ function fromManager(manager: Manager): Broker {
  * Returns a function that opens a channel, with at most one request in flight. A connection that the broker has blocked
  * does not reply, and each further request would use up one of the app's channel numbers.
  */
-function createChannelOpener(holder: Manager): (link: Link) => Promise<Amqp.ConfirmChannel> {
+function createChannelOpener(holder: Manager): (link: BrokerLink) => Promise<Amqp.ConfirmChannel> {
   let isOpening = false;
   return async (link) => {
-    while (isOpening || !holder.connection) await link.wait(POLL_MS);
+    const closed = link.closeSignal();
+    while (isOpening || !holder.connection) {
+      await sleep(realTime, POLL_MS, closed, { background: true });
+      closed.throwIfAborted();
+    }
     isOpening = true;
     try {
       return await holder.connection.createConfirmChannel();
@@ -141,7 +147,7 @@ function fromOptions({ url: given, socketOptions, ...options }: ClientOptions): 
   };
 }
 
-async function join(channel: Amqp.ConfirmChannel, link: Link): Promise<Send> {
+async function join(channel: Amqp.ConfirmChannel, link: BrokerLink): Promise<BrokerSend> {
   const exchange = link.channel;
   channel.on('error', link.lose).on('close', link.lose);
   link.onClose(() => channel.close());
@@ -161,9 +167,7 @@ async function join(channel: Amqp.ConfirmChannel, link: Link): Promise<Send> {
     await channel.consume(
       queue,
       (message) =>
-        message
-          ? link.receive(message.content.toString())
-          : link.lose(new Error("this node's queue was deleted")),
+        message ? link.receive(message.content) : link.lose(new Error("this node's queue was deleted")),
       { noAck: true },
     );
     await channel.bindQueue(queue, exchange, '');

@@ -1,11 +1,12 @@
 /**
- * The base class of the Redis, NATS and AMQP coordinators. It opens a `Link` (one connection to the broker), and
- * replaces each lost link until the coordinator is closed. `RatchetModule` imports this file, so it must not load a
- * client package.
+ * The base class of the broker coordinators, which apps can extend too. It opens a `Link` (one connection to the
+ * broker), and replaces each lost link until the coordinator is closed. `RatchetModule` imports this file, so it must
+ * not load a client package.
  */
-import { asSentence } from '../../errors/wording.js';
+import { InvalidOptionError } from '../../errors/boot-errors.js';
+import { asSentence, wrongValue } from '../../errors/wording.js';
 import type { CoordinatorHealth } from '../../store/cluster-coordinator.js';
-import { BroadcastCoordinator } from '../coordinators/broadcast-coordinator.js';
+import { BroadcastCoordinator, type BroadcastOptions } from '../coordinators/broadcast-coordinator.js';
 import {
   ConnectionHealth,
   LISTEN_TIMING,
@@ -20,16 +21,17 @@ import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactSecrets } from '../../support/logging/redact-secrets.js';
 import { Throttle } from '../../support/logging/throttle.js';
 import { inOwnContext, realTime, sleep, Waiters } from '../../support/timing/clock.js';
-import { type Broker, PermanentlyClosed, Link } from './link.js';
+import type { Broker } from './broker.js';
+import { PermanentlyClosed, Link } from './link.js';
 import { withoutSecrets } from './source.js';
 
-/** The options of `RedisCoordinator`, `NatsCoordinator` and `AmqpCoordinator`. */
+/** The options of every {@link BrokerCoordinator}, such as `RedisCoordinator`. */
 export interface BrokerOptions {
   /**
-   * The name of the Redis channel, NATS subject or AMQP exchange. Set this if apps with different databases share a
-   * broker.
+   * The name of the Redis channel, NATS subject, AMQP exchange or JMS topic. Set this if apps with different databases
+   * share a broker.
    *
-   * @defaultValue `ratchet.<schema>`
+   * @defaultValue `ratchet.<schema>`, or `ratchet.<schema>.<name>` for a named instance
    */
   readonly channel?: string | undefined;
   /**
@@ -50,6 +52,8 @@ export interface BrokerOptions {
 export interface BrokerHost {
   /** The database schema of Ratchet. The default channel name is derived from it. */
   readonly schema: string;
+  /** The name of a named instance, which is added to the default channel name. */
+  readonly instance?: string | undefined;
   /** True if this process runs jobs. A process that does not run jobs only sends messages, and never subscribes. */
   readonly worker: boolean;
   /** Called when the state of the connection changes. */
@@ -64,18 +68,46 @@ const CHANNEL = /^(?!amq\.)(?=.{1,200}$)[\w:-]+(\.[\w:-]+)*$/;
 const ALLOWED_CHANNEL =
   'a name of up to 200 letters, digits, "_", "-", ":" and dots. ' +
   'The name cannot start with "amq.", start or end with a dot, or have two dots in a row.';
-/** Matches the errors with which Redis, NATS and RabbitMQ reject a login or deny a permission. */
+/** Matches the errors with which brokers reject a login or deny a permission. */
 const ACCESS_DENIED =
-  /WRONGPASS|NOAUTH|NOPERM|\bAUTH\b|authori[sz]ation|authentication|permission|ACCESS.REFUSED|ConnectionOpenOk/i;
+  /WRONGPASS|NOAUTH|NOPERM|\bAUTH\b|authori[sz](?:ation|ed)|authentication|password|permission|ACCESS.REFUSED|ConnectionOpenOk/i;
+/** Matches the errors with which Node.js rejects a certificate or fails a TLS handshake. */
+const TLS_FAILED = /certificate|ERR_TLS_|ERR_SSL_/i;
+/** The smallest `maxBytes` that a broker may have. A message that does not fit would be dropped. */
+const MIN_MESSAGE_BYTES = 1_000;
 
 /**
- * The base class of the coordinators that use a message broker. It connects in the background, so an unreachable broker
- * delays neither the start of the app nor an enqueue.
+ * The base class of the coordinators that use a message broker. Extend it to use a broker that Ratchet has no
+ * coordinator for. You pass a {@link Broker}, which opens one connection, and this class does the rest:
+ *
+ * - It connects in the background, so an unreachable broker delays neither the start of the app nor an enqueue.
+ * - It tests the connection with messages to itself, and reconnects after a failure.
+ * - It reports outages in the log and in the health check, and keeps a limited number of messages meanwhile.
+ * - It batches outgoing messages, and validates incoming messages.
+ *
+ * If your transport cannot deliver a message to its own sender, extend {@link BroadcastCoordinator} instead.
+ *
+ * @example
+ * ```ts
+ * class BusCoordinator extends BrokerCoordinator {
+ *   constructor(url: string, options?: BrokerOptions) {
+ *     const open = async (link: BrokerLink) => {
+ *       const bus = await connectToBus(url, { reconnect: false });
+ *       bus.on('error', link.lose).on('close', link.lose);
+ *       link.onClose(() => bus.close());
+ *       if (link.listens) await bus.subscribe(link.channel, link.receive);
+ *       return (text: string) => bus.publish(link.channel, text);
+ *     };
+ *     super({ name: 'Bus', open }, options);
+ *   }
+ * }
+ * ```
  */
 export abstract class BrokerCoordinator extends BroadcastCoordinator {
-  readonly #logger = loggerOf('RatchetCoordinator');
+  #logger = loggerOf('RatchetCoordinator');
   readonly #once = new Throttle();
   readonly #broker: Broker;
+  readonly #brokerName: string;
   readonly #channel: string | undefined;
   readonly #timing: ListenTiming;
   readonly #connectionHealth = new ConnectionHealth((health) => this.#host.onHealth?.(health));
@@ -85,11 +117,16 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   #link: Link | undefined;
   #running: Promise<void> | undefined;
 
-  /** @internal */
-  protected constructor(broker: Broker, options: WithStrings<BrokerOptions> | undefined) {
-    super();
+  /**
+   * Checks the arguments. The first connection opens later, when the app starts.
+   *
+   * @throws InvalidOptionError if `broker` or an option is invalid.
+   */
+  protected constructor(broker: Broker, options?: WithStrings<BrokerOptions>) {
+    super(limitsOf(broker));
     const { channel, timing } = readOptions(options);
     this.#broker = broker;
+    this.#brokerName = withoutSecrets(broker.name);
     this.#channel = channel;
     this.#timing = timing;
   }
@@ -97,6 +134,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   /** Gives the coordinator the module's settings. `RatchetModule` calls this method, so your app does not need to. */
   serve(host: BrokerHost): void {
     this.#host = host;
+    this.#logger = loggerOf('RatchetCoordinator', host.instance);
     if (!this.#link || !this.#isOpen()) return;
     // A provider of the app has already registered a listener, which opened a connection before the schema was known.
     // The default channel name depends on the schema, so drop that connection and let a new one open.
@@ -113,7 +151,7 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   }
 
   override health(): CoordinatorHealth {
-    return { ...this.#connectionHealth.health, broker: this.#broker.name };
+    return { ...this.#connectionHealth.health, broker: this.#brokerName };
   }
 
   protected override connect(): void {
@@ -163,15 +201,15 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
   /** Opens a connection to the broker and pings it regularly. Returns after the connection has been lost and closed. */
   async #keepLink(): Promise<void> {
     const host = this.#host;
-    const { schema, worker } = host;
+    const { schema, instance, worker } = host;
     const isWanted = (): boolean => this.#isOpen() && host === this.#host;
     const link = new Link({
-      channel: this.#channel ?? channelOf(schema),
-      replyMs: this.#timing.replyMs,
+      channel: this.#channel ?? channelOf(schema) + (instance === undefined ? '' : `.${instance}`),
+      timeoutMs: this.#timing.replyMs,
       onText: worker ? (text) => this.receive(text) : undefined,
     });
     this.#link = link;
-    const activity = `${worker ? 'listening' : 'sending'} on channel ${link.channel} of ${this.#broker.name}`;
+    const activity = `${worker ? 'listening' : 'sending'} on channel ${link.channel} of ${this.#brokerName}`;
     try {
       await link.open(this.#broker);
       await link.ping();
@@ -195,17 +233,36 @@ export abstract class BrokerCoordinator extends BroadcastCoordinator {
 
   #down(activity: string, error: unknown): void {
     const reason = withoutSecrets(reasonOf(error));
-    const fix = ACCESS_DENIED.test(reason)
-      ? "Check the user name, the password and the user's permissions."
-      : 'Check that the broker is running and reachable.';
     this.#connectionHealth.down(
-      `${this.#broker.name}: ${reason}`,
+      `${this.#brokerName}: ${reason}`,
       `Not ${activity} (${redactSecrets(reason)}). ` +
-        `Nodes find new jobs by polling while Ratchet tries to reconnect. ${fix}`,
+        `Nodes find new jobs by polling while Ratchet tries to reconnect. ${fixFor(reason)}`,
     );
     if (error instanceof PermanentlyClosed && this.#once.allows())
-      this.#logger.error(`${this.#broker.name}: ${redactSecrets(reason)}`);
+      this.#logger.error(`${this.#brokerName}: ${redactSecrets(reason)}`);
   }
+}
+
+function fixFor(reason: string): string {
+  if (TLS_FAILED.test(reason))
+    return "Check the broker's certificate, the CA that this process trusts, and that the port uses TLS.";
+  if (ACCESS_DENIED.test(reason)) return "Check the user name, the password and the user's permissions.";
+  return 'Check that the broker is running and reachable.';
+}
+
+/** Validates a broker, and returns its limits. The error does not show the value, which may be a URL with a password. */
+function limitsOf(broker: unknown): BroadcastOptions {
+  const { name, open, maxBytes } = Object(broker) as Partial<Record<keyof Broker, unknown>>;
+  const refuse = (problem: string): never => {
+    throw new InvalidOptionError([{ option: 'coordinator', problem }]);
+  };
+  if (typeof name !== 'string' || name.trim() === '' || typeof open !== 'function')
+    refuse('must pass a broker to super(): an object with the string name and the method open.');
+  if (maxBytes === undefined) return {};
+  if (typeof maxBytes === 'number' && maxBytes >= MIN_MESSAGE_BYTES) return { maxBytes };
+  return refuse(
+    `has a broker whose maxBytes ${wrongValue(maxBytes, `a number of at least ${MIN_MESSAGE_BYTES}`)}`,
+  );
 }
 
 function readOptions(coordinator: unknown): { channel: string | undefined; timing: ListenTiming } {

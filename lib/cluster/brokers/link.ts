@@ -5,22 +5,7 @@
  */
 import { randomUUID } from 'node:crypto';
 import { inTime, realTime, sleep, within } from '../../support/timing/clock.js';
-
-/**
- * Sends a string to all subscribers of the channel, including this process. Resolves when the broker has received it.
- */
-export type Send = (text: string) => Promise<unknown>;
-
-/**
- * The part of a coordinator that is specific to one broker. An implementation only carries strings, and never parses
- * them.
- */
-export interface Broker {
-  /** The broker's name for logs and health checks, such as `Redis at cache:6379`. It contains no credentials. */
-  readonly name: string;
-  /** Connects, and subscribes if `link.listens` is true. The caller takes care of timeouts and retries. */
-  open(link: Link): Promise<Send>;
-}
+import type { Broker, BrokerLink, BrokerSend } from './broker.js';
 
 /**
  * Thrown by `Broker.open` if a connection that the app passed in will never reconnect. The message includes the fix.
@@ -29,7 +14,7 @@ export class PermanentlyClosed extends Error {}
 
 export interface LinkParts {
   readonly channel: string;
-  readonly replyMs: number;
+  readonly timeoutMs: number;
   /** Receives each incoming message. Undefined in a process that only sends. */
   readonly onText: ((text: string) => void) | undefined;
 }
@@ -38,53 +23,44 @@ const PING = 'ratchet-ping:';
 /** How long to wait for each resource to close. An unreachable broker never confirms the close. */
 const CLOSE_MS = 300;
 
-export class Link {
+/** `BrokerLink` describes the members that a broker uses. The other members are for `BrokerCoordinator`. */
+export class Link implements BrokerLink {
   readonly channel: string;
   readonly listens: boolean;
-  /** The maximum time to wait for a connection or a reply from the broker. */
-  readonly replyMs: number;
+  readonly timeoutMs: number;
   readonly #onText: LinkParts['onText'];
   readonly #lost = new AbortController();
   readonly #closers: (() => unknown)[] = [];
   readonly #ping = PING + randomUUID();
   #onEcho = (): void => {};
-  #send: Send | undefined;
+  #send: BrokerSend | undefined;
 
-  constructor({ channel, replyMs, onText }: LinkParts) {
+  constructor({ channel, timeoutMs, onText }: LinkParts) {
     this.channel = channel;
     this.listens = onText !== undefined;
-    this.replyMs = replyMs;
+    this.timeoutMs = timeoutMs;
     this.#onText = onText;
   }
 
-  /** The `Broker` implementation calls this with each string that arrives on the channel. */
-  readonly receive = (text: string): void => {
+  readonly receive = (message: string | Uint8Array): void => {
+    const text = textOf(message);
     if (text === this.#ping) this.#onEcho();
     else if (!text.startsWith(PING) && !this.#lost.signal.aborted) this.#onText?.(text);
   };
 
-  /**
-   * Marks the connection as lost, which makes all pending operations on it reject. Only the reason from the first call
-   * is kept.
-   */
+  /** Makes all pending operations on the link reject. */
   readonly lose = (reason?: unknown): void => {
-    this.#lost.abort(reason ?? new Error('the connection ended'));
+    // The `close` event of a socket passes a boolean, which explains nothing.
+    const isUseful = Boolean(reason) && reason !== true;
+    this.#lost.abort(isUseful ? reason : new Error('the connection ended'));
   };
 
-  /**
-   * Registers a function that closes a resource together with the link. If the link is already lost, the resource is
-   * closed immediately and this method throws, so that the caller opens nothing more.
-   */
   onClose(close: () => unknown): void {
     this.#closers.push(close);
     if (this.#lost.signal.aborted) void this.close();
     this.#lost.signal.throwIfAborted();
   }
 
-  /**
-   * Returns an abort signal for the `signal` option of a socket. The signal is aborted when the link closes. Resources
-   * close in reverse order, so anything that is registered after this call closes before the abort.
-   */
   closeSignal(): AbortSignal {
     const closed = new AbortController();
     this.onClose(() => closed.abort());
@@ -92,7 +68,10 @@ export class Link {
   }
 
   async open(broker: Broker): Promise<void> {
-    this.#send = await this.#withTimeout('no connection', () => broker.open(this));
+    const send: unknown = await this.#withTimeout('no connection', async () => broker.open(this));
+    // Without this check, a process that only sends would report a working connection and send nothing.
+    if (typeof send !== 'function') throw new Error('open() must return the function that sends a string');
+    this.#send = send as BrokerSend;
   }
 
   async send(texts: readonly string[]): Promise<void> {
@@ -130,13 +109,23 @@ export class Link {
    */
   async #withTimeout<T>(timeoutMessage: string, work: () => Promise<T>): Promise<T> {
     const { signal } = this.#lost;
-    const late = (): Error => new Error(`${timeoutMessage} within ${this.replyMs} ms`);
+    const late = (): Error => new Error(`${timeoutMessage} within ${this.timeoutMs} ms`);
     try {
       signal.throwIfAborted();
-      return await inTime(realTime, this.replyMs, work(), late, signal);
+      return await inTime(realTime, this.timeoutMs, work(), late, signal);
     } catch (error) {
       this.lose(error);
       throw signal.reason;
     }
   }
+}
+
+/**
+ * Some clients deserialize what another program sends on the channel, so a message can be any value. Such a value
+ * becomes the empty string, which the coordinator reports as an unrecognized message.
+ */
+function textOf(message: unknown): string {
+  if (typeof message === 'string') return message;
+  if (!ArrayBuffer.isView(message)) return '';
+  return Buffer.from(message.buffer, message.byteOffset, message.byteLength).toString();
 }

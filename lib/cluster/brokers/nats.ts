@@ -11,8 +11,9 @@ import { setImmediate } from 'node:timers/promises';
 import { hasMethods } from '../../support/input/shapes.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
-import { type Broker, PermanentlyClosed, type Link, type Send } from './link.js';
-import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
+import type { Broker, BrokerLink, BrokerSend } from './broker.js';
+import { PermanentlyClosed } from './link.js';
+import { brokerName, type BrokerSource, type ClientOptions, SourceReader, splitServers } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
 
@@ -90,13 +91,13 @@ function fromConnection(connection: Connection): Broker {
         'Pass a connection without noEcho, or a URL.',
     );
   }
-  let current: Link | undefined;
+  let current: BrokerLink | undefined;
   return {
     name: brokerName('NATS', connection.getServer() || undefined),
     open(link) {
       if (connection.isClosed()) throw new PermanentlyClosed(CLOSED_MESSAGE);
-      // Add only one status listener to the app's connection, although a new `Link` is opened after each outage. A NATS
-      // connection never removes its status listeners, so one listener per `Link` would leak.
+      // Add only one status listener to the app's connection, although a new link is opened after each outage. A NATS
+      // connection never removes its status listeners, so one listener per link would leak.
       if (!current) watchStatus(connection, () => current ?? link);
       current = link;
       return Promise.resolve(join(connection, link));
@@ -128,7 +129,7 @@ function fromOptions({ url, servers, ...options }: ClientOptions): Broker {
         connect({
           ...settings,
           // Divide the timeout among the servers, so that a server that does not reply leaves time to try the others.
-          timeout: link.replyMs / hosts.length,
+          timeout: link.timeoutMs / hosts.length,
           reconnect: false,
           waitOnFirstConnect: false,
           noEcho: false,
@@ -148,7 +149,10 @@ function fromOptions({ url, servers, ...options }: ClientOptions): Broker {
  * leak a socket, and the process could not exit. Node.js reports every new socket on a diagnostics channel, and the
  * async context shows which sockets belong to this attempt.
  */
-async function connectWithSocketCleanup(link: Link, connect: () => Promise<Connection>): Promise<Connection> {
+async function connectWithSocketCleanup(
+  link: BrokerLink,
+  connect: () => Promise<Connection>,
+): Promise<Connection> {
   const attempt = new AsyncLocalStorage<Socket[]>();
   const sockets: Socket[] = [];
   const note = (made: unknown): void => void attempt.getStore()?.push((made as { socket: Socket }).socket);
@@ -167,11 +171,6 @@ async function connectWithSocketCleanup(link: Link, connect: () => Promise<Conne
   }
 }
 
-/** Splits a comma-separated list of servers, but not at a comma inside a password. */
-function splitServers(given: unknown): unknown[] {
-  return typeof given === 'string' ? given.split(/,(?=\s*\w+:\/\/|[^@]+$)/) : [given].flat();
-}
-
 /** Adds `nats://` to a server without a scheme, because the `servers` option is usually written as `host:port`. */
 function withScheme(server: unknown): unknown {
   return typeof server === 'string' && !server.includes('://') ? `nats://${server.trim()}` : server;
@@ -183,11 +182,10 @@ function loginOf({ username, password }: URL): ClientOptions {
   return pass ? { user, pass } : { ...(user && { token: user }) };
 }
 
-function join(connection: Connection, link: Link): Send {
+function join(connection: Connection, link: BrokerLink): BrokerSend {
   if (link.listens) {
     const subscription = connection.subscribe(link.channel, {
-      callback: (error, message) =>
-        error ? link.lose(error) : link.receive(Buffer.from(message.data).toString()),
+      callback: (error, message) => (error ? link.lose(error) : link.receive(message.data)),
     });
     link.onClose(() => subscription.unsubscribe());
   }
@@ -205,7 +203,7 @@ function join(connection: Connection, link: Link): Send {
  * The link is lost even if the client reconnects by itself, because the node has missed messages and must check the
  * database for new jobs.
  */
-function watchStatus(connection: Connection, link: () => Link): void {
+function watchStatus(connection: Connection, link: () => BrokerLink): void {
   const lose = (reason?: unknown): void => link().lose(reason);
   const follow = async (): Promise<void> => {
     for await (const { type, error, permissionContext } of connection.status()) {

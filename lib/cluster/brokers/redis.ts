@@ -8,7 +8,7 @@ import type * as IoRedis from 'ioredis';
 import { hasMethods } from '../../support/input/shapes.js';
 import type { WithStrings } from '../../support/input/with-strings.js';
 import { BrokerCoordinator, type BrokerOptions } from './broker-coordinator.js';
-import type { Broker, Link } from './link.js';
+import type { Broker, BrokerLink } from './broker.js';
 import { brokerName, type BrokerSource, type ClientOptions, SourceReader } from './source.js';
 
 export type { BrokerOptions, BrokerSource };
@@ -104,7 +104,7 @@ function packagesFor(options: ClientOptions): string[] {
 }
 
 function fromIoRedis(template: IoRedis.Redis): Broker {
-  const connect = async (link: Link) => {
+  const connect = async (link: BrokerLink) => {
     const client = template.duplicate({
       lazyConnect: true,
       retryStrategy: () => null,
@@ -112,7 +112,7 @@ function fromIoRedis(template: IoRedis.Redis): Broker {
       // Skip the ready check of ioredis. Pub/Sub already works while Redis is loading its data. The check also runs
       // INFO, which the Redis user may not be allowed to run.
       enableReadyCheck: false,
-      connectTimeout: link.replyMs,
+      connectTimeout: link.timeoutMs,
       disconnectTimeout: 0,
       // Publish on the master, because a message published on a replica does not reach other servers.
       role: 'master',
@@ -145,13 +145,13 @@ function fromIoRedis(template: IoRedis.Redis): Broker {
 
 function fromNodeRedis(template: NodeRedis): Broker {
   const socket = template.options?.socket ?? {};
-  const connect = async (link: Link): Promise<NodeRedis> => {
+  const connect = async (link: BrokerLink): Promise<NodeRedis> => {
     const client = template.duplicate({
       // Without the `signal`, a client that is closed before it has created its socket would still connect.
       socket: {
         ...socket,
         reconnectStrategy: false,
-        connectTimeout: link.replyMs,
+        connectTimeout: link.timeoutMs,
         signal: link.closeSignal(),
       },
       // The client has already parsed the URL into its other options. Passing the URL again would select its database.

@@ -1,5 +1,5 @@
 /**
- * Validates the `source` argument of the Redis, NATS and AMQP coordinators, and loads the client package when Ratchet
+ * Validates the `source` argument of the built-in broker coordinators, and loads the client package when Ratchet
  * must connect by itself. Error messages must never show the source, because any part of it may contain a password.
  */
 import { Module } from 'node:module';
@@ -32,8 +32,8 @@ export interface SourceForm {
    * otherwise silently connect to localhost.
    */
   readonly addressKeys: readonly string[];
-  /** Describes the accepted clients for error messages, such as `a client of ioredis or redis`. */
-  readonly clients: string;
+  /** Describes the accepted clients for error messages, such as `a client of ioredis or redis`, if there are any. */
+  readonly clients?: string;
 }
 
 export class SourceReader {
@@ -129,10 +129,14 @@ export class SourceReader {
 
   #refuseWithUsage(what: string): never {
     const { schemes, addressKeys, clients } = this.form;
-    const urls = schemes.map((scheme) => `${scheme}://`).join(' or ');
+    const urls = listOf(
+      schemes.map((scheme) => `${scheme}://`),
+      'or',
+    );
+    const options = `an options object with ${listOf(['url', ...addressKeys], 'or')}`;
     this.refuse(
       `${what}. The first argument must be a URL that starts with ${urls}, ` +
-        `an options object with ${listOf(['url', ...addressKeys], 'or')}, or ${clients}.`,
+        (clients === undefined ? `or ${options}.` : `${options}, or ${clients}.`),
     );
   }
 }
@@ -147,6 +151,11 @@ function withParsedStrings(options: ClientOptions): ClientOptions {
   if ('tls' in parsed) parsed['tls'] = parseBoolean(parsed['tls']);
   if (isPlainObject(parsed['socket'])) parsed['socket'] = withParsedStrings(parsed['socket']);
   return parsed;
+}
+
+/** Splits a comma-separated list of servers, but not at a comma inside a password. */
+export function splitServers(given: unknown): unknown[] {
+  return typeof given === 'string' ? given.split(/,(?=\s*[\w+]+:\/\/|[^@]+$)/) : [given].flat();
 }
 
 /**

@@ -25,7 +25,7 @@ import { Publisher } from './publisher.js';
 /** Describes the limits of the transport that a {@link BroadcastCoordinator} uses. */
 export interface BroadcastOptions {
   /**
-   * The size of the largest string that the transport can carry, in bytes.
+   * The size of the largest string that the transport can carry, in bytes. Ratchet never sends more than the default.
    *
    * @defaultValue `64_000`
    */
@@ -92,7 +92,8 @@ export abstract class BroadcastCoordinator extends ClusterCoordinator {
 
   constructor({ maxBytes = MAX_BYTES, intervalMs }: BroadcastOptions = {}) {
     super();
-    this.#maxBytes = maxBytes;
+    // `receive` ignores longer strings, so a transport with a higher limit must not get them.
+    this.#maxBytes = Math.min(maxBytes, MAX_BYTES);
     this.#publisher = new Publisher({
       clock: realTime,
       intervalMs,

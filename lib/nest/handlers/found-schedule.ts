@@ -14,6 +14,7 @@ import { defaultScheduleId, scheduleSpecOf, templateOf } from '../../schedules/s
 import { withAdditions } from '../../schedules/template-extras.js';
 import { parseRule } from '../../schedules/time/recurrence-rule.js';
 import type { RecurringDeclaration } from './marks.js';
+import { instanceField } from '../../jobs/instance-route.js';
 
 /** The module options that apply to all schedules. */
 export interface ScheduleDefaults {
@@ -116,10 +117,14 @@ export function buildSchedule(
  * Builds the job definition for a `@Recurring` method without `@Job`. This function bypasses `defineJob`, because the
  * generated name has a reserved suffix and may exceed the usual length limit.
  */
-function definitionOf(id: string, { options, keepLogs, encrypted }: RecurringDeclaration): JobDefinition {
+function definitionOf(
+  id: string,
+  { options, keepLogs, encrypted, instance }: RecurringDeclaration,
+): JobDefinition {
   return Object.freeze({
     name: id + RECURRING_SUFFIX,
     version: 1,
+    ...instanceField(instance),
     lane: options.lane ?? 'default',
     priority: options.priority ?? 'normal',
     maxRetries: options.maxRetries ?? 0,

@@ -17,6 +17,8 @@ import { declaredLimits } from '../../store/limit-store.js';
 export interface Discovered {
   readonly handlers: ReadonlyMap<string, RegisteredHandler>;
   readonly schedules: readonly AnnotatedSchedule[];
+  /** The definitions of the `@Job` methods that belong to other instances, by name. */
+  readonly elsewhere: ReadonlyMap<string, JobDefinition>;
   /**
    * Runs the asynchronous checks, which validate the payloads of the schedules.
    *
@@ -53,6 +55,10 @@ export class DiscoveredHandlers extends HandlerRegistry implements OnModuleInit 
 
   override find(name: string): RegisteredHandler | undefined {
     return this.#current().handlers.get(name);
+  }
+
+  override findElsewhere(name: string): JobDefinition | undefined {
+    return this.#current().elsewhere.get(name);
   }
 
   override all(): readonly RegisteredHandler[] {

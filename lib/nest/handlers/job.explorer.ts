@@ -26,6 +26,9 @@ import {
 } from './invoker.js';
 import { classNameOf, type JobMetadataAccessor, type MarkedMethod } from './job-metadata.accessor.js';
 import { decoratorOf, recurringDecoratorOf, type RecurringMark } from './marks.js';
+import { InstanceRoute } from '../../jobs/instance-route.js';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { marksOfInstance } from './instance-marks.js';
 
 /** The method of a provider instance on which a handler or schedule was found. */
 interface MethodLocation extends ProviderMethod {
@@ -47,6 +50,8 @@ interface FoundOnMethod {
    * The handler for `@Job` or `@OnJobFailure`. A `@Recurring` without `@Job`, or a `@Cron`, adds a handler of its own.
    */
   readonly handlers: readonly FoundHandler[];
+  /** The definition of the method's `@Job`, if that job belongs to another instance. */
+  readonly elsewhere?: JobDefinition | undefined;
 }
 
 const NOTHING: FoundOnMethod = { schedules: [], handlers: [] };
@@ -63,20 +68,26 @@ export class JobExplorer {
     /** Applies guards and interceptors. Without this object, methods are called directly. */
     private readonly enhancers?: HandlerEnhancers,
     private readonly defaults = DEFAULTS,
+    /** The instance to find handlers for. The methods of other instances are left out. */
+    private readonly route = new InstanceRoute(),
+    private readonly builtIn: readonly RegisteredHandler[] = [],
   ) {}
 
   explore(): Discovered {
     const handlers = new Map<string, FoundHandler>();
     const schedules = new Map<string, Scheduled>();
+    const elsewhere = new Map<string, JobDefinition>();
     for (const wrapper of [...this.discovery.getProviders(), ...this.discovery.getControllers()]) {
       for (const found of this.#methodsOf(wrapper)) {
         for (const scheduled of found.schedules) addSchedule(schedules, scheduled);
         for (const handler of found.handlers) addHandler(handlers, handler);
+        if (found.elsewhere) elsewhere.set(found.elsewhere.name, found.elsewhere);
       }
     }
     const all = [...schedules.values()];
     return {
-      handlers,
+      handlers: new Map([...handlers, ...this.builtIn.map((each) => [each.definition.name, each] as const)]),
+      elsewhere,
       schedules: all.map(({ schedule }) => schedule),
       verify: async () => {
         for (const { verify } of all) await verify();
@@ -94,7 +105,9 @@ export class JobExplorer {
     return this.accessor.markedMethods(prototype).map((marked) => {
       const owner = `${classNameOf(prototype)}.${String(marked.key)}`;
       const host = wrapper.host?.name ?? 'an unknown module';
-      return this.#method(wrapper, { owner, host, instance, key: marked.key }, marked);
+      const own = marksOfInstance(this.route, owner, marked);
+      const found = this.#method(wrapper, { owner, host, instance, key: marked.key }, own);
+      return own.mark ? found : { ...found, elsewhere: marked.mark?.definition };
     });
   }
 
@@ -103,6 +116,7 @@ export class JobExplorer {
     location: MethodLocation,
     { mark, recurring, cron }: MarkedMethod,
   ): FoundOnMethod {
+    if (!mark && !recurring && !cron) return NOTHING;
     const [first] = recurring?.declarations ?? [];
     const decorator = mark ? decoratorOf(mark) : first ? recurringDecoratorOf(first) : '@Cron';
     // Check for a transient provider first. Nest reports the dependency tree of such a provider as static, and exposes

@@ -50,6 +50,8 @@ export interface RecurringDeclaration {
    */
   readonly id: string | undefined;
   readonly scope: RecurringScope;
+  /** The instance or group that the decorator names, if any. */
+  readonly instance?: string | undefined;
   readonly options: ReadScheduleOptions;
   readonly keepLogs?: boolean | undefined;
   readonly encrypted?: boolean | undefined;

@@ -17,6 +17,7 @@ import {
 } from '../../schedules/schedule-options.js';
 import { parseRule, type RuleSource } from '../../schedules/time/recurrence-rule.js';
 import { decoratedMethod, RECURRING_MARK, type RecurringDeclaration, type RecurringMark } from './marks.js';
+import { readInstanceName } from '../../jobs/instance-route.js';
 
 /** The options of `@Recurring`. */
 export interface RecurringOptions extends ScheduleOptions {
@@ -39,6 +40,13 @@ export interface RecurringOptions extends ScheduleOptions {
    * @defaultValue `'cluster'`
    */
   scope?: RecurringScope | undefined;
+  /**
+   * The instance that stores and runs the schedule. With the name of a group, each occurrence runs once in every
+   * instance of that group.
+   *
+   * @defaultValue the instance of the method's `@Job`, or else the instance without a name
+   */
+  instance?: string | undefined;
   /**
    * Stores the lines of `ctx.logger` with each job, so that you can read them with `scheduler.logs(id)`.
    *
@@ -167,6 +175,7 @@ const RECURRING_RULES = {
   ...SCHEDULE_RULES,
   id: readScheduleId,
   scope: accept.oneOf<RecurringScope>(['cluster', 'node']),
+  instance: readInstanceName,
   payload: accept.anything,
   keepLogs: accept.flag,
   encrypted: accept.flag,
@@ -194,7 +203,7 @@ const JOB_ONLY_OPTIONS = [
 function readRecurring(owner: string, source: RuleSource, given: object | undefined): RecurringDeclaration {
   return readInput(given, 'options', scheduleRefusal(owner), (input) => {
     const fields = input.orEmpty().fields(RECURRING_RULES);
-    const { id, scope = 'cluster', payload, keepLogs, encrypted, ...options } = fields;
+    const { id, scope = 'cluster', payload, keepLogs, encrypted, instance, ...options } = fields;
     const jobOnlyOption = JOB_ONLY_OPTIONS.find((key) => key in fields);
     if (scope === 'node' && jobOnlyOption) {
       input
@@ -209,6 +218,7 @@ function readRecurring(owner: string, source: RuleSource, given: object | undefi
       source: typeof source === 'string' ? source : { every: source.every },
       id,
       scope,
+      ...(instance !== undefined && { instance }),
       options: scheduleOptionsOf(options),
       keepLogs,
       ...(encrypted !== undefined && { encrypted }),

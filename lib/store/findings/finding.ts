@@ -11,6 +11,7 @@ import { roundedDuration } from './words.js';
 export const FINDING_CODES = [
   'database_unreachable',
   'database_read_only',
+  'spool_active',
   'schema_missing',
   'schema_behind',
   'schema_ahead',
@@ -47,6 +48,8 @@ export const FINDING_CODES = [
   'autovacuum_off',
   'autovacuum_lagging',
   'partitions_missing',
+  'archive_failing',
+  'archive_stalled',
   'schedule_broken',
   'backlog_old',
   'jobs_failed',

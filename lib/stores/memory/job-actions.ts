@@ -3,11 +3,13 @@
  * `MemorySchedules` are the callers. The functions must stay synchronous, so that several calls can form one atomic
  * request.
  */
+import { performance } from 'node:perf_hooks';
 import { dueAfterMerge } from '../../jobs/debounce.js';
 import type { ControlAction, ControlledJob } from '../../store/job-control.js';
 import { allOrNothing, type Inserted, type NewJob } from '../../store/new-job.js';
 import { afterAction } from '../../store/rules/actions.js';
 import { afterReplacement, checkKeys } from '../../store/rules/keys.js';
+import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
 import { StoreError } from '../../store/store-fault.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemoryData } from './memory-session.js';
@@ -42,7 +44,11 @@ export function insertJobs(
   });
   if (rejections.some(({ outcome }) => outcome === 'disabled')) return rejections;
   if (results.some(({ outcome }) => outcome === 'held')) return allOrNothing(results);
-  const repeated = given.find(({ id }, index) => results[index]?.outcome === 'created' && jobs.get(id));
+  const repeated = given.find(
+    ({ id, mayBeSpooled }, index) =>
+      (results[index]?.outcome === 'created' && jobs.get(id)) ||
+      (mayBeSpooled && ownerOf(RECEIPT_PREFIX + id)),
+  );
   if (repeated)
     throw new StoreError('bad_row', `A job with the id ${repeated.id} already exists.`, undefined);
   if (isDryRun) return results;
@@ -57,8 +63,28 @@ export function insertJobs(
     if (result.outcome !== 'created') continue;
     const replaced = result.replaced && jobs.get(result.replaced);
     if (replaced) jobs.apply(replaced, { state: afterReplacement(replaced.state, job.id, now) });
-    jobs.add(job, now);
+    const { acceptedAt = now } = job as Partial<SpooledJob>;
+    jobs.add(job, acceptedAt < now ? acceptedAt : now);
   }
+  return results;
+}
+
+export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now: Date): readonly Inserted[] {
+  const { idempotencyKeys } = data.jobs;
+  const existing = ({ id }: NewJob): Inserted => ({ outcome: 'existing', id });
+  if (given.some(({ id }) => idempotencyKeys.has(RECEIPT_PREFIX + id))) return given.map(existing);
+  const wasSaved = given.some(({ id }) => data.jobs.get(id));
+  const sent = given.filter((job) => !wasSaved || (job.idempotencyKey && !data.jobs.get(job.id)));
+  const originMs = now.getTime() - performance.now();
+  const dated = sent.map((job) => ({ ...job, calledAtMs: job.acceptedAt.getTime() - originMs - 1 }));
+  const inserted = insertJobs(data, dated, now);
+  const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));
+  const results = given.map((job) => byId.get(job.id) ?? existing(job));
+  if (!results.every((result) => 'id' in result)) return results;
+  const expiresAtMs = now.getTime() + RECEIPT_MS;
+  given.forEach(({ id }, at) =>
+    idempotencyKeys.set(RECEIPT_PREFIX + id, { id: results[at]?.id ?? id, expiresAtMs }),
+  );
   return results;
 }
 

@@ -26,10 +26,11 @@ import type { JobRecords } from '../../store/job-records.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import { isControllable } from '../../store/rules/actions.js';
 import { parsed } from '../../store/rules/claims.js';
+import { RECEIPT_PREFIX, type SpooledJob } from '../../store/spooled-job.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
 import { type WatchedAnswer, type WatchMarks, withFoundStates } from '../../store/watched-jobs.js';
 import { discardJobs } from './discard.js';
-import { actOn, insertJobs } from './job-actions.js';
+import { actOn, insertJobs, restoreJobs } from './job-actions.js';
 import { matches, matchingJobs } from './job-queries.js';
 import type { JobTable } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
@@ -53,6 +54,18 @@ export class MemoryJobRecords implements JobRecords {
 
   insert(jobs: readonly NewJob[]): Promise<readonly Inserted[]> {
     return this.session.run((now) => insertJobs(this.session.data, jobs, now));
+  }
+
+  restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]> {
+    return this.session.run((now) => restoreJobs(this.session.data, jobs, now));
+  }
+
+  async restoredIds(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    const pairOf = (id: string): [string, string][] => {
+      const receipt = this.#jobs.idempotencyKeys.get(RECEIPT_PREFIX + id);
+      return receipt ? [[id, receipt.id]] : [];
+    };
+    return new Map(await this.session.run(() => ids.flatMap(pairOf)));
   }
 
   /** Returns what `insert` would return, but stores nothing. The test kit calls this inside a mock transaction. */

@@ -26,6 +26,7 @@ import {
   parentIdOf,
 } from '../../store/rules/claims.js';
 import { acceptsLateOutcome, afterOutcome, wasSettled } from '../../store/rules/outcomes.js';
+import { RECEIPT_PREFIX } from '../../store/spooled-job.js';
 import { backlogOf, type JobTable, type Stream } from './job-table.js';
 import type { MemoryJob } from './memory-job.js';
 import type { MemorySession } from './memory-session.js';
@@ -57,6 +58,8 @@ export class MemoryQueue implements JobQueue {
     return this.session.run((now) => {
       const { cluster, jobs } = this.session.data;
       if (!cluster.ownershipOf(bucket).mayClaim || given.some(({ parent }) => parent && !jobs.held(parent)))
+        return [];
+      if (given.some(({ id, mayBeSpooled }) => mayBeSpooled && jobs.idempotencyKeys.has(RECEIPT_PREFIX + id)))
         return [];
       return given.map((job) => jobs.claim(jobs.add(job, now), bucket, now));
     });

@@ -92,6 +92,7 @@ export class MemoryReasons extends ReasonStore implements Examination {
           !isActive && ageMs(wantedAt, now) < FEATURE_WANTED_MS ? name : [],
         )
         .sort(),
+      archive: this.session.data.archive?.state,
       lostBuckets: this.#data.cluster
         .bucketsWhere((_, { status, statusAt }) => status === 'lost' && ageMs(statusAt, now) > LOST_FOR_MS)
         .map(({ ref: { id, lane, node } }) => ({ id, lane, node: node.id })),

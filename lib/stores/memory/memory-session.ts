@@ -6,6 +6,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { StoreClosedError } from '../../errors/store-errors.js';
 import type { LoggedAction } from '../../store/action-log.js';
+import type { ArchiveState } from '../../store/archive-store.js';
 import type { StoredDataKey } from '../../store/data-key-store.js';
 import type { JobView } from '../../store/job-control.js';
 import { isAtWait } from '../../store/rules/job-state.js';
@@ -43,6 +44,8 @@ export class MemoryData {
   /** The logged operator actions, keyed by id, oldest first. */
   readonly actions = new Map<string, LoggedAction>();
   readonly dataKeys = new Map<string, StoredDataKey>();
+  /** Set while archiving is on. */
+  archive: { state: ArchiveState; runId?: string } | undefined;
   /**
    * The time of the current request. The callbacks of `JobTable.watch` get no time argument, and read this field
    * instead.

@@ -2,10 +2,12 @@
  * Implements `Store` in memory, for `memoryStore()` and the test kit. The store keeps the data of each schema, and
  * gives each app that connects its own session.
  */
+import { randomUUID } from 'node:crypto';
 import type { Store, StoreConnection, StoreContext } from '../../store/store.js';
 import type { Clock } from '../../support/timing/clock.js';
 import { MemoryLimits } from './limits/memory-limits.js';
 import { MemoryActionLog } from './memory-action-log.js';
+import { MemoryArchive } from './memory-archive.js';
 import { MemoryDataKeys } from './memory-data-keys.js';
 import { MemoryBuckets } from './memory-buckets.js';
 import { MemoryCoordinator } from './memory-coordinator.js';
@@ -29,6 +31,7 @@ const realNowMs = Date.now;
 
 export class MemoryStore implements Store {
   readonly #schemas = new Map<string, MemoryData>();
+  readonly #id = randomUUID();
 
   /**
    * @param options - The test kit passes `isRealTime: false`, because its clock only moves when the test says so.
@@ -54,6 +57,7 @@ export class MemoryStore implements Store {
       nodes: new MemoryNodes(session),
       actions: new MemoryActionLog(session),
       dataKeys: new MemoryDataKeys(session),
+      archive: new MemoryArchive(session),
       locks: new MemoryLocks(session),
       buckets: new MemoryBuckets(session),
       schedules: new MemorySchedules(session),
@@ -64,6 +68,7 @@ export class MemoryStore implements Store {
       tallies: statistics,
       reasons: new MemoryReasons(session, waitGraph, limits),
       testing: memoryTestSupport(session),
+      location: () => Promise.resolve(`${this.#id} ${context.schema}`),
       open: () => Promise.resolve(),
       close: () => session.close(),
       coordinator: () => new MemoryCoordinator(data.listeners),

@@ -2,6 +2,7 @@
  * Deletes expired data from the memory store: jobs, executions, signals, batches, idempotency keys and locks.
  * `MemoryJobRecords.retain` calls this.
  */
+import { type ArchiveSource, deletableBeforeMs } from '../../store/archive-store.js';
 import type { RetentionRequest, RetentionResult } from '../../store/upkeep.js';
 import { DISCARD_NOTE_MS } from '../../store/watched-jobs.js';
 import { ageMs } from './cluster-table.js';
@@ -10,26 +11,28 @@ import type { MemoryData } from './memory-session.js';
 
 /** The approximate memory that one job uses, not counting its payload and result. */
 const JOB_BYTES = 1_000;
+const DAY_MS = 86_400_000;
 
 export function retain(data: MemoryData, request: RetentionRequest, now: Date): RetentionResult {
   const { jobs } = data;
   const isOlder = (time: Date | undefined, ms: number): boolean =>
     time !== undefined && ageMs(time, now) > ms;
-  const history: MemoryJob[] = [];
+  const expiry = expiredBeforeMs(data, request, now);
+  const mayDelete = (job: MemoryJob): boolean => {
+    const source = sourceOf(job);
+    const beforeMs = Math.min(expiry[source], deletableBeforeMs(data.archive?.state, source, now));
+    return (job.state.endedAt?.getTime() ?? Infinity) < beforeMs;
+  };
   let deadLettersDeleted = 0;
   for (const job of [...jobs.all]) {
     const { status, endedAt, claimSeq } = job.state;
     // Keep the failed jobs of an open batch, because the batch still needs to count them at the end.
     const isNeededByBatch = status === 'failed' && data.batches.openIds.has(job.job.batch?.id ?? '');
-    if (
-      !isNeededByBatch &&
-      isOlder(endedAt, status === 'failed' ? request.deadLetterMs : request.historyMs)
-    ) {
+    if (!isNeededByBatch && mayDelete(job)) {
       jobs.delete(job);
       if (status === 'failed') deadLettersDeleted += 1;
       continue;
     }
-    if (endedAt && status !== 'failed') history.push(job);
     // Old executions are deleted, but the execution that ended a job is kept as long as the job itself.
     job.executions = job.executions.filter(
       (execution) =>
@@ -37,8 +40,6 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
         (endedAt && execution.claimSeq === String(claimSeq)),
     );
   }
-  const oldestDays = daysToDelete(request.historyBytes ?? Infinity, history, now);
-  for (const job of history) if (oldestDays.includes(dayOf(job.state.endedAt))) jobs.delete(job);
   const expired = [...jobs.idempotencyKeys].filter(([, { expiresAtMs }]) => expiresAtMs <= now.getTime());
   for (const [key] of expired) jobs.idempotencyKeys.delete(key);
   for (const [id, at] of data.discardedAt) if (isOlder(at, DISCARD_NOTE_MS)) data.discardedAt.delete(id);
@@ -52,9 +53,31 @@ export function retain(data: MemoryData, request: RetentionRequest, now: Date): 
   };
 }
 
+/** Says where a job is kept once it has ended. */
+export function sourceOf({ state }: MemoryJob): ArchiveSource {
+  return state.status === 'failed' ? 'deadLetter' : 'history';
+}
+
+/** Returns, for the history and the dead letter, the time before which ended jobs have expired by age or by size. */
+export function expiredBeforeMs(
+  { jobs }: MemoryData,
+  { historyMs, deadLetterMs, historyBytes = Infinity }: RetentionRequest,
+  now: Date,
+): Record<ArchiveSource, number> {
+  const byAgeMs = now.getTime() - historyMs;
+  const history = [...jobs.all].filter(
+    (job) => sourceOf(job) === 'history' && (job.state.endedAt?.getTime() ?? -Infinity) >= byAgeMs,
+  );
+  const [newestDay] = daysToDelete(historyBytes, history, now);
+  return {
+    history: newestDay === undefined ? byAgeMs : Date.parse(newestDay) + DAY_MS,
+    deadLetter: now.getTime() - deadLetterMs,
+  };
+}
+
 /**
- * Returns the days whose jobs must be deleted so that the history fits in `maxBytes`. The oldest days go first, and the
- * current day is never returned.
+ * Returns the days whose jobs must be deleted so that the history fits in `maxBytes`. The result has the newest of
+ * those days first, and never has the current day.
  */
 function daysToDelete(maxBytes: number, history: readonly MemoryJob[], now: Date): string[] {
   const bytesByDay = new Map<string, number>();

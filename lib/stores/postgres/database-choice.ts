@@ -28,8 +28,12 @@ export type DatabaseChoice =
 
 type ConnectionChoice = Omit<Extract<DatabaseChoice, { kind: 'connection' }>, 'kind'>;
 
-/** Reads the option `dataSource`, `connection` or `database`. Exactly one of the three must be set. */
-export function readDatabase(reader: OptionSection): DatabaseChoice {
+/**
+ * Reads the option `dataSource`, `connection` or `database`. Exactly one of the three must be set.
+ *
+ * @param instance - The name of a named instance, whose embedded database gets a folder of its own.
+ */
+export function readDatabase(reader: OptionSection, instance?: string): DatabaseChoice {
   const setKeys = ['dataSource', 'connection', 'database'].filter((key) => reader.has(key));
   if (setKeys.length === 0 && reader.keys().includes('connection')) {
     return { kind: 'connection', settings: { url: readUrl(reader, 'connection') } };
@@ -57,7 +61,7 @@ export function readDatabase(reader: OptionSection): DatabaseChoice {
       reader.refuse('connection', problem);
     return { kind: 'connection', ...choice };
   }
-  if (reader.has('database')) return readEmbedded(reader);
+  if (reader.has('database')) return readEmbedded(reader, instance);
   return { kind: 'dataSource', dataSource: readDataSource(reader) };
 }
 
@@ -194,8 +198,9 @@ function readParts(given: OptionSection): Record<string, unknown> {
   });
 }
 
-function readEmbedded(reader: OptionSection): DatabaseChoice {
-  const chosen: DatabaseChoice = { kind: 'embedded', dataDir: DEFAULTS.embedded.dataDir, port: undefined };
+function readEmbedded(reader: OptionSection, instance: string | undefined): DatabaseChoice {
+  const dataDir = DEFAULTS.embedded.dataDir + (instance === undefined ? '' : `-${instance}`);
+  const chosen: DatabaseChoice = { kind: 'embedded', dataDir, port: undefined };
   const value = reader.peek('database');
   if (value === 'embedded') return chosen;
   if (!isPlainObject(value)) {

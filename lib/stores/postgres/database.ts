@@ -43,6 +43,7 @@ export async function openDatabase(
   database: DatabaseChoice,
   { modules, pool }: Pick<StoreContext, 'modules' | 'pool'>,
 ): Promise<DatabaseLink> {
+  const logger = loggerOf('RatchetModule');
   switch (database.kind) {
     case 'dataSource': {
       const dataSource = await findDataSource(database.dataSource, modules);
@@ -84,7 +85,6 @@ function pooled(engine: () => Promise<ClientConfig>, size: number, stop?: () => 
 }
 
 const REMIND_MS = 15_000;
-const logger = loggerOf('RatchetModule');
 
 /**
  * Finds the app's DataSource by its name or injection token, without importing `@nestjs/typeorm`. An instance is used
@@ -149,7 +149,7 @@ async function resolveToken(
     const host = [...modules.values()].find((module) => module.providers.has(token));
     if (!host) continue;
     const reminder = setInterval(() => {
-      logger.warn(
+      loggerOf('RatchetModule').warn(
         `Ratchet cannot start yet, because it is still waiting for ${host.name} to create dataSource ${label}. ` +
           'Check that the DataSource does not depend on Ratchet, because each would then wait for the other.',
       );

@@ -63,6 +63,7 @@ import type {
 } from '../../store/upkeep.js';
 import type { Inserted, NewJob } from '../../store/new-job.js';
 import type { LogLimits, StoredLogLine } from '../../store/job-logs.js';
+import type { SpooledJob } from '../../store/spooled-job.js';
 import type { StoreTransaction } from '../../store/sql-transaction.js';
 import type { WatchedAnswer, WatchMarks } from '../../store/watched-jobs.js';
 import { enlist, reachedBy, transactionEnds, writerOf } from './callers-transaction.js';
@@ -90,6 +91,7 @@ import { Retention } from './history/retention.js';
 import { requireStorable } from './insert/insert-jobs.js';
 import { type FirstInsert, type FirstInsertResult, insertFirst } from './insert/insert-one.js';
 import { JobInserter } from './insert/job-inserter.js';
+import { restoredIds, restoreJobs } from './insert/restore.js';
 import { type MigrationMode, Migrator, StartUp, type StartUpOptions } from './migrations/migrator.js';
 import { endedJobs, executionsOf, getJob, watchedJobs } from './query/by-id.js';
 import { countJobs, findPage } from './query/find-jobs.js';
@@ -233,6 +235,17 @@ export class PostgresJobStore extends JobStore {
     const answers = await this.session.withPartitions(insert, transaction);
     this.session.recentWrites.inserted(jobs, answers, !transaction);
     return answers;
+  }
+
+  async restore(jobs: readonly SpooledJob[]): Promise<readonly Inserted[]> {
+    await requireStorable(this.session, jobs);
+    const answers = await restoreJobs(this.session, this.#inserter, jobs);
+    this.session.recentWrites.inserted(jobs, answers, true);
+    return answers;
+  }
+
+  restoredIds(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    return restoredIds(this.session, ids);
   }
 
   override async insertClaimed(bucket: BucketRef, jobs: readonly NewJob[]): Promise<readonly ClaimedJob[]> {

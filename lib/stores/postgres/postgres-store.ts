@@ -6,7 +6,9 @@ import { toStoreError } from './connections/classify-fault.js';
 import type { DatabaseChoice } from './database-choice.js';
 import { type DatabaseLink, openDatabase } from './database.js';
 import { partitionRepair, PartitionUpkeep } from './history/partition-upkeep.js';
+import { PostgresArchive } from './history/postgres-archive.js';
 import { PostgresWaitGraph } from './limits/postgres-wait-graph.js';
+import { locationOf } from './location.js';
 import { loginOf } from './login.js';
 import { MIGRATIONS } from './migrations/index.js';
 import { Migrator } from './migrations/migrator.js';
@@ -108,6 +110,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
     },
     actions: new PostgresActionLog(session),
     dataKeys: new PostgresDataKeys(session),
+    archive: new PostgresArchive(session),
     testing: postgresTestSupport(jobStore, context.graceMs),
     ...workerSupportOf(jobStore),
     open: () => jobStore.open(),
@@ -119,6 +122,7 @@ function partsOf(jobStore: PostgresJobStore, context: StoreContext): StoreConnec
         worker: worker !== false,
         onHealth: healthToEvents(context.events),
       }),
+    location: () => locationOf(session.client, session.schemaName),
     async countConnections(coordinator) {
       const max = await maxConnections(session.client).catch(() => undefined);
       if (max === undefined) return undefined;

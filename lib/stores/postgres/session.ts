@@ -337,7 +337,7 @@ const MANY_TEXTS = 2_000;
  * character is checked once on the server.
  */
 class DatabaseEncoding {
-  static readonly #logger = loggerOf('RatchetStore');
+  readonly #logger = loggerOf('RatchetStore');
   readonly #lacks = new Map<string, boolean>();
   #name: string | undefined;
   readonly #once = new Throttle();
@@ -446,7 +446,7 @@ class DatabaseEncoding {
 
   #warnOnce(character: string): void {
     if (!this.#once.allows()) return;
-    DatabaseEncoding.#logger.warn(
+    this.#logger.warn(
       `A result, error, log line or progress report contains ${this.#describe(character)}. ` +
         `Such characters are stored as escapes, like \\u{${hexOf(character)}}. To store them unchanged, use a ` +
         'database with the encoding UTF8. This warning is only logged once.',

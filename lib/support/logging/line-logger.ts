@@ -3,6 +3,7 @@
  * keeps each message on one line. Other secrets are not removed from a message here, so code that logs an error must
  * first redact the error with the functions in `redact-error.ts`.
  */
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { Logger } from '@nestjs/common';
 import { withoutUrlCredentials } from '../../errors/credentials.js';
 import { escapeControls } from '../../errors/wording.js';
@@ -47,9 +48,20 @@ export function guardedLogger(logger: Partial<LineLogger>): Required<LineLogger>
   };
 }
 
-/** Returns a Nest logger for `context` that cleans every message and never throws. */
-export function loggerOf(context: string): Required<LineLogger> {
-  const logger = new Logger(context);
+/** Only an app with named instances ever enters this storage, so other apps do not pay for it. */
+const loggingInstance = new AsyncLocalStorage<string>();
+
+/** Runs `create`. Each logger that it creates, even after an `await`, names the instance in all of its lines. */
+export function withInstanceLoggers<T>(instance: string | undefined, create: () => T): T {
+  return instance === undefined ? create() : loggingInstance.run(instance, create);
+}
+
+/**
+ * Returns a Nest logger for `context` that cleans every message and never throws. The logger of a named instance has a
+ * context such as `RatchetStore:billing`, so do not share a logger between instances in a static field.
+ */
+export function loggerOf(context: string, instance = loggingInstance.getStore()): Required<LineLogger> {
+  const logger = new Logger(instance === undefined ? context : `${context}:${instance}`);
   return guardedLogger({
     debug: (message) => logger.debug(cleanLine(message)),
     log: (message) => logger.log(cleanLine(message)),

@@ -3,6 +3,7 @@
  * because the released suites (`describeJobStoreContract` and the others) must not become stricter.
  */
 import { contractRunner } from './contract-runner.js';
+import { describeArchive } from './store/archive.js';
 import { lackedBy, type StoreCapability } from './store/capabilities.js';
 import { describeLifeCycle, describeWorkerSupport } from './store/connection.js';
 import { describeDataKeys } from './store/data-keys.js';
@@ -19,6 +20,7 @@ import { describeDebounce } from './store/limits/debounce.js';
 import { describeExamination, describeJobFacts } from './store/reasons.js';
 import { describeReleasedCases } from './store/released-cases.js';
 import { describeCases } from './store/scene.js';
+import { describeSpool } from './store/spool.js';
 import { describeActions, describeStatistics, describeTallies } from './store/statistics.js';
 import { describeBatches } from './store/steps/batches.js';
 import { describeRecords } from './store/steps/records.js';
@@ -68,6 +70,7 @@ export function describeStoreContract(
     describeReleasedCases(suite);
     describeCases(suite, 'jobs and nodes: further cases', [], describeJobs);
     describeCases(suite, 'discard', ['discard'], describeDiscard);
+    describeCases(suite, 'spool', ['restore'], describeSpool);
     describeCases(suite, 'fenced leases', ['fencedLeases'], describeFencedLeases);
     describeCases(suite, 'support for a worker', [], describeWorkerSupport);
     describeCases(suite, 'steps: records', ['steps'], describeRecords);
@@ -97,6 +100,7 @@ export function describeStoreContract(
     describeCases(suite, 'tallies', ['statistics', 'tallies'], describeTallies);
     describeCases(suite, 'actions', ['actions'], describeActions);
     describeCases(suite, 'data keys', ['dataKeys'], describeDataKeys);
+    describeCases(suite, 'archive', ['archive'], describeArchive);
     describeCases(suite, 'reasons: one job', ['reasons'], describeJobFacts);
     describeCases(suite, 'reasons: examination', ['reasons', 'examination'], describeExamination);
     describeCases(suite, 'transactions of the app', ['transactions'], describeJoining);

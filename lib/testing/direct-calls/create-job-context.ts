@@ -174,6 +174,7 @@ class DirectContext extends JobContext implements TestJobContext {
   override readonly failures: number;
   override readonly claimSeq: string;
   override readonly lane: string;
+  override readonly instance: string;
   override readonly priority: JobPriority;
   override readonly tags: readonly string[];
   override readonly metadata: unknown;
@@ -215,6 +216,7 @@ class DirectContext extends JobContext implements TestJobContext {
     this.failures = options.failures ?? 0;
     this.execution = options.execution ?? this.failures + 1;
     this.claimSeq = options.claimSeq ?? String(this.execution);
+    this.instance = definition?.instance ?? 'default';
     this.lane = options.lane ?? definition?.lane ?? 'default';
     this.priority = options.priority ?? definition?.priority ?? 'normal';
     const derived =

@@ -25,6 +25,7 @@ import { NeedsChunkItemError } from './errors.js';
 export class WholeChunkContext extends JobContext implements ChunkContext {
   override readonly jobId: string;
   override readonly name: string;
+  override readonly instance: string | undefined;
   override readonly lane: string;
   override readonly priority: JobPriority;
   override readonly execution: number;
@@ -48,6 +49,7 @@ export class WholeChunkContext extends JobContext implements ChunkContext {
     this.#log = new ExecutionLog({ id: first.jobId, name: first.name });
     this.jobId = first.jobId;
     this.name = first.name;
+    this.instance = first.instance;
     this.lane = first.lane;
     this.priority = first.priority;
     this.execution = first.execution;

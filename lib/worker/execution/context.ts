@@ -58,6 +58,7 @@ import type { ExecutionHooks } from './hooks.js';
 import { JobLogger } from './job-logger.js';
 import type { KeptLog } from './log-keeper.js';
 import type { ExecutionLog } from './outcome.js';
+import { DEFAULT_INSTANCE, type InstanceRoute } from '../../jobs/instance-route.js';
 
 /**
  * Pauses one key of a limit, such as one customer, for `forMs` milliseconds. During that time, the limit lets no job
@@ -69,6 +70,7 @@ export type HoldLimit = (name: string, key: string, forMs: number) => Promise<vo
 interface ContextParts {
   readonly children: ChildIntake;
   readonly nodeId: string;
+  readonly route?: InstanceRoute | undefined;
   readonly holdLimit: HoldLimit;
 }
 
@@ -126,6 +128,7 @@ export class ExecutionContext
   /** The id of the execution's trace, if tracing is on. `Execution` sets this before it calls the handler. */
   override traceId: string | undefined = undefined;
   override readonly idempotencyKey: string | undefined;
+  override readonly instance: string;
   readonly #job: ClaimedJob;
   readonly #parts: ContextParts;
   readonly #progress: ExecutionProgress;
@@ -163,6 +166,7 @@ export class ExecutionContext
     this.#keptLog = kept;
     this.#owner = owner;
     this.idempotencyKey = job.idempotencyKey;
+    this.instance = parts.route?.name ?? DEFAULT_INSTANCE;
   }
 
   override get jobId(): string {
@@ -306,7 +310,7 @@ export class ExecutionContext
   }
 
   override waitForSignal(name: string, signal: unknown, options?: unknown): Promise<never> {
-    const branchesOf = (label: string) => readSignalBranches(label, signal, options);
+    const branchesOf = (label: string) => readSignalBranches(label, signal, options, this.#parts.route);
     // A signal without a payload is stored as JSON null. Return undefined for that signal, because null tells the
     // handler that the wait timed out.
     const result: WaitResult<never> = ({ key, value }) =>
@@ -315,7 +319,7 @@ export class ExecutionContext
   }
 
   override waitForAny(name: string, waits: unknown): Promise<never> {
-    const branchesOf = (label: string) => readBranches(label, waits);
+    const branchesOf = (label: string) => readBranches(label, waits, this.#parts.route);
     return this.#withSteps('waitForAny', (steps) =>
       steps.wait('waitForAny', name, branchesOf, (ended) => ended as never),
     );

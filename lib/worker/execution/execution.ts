@@ -180,7 +180,7 @@ export class Execution {
   ) {
     const { clock, settings, retryPolicy } = parts;
     const { definition } = handler;
-    const log = new ExecutionLog(job);
+    const log = new ExecutionLog(job, parts.events.instance);
     const progress = new ExecutionProgress(
       clock,
       (value) => listener.progressed({ id: job.id, claimSeq: job.claimSeq, value }),

@@ -11,6 +11,7 @@ import type { HoldLimit } from './context.js';
 import type { StepTransactionSource } from './handler-transactions.js';
 import type { LogKeeper } from './log-keeper.js';
 import type { ExecutionSettings } from './outcome.js';
+import type { InstanceRoute } from '../../jobs/instance-route.js';
 
 export interface ExecutorParts {
   readonly settings: ExecutionSettings;
@@ -19,6 +20,7 @@ export interface ExecutorParts {
   readonly clock: Clock;
   readonly children: ChildIntake;
   readonly nodeId: string;
+  readonly route?: InstanceRoute | undefined;
   readonly logs: Pick<LogKeeper, 'open' | 'deleteAfterSuccess'>;
   readonly events: EngineEvents;
   /**

@@ -9,6 +9,7 @@ import type { JobContext } from '../../jobs/job-definition.js';
 import type { JobLogLevel } from '../../store/job-logs.js';
 import type { KeptLog } from './log-keeper.js';
 import { logAbout, type LoggedJob } from './outcome.js';
+import { DEFAULT_INSTANCE } from '../../jobs/instance-route.js';
 
 type LogArguments = [message: unknown, ...more: unknown[]];
 
@@ -23,12 +24,19 @@ export class JobLogger extends Logger {
    * @param unlessRepeated - calls `write`, except when a replay repeats a line that was already logged.
    */
   constructor(
-    { name, jobId, execution, traceId }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId'>,
+    {
+      name,
+      jobId,
+      execution,
+      traceId,
+      instance = DEFAULT_INSTANCE,
+    }: Pick<JobContext, 'name' | 'jobId' | 'execution' | 'traceId' | 'instance'>,
     scope: string,
     kept: KeptLog | undefined,
     unlessRepeated = (write: () => void): void => write(),
   ) {
-    super(`RatchetJob ${name} ${jobId} execution=${execution} ${scope}${traceId ? ` trace=${traceId}` : ''}`);
+    const context = instance === DEFAULT_INSTANCE ? 'RatchetJob' : `RatchetJob:${instance}`;
+    super(`${context} ${name} ${jobId} execution=${execution} ${scope}${traceId ? ` trace=${traceId}` : ''}`);
     this.#job = { id: jobId, name, executions: execution };
     this.#traceId = traceId;
     this.#keptLog = kept;

@@ -291,7 +291,11 @@ export const logAbout = neverThrowing(({ id, name, executions }: LoggedJob, writ
 export class ExecutionLog {
   static readonly #logger = loggerOf('RatchetExecutor');
 
-  constructor(private readonly job: LoggedJob) {}
+  /** @param instance - The name of a named instance. */
+  constructor(
+    private readonly job: LoggedJob,
+    private readonly instance?: string,
+  ) {}
 
   error(line: string, stack?: string): void {
     this.#write('error', line, stack);
@@ -306,7 +310,8 @@ export class ExecutionLog {
   }
 
   #write(level: keyof LineLogger, line: string, stack?: string): void {
-    const { job } = this;
-    logAbout(job, () => ExecutionLog.#logger[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
+    const { job, instance } = this;
+    const logger = instance === undefined ? ExecutionLog.#logger : loggerOf('RatchetExecutor', instance);
+    logAbout(job, () => logger[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
   }
 }

@@ -17,7 +17,9 @@ import { PeriodicTask } from '../../support/timing/periodic-task.js';
 const LEASE_MS = 5 * 60_000;
 const RENEW_MS = LEASE_MS / 3;
 
-export interface LeasedTaskParts extends UpkeepTask {
+export interface LeasedTaskParts extends Omit<UpkeepTask, 'everyMs'> {
+  /** The pause between two runs. A function is called before each pause. */
+  readonly everyMs: number | (() => number);
   readonly node: NodeRef;
   readonly locks: LockStore;
   readonly clock: Clock;
@@ -64,6 +66,12 @@ export class LeasedTask {
   /** Runs the task once. Never rejects. */
   runOnce(): Promise<void> {
     return this.#rounds.runOnce();
+  }
+
+  /** Runs the task once more, after the current run if there is one. Never rejects. */
+  async runAgain(): Promise<void> {
+    if (this.#rounds.isRunning) await this.runOnce();
+    if (!this.#stopped) await this.runOnce();
   }
 
   async #run(): Promise<void> {

@@ -11,8 +11,9 @@ import type { NodeRef } from '../../store/membership.js';
 import type { RetentionRequest } from '../../store/upkeep.js';
 import type { LockStore } from '../../store/lock-store.js';
 import type { NodeRegistry } from '../../store/node-registry.js';
-import type { StoreUpkeep, UpkeepTask } from '../../store/store-upkeep.js';
-import { LeasedTask } from './leased-task.js';
+import type { StoreUpkeep } from '../../store/store-upkeep.js';
+import type { Archiver } from './archiver.js';
+import { LeasedTask, type LeasedTaskParts } from './leased-task.js';
 import type { NodeBasics } from '../node-basics.js';
 
 const MINUTE_MS = 60_000;
@@ -40,6 +41,8 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
   /** The maintenance of recurring schedules (see `ScheduleSweep`). */
   readonly schedules?: { run(): Promise<void>; forget(signal: AbortSignal): Promise<void> };
   readonly retention: RetentionRequest;
+  /** Undefined if this node lacks the option `retention.archive`. */
+  readonly archiver?: Archiver | undefined;
   readonly maxCrashRedeliveries: number;
   readonly onError: (task: string, error: unknown) => void;
 }
@@ -49,6 +52,7 @@ export interface MaintenanceParts extends Pick<NodeBasics, 'clock' | 'events' | 
  *
  * - The store's own maintenance tasks.
  * - Every hour: retention, and the removal of failure handlers that no node has any more.
+ * - Every hour, with the option `retention.archive`: archiving, which is followed by retention.
  * - Every minute: the sweeps. They check for jobs in lanes that no node serves, running jobs whose bucket is missing,
  *   priorities that all nodes of a lane have disabled, and recurring schedules that no node declares any more.
  */
@@ -56,19 +60,29 @@ export class Maintenance {
   readonly #tasks: readonly LeasedTask[];
 
   constructor(private readonly parts: MaintenanceParts) {
-    const { node, locks, clock, events, onError } = parts;
-    const tasks: UpkeepTask[] = [
-      ...(parts.upkeep?.tasks ?? []),
-      {
-        name: 'ratchet:retention',
-        // Daily retention would be too rare, because a burst of jobs can exceed `retention.historyBytes` within hours.
-        everyMs: HOUR_MS,
-        work: (signal) =>
-          runAllInOrder(
-            () => this.#retain(signal),
-            async () => parts.schedules?.forget(signal),
-          ),
-      },
+    const { node, locks, clock, events, archiver, onError } = parts;
+    const leased = (task: Pick<LeasedTaskParts, 'name' | 'everyMs' | 'keepMs' | 'work'>): LeasedTask =>
+      new LeasedTask({ ...task, node, locks, clock, events, onError });
+    const retention = leased({
+      name: 'ratchet:retention',
+      // Daily retention would be too rare, because a burst of jobs can exceed `retention.historyBytes` within hours.
+      everyMs: HOUR_MS,
+      work: (signal) =>
+        runAllInOrder(
+          () => this.#retain(signal),
+          async () => parts.schedules?.forget(signal),
+        ),
+    });
+    const archiving =
+      archiver &&
+      leased({
+        name: 'ratchet:archive',
+        everyMs: () => archiver.takePauseMs(),
+        async work(signal) {
+          if ((await archiver.run(signal)) > 0) void retention.runAgain();
+        },
+      });
+    const others: Parameters<typeof leased>[0][] = [
       { name: 'ratchet:failure-handlers', everyMs: HOUR_MS, work: () => this.#forgetFailureHandlers() },
       {
         // The checks that run every minute share one lease. One node keeps it between runs, so that idle nodes send few
@@ -85,7 +99,12 @@ export class Maintenance {
           ),
       },
     ];
-    this.#tasks = tasks.map((task) => new LeasedTask({ ...task, node, locks, clock, events, onError }));
+    this.#tasks = [
+      ...(parts.upkeep?.tasks ?? []).map(leased),
+      retention,
+      ...others.map(leased),
+      ...(archiving ? [archiving] : []),
+    ];
   }
 
   start(): void {
@@ -130,7 +149,9 @@ export class Maintenance {
   }
 
   async #retain(signal: AbortSignal): Promise<void> {
-    const { jobs, upkeep, retention, logger, onError } = this.parts;
+    const { jobs, upkeep, retention, archiver, logger, onError } = this.parts;
+    // The first retention of a node with the option must already find archiving turned on.
+    if (archiver) await archiver.turnOn();
     const result = await jobs.retain(retention, signal);
     const { deadLettersDeleted, payloadsDeleted, failed = [] } = result;
     if (upkeep?.logRetention) upkeep.logRetention(result, retention);

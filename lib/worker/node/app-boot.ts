@@ -21,6 +21,9 @@ export class AppBoot {
   #onOver: (() => void) | undefined;
   readonly #reminders: (() => void)[] = [];
 
+  /** @param drainsInProgress - Returns a promise for each instance of the app that is draining right now. */
+  constructor(readonly drainsInProgress: () => readonly Promise<void>[] = () => []) {}
+
   /** Schedules a warning for the case that the app is not initialized soon. `forgetReminders` cancels the warning. */
   expectInit(clock: Clock, events: EngineEvents, logger: LineLogger): void {
     const warn = (): void => {

@@ -155,7 +155,11 @@ export class DrainSignals {
       hurry();
     };
     ownListeners.add(this.#listener);
+    // Each draining instance has a listener, and Node would report more than ten listeners as a leak.
+    const maxListeners = on.getMaxListeners();
+    on.setMaxListeners(0);
     for (const signal of SIGNALS) on.prependListener(signal, this.#listener);
+    on.setMaxListeners(maxListeners);
   }
 
   /** The first signal that arrived during the drain, if any. */

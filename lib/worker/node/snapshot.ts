@@ -10,6 +10,7 @@ import type { BucketSnapshot, LaneSnapshot, RatchetSnapshot } from '../../events
 import type { ServedLane } from '../../settings/lanes.js';
 import type { ClusterCoordinator } from '../../store/cluster-coordinator.js';
 import type { WorkerBucket } from '../bucket.js';
+import { instanceField } from '../../jobs/instance-route.js';
 
 /** The fields of a snapshot that `WorkerNode` supplies. */
 export type NodeReport = Pick<
@@ -26,14 +27,19 @@ export function snapshotOf(
   identity: NodeIdentityProvider,
   coordinator: ClusterCoordinator,
   {
+    instance,
     state,
     startFault,
     worker,
     running,
-  }: Pick<RatchetSnapshot, 'state' | 'worker' | 'running'> & { startFault: string | undefined },
+  }: Pick<RatchetSnapshot, 'state' | 'worker' | 'running'> & {
+    startFault: string | undefined;
+    instance?: string | undefined;
+  },
   report: NodeReport = NOTHING,
 ): RatchetSnapshot {
   return {
+    ...instanceField(instance),
     state,
     ...(startFault === undefined ? {} : { startFault }),
     worker,

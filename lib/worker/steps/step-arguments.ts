@@ -20,6 +20,7 @@ import {
 import { readTransactional } from '../../jobs/transactional.js';
 import type { WaitBranch } from '../../store/step-store.js';
 import type { Step } from './step.js';
+import type { InstanceRoute } from '../../jobs/instance-route.js';
 
 export type Branch = Omit<WaitBranch, 'step'>;
 
@@ -86,14 +87,14 @@ export function readTimer(call: string, time: unknown): TimerWait {
   });
 }
 
-export function readBranches(call: string, waits: unknown): Branch[] {
+export function readBranches(call: string, waits: unknown, route?: InstanceRoute): Branch[] {
   return readStepInput(call, 'waits', waits, (input) => {
     const names = isPlainObject(waits) ? Object.keys(waits) : [];
     if (names.length === 0 || names.length > MAX_BRANCHES)
       input.refuse(`an object with 1 to ${MAX_BRANCHES} named signals or timers`);
     return names.map((name) => ({
       branch: accept.text(JOB_LIMITS.nameLength)(input.at(name, name)),
-      ...readWait(input.at(name)),
+      ...readWait(input.at(name), route),
     }));
   });
 }
@@ -102,14 +103,19 @@ export function readBranches(call: string, waits: unknown): Branch[] {
  * Returns the events (branches) that can end a `ctx.waitForSignal` call. There is one named `signal`, and one named
  * `timeout` if that option is set.
  */
-export function readSignalBranches(call: string, signal: unknown, options: unknown): Branch[] {
+export function readSignalBranches(
+  call: string,
+  signal: unknown,
+  options: unknown,
+  route?: InstanceRoute,
+): Branch[] {
   const rules = { ...SIGNAL_RULES, timeout: accept.duration } satisfies RulesFor<WaitForSignalOptions>;
   const { key, since, timeout } = readStepInput(call, 'options', options, (input) => {
     if (isPlainObject(options) && 'key' in options) SIGNAL_RULES.key(input.at('key'));
     return input.orEmpty().fields(rules);
   });
   const wait = readStepInput(call, 'signal', signal, (input) => {
-    const read = readWait(input);
+    const read = readWait(input, route);
     return read.signal === undefined
       ? input.refuse('a signal from defineSignal(), or the result of its for(key) method')
       : read;
@@ -120,14 +126,19 @@ export function readSignalBranches(call: string, signal: unknown, options: unkno
   ];
 }
 
-function readWait(input: Input): Omit<Branch, 'branch'> {
+const WRONG_SIGNAL_FIX =
+  'A job receives only the signals of its own instance, so give the signal the same option instance as the job.';
+
+function readWait(input: Input, route: InstanceRoute | undefined): Omit<Branch, 'branch'> {
   const given = (isPlainObject(input.value) ? input.value : {}) as Partial<
     SignalDefinition & SignalWait & TimerWait
   >;
-  const { signal, key, sinceMs, delayMs, until } =
+  const { signal, key, sinceMs, delayMs, until, instance } =
     typeof given.for === 'function' ? { ...given, ...given.for() } : given;
-  if (typeof signal === 'string' && typeof key === 'string' && typeof sinceMs === 'number')
+  if (typeof signal === 'string' && typeof key === 'string' && typeof sinceMs === 'number') {
+    route?.requireOwn(`The signal ${JSON.stringify(signal)}`, instance, WRONG_SIGNAL_FIX);
     return { signal, key, sinceMs };
+  }
   if (isDate(until)) return { until };
   return typeof delayMs === 'number'
     ? { delayMs }

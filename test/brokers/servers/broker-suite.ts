@@ -37,13 +37,15 @@ interface Subject {
   readonly parties: Parties;
   readonly Coordinator: new (source: string | object, options?: BrokerOptions) => BrokerCoordinator;
   readonly clients: Record<string, (url: string) => Promise<AppClient>>;
+  /** Leaves out the chaos run, which needs much CPU time. The spec must then test a restart of the broker itself. */
+  readonly skipsChaos?: boolean;
 }
 
 /** The brokers' files run side by side. Latency comes first and chaos last, to keep them apart. */
 export function describeBroker(subject: Subject): void {
   describe('a broker coordinator in an app', () => describeApps(subject));
   describeClients(subject);
-  describe('a broker coordinator in a chaos run', () => describeChaos(subject));
+  if (!subject.skipsChaos) describe('a broker coordinator in a chaos run', () => describeChaos(subject));
 }
 
 function waysOf({ clients }: Subject) {
@@ -100,9 +102,8 @@ function describeClients(subject: Subject): void {
     );
   }
 
-  it.each(Object.entries(clients))(
-    "a coordinator with the app's %s client ignores unknown messages, and leaves the client open on close",
-    async (_way, open) => {
+  for (const [way, open] of Object.entries(clients)) {
+    it(`a coordinator with the app's ${way} client ignores unknown messages, and leaves the client open on close`, async () => {
       const client = parties.closing(await open(server.url));
       const party = await parties.add(new Coordinator(client.source)).is('connected');
       const other = await parties.add(new Coordinator(server.url)).is('connected');
@@ -116,8 +117,8 @@ function describeClients(subject: Subject): void {
       const messages = [{ kind: 'wakeup', lane: 'by hand', priority: 2, source: 'a' }];
       await client.publish('ratchet.ratchet', JSON.stringify({ v: 1, from: 'app', messages }));
       await other.hears('by hand');
-    },
-  );
+    });
+  }
 
   it('a broker coordinator detects a network that drops all packets, and reconnects afterwards', async () => {
     const proxy = parties.closing(await createTcpProxy(server.url));

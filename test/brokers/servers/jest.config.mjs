@@ -1,6 +1,6 @@
 import config from '../../../jest.config.mjs';
 
-/** `npm run test:brokers`: the specs that need `redis-server`, `nats-server` and `rabbitmq-server`, and so are no part of `npm test`. */
+/** `npm run test:brokers`: the specs that need `redis-server`, `nats-server`, `rabbitmq-server` and `activemq`. `npm test` leaves them out. */
 export default {
   ...config,
   rootDir: '../../..',

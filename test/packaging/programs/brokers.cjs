@@ -7,7 +7,7 @@ Module._load = function (name, ...rest) {
   return load.call(this, name, ...rest);
 };
 
-for (const entry of ['redis', 'nats', 'amqp']) {
+for (const entry of ['redis', 'nats', 'amqp', 'stomp']) {
   const [Coordinator] = Object.values(require(`nestjs-ratchet/${entry}`));
   try {
     console.log(new Coordinator(`${entry}://broker:1`).health().broker);

@@ -22,7 +22,7 @@ const SUITES = {
   slow: [
     'sample/(lanes|recurring)/',
     'test/buckets/fleet(-mutations|\\.property)',
-    'test/cli/(cluster|encryption)',
+    'test/cli/(cluster|encryption|instances)',
     'test/clients/contract',
     'test/cluster/heartbeat-set-ups',
     'test/docs/snippets',
@@ -33,7 +33,7 @@ const SUITES = {
     'test/module/refused-outcomes',
     'test/postgres/.*plan\\.spec',
     'test/postgres/(failover-check|patched-globals|worker/transactional-cut)',
-    'test/postgres/history/retention-bytes',
+    'test/postgres/history/(archive|retention-bytes)',
     'test/postgres/steps/small-heap',
     'test/reasons/(diagnose|dying-nodes)',
     'test/recurring/time/cron-rule\\.property',

@@ -23,7 +23,7 @@ export const postgresEntry: StoreEntry = {
 /** These have few rows after a test. To delete those is much quicker than `truncate`, which creates new files for each partition and index. */
 const TABLES_TO_EMPTY = [
   ...['job_payload', 'job_history', 'dead_letter', 'execution', 'idempotency_key'],
-  ...['bucket', 'node', 'notice', 'failure_handler', 'lease', 'lane'],
+  ...['bucket', 'node', 'notice', 'failure_handler', 'lease', 'lane', 'archive'],
   ...['occurrence', 'schedule', 'limit_rule', 'limit_key', 'limit_breaker', 'line', 'line_change'],
 ];
 

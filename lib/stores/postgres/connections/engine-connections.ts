@@ -30,7 +30,7 @@ import { meetSession, refusesOptions, type ServerSession } from './server-sessio
 const BEHIND_A_POOLER =
   'The database is reached through a pooler, which may share sessions with other clients. Ratchet therefore keeps ' +
   'no state in a session, and PostgreSQL must plan each statement again. If the pooler is in transaction mode, jobs ' +
-  'from other processes are only found by polling, unless the option coordinator uses Redis, NATS or AMQP. ' +
+  'from other processes are only found by polling, unless the option coordinator uses Redis, NATS, AMQP or STOMP. ' +
   'For full speed, give Ratchet a direct URL with the option connection or with a second DataSource.';
 
 /**

@@ -34,6 +34,8 @@ export class PoolSqlClient implements SqlClient {
   #pool: Promise<pg.Pool> | undefined;
   /** The open connections, each with the time at which it was opened. */
   readonly #open = new Map<pg.PoolClient, number>();
+  /** The connections that are still being opened. The pool cannot end these. */
+  readonly #connecting = new Set<pg.Client>();
   readonly #sessions = new WeakMap<pg.PoolClient, ServerSession>();
   #createdPool: pg.Pool | undefined;
   #closed = false;
@@ -82,6 +84,7 @@ export class PoolSqlClient implements SqlClient {
     this.#closed = true;
     const pool = await this.#pool?.catch(() => undefined);
     if (!pool || pool.ending) return;
+    for (const client of this.#connecting) destroySocket(client);
     // `pool.end()` waits for statements in flight, which never finish if the server is unreachable.
     if (await within(realTime, CLOSE_TIMEOUT_MS, pool.end())) return;
     for (const client of this.#open.keys()) destroySocket(client);
@@ -126,7 +129,16 @@ export class PoolSqlClient implements SqlClient {
 
   async #create(): Promise<pg.Pool> {
     const config = await this.config();
+    const connecting = this.#connecting;
+    class TrackedClient extends pg.Client {
+      constructor(settings?: pg.ClientConfig) {
+        super(settings);
+        connecting.add(this);
+        for (const event of ['connect', 'end']) this.once(event, () => connecting.delete(this));
+      }
+    }
     const pool = new pg.Pool({
+      Client: TrackedClient,
       connectionTimeoutMillis: CONNECT_TIMEOUT_MS,
       keepAlive: true,
       ...config,

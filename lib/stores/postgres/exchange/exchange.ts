@@ -6,6 +6,7 @@
  * (claim.ts), or records outcomes (settle.ts). Other callers may combine these parts in one statement.
  * docs/architecture.md lists the rules that the SQL must keep.
  */
+import { withReceiptFence } from '../insert/receipt-fence.js';
 import { performance } from 'node:perf_hooks';
 import type { BucketRef } from '../../../store/membership.js';
 import type {
@@ -65,16 +66,18 @@ export class HotPath {
     // Do not send large payloads on the connection for claims, where the transfer would delay other claims.
     if (jobs.some(isLarge)) return [];
     const fenced = jobs.some(({ parent }) => parent);
-    const [row] = await session.engine.loops.claimAtOnce({
-      statement: session.statement(fenced ? insertClaimedChildren : insertClaimed),
-      parameters: [
-        session.offsetMs,
-        insertRows(jobs, performance.now()),
-        bucket.id,
-        bucket.epoch,
-        ...(fenced ? parentParameters(jobs) : []),
-      ],
-    });
+    const plain = fenced ? insertClaimedChildren : insertClaimed;
+    const given = [
+      session.offsetMs,
+      insertRows(jobs, performance.now()),
+      bucket.id,
+      bucket.epoch,
+      ...(fenced ? parentParameters(jobs) : []),
+    ];
+    const [make, parameters] = jobs.some(({ mayBeSpooled }) => mayBeSpooled)
+      ? withReceiptFence(jobs, plain, given)
+      : [plain, given];
+    const [row] = await session.engine.loops.claimAtOnce({ statement: session.statement(make), parameters });
     const claimed = decodeClaimedJobs(row?.['jobs'], bucket.lane);
     session.recentWrites.claimed(claimed);
     return claimed;

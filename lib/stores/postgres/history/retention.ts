@@ -7,6 +7,7 @@ import { describeError } from '../../../errors/describe-error.js';
 import { SIGNAL_RETENTION_MS } from '../../../jobs/steps.js';
 import { loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
+import { type ArchiveSource, deletableBeforeMs } from '../../../store/archive-store.js';
 import type { RetentionReport, RetentionRequest } from '../../../store/upkeep.js';
 import { faultKindOf, mayBeOneRow } from '../../../store/store-fault.js';
 import { DISCARD_NOTE_MS } from '../../../store/watched-jobs.js';
@@ -15,36 +16,14 @@ import { batchOf } from '../migrations/0011-steps.js';
 import type { PostgresSession } from '../session.js';
 import { FIRST_ID, type MakeStatement, type Row, storeClock } from '../sql.js';
 import { isInBatch } from '../steps/batches.js';
+import { findExpiredDays, type Partition, spanOf } from './expired-days.js';
 import { LOG_ROWS, STEP_ROWS } from './job-rows.js';
-import { selectPartitions } from './partitions.js';
+import { readArchiveState } from './postgres-archive.js';
 
 /**
  * The maximum number of rows that one delete statement removes. Small chunks keep retention from blocking other work.
  */
 export const RETENTION_CHUNK = 1_000;
-
-interface Partition {
-  readonly name: string;
-  readonly parent: string;
-  readonly attached: boolean;
-  /** True if a concurrent detach of the partition was started, but did not finish. */
-  readonly pending: boolean;
-  /** True if the database role owns the partition, and so may drop it. */
-  readonly ours: boolean;
-  /** The partition's day as YYYYMMDD. All days in this file use that format, so days can be compared as strings. */
-  readonly day: string;
-  readonly bytes: number;
-  readonly empty: boolean;
-}
-
-interface Days {
-  readonly today: string;
-  readonly yesterday: string;
-  /** The oldest day of history that is kept. */
-  readonly history: string;
-  /** The oldest day of executions that is kept. */
-  readonly execution: string;
-}
 
 /**
  * Notices, which inform a node that a running job was canceled, are deleted at this age. A node reads its notices every
@@ -102,7 +81,7 @@ class Round {
  * left behind anyway, for example after a partition was dropped by hand.
  */
 export class Retention {
-  static readonly #logger = loggerOf('RatchetStore');
+  readonly #logger = loggerOf('RatchetStore');
   readonly #patient: PatientClient;
   /**
    * The expired partitions that could not be dropped yet, but whose payloads are already deleted. This set keeps
@@ -162,29 +141,18 @@ export class Retention {
     return failed.length > 0 ? { ...report, failed } : report;
   }
 
+  /** Returns the time before which ended jobs may be deleted. While archiving is on, later jobs are not archived yet. */
+  async #deletableBeforeMs(source: ArchiveSource): Promise<number> {
+    const { session } = this;
+    const state = await readArchiveState(session, session.byService);
+    return state ? deletableBeforeMs(state, source, await session.now()) : Infinity;
+  }
+
   async #dropOldDays(request: RetentionRequest, round: Round): Promise<void> {
     const { report, signal } = round;
-    const partitions = (await this.session.service(selectPartitions, [
-      this.session.schemaName,
-    ])) as unknown as Partition[];
-    const [row] = await this.session.service(selectDays, [
-      this.session.offsetMs,
-      request.historyMs,
-      request.executionMs,
-    ]);
-    const days = row as unknown as Days;
-    const history = partitions.filter(({ parent }) => parent === 'job_history');
-    const execution = partitions.filter(({ parent }) => parent === 'execution');
-    const forSize = partitionsOverSize(
-      history.filter((partition) => partition.day >= days.history),
-      request.historyBytes,
-      days,
-    );
-    const expired = [
-      ...expiredPartitions(history, days.history, days),
-      ...forSize,
-      ...expiredPartitions(execution, days.execution, days),
-    ];
+    const { history, forSize, execution } = await findExpiredDays(this.session, request);
+    const beforeMs = await this.#deletableBeforeMs('history');
+    const expired = [...history.filter((partition) => spanOf(partition).untilMs <= beforeMs), ...execution];
     await this.#deletePayloadsOfDays(expired, round);
     report.refused = expired
       .filter((partition) => !partition.ours)
@@ -213,7 +181,7 @@ export class Retention {
           for (const step of this.#dropStatements(partition)) await send(step);
           dropped.push(partition.name);
         } catch (error) {
-          Retention.#logger.warn(
+          this.#logger.warn(
             `Retention could not drop the partition ${partition.name}, and will try again in its next run: ` +
               redactedMessage(error),
           );
@@ -289,7 +257,12 @@ export class Retention {
   }
 
   async #expireDeadLetters(ageMs: number, round: Round): Promise<void> {
-    const age = [this.session.offsetMs, ageMs];
+    const beforeMs = await this.#deletableBeforeMs('deadLetter');
+    const age = [
+      this.session.offsetMs,
+      ageMs,
+      beforeMs === Infinity ? 'infinity' : new Date(beforeMs).toISOString(),
+    ];
     const finish = async (row: Row): Promise<void> => {
       round.report.deadLettersDeleted += row['deleted'] as number;
       round.report.payloadsDeleted += row['payloads'] as number;
@@ -309,7 +282,7 @@ export class Retention {
    * repeatedly until that row is found, and all other rows are deleted.
    */
   async #deleteAroundUndeletable(
-    age: readonly number[],
+    age: readonly unknown[],
     round: Round,
     finish: (row: Row) => Promise<void>,
   ): Promise<void> {
@@ -381,56 +354,11 @@ export class Retention {
   }
 }
 
-/** Returns the partitions to drop because their day is before `oldest`, the oldest day that is kept. */
-function expiredPartitions(partitions: readonly Partition[], oldest: string, days: Days): Partition[] {
-  return partitions.filter((partition) => partition.day < oldest && isWorthDropping(partition, days));
-}
-
-/**
- * Returns the oldest partitions that must be dropped so that the rest fits into `bound` bytes. Today's partition is
- * still being written to, and is kept regardless of its size.
- */
-function partitionsOverSize(partitions: readonly Partition[], bound = Infinity, days: Days): Partition[] {
-  const written = partitions
-    .filter(({ day }) => day <= days.today)
-    .sort((one, other) => (one.day < other.day ? -1 : 1));
-  let bytes = written.reduce((sum, partition) => sum + partition.bytes, 0);
-  const chosen: Partition[] = [];
-  for (const partition of written) {
-    if (bytes <= bound || partition.day === days.today) break;
-    if (!isWorthDropping(partition, days)) continue;
-    chosen.push(partition);
-    bytes -= partition.bytes;
-  }
-  return chosen;
-}
-
-/**
- * Returns false for an empty partition of yesterday or later. Such a partition would be created again within the hour,
- * only to be dropped again.
- */
-function isWorthDropping({ empty, day }: Partition, { yesterday }: Days): boolean {
-  return !empty || day < yesterday;
-}
-
-const day = (time: string): string => `to_char((${time}) at time zone 'UTC', 'YYYYMMDD')`;
-
-/**
- * Returns today, yesterday, and the oldest days for which history and executions are kept. `$1` is the clock offset.
- * `$2` and `$3` are the retention periods of history and executions, in milliseconds.
- */
-const selectDays: MakeStatement = () => ({
-  text: `
-select ${day('c.now')} as today, ${day(`c.now - interval '1 day'`)} as yesterday,
-       ${day(`c.now - $2::float8 * interval '1 millisecond'`)} as history,
-       ${day(`c.now - $3::float8 * interval '1 millisecond'`)} as execution
-  from (select ${storeClock('$1')} as now) c`,
-});
-
 const owners = (schema: string, jobs: string): string =>
   ROWS_OF_JOBS.map((rows) => rows.owners(schema, jobs)).join(', ');
 
-const IS_OLD = `ended_at < now() + $1::float8 * interval '1 millisecond' - $2::float8 * interval '1 millisecond'`;
+/** True for a job that is older than `$2` milliseconds, and ended before the time `$3`. `$1` is the clock offset. */
+const IS_OLD = `ended_at < least(now() + $1::float8 * interval '1 millisecond' - $2::float8 * interval '1 millisecond', $3::timestamptz)`;
 
 /**
  * Builds a statement that deletes expired dead letters and their large payloads. `which` is the SQL that selects the
@@ -452,18 +380,15 @@ select (select count(*) from gone)::int as deleted, (select count(*) from payloa
        ${owners(schema, 'gone')}`,
   });
 
-/** Deletes the oldest chunk of the dead letters that are older than `$2` milliseconds. `$1` is the clock offset. */
+/** Deletes the oldest chunk of the dead letters that match `IS_OLD`. */
 export const deleteDeadLetters = deleteOldDeadLetters(`order by ended_at limit ${String(RETENTION_CHUNK)}`);
 
-/** Deletes the dead letters with the ids `$3`, if they are older than `$2` milliseconds. `$1` is the clock offset. */
-const deleteDeadLettersById = deleteOldDeadLetters('and id = any ($3::uuid[])');
+/** Deletes the dead letters with the ids `$4`, if they match `IS_OLD`. */
+const deleteDeadLettersById = deleteOldDeadLetters('and id = any ($4::uuid[])');
 
-/**
- * Lists one page of the dead letters that are older than `$2` milliseconds, starting after the id `$3`. `$1` is the
- * clock offset.
- */
+/** Lists one page of the dead letters that match `IS_OLD`, starting after the id `$4`. */
 const selectOldDeadLetters: MakeStatement = (schema) => ({
-  text: `select id from ${schema}.dead_letter where ${IS_OLD} and id > $3::uuid order by id limit ${String(RETENTION_CHUNK)}`,
+  text: `select id from ${schema}.dead_letter where ${IS_OLD} and id > $4::uuid order by id limit ${String(RETENTION_CHUNK)}`,
 });
 
 /** Deletes one chunk of expired idempotency keys. `$1` is the clock offset. */

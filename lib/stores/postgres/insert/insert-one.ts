@@ -17,6 +17,7 @@ import type { PostgresSession } from '../session.js';
 import type { MakeStatement } from '../sql.js';
 import { insertWithWakeup, withWakeup } from '../wakeups/insert-wakeups.js';
 import { insertRow, SENT_AT } from './insert-jobs.js';
+import { withReceiptFence } from './receipt-fence.js';
 
 const callInsert = (schema: string, isAlone: boolean): string =>
   `${schema}.insert_job($1::jsonb, $2::float8, $3::float8, ${String(isAlone)})`;
@@ -72,6 +73,10 @@ export async function insertOne(
   // connection, so the current time is the send time there.
   const parameters = [encode(session, job), session.offsetMs, transaction ? performance.now() : SENT_AT];
   const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
+  if (job.mayBeSpooled && !transaction) {
+    const [fenced] = await session.app(...withReceiptFence([job], alone, parameters));
+    return decode(job, (fenced?.['result'] as string | null)?.split(' ') ?? []);
+  }
   const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
   const [row] =
     woken ??

@@ -39,6 +39,7 @@ import {
   setKeyLockTimeout,
   undoInsert,
 } from './keys.js';
+import { withReceiptFence } from './receipt-fence.js';
 
 /**
  * The number of attempts to insert a job whose key is taken. Another attempt is needed when the job that had the key
@@ -113,6 +114,8 @@ export class JobInserter {
       const sentAt = transaction ? performance.now() : SENT_AT;
       parameters.push(sentAt, jobs[0]?.isBuffered ? this.#origin.originFor(jobs) : null);
     }
+    if (jobs.some(({ mayBeSpooled }) => mayBeSpooled))
+      return this.session.app(...withReceiptFence(jobs, statement.plain, parameters), transaction);
     return this.session.write(statement, parameters, transaction);
   }
 

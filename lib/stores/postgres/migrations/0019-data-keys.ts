@@ -1,13 +1,15 @@
 /**
  * Migration 19 adds the table for the data keys of the module option `encryption`. Its trigger rejects nodes that cannot
  * decrypt. The feature `encryption` does that too, but an operator may delete the features in order to roll back.
+ * The migration also includes 0019-archive.ts.
  */
 import { ENCRYPTION_FEATURE } from '../../../jobs/features.js';
+import { ARCHIVE } from './0019-archive.js';
 import { carryGrants, type Migration } from './migration.js';
 
 export const dataKeys: Migration = {
   version: 19,
-  name: 'data keys',
+  name: 'data keys and archive',
   oldestNode: 3,
   sql: `
 -- The keys that encrypt the values of jobs. Without a row, the values that were encrypted with its key are lost.
@@ -35,5 +37,5 @@ end
 $ratchet$;
 -- Triggers fire in the order of their names, so this message comes before the general one of features_checked.
 create trigger decryption_checked before insert on $schema$.node for each row execute function $schema$.check_node_decrypts();
-`,
+${ARCHIVE}`,
 };

@@ -113,6 +113,7 @@ const FUNCTIONS = [
   'merge_job(jsonb, float8)',
   'check_node_features()',
   'check_node_decrypts()',
+  'check_retention_lease()',
   'reserve_failure_job()',
   'keep_due_time_in_range()',
   'skip_waiting_out_of_range()',

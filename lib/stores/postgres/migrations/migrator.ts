@@ -66,7 +66,7 @@ interface Versions {
  * pooler.
  */
 export class Migrator {
-  static readonly #logger = loggerOf('RatchetStore');
+  readonly #logger = loggerOf('RatchetStore');
 
   constructor(
     private readonly client: SqlClient,
@@ -93,7 +93,7 @@ export class Migrator {
       const lockWaitMs = Math.min(tries * FIRST_LOCK_WAIT_MS, MAX_LOCK_WAIT_MS);
       if (await this.#tryMigrate(lockWaitMs)) return;
       if (tries === TRIES_BEFORE_WARNING) {
-        Migrator.#logger.warn(
+        this.#logger.warn(
           `The migration of the schema "${this.schema}" is waiting for another transaction that uses its tables, ` +
             'such as a report or a backup. Running nodes keep working, and this node will start when that ' +
             'transaction ends. Query pg_locks to find the transaction.',
@@ -127,7 +127,7 @@ export class Migrator {
         this.client.transaction((transaction) => this.#apply(transaction, lockWaitMs), { patient: true }),
       );
       for (const { version, name } of applied) {
-        Migrator.#logger.log(
+        this.#logger.log(
           `Ratchet applied migration ${String(version)} (${name}) to the schema "${this.schema}".`,
         );
       }
@@ -161,7 +161,7 @@ export class Migrator {
       await transaction.query(recordSql(this.schema, step), []);
     }
     if (found !== recorded) {
-      Migrator.#logger.warn(
+      this.#logger.warn(
         found === 0
           ? `All of Ratchet's tables in the schema "${this.schema}" except "migration" were dropped. ` +
               'Ratchet is creating them again.'
@@ -249,7 +249,7 @@ const RETRIES: RetryPace = { firstMs: 100, maxMs: 2_000, jitter: 0.5 };
  * starting.
  */
 export class StartUp {
-  static readonly #logger = loggerOf('RatchetStore');
+  readonly #logger = loggerOf('RatchetStore');
   readonly #stopped = new AbortController();
 
   constructor(
@@ -274,7 +274,7 @@ export class StartUp {
           throw new DatabaseUnavailableError(waited, message, { cause: error });
         }
         if (failures === 1)
-          StartUp.#logger.warn(
+          this.#logger.warn(
             'The database is not available yet. Ratchet keeps trying, and will start when it can connect. ' +
               `The error was: ${redactSecrets(message)}`,
           );

@@ -26,6 +26,7 @@ import {
 } from './database-findings.js';
 import type { Clock } from '../../../support/timing/clock.js';
 import { holderOf } from '../control/one-job.js';
+import { readArchiveState } from '../history/postgres-archive.js';
 import { PostgresWaitGraph } from '../limits/postgres-wait-graph.js';
 import { listLimits } from '../limits/read-limits.js';
 import { SCHEMA_VERSION } from '../migrations/index.js';
@@ -124,6 +125,7 @@ export class PostgresReasonStore extends ReasonStore implements Examination {
       return {
         cluster: { ...cluster, nodes: cluster.nodes.map((node) => ({ ...node, coordinatorAdvice })) },
         ...(await this.#read<Omit<NodesFacts, 'cluster'>>(selectNodesFacts, [], inside)),
+        archive: await readArchiveState(this.session, this.session.byApp(inside)),
       };
     });
   }

@@ -107,7 +107,7 @@ const MAX_LOG_LINES = 5;
  * as broken. Otherwise the insert would be retried for ever, and the user would never see the problem.
  */
 export class Promotion {
-  static readonly #logger = loggerOf('RatchetStore');
+  readonly #logger = loggerOf('RatchetStore');
 
   constructor(private readonly session: PostgresSession) {}
 
@@ -165,15 +165,15 @@ export class Promotion {
           markSchedule,
           markParameters(id, row['revision'] as string, mark, session.offsetMs),
         );
-        if (marked.length > 0 && (broken += 1) <= MAX_LOG_LINES) Promotion.#logBroken(id, fault);
+        if (marked.length > 0 && (broken += 1) <= MAX_LOG_LINES) this.#logBroken(id, fault);
       }
     }
     if (jobs.length === 0 && refusals.length > 0) throw refusals[0];
     return jobs;
   }
 
-  static #logBroken(id: string, fault: string): void {
-    Promotion.#logger.error(
+  #logBroken(id: string, fault: string): void {
+    this.#logger.error(
       `The recurring schedule ${showValue(id)} is broken. It will not run until it is changed, or until a node ` +
         `that declares it with @Recurring restarts. Cause: ${redactSecrets(fault)}`,
     );

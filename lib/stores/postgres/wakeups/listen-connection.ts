@@ -21,7 +21,7 @@ import {
  * show it in parentheses.
  */
 export const SHARED_SESSIONS =
-  'a pooler in transaction mode cannot LISTEN, so Ratchet needs a direct URL or a coordinator for Redis, NATS or AMQP';
+  'a pooler in transaction mode cannot LISTEN, so Ratchet needs a direct URL or a coordinator for Redis, NATS, AMQP or STOMP';
 
 const READ_ONLY = 'the server is read-only, and may be the old primary after a failover';
 const OTHER_SERVER = "the listening connection leads to a different server than the node's other connections";

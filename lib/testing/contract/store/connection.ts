@@ -28,6 +28,11 @@ export function describeLifeCycle({ it, itWith, expect }: Cases): void {
     expect(await scene.view(job)).toMatchObject({ status: 'succeeded', result: 1, node: peer.node.ref.id });
   });
 
+  it('two connections that see the same jobs report the same location', async (scene) => {
+    const peer = await scene.peer();
+    expect(await peer.connection.location?.()).toBe(await scene.connection.location?.());
+  });
+
   it('several connections can open at the same time, and each sees the existing jobs', async ({
     node,
     opened,

@@ -1,0 +1,98 @@
+/**
+ * Converts the jobs of one enqueue call to an entry of the spool, and back. Entries outlive a deploy, so a change that an
+ * older release cannot read needs a new `FORMAT`. No error shows the content of an entry.
+ */
+import { createHash } from 'node:crypto';
+import { types } from 'node:util';
+import type { EntryCipher, EntryKey } from '../../encryption/entry-cipher.js';
+import { EntryTooNewError, InvalidEntryError } from '../../errors/spool-error.js';
+import type { NewJob } from '../../store/new-job.js';
+import type { SpooledJob } from '../../store/spooled-job.js';
+import { isPlainObject } from '../../support/input/reader.js';
+import { isUuid } from '../../support/input/values.js';
+
+const FORMAT = 1;
+
+type StoredJob = Omit<NewJob, 'runAt'> & { readonly acceptedAtMs: number; readonly runAtMs: number };
+
+export async function writeEntry(
+  jobs: readonly NewJob[],
+  acceptedAtMs: (job: NewJob) => number,
+  cipher: EntryCipher,
+): Promise<string> {
+  const text = JSON.stringify(
+    jobs.map((job) => {
+      const atMs = acceptedAtMs(job);
+      const local = {
+        calledAtMs: undefined,
+        isBuffered: undefined,
+        mayBeSpooled: undefined,
+        runAt: undefined,
+      };
+      return { ...job, ...local, acceptedAtMs: atMs, runAtMs: job.runAt?.getTime() ?? atMs + job.delayMs };
+    }),
+  );
+  const { key, body } = jobs.every(({ isPlain }) => isPlain)
+    ? { key: undefined, body: text }
+    : await cipher.encrypt(text);
+  return JSON.stringify({ ratchetSpool: FORMAT, key, checksum: checksumOf(body), body });
+}
+
+export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<SpooledJob[]> {
+  if (typeof entry !== 'string' && !types.isUint8Array(entry))
+    throw invalid(`It must be a string or bytes, but its type is ${entry === null ? 'null' : typeof entry}.`);
+  const outer = parse(typeof entry === 'string' ? entry : Buffer.from(entry).toString());
+  const {
+    ratchetSpool: format,
+    key,
+    checksum,
+    body,
+  } = isPlainObject(outer) ? outer : ({} as Record<string, unknown>);
+  if (typeof format === 'number' && format > FORMAT) {
+    const problem = `The entry has the format ${format}, but this release reads only the format ${FORMAT}.`;
+    throw new EntryTooNewError(`SPOOL_ENTRY_TOO_NEW: ${problem} Keep the entry, and upgrade nestjs-ratchet.`);
+  }
+  if (format !== FORMAT || typeof body !== 'string') throw invalid('It was not written by Ratchet.');
+  if (checksum !== checksumOf(body) || !(key === undefined || isKey(key))) throw invalid('It was changed.');
+  const text = key ? await cipher.decrypt(key, body) : body;
+  if (text === undefined) throw invalid('It cannot be decrypted, because it was changed.');
+  const jobs = parse(text);
+  if (!Array.isArray(jobs) || jobs.length === 0 || !jobs.every(isJob))
+    throw invalid('It holds no valid jobs.');
+  return jobs.map(({ acceptedAtMs, runAtMs, ...job }) => ({
+    ...job,
+    acceptedAt: new Date(acceptedAtMs),
+    runAt: new Date(runAtMs),
+  }));
+}
+
+function isKey(key: unknown): key is EntryKey {
+  return isPlainObject(key) && typeof key['id'] === 'string' && typeof key['wrapped'] === 'string';
+}
+
+function isJob(job: unknown): job is StoredJob {
+  return (
+    isPlainObject(job) &&
+    isUuid(job['id']) &&
+    Array.isArray(job['tags']) &&
+    ['name', 'lane', 'payload'].every((field) => typeof job[field] === 'string') &&
+    ['version', 'priority', 'acceptedAtMs', 'runAtMs'].every((field) => Number.isFinite(job[field]))
+  );
+}
+
+function checksumOf(body: string): string {
+  return createHash('sha256').update(body).digest('base64url');
+}
+
+function parse(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    throw invalid('It is not JSON.');
+  }
+}
+
+function invalid(problem: string): InvalidEntryError {
+  const fix = 'Pass restore() exactly what spool.put received.';
+  return new InvalidEntryError(`SPOOL_ENTRY_INVALID: The entry cannot be restored. ${problem} ${fix}`);
+}

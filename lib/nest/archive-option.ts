@@ -1,0 +1,47 @@
+/**
+ * Declares and reads the option `retention.archive`, for options.ts and resolve-options.ts. The worker knows only the
+ * stores' form of a job, so the function that this file returns converts each job to its public form.
+ */
+import { type JobInfo, jobInfo } from '../client/job-info.js';
+import type { TerminalJobStatus } from '../jobs/job-status.js';
+import { DEFAULTS } from '../settings/defaults.js';
+import { PROGRAM } from '../store/findings/fixes.js';
+import type { OptionSection } from '../support/input/option-section.js';
+import type { WriteArchive } from '../worker/maintenance/archiver.js';
+
+/** A job that has ended, as the option `retention.archive` gets it. Its values are decrypted, and not redacted. */
+export interface ArchivedJob extends Omit<JobInfo, 'unreadable' | 'waitingFor'> {
+  readonly status: TerminalJobStatus;
+  readonly endedAt: Date;
+}
+
+/**
+ * Stores a page of up to 500 expired jobs. Retention deletes the jobs only after the returned promise has resolved. A
+ * job can arrive more than once, so write by its id. `signal` aborts when the call times out or the node stops.
+ */
+export type ArchiveJobs = (jobs: ArchivedJob[], context: { readonly signal: AbortSignal }) => unknown;
+
+export interface ArchiveSettings {
+  readonly write: WriteArchive;
+  readonly timeoutMs: number;
+}
+
+export function readArchive(retention: OptionSection): ArchiveSettings | undefined {
+  const given = retention.peek('archive');
+  const timeoutMs = retention.duration('archiveTimeout', DEFAULTS.retention.archiveTimeout, 100, '1h');
+  if (given === undefined) return undefined;
+  if (typeof given !== 'function') {
+    const isOff = given === false || given === null;
+    const advice = isOff
+      ? `. To turn archiving off, leave the option out and run "${PROGRAM} stop-archiving"`
+      : '';
+    // The value is not shown, because it may be the URL of a bucket or a database, with a password.
+    retention.refuse('archive', `must be a function, such as async (jobs) => { … }${advice}.`);
+    return undefined;
+  }
+  // Calling a generator function runs none of its code, so every job would count as archived.
+  if (Object.prototype.toString.call(given).includes('Generator'))
+    retention.refuse('archive', 'must be a plain or async function, but it is a generator function.');
+  const archive = given as ArchiveJobs;
+  return { write: (views, context) => archive(views.map(jobInfo) as ArchivedJob[], context), timeoutMs };
+}

@@ -1,0 +1,216 @@
+/**
+ * Opens the store for `startup.onDatabaseDown: 'continue'`: at boot if the database replies, and otherwise in the
+ * background. store-providers.ts calls this file. No request may reach the store before its migrations and checks have
+ * passed, so `guard` makes every earlier request fail as it would in an outage.
+ */
+import { missingOptionError } from '../encryption/option-check.js';
+import { override } from '../encryption/override.js';
+import { describeError } from '../errors/describe-error.js';
+import { StoreClosedError } from '../errors/store-errors.js';
+import { unlessMissing } from '../store/missing-part.js';
+import { isOutage, StoreError } from '../store/store-fault.js';
+import type { StoreConnection } from '../store/store.js';
+import { loggerOf } from '../support/logging/line-logger.js';
+import { redactedMessage } from '../support/logging/redact-error.js';
+import { Alarm, realTime, Waiters, within } from '../support/timing/clock.js';
+import { retryDelayMs, type RetryPace } from '../support/timing/retry.js';
+import type { ResolvedOptions } from './resolve-options.js';
+
+/** The boot waits this long for the first reply of the database. */
+const FIRST_REPLY_MS = 3_000;
+const AFTER_OUTAGE: RetryPace = { firstMs: 100, maxMs: 2_000, jitter: 0.5 };
+/** Somebody must fix an error such as a wrong password, and each attempt adds a line to the server's log. */
+const AFTER_FAULT: RetryPace = { firstMs: 500, maxMs: 15_000, jitter: 0.5 };
+const KEEP_ALIVE_MS = 60_000;
+
+/** The members of a `StoreConnection` whose methods send requests. */
+const PARTS = [
+  'jobs',
+  'queue',
+  'nodes',
+  'locks',
+  'buckets',
+  'schedules',
+  'limits',
+  'steps',
+  'waitGraph',
+  'statistics',
+  'tallies',
+  'reasons',
+  'actions',
+  'dataKeys',
+] as const;
+/** The methods of those parts that must work before the store is open. All other methods return a promise. */
+const UNGUARDED = new Set<PropertyKey>(['open', 'close', 'watchFailovers', 'fencedLeases', 'noteCommitted']);
+
+export class BackgroundOpen {
+  readonly #logger = loggerOf('RatchetStore');
+  readonly #guarded = new WeakSet<StoreConnection>();
+  readonly #retry = new Alarm(realTime, { background: true });
+  readonly #keepAlive = new Alarm(realTime);
+  readonly #opened = new Waiters();
+  #state: 'booting' | 'waiting' | 'open' | 'closed' = 'booting';
+  #waitingSinceMs = 0;
+  /** The error of the last attempt, unless that error was an outage. */
+  #fault: Error | undefined;
+
+  constructor(private readonly options: Pick<ResolvedOptions, 'startup' | 'encryption' | 'mayLackKeys'>) {}
+
+  /** Says how long the app has run without its store, and why. Undefined once the store is open. */
+  get waiting(): { readonly sinceMs: number; readonly fault: string | undefined } | undefined {
+    if (this.#state !== 'waiting') return undefined;
+    const sinceMs = Math.round(realTime.monotonicMs() - this.#waitingSinceMs);
+    return { sinceMs, fault: this.#fault && redactedMessage(this.#fault) };
+  }
+
+  /** Resolves when the store is open, and never if the store is closed first. */
+  whenOpen(keepsProcessAlive: boolean): Promise<void> {
+    if (keepsProcessAlive && this.#state === 'waiting') this.#holdProcess();
+    return this.#opened.wait(this.#state === 'open');
+  }
+
+  /** Returns a connection whose requests fail until the store is open. Its `open` does not wait for an outage to end. */
+  guard(store: StoreConnection): StoreConnection {
+    if (this.#guarded.has(store)) return store;
+    // Several parts can be one object, and `jobStoreOf` depends on that identity.
+    const parts = new Map(PARTS.map((name) => [store[name], this.#guardPart(store[name])]));
+    const { transactions } = store;
+    const guarded = override(store, {
+      ...Object.fromEntries(PARTS.map((name) => [name, parts.get(store[name])])),
+      transactions:
+        transactions &&
+        override(transactions, {
+          join: (handle, job) => {
+            if (this.#state !== 'open') throw this.#refusal();
+            return transactions.join(handle, job);
+          },
+        }),
+      countConnections: async (coordinator) =>
+        this.#state === 'open' ? await store.countConnections?.(coordinator) : undefined,
+      open: () => this.#openAtBoot(store),
+      close: () => {
+        if (this.#state !== 'open') this.#state = 'closed';
+        this.#retry.clear();
+        this.#keepAlive.clear();
+        return store.close();
+      },
+    });
+    this.#guarded.add(guarded);
+    return guarded;
+  }
+
+  #guardPart<Part extends object>(part: Part | undefined): Part | undefined {
+    if (!part || !unlessMissing(part)) return part;
+    return new Proxy(part, {
+      get: (_, key): unknown => {
+        const member: unknown = Reflect.get(part, key);
+        if (key === 'examination') return this.#guardPart(member as object | undefined);
+        if (typeof member !== 'function' || key in Object.prototype) return member;
+        return (...parameters: unknown[]): unknown =>
+          this.#state === 'open' || UNGUARDED.has(key)
+            ? Reflect.apply(member, part, parameters)
+            : Promise.reject(this.#refusal());
+      },
+    });
+  }
+
+  #refusal(): Error {
+    if (this.#state === 'closed') return new StoreClosedError();
+    const message =
+      'STORE_FAULT: The database cannot be reached: it has not been available since the app started. ' +
+      'Ratchet keeps trying to connect.';
+    return this.#fault ?? new StoreError('unavailable', message, undefined);
+  }
+
+  /** A database that replies gets up to `startup.timeout` for its migrations, so that a normal boot ends with an open store. */
+  async #openAtBoot(store: StoreConnection): Promise<void> {
+    const { timeoutMs } = this.options.startup;
+    const reply = firstReply(store);
+    const attempt = reply.then(() => this.#open(store));
+    const isInTime =
+      (await within(realTime, Math.min(FIRST_REPLY_MS, timeoutMs), store.migrations ? reply : attempt)) &&
+      (await within(realTime, timeoutMs, attempt));
+    let cause = 'It has not replied in time.';
+    try {
+      if (isInTime) await attempt;
+    } catch (error) {
+      if (!isDown(error)) throw error;
+      cause = `The error was: ${redactedMessage(error)}`;
+    }
+    if (this.#state !== 'booting') return;
+    this.#state = 'waiting';
+    this.#waitingSinceMs = realTime.monotonicMs();
+    this.#logger.warn(
+      'The database is not available, so the app starts without it. Ratchet keeps trying to connect. ' +
+        `Until then, no jobs run and calls that need the database fail. ${cause}`,
+    );
+    this.#retryAfter(attempt, store, 1);
+  }
+
+  async #open(store: StoreConnection): Promise<void> {
+    await store.open();
+    if (this.#state === 'waiting') await this.#checkEncryption(store);
+    if (this.#state === 'closed') return;
+    if (this.#state === 'waiting') this.#logger.log('The database is available now, so Ratchet starts.');
+    this.#state = 'open';
+    this.#keepAlive.clear();
+    this.#opened.notify();
+  }
+
+  /**
+   * A normal boot fails if the database is encrypted and the option `encryption` is missing. This app is already
+   * running, and its enqueues would store plain values, so the store must stay shut instead.
+   */
+  async #checkEncryption({ dataKeys }: StoreConnection): Promise<void> {
+    if (!dataKeys || this.options.encryption || this.options.mayLackKeys) return;
+    // As at boot, a role without the grant for the data keys may still enqueue.
+    const keys = await dataKeys.list().catch((error: unknown) => {
+      if (isSetUpFault(error)) return [];
+      throw error;
+    });
+    if (keys.length > 0) throw missingOptionError();
+  }
+
+  #retryAfter(attempt: Promise<void>, store: StoreConnection, failures: number): void {
+    attempt.catch((error: unknown) => {
+      if (this.#state !== 'waiting') return;
+      const fault = isDown(error) ? undefined : (error as Error);
+      const isNew = fault && redactedMessage(fault) !== this.waiting?.fault;
+      if (isNew) {
+        this.#logger.error(
+          'The database is reachable now, but Ratchet cannot use it, so no jobs run and calls fail. ' +
+            `Fix this error. Ratchet keeps trying. The error was: ${redactedMessage(fault)}`,
+        );
+      }
+      this.#fault = fault;
+      const count = isNew ? 1 : failures;
+      const tryAgain = (): void => {
+        const next = firstReply(store).then(() => this.#open(store));
+        this.#retryAfter(next, store, count + 1);
+      };
+      this.#retry.set(retryDelayMs(fault ? AFTER_FAULT : AFTER_OUTAGE, count), tryAgain);
+    });
+  }
+
+  /** A worker without an HTTP server has nothing else that keeps its process running between two attempts. */
+  #holdProcess(): void {
+    this.#keepAlive.set(KEEP_ALIVE_MS, () => this.#holdProcess());
+  }
+}
+
+/** Resolves when the database has replied, even with an error. `open` then decides whether that error matters. */
+async function firstReply({ migrations }: StoreConnection): Promise<void> {
+  try {
+    await migrations?.version();
+  } catch (error) {
+    if (isDown(error)) throw error;
+  }
+}
+
+function isDown(error: unknown): boolean {
+  return isOutage(error) || describeError(error).code === 'DATABASE_UNAVAILABLE';
+}
+
+function isSetUpFault(error: unknown): boolean {
+  return (error as Partial<StoreError> | undefined)?.refused === 'set_up';
+}

@@ -1,0 +1,53 @@
+/**
+ * Defines the module that exists once in an app, however many instances the app has. The module of every instance
+ * imports it. It provides `RatchetInstances`, and tells all instances when the app's boot has ended.
+ */
+import { Inject, Module, type OnApplicationBootstrap, type OnModuleDestroy } from '@nestjs/common';
+import { ModulesContainer } from '@nestjs/core';
+import { AppBoot } from '../../worker/node/app-boot.js';
+import { factoryProvider } from '../ports.js';
+import { InstanceDirectory } from './instance-directory.js';
+import { drainTogether } from './joint-shutdown.js';
+import { RatchetInstances } from './ratchet-instances.js';
+
+/**
+ * Nest has no hook after `onApplicationBootstrap`. But it calls that hook module by module, starting with the module
+ * that is farthest from the root module. This module sets its distance from the root to -1, so its bootstrap hook runs
+ * last and its shutdown hook runs first.
+ */
+@Module({
+  providers: [
+    factoryProvider(InstanceDirectory, [ModulesContainer], (modules) => new InstanceDirectory(modules)),
+    factoryProvider(RatchetInstances, [InstanceDirectory], createInstances),
+  ],
+  exports: [InstanceDirectory, RatchetInstances],
+})
+export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleDestroy {
+  constructor(
+    @Inject(ModulesContainer) modules: ModulesContainer,
+    @Inject(InstanceDirectory) private readonly directory: InstanceDirectory,
+  ) {
+    for (const module of modules.values())
+      if (module.metatype === RatchetInstancesModule) module.distance = -1;
+  }
+
+  onApplicationBootstrap(): void {
+    for (const boot of this.#boots()) boot.end();
+  }
+
+  async onModuleDestroy(): Promise<void> {
+    const drains = this.#boots().flatMap((boot) => boot.beforeShutdown?.() ?? []);
+    if (drains.length > 0) drainTogether(this.directory);
+    await Promise.all(drains);
+  }
+
+  #boots(): AppBoot[] {
+    return this.directory.entries.map((entry) => entry.get(AppBoot));
+  }
+}
+
+/** Waits for the providers of all instances, so that the app can use `RatchetInstances` in a constructor. */
+async function createInstances(directory: InstanceDirectory): Promise<RatchetInstances> {
+  await Promise.all(directory.entries.map(({ created }) => created));
+  return new RatchetInstances(directory);
+}

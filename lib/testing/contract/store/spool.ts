@@ -1,0 +1,48 @@
+/** The contract cases for the spool: receipts, and inserts that race with a restore. */
+import { uuidv7 } from 'uuidv7';
+import type { SpooledJob } from '../../../store/spooled-job.js';
+import { faultKindOf } from '../../../store/store-fault.js';
+import { type Cases, errorOf, HOUR_MS, JOB_NAME, LANE, type Scene } from './scene.js';
+import { required } from './subject.js';
+
+async function spooledJob({ jobs }: Scene, overrides: Partial<SpooledJob> = {}): Promise<SpooledJob> {
+  const acceptedAt = new Date((await jobs.now()).getTime() - HOUR_MS);
+  const about = { id: uuidv7(), name: JOB_NAME, version: 1, lane: LANE, priority: 2 } as const;
+  return { ...about, payload: '{}', tags: [], delayMs: 0, runAt: acceptedAt, acceptedAt, ...overrides };
+}
+
+async function restore({ jobs }: Scene, ...spooled: SpooledJob[]): Promise<string[]> {
+  return (await required(jobs.restore?.(spooled), 'restore')).map(({ outcome }) => outcome);
+}
+
+export function describeSpool({ it, expect }: Cases): void {
+  it('restores a job once with the time of its call, and then rejects its late insert', async (scene) => {
+    const job = await spooledJob(scene);
+    const outcomes = await Promise.all([restore(scene, job), restore(scene, job)]);
+    expect(outcomes.flat().sort()).toEqual(['created', 'existing']);
+    expect((await scene.view(job)).createdAt.getTime()).toBe(job.acceptedAt.getTime());
+    await scene.node.settle(await scene.claimNext(), { outcome: 'succeeded', drop: true });
+    expect(await restore(scene, job)).toEqual(['existing']);
+    const late = { ...job, mayBeSpooled: true } as const;
+    for (const jobs of [[late], [await spooledJob(scene), late]])
+      expect(faultKindOf(await errorOf(() => scene.jobs.insert(jobs)))).toBe('bad_row');
+    await errorOf(() => scene.connection.queue.insertClaimed?.(scene.node.bucket, [late]));
+    expect(await scene.jobs.count({})).toBe(0);
+  });
+
+  it('does not restore a job that was inserted and has ended', async (scene) => {
+    const job = await spooledJob(scene);
+    await scene.jobs.insert([job]);
+    await scene.node.settle(await scene.claimNext(), { outcome: 'succeeded' });
+    expect([await restore(scene, job), await scene.jobs.count({})]).toEqual([['existing'], 1]);
+  });
+
+  it('names the owner of a taken idempotency key in the receipt', async (scene) => {
+    const keyed = { idempotencyKey: { key: 'key', expiresInMs: HOUR_MS } };
+    const [first, second] = [await spooledJob(scene, keyed), await spooledJob(scene, keyed)];
+    await scene.jobs.insert([first]);
+    await restore(scene, second);
+    const owners = await required(scene.jobs.restoredIds?.([first.id, second.id]), 'restoredIds');
+    expect([...owners]).toEqual([[second.id, first.id]]);
+  });
+}

@@ -1,0 +1,206 @@
+/** The boot, the outages and the shutdown of named instances, and their use in tests. */
+import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
+import { Inject, Injectable, Module, type ModuleMetadata } from '@nestjs/common';
+import { Test, type TestingModule, type TestingModuleBuilder } from '@nestjs/testing';
+import { getDataSourceToken, TypeOrmModule } from '@nestjs/typeorm';
+import type { DataSource } from 'typeorm';
+import {
+  defineJob,
+  getJobSchedulerToken,
+  getRatchetToken,
+  Job,
+  JobContext,
+  JobScheduler,
+  NodeIdentityProvider,
+  RatchetInstances,
+  RatchetModule,
+  RatchetRuntime,
+  Recurring,
+  RetryPolicy,
+} from '../../lib/index.js';
+import { DefaultRetryPolicy } from '../../lib/jobs/retry-policy.js';
+import { memoryStore } from '../../lib/stores/memory/index.js';
+import { manualRatchet, RatchetTester, RatchetTestingModule } from '../../lib/testing/index.js';
+import { createTestDatabase, type TestDatabase } from '../support/database.js';
+import { createTcpProxy } from '../support/tcp-proxy.js';
+import { until } from '../support/until.js';
+
+const Work = defineJob<undefined, string>('work', { instance: 'all' });
+const inMemory = (name?: string, more = {}) =>
+  RatchetModule.forRoot({ name, group: 'all', store: memoryStore(), ...more });
+
+@Injectable()
+class Jobs {
+  run: (instance: string) => Promise<unknown> = () => Promise.resolve();
+
+  @Job(Work)
+  async work(_: unknown, { instance = '' }: JobContext): Promise<string> {
+    await this.run(instance);
+    return instance;
+  }
+}
+
+let database: TestDatabase;
+let app: TestingModule | undefined;
+const contexts = new Set<unknown>();
+beforeAll(async () => void (database = await createTestDatabase()));
+afterEach(async () => {
+  await app?.close();
+  app = undefined;
+});
+afterAll(() => database.drop());
+
+async function boot(
+  metadata: ModuleMetadata,
+  change = (builder: TestingModuleBuilder) => builder,
+): Promise<TestingModule> {
+  const note = (...line: unknown[]): void => void contexts.add(line.at(-1));
+  const builder = Test.createTestingModule({ providers: [Jobs], ...metadata });
+  const compiled = await change(builder.setLogger({ log: note, warn: note, error: note })).compile();
+  app = await compiled.init();
+  return app;
+}
+
+const workOn = async (booted: TestingModule, name: string) =>
+  (await booted.get(RatchetInstances).get(name).scheduler.enqueue(Work)).result();
+
+describe('the boot of named instances', () => {
+  it.each(['', 'a b', 'a.b', 7])('rejects the name %p', (name) => {
+    expect(() => inMemory(name as string)).toThrow(/name must be a name of 1 to 48 characters/);
+  });
+
+  it.each<[string, () => ModuleMetadata['imports'], RegExp]>([
+    ['a name is used twice', () => [inMemory('a'), inMemory('a')], /2 times with the name "a"/],
+    ['a group has the name of an instance', () => [inMemory('all')], /INSTANCE_CONFLICT/],
+    [
+      'a job names an unknown instance',
+      () => [inMemory('a', { group: 'al' })],
+      /UNKNOWN_INSTANCE.*Jobs.work/,
+    ],
+    ['an option is invalid', () => [inMemory('a', { concurrency: 0 })], /RatchetModule "a": concurrency/],
+    [
+      'two instances adopt @Cron',
+      () => ['a', 'b'].map((name) => inMemory(name, { adoptCron: true })),
+      /both have/,
+    ],
+  ])('fails if %s', async (_, imports, message) => {
+    await expect(boot({ imports: imports() })).rejects.toThrow(message);
+  });
+
+  it('fails if the schedule of a job of a group names no instance', async () => {
+    class Scheduled {
+      @Job(Work)
+      @Recurring('0 0 1 1 *', { id: 'work', payload: undefined })
+      work(): string {
+        return '';
+      }
+    }
+    await expect(boot({ imports: [inMemory('a')], providers: [Scheduled] })).rejects.toThrow(
+      /must name its instance/,
+    );
+  });
+
+  it('gives a custom part the providers of its own instance, also in a feature module that is not global', async () => {
+    class Policy extends DefaultRetryPolicy {
+      constructor(@Inject(NodeIdentityProvider) readonly identity: NodeIdentityProvider) {
+        super();
+      }
+    }
+    const useFactory = () => ({ store: memoryStore(), nodeId: 'node-a' });
+    @Module({
+      imports: [
+        RatchetModule.forRootAsync({
+          name: 'a',
+          group: 'all',
+          isGlobal: false,
+          retryPolicy: Policy,
+          useFactory,
+        }),
+      ],
+    })
+    class Feature {}
+    const booted = await boot({ imports: [Feature, inMemory()] });
+    expect(booted.get<Policy>(getRatchetToken(RetryPolicy, 'a')).identity.nodeId()).toBe('node-a');
+    expect(await workOn(booted, 'a')).toBe('a');
+    expect([...contexts]).toEqual(expect.arrayContaining(['RatchetRuntime', 'RatchetRuntime:a']));
+  });
+});
+
+describe('named instances on PostgreSQL', () => {
+  const onPostgres = (name: string, connection: string, schema = name) =>
+    RatchetModule.forRoot({ name, group: 'all', connection, schema });
+
+  it('boot while one database is down, and use that database when it is back, unless it is taken', async () => {
+    const proxy = await createTcpProxy(database.url);
+    proxy.refuse(true);
+    const imports = [
+      onPostgres('a', database.url),
+      onPostgres('b', proxy.url),
+      onPostgres('c', proxy.url, 'a'),
+    ];
+    const booted = await boot({ imports });
+    const snapshot = (name: string) => booted.get(RatchetInstances).get(name).get(RatchetRuntime).snapshot();
+    expect(await workOn(booted, 'a')).toBe('a');
+    proxy.refuse(false);
+    await until(() => snapshot('b').state === 'running' && snapshot('c').startFault !== undefined);
+    expect(await workOn(booted, 'b')).toBe('b');
+    await expect(workOn(booted, 'c')).rejects.toThrow(/"a" and "c" use the same database/);
+    await booted.close();
+    await proxy.close();
+  });
+
+  it('drain together, while the DataSources and the other instances are still open', async () => {
+    const booted = await boot({
+      imports: [
+        RatchetModule.forRoot({ name: 'a', group: 'all', dataSource: 'billing', schema: 'a' }),
+        inMemory('b'),
+        TypeOrmModule.forRoot({ name: 'billing', type: 'postgres', url: database.url }),
+      ],
+    });
+    const instances = booted.get(RatchetInstances);
+    const dataSource = booted.get<DataSource>(getDataSourceToken('billing'));
+    const state = (name: string) => instances.get(name).get(RatchetRuntime).state;
+    const [started, finished] = [new Set<string>(), new Set<string>()];
+    booted.get(Jobs).run = async (name) => {
+      started.add(name);
+      await until(() =>
+        name === 'a' ? state('a') === 'draining' && state('b') === 'draining' : state('a') === 'drained',
+      );
+      await dataSource.query('select 1');
+      await instances.get('a').scheduler.enqueue(Work, undefined, { delay: '1h' });
+      finished.add(name);
+    };
+    for (const { scheduler } of instances.list()) await scheduler.enqueue(Work);
+    await until(() => started.size === 2);
+    app = undefined;
+    await booted.close();
+    expect([...finished]).toEqual(['a', 'b']);
+    expect([state('a'), state('b')]).toEqual(['closed', 'closed']);
+  });
+});
+
+describe('named instances in tests', () => {
+  const testing = (name?: string) => RatchetTestingModule.forRoot({ name, group: 'all' });
+
+  it.each([
+    ['RatchetTestingModule', () => boot({ imports: [testing(), testing('a')] })],
+    ['manualRatchet', () => boot({ imports: [inMemory(), inMemory('a')] }, manualRatchet)],
+  ])('%s gives each instance its own tester', async (_, start) => {
+    const booted = await start();
+    await booted.get<JobScheduler>(getJobSchedulerToken('a')).enqueue(Work);
+    expect(await RatchetTester.of(booted).drain()).toEqual([]);
+    expect(await RatchetTester.of(booted, 'a').runNext()).toMatchObject({
+      outcome: 'succeeded',
+      result: 'a',
+    });
+  });
+
+  it('overrideProvider replaces the provider of one instance only', async () => {
+    const mock = {};
+    const booted = await boot({ imports: [inMemory(), inMemory('a')] }, (builder) =>
+      builder.overrideProvider(getJobSchedulerToken('a')).useValue(mock),
+    );
+    expect(booted.get(RatchetInstances).get('a').scheduler).toBe(mock);
+    expect(booted.get(JobScheduler)).toBeInstanceOf(JobScheduler);
+  });
+});

@@ -1,0 +1,38 @@
+/** Fills a store with jobs that ended some days ago, without running a node. */
+import { type NewJob } from '../../lib/store/new-job.js';
+import { type StoreConnection } from '../../lib/store/store.js';
+import { jobPartsOf } from '../../lib/testing/contract/job-store/job-parts.js';
+import { ContractNode } from '../../lib/testing/contract/job-store/subject.js';
+import { registrationOf } from '../../lib/testing/contract/store/scene.js';
+
+export const DAY_MS = 86_400_000;
+
+/** Returns the ids of the new jobs, sorted. */
+export async function endedJobs(
+  connection: StoreConnection,
+  {
+    daysAgo,
+    count = 1,
+    failed = false,
+    ...job
+  }: { daysAgo: number; count?: number; failed?: boolean } & Partial<NewJob>,
+): Promise<string[]> {
+  const { jobs, nodes, testing } = connection;
+  jobs.travel(-daysAgo * DAY_MS);
+  await testing?.prepare?.();
+  const ref = await nodes.registerNode(registrationOf({ id: 'past' }));
+  const node = new ContractNode(jobPartsOf(connection), ref, await nodes.openBucket(ref, 'past'));
+  const made = Array.from({ length: count }, () => node.job(job));
+  await jobs.insert(made);
+  const end = failed
+    ? ({ outcome: 'failed', error: 'broken' } as const)
+    : ({ outcome: 'succeeded', result: '42' } as const);
+  for (let claimed = await node.claim(1_000); claimed.length > 0; claimed = await node.claim(1_000))
+    await node.exchange({
+      settle: claimed.map(({ id, claimSeq }) => ({ id, claimSeq, ...end })),
+      wait: true,
+    });
+  await nodes.removeNode(ref);
+  jobs.travel(0);
+  return made.map(({ id }) => id).sort();
+}
