@@ -80,7 +80,9 @@ it('an instance works and boots while the server of another is down, and the oth
   const troubles: string[] = [];
   for (const name of ['job.lost', 'job.failed', 'job.released'] as const)
     first.on(name, (event) => void (event.instance === undefined && troubles.push(name)));
-  const charges = await Promise.all(upTo(CHARGES).map((n) => first.get('billing').scheduler.enqueue(Charge, n)));
+  const charges = await Promise.all(
+    upTo(CHARGES).map((n) => first.get('billing').scheduler.enqueue(Charge, n)),
+  );
   await charging.promise;
 
   await Promise.all([sendMails(first.get().scheduler), billingServer.stop('immediate')]);
