@@ -12,6 +12,8 @@ const Mail = defineJob<number, number>('mail', { maxRetries: 0 });
 const Charge = defineJob<number, number>('charge', { instance: 'billing', maxRetries: 0 });
 const CHARGES = 40;
 const MAILS_PER_PHASE = 50;
+/** A mail takes milliseconds. A mail that waited for the other server would take much longer than this. */
+const MAX_MAIL_MS = 3_000;
 
 const mailsRun: number[] = [];
 const charging = deferred();
@@ -70,11 +72,14 @@ const upTo = (count: number): number[] => Array.from({ length: count }, (_, n) =
 
 async function sendMails(scheduler: JobScheduler): Promise<void> {
   const first = mailsRun.length;
-  for (let n = first; n < first + MAILS_PER_PHASE; n++)
+  for (let n = first; n < first + MAILS_PER_PHASE; n++) {
+    const began = performance.now();
     expect(await (await scheduler.enqueue(Mail, n)).result()).toBe(n);
+    expect(performance.now() - began).toBeLessThan(MAX_MAIL_MS);
+  }
 }
 
-it('an instance works and boots while the server of another is down, and the other loses no job', async () => {
+it('the default instance keeps working while the server of a named instance is down, and that instance loses no job', async () => {
   expect(new URL(billing.url).port).not.toBe(new URL(main.url).port);
   const first = await boot();
   const troubles: string[] = [];
