@@ -39,6 +39,7 @@ const PARTS = [
   'reasons',
   'actions',
   'dataKeys',
+  'archive',
 ] as const;
 /** The methods of those parts that must work before the store is open. All other methods return a promise. */
 const UNGUARDED = new Set<PropertyKey>(['open', 'close', 'watchFailovers', 'fencedLeases', 'noteCommitted']);

@@ -45,7 +45,7 @@ export interface ArchiverParts extends Pick<NodeBasics, 'clock' | 'events' | 'lo
   readonly isEncrypted: boolean;
 }
 
-/** The state of one run. `progress` is what the run has last saved. */
+/** The state of one run. `progress` is what the run has last saved, and the empty spans that it has passed since. */
 interface Run {
   readonly id: string;
   readonly signal: AbortSignal;
@@ -128,16 +128,19 @@ export class Archiver {
       run.signal.throwIfAborted();
       const page = await store.page(source, span, ARCHIVE_PAGE_JOBS, cursor);
       const count = page.jobs.length;
-      if (count > 0) {
-        await this.#write(run, page);
-        run.archived += count;
-        events.emit('archived', { jobs: count });
-      }
       cursor = page.cursor;
       const position =
         cursor === undefined ? { beforeMs: span.untilMs } : { beforeMs, span: { ...span, cursor } };
+      if (count === 0) {
+        // A save here would look like progress to `diagnose`, even if every run then crashes on the same page.
+        run.progress = { ...run.progress, [source]: position };
+        continue;
+      }
+      await this.#write(run, page);
+      run.archived += count;
+      events.emit('archived', { jobs: count });
       // A page of the other source does not show that the page which failed would work now.
-      const hasRecovered = count > 0 && run.progress.failure?.source === source;
+      const hasRecovered = run.progress.failure?.source === source;
       if (hasRecovered) this.#failures = 0;
       await this.#save(run, { [source]: position, ...(hasRecovered && { failure: undefined }) });
     } while (cursor !== undefined);
