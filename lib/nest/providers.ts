@@ -467,6 +467,7 @@ function operatorProvider(): Provider {
         store: store.jobs,
         steps: store.steps,
         log: store.actions,
+        instance: options.engine.instance,
         archiving: { archive: store.archive, examination: store.reasons?.examination },
       }),
   );

@@ -44,6 +44,8 @@ export interface Services {
   /** Absent if the store does not support steps. */
   readonly steps: Pick<StepStore, 'isAwaited'> | undefined;
   readonly store: Pick<JobRecords, 'countWorkflows'>;
+  /** The name of the instance that the services belong to. Undefined for the default instance. */
+  readonly instance?: string | undefined;
 }
 
 interface Wording {
@@ -357,14 +359,14 @@ function actOnFilter(
  * @returns true, or the reason why nothing changed, as a phrase that follows the target's name ("is already paused").
  */
 async function actOnTarget(
-  { scheduler, buckets, recurring, limits }: Services,
+  { scheduler, buckets, recurring, limits, instance }: Services,
   action: Exclude<Action, BulkAction>,
 ): Promise<true | string> {
   if ('limit' in action) return actOnLimit(limits, action);
   switch (action.kind) {
     case 'signal': {
       const { signal, payload, key, id } = action;
-      await scheduler.signal(defineSignal<unknown>(signal), payload, defined({ key, id }));
+      await scheduler.signal(defineSignal<unknown>(signal, { instance }), payload, defined({ key, id }));
       return true;
     }
     case 'pause_lane':
