@@ -2,10 +2,9 @@
  * Defines what a command receives and returns. The files in commands/ implement `Command`, and run.ts calls them.
  * A command never prints. It returns its output both as JSON and as lines of text, and run.ts prints one of the two.
  */
-import type { INestApplicationContext } from '@nestjs/common';
 import type { Exit } from './failure.js';
 import type { Arguments, Flag, FlagName } from './flags.js';
-import type { Session } from './session.js';
+import type { App, Session } from './session.js';
 
 export interface Command {
   /** A one-line description of the command, for the help. */
@@ -22,7 +21,19 @@ export interface Command {
   readonly usesDefaultInstance?: boolean;
   /** Returns the id by which the command's instance can be found, if the arguments have such an id. */
   lookup?(call: CommandContext): Lookup | undefined;
+  /** Returns true if the arguments filter by an id, so that the command runs on all instances unless one is chosen. */
+  searchesAll?(call: CommandContext): boolean;
+  /** True if a program reads the output, so that no heading with the name of the instance may be added. */
+  readonly hasRawOutput?: boolean;
   run(call: CommandContext): CommandResult | Promise<CommandResult>;
+  /** Replaces `run` if the `--config` file exports instances. Gets the chosen instance, or else all of them. */
+  runTogether?(call: CommandContext, instances: readonly Instance[]): Promise<CommandResult>;
+}
+
+/** One instance of the `--config` file. */
+export interface Instance {
+  readonly name: string;
+  readonly session: Session;
 }
 
 /** An id to search for in all instances. */
@@ -32,7 +43,7 @@ export interface Lookup {
   readonly id: string;
   /** True if no two instances can have the same id. */
   readonly isUnique: boolean;
-  readonly isIn: (app: INestApplicationContext) => Promise<boolean>;
+  readonly isIn: (app: App) => Promise<boolean>;
 }
 
 export interface CommandContext {

@@ -7,10 +7,11 @@ import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { describeError } from '../errors/describe-error.js';
-import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import { wrongValue } from '../errors/wording.js';
+import { DEFAULT_INSTANCE, readInstanceName } from '../jobs/instance-route.js';
 import { redactedMessage } from '../support/logging/redact-error.js';
 import { OptionSection } from '../support/input/option-section.js';
-import { accept, isPlainObject } from '../support/input/reader.js';
+import { accept, isPlainObject, readInput } from '../support/input/reader.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
 import type { RatchetPorts } from '../nest/ports.js';
 import { DATA_FIELDS } from '../admin/operator/redaction.js';
@@ -111,6 +112,10 @@ export async function loadInstances(
 }
 
 function readInstance(instances: OptionSection, name: string): InstanceConfig {
+  const refuse = (_: string, value: unknown, allowed: string): never => {
+    throw new Failure('usage', `--config: Each key of "instances" ${wrongValue(value, allowed)}`);
+  };
+  readInput(name, 'name', refuse, readInstanceName);
   const entry = instances.peek(name);
   // An entry may be just a URL. A variable that is not set fails only the commands that use this instance.
   if (!isPlainObject(entry))
@@ -134,7 +139,7 @@ export async function loadConfig(file: string | undefined, instance?: InstanceCo
   const find = (name: 'encryption' | 'coordinator'): unknown =>
     instance?.options?.[name] ?? findExport(inherited, name);
   const redact = [instance?.options ?? {}, ...levels]
-    .map((level) => Reflect.get(level, 'redact') as unknown)
+    .map((level: Readonly<Record<string, unknown>>) => level['redact'])
     .find((hook) => typeof hook === 'function');
   const given = find('encryption');
   const hasOtherUse = (given ?? findExport(levels, 'instances')) !== undefined;

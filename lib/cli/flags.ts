@@ -75,7 +75,7 @@ const OTHERS = {
   schema: { value: 'NAME', help: "the database schema with Ratchet's tables (default: ratchet)" },
   config: {
     value: 'FILE',
-    help: "a module that exports your app's options redact and encryption; without it, payloads are hidden",
+    help: 'a module that exports redact, encryption and instances; without it, payloads are hidden',
   },
   instance: { value: 'NAME', help: 'use this instance of the export "instances" of --config' },
   all: { help: 'run on all instances of --config' },
@@ -153,10 +153,11 @@ export class Arguments {
       const { name, typed, value } = flag;
       if (!name) return notFoundMessage('flag', typed, accepted.map(formatFlag));
       // Without instances, a user who types `--all` usually means all jobs, and the message for unknown flags says how.
-      if (name === 'all' && !accepted.includes(name))
-        return this.has('config')
-          ? `This command does not accept ${typed}. Run it for one instance at a time, with --instance NAME.`
-          : notFoundMessage('flag', typed, accepted.map(formatFlag));
+      if (name === 'all' && !accepted.includes(name)) {
+        const advice =
+          ' If your --config file exports instances, run this command for one instance at a time, with --instance NAME.';
+        return notFoundMessage('flag', typed, accepted.map(formatFlag)) + (this.has('config') ? advice : '');
+      }
       if (!accepted.includes(name)) return `This command does not accept ${typed}.`;
       const wanted = FLAGS[name].value;
       if (!wanted && value !== undefined) return `${typed} does not take a value.`;

@@ -3,23 +3,17 @@
  * `instances` in the `--config` file, a command runs on one database, and its output names no instance.
  * A command that changes something must never guess its instance.
  */
-import type { INestApplicationContext } from '@nestjs/common';
 import { listOf, showValue } from '../errors/wording.js';
 import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
-import type { Command, CommandContext, CommandResult, Lookup } from './command.js';
+import type { Command, CommandContext, CommandResult, Instance, Lookup } from './command.js';
 import { ACTION_APP_OPTIONS } from './commands/actions.js';
 import { type InstanceConfig, loadInstances } from './config-file.js';
 import { type Exit, Failure, failureOf } from './failure.js';
 import type { Session } from './session.js';
-import { findLooseMatch, notFoundMessage, paragraphs, section } from './text.js';
+import { findLooseMatch, instanceTitle, notFoundMessage, paragraphs, section } from './text.js';
 
 /** If the instances end with different exit codes, the first of these is used. */
 const WORST_FIRST: readonly Exit[] = ['crash', 'usage', 'database', 'critical', 'refused', 'behind'];
-
-interface Instance {
-  readonly name: string;
-  readonly session: Session;
-}
 
 export async function runOnInstances(command: Command, call: CommandContext): Promise<CommandResult> {
   const { flags, session, throwUsageError: misused } = call;
@@ -34,7 +28,10 @@ export async function runOnInstances(command: Command, call: CommandContext): Pr
       misused(`${choice} cannot be combined with --url or --schema, because the --config file gives both.`);
     if (flags.has('url')) return command.run(call);
   }
-  const configs = await loadInstances(flags.text('config'), { isNeeded: choice !== undefined });
+  // Without `DATABASE_URL`, only the file can name a database. Its error then says more than "no URL was given".
+  // The command with raw output, `sql`, needs no database.
+  const isNeeded = choice !== undefined || (!session.hasUrl && !command.hasRawOutput);
+  const configs = await loadInstances(flags.text('config'), { isNeeded });
   if (!configs) {
     if (choice) misused(`${choice} needs --config with a file that exports "instances".`);
     return command.run(call);
@@ -43,24 +40,32 @@ export async function runOnInstances(command: Command, call: CommandContext): Pr
     name: config.name,
     session: session.forInstance(config),
   }));
+  const chosen = chosenInstance(call, instances);
+  if (command.runTogether) return command.runTogether(call, chosen ? [chosen] : instances);
   if (flags.has('all')) return runOnAll(command, call, instances);
-  const names = instances.map(({ name }) => name);
-  const typed = flags.text('instance') ?? (flags.has('schema') ? DEFAULT_INSTANCE : undefined);
-  if (typed !== undefined) {
-    const chosen = instances.find(({ name }) => name === findLooseMatch(typed, names));
-    if (!chosen) throw new Failure('usage', notFoundMessage('instance', typed, names), namesLine(instances));
-    return runOn(command, call, chosen);
-  }
-  const [only, second] = instances;
-  if (only && !second) return runOn(command, call, only);
+  if (chosen) return runOn(command, call, chosen);
   const lookup = command.lookup?.(call);
   if (lookup) return findAndRun(command, call, instances, lookup);
-  const choices = command.flags?.includes('all') ? '--instance NAME or --all' : '--instance NAME';
-  const fallback = command.usesDefaultInstance && instances.find(({ name }) => name === DEFAULT_INSTANCE);
+  const isSearch = command.searchesAll?.(call) ?? false;
+  if (isSearch && !flags.has('cursor')) return runOnAll(command, call, instances);
+  const choices =
+    command.flags?.includes('all') && !isSearch ? '--instance NAME or --all' : '--instance NAME';
+  const fallback =
+    command.usesDefaultInstance && !isSearch && instances.find(({ name }) => name === DEFAULT_INSTANCE);
   if (!fallback) throw new Failure('usage', `Choose an instance with ${choices}.`, namesLine(instances));
   const result = await runOn(command, call, fallback);
   const hint = `This was only the default instance. For others, pass ${choices}. ${namesLine(instances)}`;
   return { ...result, hints: [...(result.hints ?? []), hint] };
+}
+
+/** Returns the instance that the flags choose, or the only instance. */
+function chosenInstance({ flags }: CommandContext, instances: readonly Instance[]): Instance | undefined {
+  const typed = flags.text('instance') ?? (flags.has('schema') ? DEFAULT_INSTANCE : undefined);
+  if (typed === undefined) return instances.length === 1 ? instances[0] : undefined;
+  const names = instances.map(({ name }) => name);
+  const chosen = instances.find(({ name }) => name === findLooseMatch(typed, names));
+  if (!chosen) throw new Failure('usage', notFoundMessage('instance', typed, names), namesLine(instances));
+  return chosen;
 }
 
 /** Adds the database of `DATABASE_URL` as the default instance, unless the file has a default instance or that database. */
@@ -83,7 +88,11 @@ function quotedNames(instances: readonly Instance[]): string {
 async function runOn(command: Command, call: CommandContext, instance: Instance): Promise<CommandResult> {
   try {
     const result = await command.run({ ...call, session: instance.session });
-    return { ...result, json: { instance: instance.name, ...(result.json as object) } };
+    return {
+      ...result,
+      json: { instance: instance.name, ...(result.json as object) },
+      lines: command.hasRawOutput ? result.lines : section(instanceTitle(instance.name), result.lines),
+    };
   } catch (error) {
     throw Object.assign(failureOf(error), { instance: instance.name });
   }
@@ -97,17 +106,18 @@ async function runOnAll(
 ): Promise<CommandResult> {
   const results = await Promise.all(
     instances.map(async (instance) => {
+      const title = instanceTitle(instance.name);
       const result = await runOn(command, call, instance).catch((error: unknown): CommandResult => {
         const { exit, message, lines } = failureOf(error);
         const json = { instance: instance.name, error: { kind: exit, message } };
-        return { json, lines: ['The command failed on this instance.'], hints: lines, exit };
+        return { json, lines: section(title, ['The command failed on this instance.']), hints: lines, exit };
       });
-      return { ...result, title: `Instance ${showValue(instance.name)}` };
+      return { ...result, title };
     }),
   );
   return {
     json: { instances: results.map(({ json }) => json) },
-    lines: paragraphs(...results.map(({ title, lines }) => section(title, lines))),
+    lines: paragraphs(...results.map(({ lines }) => lines)),
     hints: results.flatMap(({ title, hints }) => section(title, hints)),
     exit: WORST_FIRST.find((exit) => results.some((result) => result.exit === exit)) ?? 'done',
   };
@@ -123,19 +133,26 @@ async function findAndRun(
   const answers = await Promise.all(
     instances.map(async (instance) => {
       try {
-        const app: INestApplicationContext = await instance.session.app(ACTION_APP_OPTIONS);
-        return { ...instance, isFound: await isIn(app), failure: undefined };
+        const app = await instance.session.app(ACTION_APP_OPTIONS);
+        return { ...instance, isFound: await isIn(app), failure: undefined, isIdInvalid: false };
       } catch (error) {
-        return { ...instance, isFound: false, failure: failureOf(error) };
-      } finally {
-        await instance.session.close();
+        const failure = failureOf(error);
+        // A `Failure` is about the instance's configuration. Any other usage error is about the id.
+        return {
+          ...instance,
+          isFound: false,
+          failure,
+          isIdInvalid: failure.exit === 'usage' && failure !== error,
+        };
       }
     }),
   );
+  const invalid = answers.find(({ isIdInvalid }) => isIdInvalid)?.failure;
+  if (invalid) throw invalid;
   const what = `${thing} ${showValue(id)}`;
   const found = answers.filter(({ isFound }) => isFound);
   const problems = answers.flatMap(({ name, failure }) =>
-    section(`Instance ${showValue(name)} could not be searched`, failure?.lines),
+    section(`${instanceTitle(name)} could not be searched`, failure?.lines),
   );
   const [first, second] = found;
   if (second)
@@ -146,8 +163,7 @@ async function findAndRun(
   // An id that is not unique could also exist in an instance that did not answer.
   if (first && (isUnique || problems.length === 0)) {
     const result = await runOn(command, call, first);
-    const hint = `The ${thing} is in the instance ${showValue(first.name)}.`;
-    return { ...result, hints: [...problems, hint, ...(result.hints ?? [])] };
+    return { ...result, hints: [...problems, ...(result.hints ?? [])] };
   }
   const exit = WORST_FIRST.find((worst) => answers.some(({ failure }) => failure?.exit === worst));
   if (!exit) throw new Failure('refused', `No instance has the ${what}.`, namesLine(instances));

@@ -6,9 +6,10 @@ import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { describeError } from '../errors/describe-error.js';
 import { RatchetMonitor } from '../events/ratchet-monitor.js';
 import type { Lookup } from './command.js';
+import type { App } from './session.js';
 import { findLooseMatch } from './text.js';
 
-type Check = (app: Parameters<Lookup['isIn']>[0], id: string) => Promise<boolean>;
+type Check = (app: App, id: string) => Promise<boolean>;
 
 const isListed = (id: string, listed: readonly { readonly id: string }[]): boolean =>
   findLooseMatch(

@@ -12,7 +12,8 @@ import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { PROGRAM } from '../store/findings/fixes.js';
 import type { CommandResult, Command } from './command.js';
 import { abandon, cancel, discard, drain, pause, redrive, resume, runNow } from './commands/actions.js';
-import { dashboard, diagnose, status } from './commands/cluster.js';
+import { diagnose, status } from './commands/cluster.js';
+import { dashboard } from './commands/dashboard.js';
 import { explain, jobs } from './commands/jobs.js';
 import { LIMIT_ACTIONS, limits } from './commands/limits.js';
 import { migrate, sql } from './commands/migrations.js';
@@ -24,8 +25,8 @@ import { loadEnvFiles, urlWarning } from './env-file.js';
 import { EXIT, Failure, failureOf } from './failure.js';
 import { Arguments, COMMON_FLAGS, FILTER_FLAGS, type FlagName, FLAGS, formatFlag } from './flags.js';
 import { runOnInstances } from './instances.js';
-import { PASS_KEYS, Session } from './session.js';
-import { aligned, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
+import { Session } from './session.js';
+import { aligned, instanceTitle, notFoundMessage, paragraphs, safeJson, safeLines, section } from './text.js';
 
 /**
  * The access to the process that `run` needs, such as its output and environment. Tests pass their own implementation.
@@ -87,14 +88,14 @@ export async function run(argv: readonly string[], terminal: Terminal): Promise<
       afterwards,
     } = await runCommand(flags, session, terminal, warn);
     out(flags.has('json') ? safeJson(json) : safeLines(lines));
-    const lacksKeys = session.lacksKeys && lines.some((line) => line.includes(UNREADABLE));
-    err(safeLines(lacksKeys ? [...hints, `Some values are encrypted. ${PASS_KEYS}`] : hints));
+    const keyAdvice = lines.some((line) => line.includes(UNREADABLE)) ? session.keyAdvice : undefined;
+    err(safeLines(keyAdvice ? [...hints, `Some values are encrypted. ${keyAdvice}`] : hints));
     await afterwards?.();
     return EXIT[exit];
   } catch (error) {
     const { exit, message, lines, instance } = failureOf(error);
     if (flags.has('json')) out(safeJson({ instance, error: { kind: exit, message } }));
-    err(safeLines(lines));
+    err(safeLines(instance === undefined ? lines : section(instanceTitle(instance), lines)));
     return EXIT[exit];
   } finally {
     await session.close();

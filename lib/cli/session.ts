@@ -4,11 +4,12 @@
  * as a node, run migrations or start encryption.
  */
 import { userInfo } from 'node:os';
-import type { INestApplicationContext } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { PassiveEncryption, WITHOUT_KEYS } from '../encryption/encryption-options.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
 import { shellWord } from '../errors/wording.js';
+import { instanceField } from '../jobs/instance-route.js';
+import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
 import { accept } from '../support/input/reader.js';
 import { migrationsAt } from '../nest/store-by-url.js';
 import type { Login, Migrations } from '../store/migrations.js';
@@ -23,7 +24,9 @@ import { hasDotEnv } from './env-file.js';
 import { Failure } from './failure.js';
 import type { Arguments } from './flags.js';
 
-export const PASS_KEYS = 'Pass --config with a file that exports your module option "encryption".';
+const PASS_KEYS = 'Pass --config with a file that exports your module option "encryption".';
+const SET_KEYS =
+  'Set "encryption" in the entry of the instance in your --config file. Named instances do not inherit that option.';
 
 const TIMEOUT_MS = 5_000;
 const TIMEOUT = accept.durationIn(100, 600_000, 'a duration from 100ms to 10m, such as 30s');
@@ -37,7 +40,12 @@ export interface Database extends Login {
   readonly migrations: Migrations;
 }
 
+/** Looks up the providers of the session's instance. */
+export type App = Pick<RatchetInstance, 'get'>;
+
 interface AppOptions {
+  /** True if the app is created without asking the database, which may be down. */
+  readonly isUnchecked?: boolean;
   /** True if the command also works when the schema needs migrations. */
   readonly anySchema?: boolean;
   /** The size of the connection pool. The default is 4. */
@@ -47,8 +55,9 @@ interface AppOptions {
 }
 
 export class Session {
-  /** True if the app was created with the keys from `--config`. */
-  #hasKeys = false;
+  #app: App | undefined;
+  /** True if the app was created without keys from `--config`. */
+  #lacksKeys = false;
   readonly #instanceSessions: Session[] = [];
   readonly #opened: { close(): Promise<void> }[] = [];
   #database: Promise<Database> | undefined;
@@ -59,10 +68,16 @@ export class Session {
     private readonly instance?: InstanceConfig,
   ) {}
 
-  /** True if a command may have read values without their keys. */
-  get lacksKeys(): boolean {
-    const sessions = this.#instanceSessions.length > 0 ? this.#instanceSessions : [this];
-    return sessions.some((session) => !session.#hasKeys);
+  /** Says how to pass the keys, if a command may have read values without them. */
+  get keyAdvice(): string | undefined {
+    const lacking = [this, ...this.#instanceSessions].filter((session) => session.#lacksKeys);
+    if (lacking.length === 0) return undefined;
+    return lacking.some((session) => session.#name !== undefined) ? SET_KEYS : PASS_KEYS;
+  }
+
+  /** True if the session belongs to an entry of the export `instances`, or to the default instance beside them. */
+  get isOneOfSeveral(): boolean {
+    return this.instance !== undefined;
   }
 
   get hasUrl(): boolean {
@@ -93,41 +108,9 @@ export class Session {
     return (this.#database ??= this.#connect());
   }
 
-  async app({
-    anySchema = false,
-    connections = 4,
-    needsKeys,
-  }: AppOptions = {}): Promise<INestApplicationContext> {
-    const config = await loadConfig(this.flags.text('config'), this.instance);
-    const given = { encryption: config.encryption, database: 'embedded' } as RatchetOptions;
-    const { encryption } = check((option) => `--config: ${option}`, given);
-    if (needsKeys && !encryption) {
-      const cause = this.flags.text('config')
-        ? ', but the export "encryption" of your file is undefined'
-        : '';
-      throw new Failure('usage', `This command needs your keys${cause}. ${PASS_KEYS}`);
-    }
-    this.#hasKeys = encryption !== undefined;
-    const database = await this.database();
-    if (database.version < database.needed && !anySchema)
-      throw new Failure('database', ...this.describe(database));
-    // Close the session's own connection before the Nest app opens its pool, because the database role or the server
-    // may be at its connection limit.
-    await this.close();
-    const module = RatchetModule.forRoot({
-      ...config,
-      // The public type of the option leaves out these two values, which only the command line passes.
-      encryption: (encryption ? new PassiveEncryption(encryption) : WITHOUT_KEYS) as never,
-      connection: this.#url,
-      schema: this.schema,
-      worker: false,
-      migrations: 'off',
-      shutdownSignals: false,
-      pool: { client: connections },
-    });
-    const app = await NestFactory.createApplicationContext(module, { abortOnError: false });
-    this.#opened.push(app);
-    return app;
+  /** Creates the app at the first call. Later calls return that app, because a coordinator cannot be opened twice. */
+  async app(options: AppOptions = {}): Promise<App> {
+    return (this.#app ??= await this.#createApp(options));
   }
 
   /** Returns lines that say whether the schema is up to date, and what to do if it needs migrations. */
@@ -173,13 +156,62 @@ export class Session {
   /** Returns the name under which actions are recorded: the operating system user and the database role. */
   async actor(): Promise<string> {
     const { role } = await this.database();
+    return `${this.user} (database role ${role})`;
+  }
+
+  /** The operating system user. */
+  get user(): string {
     const sudo = this.env['SUDO_USER'];
-    return `${sudo ? `${sudo} as ` : ''}${systemUser()} (database role ${role})`;
+    return `${sudo ? `${sudo} as ` : ''}${systemUser()}`;
   }
 
   async close(): Promise<void> {
     for (const opened of this.#opened.splice(0)) await opened.close();
     await Promise.all(this.#instanceSessions.map((session) => session.close()));
+  }
+
+  async #createApp({ isUnchecked, anySchema = false, connections = 4, needsKeys }: AppOptions): Promise<App> {
+    const name = this.#name;
+    const config = await loadConfig(this.flags.text('config'), this.instance);
+    const given = { encryption: config.encryption, database: 'embedded' } as RatchetOptions;
+    const { encryption } = check((option) => (name ? this.#inConfig(option) : `--config: ${option}`), given);
+    if (needsKeys && !encryption) {
+      if (name) throw new Failure('usage', `This command needs your keys. ${SET_KEYS}`);
+      const cause = this.flags.text('config')
+        ? ', but the export "encryption" of your file is undefined'
+        : '';
+      throw new Failure('usage', `This command needs your keys${cause}. ${PASS_KEYS}`);
+    }
+    this.#lacksKeys = encryption === undefined;
+    const database = isUnchecked ? undefined : await this.database();
+    if (database && database.version < database.needed && !anySchema)
+      throw new Failure('database', ...this.describe(database));
+    // Close the session's own connection before the Nest app opens its pool, because the database role or the server
+    // may be at its connection limit.
+    await this.close();
+    const module = RatchetModule.forRoot({
+      ...config,
+      // The name is part of a broker's channel, on which the nodes listen for the wakeups of actions.
+      name,
+      // The public type of the option leaves out these two values, which only the command line passes.
+      encryption: (encryption ? new PassiveEncryption(encryption) : WITHOUT_KEYS) as never,
+      connection: this.#url,
+      schema: this.schema,
+      worker: false,
+      migrations: 'off',
+      // A named instance would otherwise wait for its database in the background.
+      startup: { onDatabaseDown: 'fail' },
+      shutdownSignals: false,
+      pool: { client: connections },
+    });
+    const app = await NestFactory.createApplicationContext(module, { abortOnError: false });
+    this.#opened.push(app);
+    return name ? app.get(RatchetInstances).get(name) : { get: (token) => app.get(token, { strict: false }) };
+  }
+
+  /** The name of a named instance. Undefined for the default instance. */
+  get #name(): string | undefined {
+    return instanceField(this.instance?.name).instance;
   }
 
   #inConfig(option: string): string {

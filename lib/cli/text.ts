@@ -96,6 +96,10 @@ export function section(title: string, lines: readonly string[] = []): string[] 
   return lines.length > 0 ? [`${title}:`, ...lines.map((line) => `  ${line}`)] : [];
 }
 
+export function instanceTitle(name: string): string {
+  return `Instance ${showValue(name)}`;
+}
+
 const CELL_LENGTH = 100;
 
 /** Returns the first line of a string, truncated to fit into a table cell. */

@@ -16,6 +16,9 @@ import { type Call, Refusal, refuseOtherOrigins, type Reply, reply } from './htt
 /** The overview shows an instance as silent if its database has not replied within this time. */
 const SILENT_AFTER_MS = 3_000;
 
+/** The providers of one instance. The command line has a separate app for each instance. */
+export type NamedProviders = Pick<RatchetInstance, 'name' | 'get'>;
+
 export class InstanceRouter {
   readonly #handlers = new Map<string, DashboardHandler>();
   /** The only handler of an app with one unnamed instance. Such an app has no parameter `instance`. */
@@ -23,12 +26,12 @@ export class InstanceRouter {
 
   /** @throws DashboardWithoutEngineError if the app does not import `RatchetModule`. */
   constructor(
-    providers: Providers,
+    source: Providers | readonly NamedProviders[],
     private readonly gate: Gate,
   ) {
-    const instances = instancesOf(providers);
-    if (instances.every(({ name }) => name === DEFAULT_INSTANCE)) {
-      this.#only = new DashboardHandler(providers, gate);
+    const instances = 'get' in source ? instancesOf(source) : source;
+    if ('get' in source && instances.every(({ name }) => name === DEFAULT_INSTANCE)) {
+      this.#only = new DashboardHandler(source, gate);
       return;
     }
     for (const instance of instances) {

@@ -13,7 +13,8 @@ import { OptionSection } from '../support/input/option-section.js';
 import { accept } from '../support/input/reader.js';
 import type { WithStrings } from '../support/input/with-strings.js';
 import { isSameSecret } from './basic-auth.js';
-import { InstanceRouter } from './instance-router.js';
+import type { Providers } from './api.js';
+import { InstanceRouter, type NamedProviders } from './instance-router.js';
 import { stripSegments, hasLocalhostHeader, Refusal, send } from './http.js';
 
 /** Options of {@link serveDashboard}. */
@@ -69,10 +70,24 @@ export async function serveDashboard(
     port: given.whole('port', 0, 0, 65_535),
     actor: given.get('actor', accept.text(200)) ?? 'developer',
   }));
+  return await serveLocally(app, port, () => actor);
+}
+
+/**
+ * Serves the dashboard of one app, or of the separate apps that the command line has for its instances.
+ *
+ * @param actorOf - Returns the user name for the actions on an instance.
+ */
+export async function serveLocally(
+  source: Providers | readonly NamedProviders[],
+  port: number,
+  actorOf: (instance: string | undefined) => string,
+): Promise<ServedDashboard> {
   // The token goes in the path instead of a cookie, because browsers send a cookie to every port of the same host.
   const token = randomBytes(16).toString('hex');
-  const handler = new InstanceRouter(app, ({ raw: { headers, url = '' } }) => {
-    if (hasLocalhostHeader(headers) && isSameSecret(url.split(/[/?]/)[1] ?? '', token)) return actor;
+  const handler = new InstanceRouter(source, ({ raw: { headers, url = '' } }, { instance }) => {
+    if (hasLocalhostHeader(headers) && isSameSecret(url.split(/[/?]/)[1] ?? '', token))
+      return actorOf(instance);
     throw new Refusal(
       403,
       'This URL is not valid. Open the full URL that was printed when this dashboard started.',

@@ -2,17 +2,26 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { defineJob, JobScheduler, RatchetModule, RecurringScheduler } from 'nestjs-ratchet';
+import {
+  BrokerCoordinator,
+  type BrokerLink,
+  defineJob,
+  JobScheduler,
+  RatchetModule,
+  RecurringScheduler,
+} from 'nestjs-ratchet';
 import { Apps } from '../module/app.js';
 import { type TestDatabase } from '../support/database.js';
 import { createMigratedDatabase } from '../support/migrated-database.js';
 import { createTcpProxy } from '../support/tcp-proxy.js';
+import { until } from '../support/until.js';
 import { cli } from './terminal.js';
 
 const apps = new Apps();
 const folder = mkdtempSync(join(tmpdir(), 'ratchet-instances-'));
 const saying = (words: string) => expect.stringContaining(words);
-const UNKNOWN = '0193b2f0-7c1e-7a52-9d3b-5f0c2e8a41b7';
+/** This is valid as the id of a job and of a batch. */
+const UNKNOWN = '0193b2f1-08aa-7c03-8e41-27d100000000';
 let main: TestDatabase, billing: TestDatabase;
 let both: string, withDown: string, jobId: string;
 let files = 0;
@@ -27,7 +36,7 @@ const ratchet = (line: string, config = both) => cli(main.url, `${line} --config
 
 async function json(line: string, config = both): Promise<object> {
   const { code, out } = await ratchet(`${line} --json`, config);
-  return { code, ...JSON.parse(out) };
+  return { code, ...(JSON.parse(out) as object) };
 }
 
 beforeAll(async () => {
@@ -55,7 +64,7 @@ describe('the command line with several instances', () => {
   it('reads the default instance unless --instance names another, and names the instance in JSON', async () => {
     expect(await ratchet('jobs')).toEqual({
       code: 0,
-      out: 'No jobs found.\n',
+      out: 'Instance "default":\n  No jobs found.\n',
       err: saying('only the default instance'),
     });
     expect(await json('jobs --instance Billing')).toMatchObject({
@@ -104,6 +113,69 @@ describe('the command line with several instances', () => {
       code: 4,
       err: saying('No instance has the batch'),
     });
+    expect(await json(`jobs --id ${jobId}`)).toMatchObject({
+      code: 0,
+      instances: [{ jobs: [] }, { instance: 'billing', jobs: [{ id: jobId }] }],
+    });
+  });
+
+  it('sends a signal on a named instance, and names the instance in the output and in an error', async () => {
+    expect(await ratchet('signal paid --instance billing')).toMatchObject({
+      code: 0,
+      out: expect.stringMatching(/^Instance "billing":\n {2}Sent/),
+    });
+    expect(await billing.query('select name from ratchet.signal')).toEqual([{ name: 'paid' }]);
+    expect(await ratchet('rotate-key --instance billing')).toMatchObject({
+      code: 2,
+      err: expect.stringMatching(/^Instance "billing":\n.*in the entry of the instance/),
+    });
+    expect((await ratchet('sql --instance billing')).out).not.toContain('Instance "billing"');
+  });
+
+  it("wakes the nodes of a named instance on that instance's channel, after it has found the job there", async () => {
+    const sent: string[] = [];
+    const open = (link: BrokerLink) =>
+      Promise.resolve((text: string) => {
+        if (text.includes('"default"')) sent.push(link.channel);
+        return Promise.resolve();
+      });
+    class Bus extends BrokerCoordinator {
+      constructor() {
+        super({ name: 'Bus', open });
+      }
+    }
+    Object.assign(globalThis, { bus: new Bus() });
+    const entry = `{ connection: '${billing.url}', coordinator: { useFactory: () => globalThis.bus } }`;
+    const config = join(folder, 'bus.cjs');
+    writeFileSync(config, `module.exports = { instances: { billing: ${entry} } };`);
+    await ratchet(`pause ${jobId}`);
+    expect(await json(`resume ${jobId}`, config)).toMatchObject({ code: 0, changed: 1 });
+    expect(sent).toEqual(['ratchet.ratchet.billing']);
+  });
+
+  it('serves one dashboard for all instances, and shows an instance that was down when it is back', async () => {
+    const proxy = await createTcpProxy(billing.url);
+    proxy.refuse(true);
+    const stop = new AbortController();
+    let url = '';
+    const serving = cli(main.url, `dashboard --config ${configWith({ billing: proxy.url })}`, {
+      out: (text) => (url = text.trim()),
+      interruption: () => stop.signal,
+    });
+    const overview = async (search = '') => (await fetch(new URL(`api/instances${search}`, url))).json();
+    try {
+      await until(() => url !== '');
+      expect(await overview()).toMatchObject([
+        { name: 'default', status: 'up' },
+        { name: 'billing', status: 'down' },
+      ]);
+      proxy.refuse(false);
+      expect(await overview(`?id=${jobId}`)).toMatchObject([{ hasJob: false }, { hasJob: true }]);
+    } finally {
+      stop.abort();
+      await serving.finally(() => proxy.close());
+    }
+    expect(await serving).toMatchObject({ code: 0, err: saying('Instance "billing" is not available') });
   });
 
   it('does not guess the instance of a change, and rejects flags and entries that are unclear', async () => {
@@ -111,6 +183,8 @@ describe('the command line with several instances', () => {
     for (const [line, words, config] of [
       ['cancel --name charge --yes', 'Choose an instance'],
       ['signal paid', 'Choose an instance'],
+      ['migrate', '--instance NAME or --all'],
+      ['status', 'Each key of "instances" must be a name', configWith({ 'a b': billing.url })],
       ['cancel --name charge --yes --all', 'one instance at a time'],
       ['pause schedule nightly', '"default" and "billing" have the schedule'],
       ['status --instance biling', 'Did you mean "billing"?'],

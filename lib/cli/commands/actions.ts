@@ -3,7 +3,6 @@
  * registers. Each command turns its arguments into an action and passes that to the `Operator`.
  * An action on a filter or on several ids must only show a preview, unless `--yes` is given.
  */
-import type { INestApplicationContext } from '@nestjs/common';
 import { showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import type { JobFilter } from '../../jobs/job-filter.js';
@@ -24,6 +23,7 @@ import type { CommandResult, CommandContext, Command } from '../command.js';
 import { Failure } from '../failure.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { lookupOf } from '../lookups.js';
+import type { App } from '../session.js';
 import { notFoundMessage, findLooseMatch, paragraphs, section } from '../text.js';
 import { jobTable, laneHints } from './jobs.js';
 import { scheduleIdOf } from './schedules.js';
@@ -196,7 +196,7 @@ async function actOnTarget(
  */
 async function resolveName(
   { flags }: CommandContext,
-  app: INestApplicationContext,
+  app: App,
   target: Target,
   typed: string,
 ): Promise<string> {
@@ -230,7 +230,7 @@ async function resolveName(
  */
 export async function act(
   { session, interruption }: CommandContext,
-  app: INestApplicationContext,
+  app: App,
   action: Action,
 ): Promise<CommandResult> {
   const signal = 'filter' in action ? interruption() : undefined;

@@ -1,10 +1,7 @@
 /**
- * The commands for the whole cluster, which run.ts registers. `status` prints an overview, `diagnose` lists problems,
- * and `dashboard` serves the web dashboard.
+ * The commands for the whole cluster, which run.ts registers. `status` prints an overview, and `diagnose` lists
+ * problems.
  */
-import { once } from 'node:events';
-import { serveDashboard } from '../../dashboard/standalone.js';
-import { accept } from '../../support/input/reader.js';
 import { RatchetMonitor } from '../../events/ratchet-monitor.js';
 import { statesOf } from '../../admin/operator/limit-words.js';
 import { Operator, type ShownNode } from '../../admin/operator/operator.js';
@@ -130,26 +127,6 @@ export const diagnose: Command = {
       json: { findings },
       lines: sections.length > 0 ? paragraphs(...sections) : ['No problems found.'],
       exit: findings.some(({ severity }) => severity === 'critical') ? 'critical' : 'done',
-    };
-  },
-};
-
-export const dashboard: Command = {
-  summary: 'Serve the dashboard on 127.0.0.1',
-  usages: [['', 'print a URL with an access token, and serve the dashboard until you press Ctrl-C']],
-  flags: ['port'],
-  usesDefaultInstance: true,
-  async run({ flags, session, interruption }) {
-    const port = flags.read('port', accept.integer(0, 65_535));
-    const served = await serveDashboard(await session.app(), { port, actor: await session.actor() });
-    const interrupted = once(interruption(), 'abort');
-    return {
-      json: { url: served.url },
-      lines: [served.url],
-      hints: [
-        'Anyone on this machine who has this URL can run actions under your name. Press Ctrl-C to stop the dashboard.',
-      ],
-      afterwards: () => interrupted.then(() => served.close()),
     };
   },
 };

@@ -2,7 +2,6 @@
  * The commands `jobs`, which lists jobs in a table, and `explain`, which shows everything about one job. run.ts
  * registers them. Other commands reuse the job table and the helpers in this file.
  */
-import type { INestApplicationContext } from '@nestjs/common';
 import { counted, nearest, showValue } from '../../errors/wording.js';
 import { isUuid } from '../../support/input/values.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
@@ -17,6 +16,7 @@ import { realTime } from '../../support/timing/clock.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { FILTER_FLAGS } from '../flags.js';
 import { lookupOf } from '../lookups.js';
+import type { App } from '../session.js';
 import { timelineLines, waitsText } from '../step-text.js';
 import { facts, headline, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
@@ -33,6 +33,7 @@ export const jobs: Command = {
   ],
   flags: [...FILTER_FLAGS, 'errors', 'limit', 'cursor', 'all'],
   usesDefaultInstance: true,
+  searchesAll: ({ flags }) => flags.has('id') || flags.has('batch') || flags.has('parentId'),
   run: (call) => (call.flags.has('errors') ? listErrors(call) : listJobs(call)),
 };
 
@@ -225,7 +226,7 @@ export function deadLetterLine({ total, estimated }: { total: number; estimated:
  * Returns a "did you mean" hint for each lane in the filter that looks misspelled. An unknown lane is not an error,
  * because a lane that is no longer used may still have finished jobs.
  */
-export async function laneHints(app: INestApplicationContext, { lane }: JobFilter): Promise<string[]> {
+export async function laneHints(app: App, { lane }: JobFilter): Promise<string[]> {
   if (lane === undefined) return [];
   const known = (await app.get(RatchetBuckets).lanes()).map(({ name }) => name);
   return [lane].flat().flatMap((name) => {

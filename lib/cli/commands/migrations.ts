@@ -13,7 +13,6 @@ export const migrate: Command = {
   summary: 'Create the schema, or bring it up to date',
   usages: [['', 'apply the missing migrations, in one transaction']],
   flags: ['all'],
-  usesDefaultInstance: true,
   async run({ session }) {
     const database = await session.database();
     const { version: from, needed, role, migrations } = database;
@@ -46,6 +45,7 @@ export const sql: Command = {
   ],
   flags: ['from'],
   usesDefaultInstance: true,
+  hasRawOutput: true,
   run({ flags, session: { schema } }) {
     const from = flags.read('from', accept.integer(0, SQL_VERSION)) ?? 0;
     const text = migrationSql(schema, from);

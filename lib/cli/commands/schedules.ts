@@ -2,12 +2,12 @@
  * The command `schedules`, which run.ts registers. It lists the recurring schedules with their last and next
  * occurrence, or shows the outcomes of the recent occurrences of one schedule.
  */
-import type { INestApplicationContext } from '@nestjs/common';
 import { Operator } from '../../admin/operator/operator.js';
 import { RecurringScheduler } from '../../client/schedules/recurring-scheduler.js';
 import type { RecurringScheduleInfo } from '../../client/schedules/schedule-info.js';
 import type { CommandResult, CommandContext, Command } from '../command.js';
 import { lookupOf } from '../lookups.js';
+import type { App } from '../session.js';
 import { facts, jsonCell, nextPage, paragraphs, section, table } from '../text.js';
 
 export const schedules: Command = {
@@ -68,7 +68,7 @@ async function showSchedule(
  * Trims a schedule id, unless a schedule with the untrimmed id exists. White space around an id usually comes from the
  * line endings of a script.
  */
-export async function scheduleIdOf(app: INestApplicationContext, typed: string): Promise<string> {
+export async function scheduleIdOf(app: App, typed: string): Promise<string> {
   const trimmed = typed.trim();
   return typed === trimmed || (await app.get(RecurringScheduler).get(typed)) ? typed : trimmed;
 }
