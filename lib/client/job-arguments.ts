@@ -20,6 +20,7 @@ import {
 import { isAbortSignal, isUuid } from '../support/input/values.js';
 import { FAILURE_SUFFIX } from '../jobs/define-job.js';
 import { isErrorGroup } from '../jobs/error-group.js';
+import type { InstanceRoute } from '../jobs/instance-route.js';
 import type { JobDefinition } from '../jobs/job-definition.js';
 import { batchIdOf } from '../jobs/batches.js';
 import type { JobFilter } from '../jobs/job-filter.js';
@@ -40,10 +41,11 @@ const ALL_SET = { refuseUndefined: 'all keys' } as const;
 /**
  * Converts the filter of a search into a query for the store.
  *
+ * @param route - Rejects the job definitions of other instances, which would silently match nothing.
  * @throws InvalidJobFilterError
  */
-export function readFilter(call: string, filter: unknown): JobQuery {
-  return readInput(filter, 'filter', filterRefusal(call), (input) => queryOf(input, false));
+export function readFilter(call: string, filter: unknown, route?: InstanceRoute): JobQuery {
+  return readInput(filter, 'filter', filterRefusal(call), (input) => queryOf(input, false, route));
 }
 
 /**
@@ -52,9 +54,14 @@ export function readFilter(call: string, filter: unknown): JobQuery {
  *
  * @throws InvalidJobFilterError
  */
-export function readActionFilter(call: string, action: JobAction | 'discard', filter: unknown): JobQuery {
+export function readActionFilter(
+  call: string,
+  action: JobAction | 'discard',
+  filter: unknown,
+  route?: InstanceRoute,
+): JobQuery {
   return readInput(filter, 'filter', filterRefusal(call), (input) => {
-    const query = queryOf(input, true);
+    const query = queryOf(input, true, route);
     const acted = statusesFor(action);
     if (Object.keys(query).length === 0) {
       const all = acted.map((status) => `'${status}'`).join(', ');
@@ -103,12 +110,12 @@ export function requireSupported(
  * @param forAction - If true, a condition that is `undefined` is rejected. Ignoring that condition would make the
  * action affect more jobs than the caller meant.
  */
-function queryOf(input: Input, forAction: boolean): JobQuery {
+function queryOf(input: Input, forAction: boolean, route: InstanceRoute | undefined): JobQuery {
   const timeRange = (given: Input) => readTimeRange(given, forAction);
   const rules = {
     id: accept.oneOrMore(readId),
     status: accept.oneOrMore(accept.oneOf(STATUSES)),
-    name: accept.oneOrMore(readName),
+    name: accept.oneOrMore((given) => readName(given, route)),
     lane: accept.oneOrMore(JOB_RULES.lane),
     priority: accept.oneOrMore(JOB_RULES.priority),
     tag: accept.oneOrMore(JOB_RULES.tag),
@@ -159,11 +166,13 @@ export function readBatchId(input: Input): string {
 }
 
 /** Reads a job name, which may be given as a string or as a job definition. */
-function readName(input: Input): string {
+function readName(input: Input, route: InstanceRoute | undefined): string {
   const { value } = input;
   const isDefinition = isPlainObject(value) && 'name' in value && 'version' in value;
   const maxLength = JOB_LIMITS.nameLength + Math.max(FAILURE_SUFFIX.length, RECURRING_SUFFIX.length);
-  return accept.text(maxLength)(isDefinition ? input.at('name') : input);
+  const name = accept.text(maxLength)(isDefinition ? input.at('name') : input);
+  if (isDefinition) route?.requireOwnJob(value as unknown as JobDefinition);
+  return name;
 }
 
 function readTimeRange(input: Input, forAction: boolean): TimeRange | undefined {
@@ -293,12 +302,17 @@ function isHandle(target: object | null): boolean {
  *
  * @throws InvalidJobIdError, InvalidEnqueueOptionError
  */
-export function readHandleTarget(args: readonly unknown[]): { id: string; about: KnownJob | undefined } {
+export function readHandleTarget(
+  args: readonly unknown[],
+  route: InstanceRoute | undefined,
+): { id: string; about: KnownJob | undefined } {
   const [first, second] = args;
   if (args.length < 2) return { id: readJobId('handle', first), about: undefined };
   const { name, lane } = (first ?? {}) as Partial<JobDefinition>;
-  if (typeof name === 'string' && typeof lane === 'string')
+  if (typeof name === 'string' && typeof lane === 'string') {
+    route?.requireOwnJob(first as JobDefinition);
     return { id: readJobId('handle', second), about: { name, lane } };
+  }
   throw new InvalidEnqueueOptionError(
     'handle',
     'definition',

@@ -15,6 +15,7 @@ import {
 import { BusinessKeyHeldError } from '../errors/enqueue-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { isAborted } from '../support/input/values.js';
+import type { InstanceRoute } from '../jobs/instance-route.js';
 import type { BulkOutcome, BulkPreview } from '../jobs/job-filter.js';
 import { ACTS_ON, TERMINAL_STATUSES } from '../jobs/job-status.js';
 import { rankOf } from '../jobs/priority.js';
@@ -70,6 +71,7 @@ export class JobControl {
     private readonly events: EngineEvents,
     /** Called when a job has ended as canceled, because that job may have been the last live job of a batch. */
     private readonly onCanceled: (jobId: string) => void,
+    private readonly route?: InstanceRoute,
   ) {}
 
   async cancel(id: string): Promise<boolean> {
@@ -132,7 +134,7 @@ export class JobControl {
     filter: unknown,
     options: unknown,
   ): Promise<BulkOutcome | BulkPreview> {
-    const query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter));
+    const query = requireSupported(this.store, call, readActionFilter(call, action.kind, filter, this.route));
     const { preview, signal } = readBulkOptions(call, options);
     if (preview) return await this.#preview(action, query);
     return await inChunks(action.kind, signal, async (cursor) => {
@@ -154,7 +156,11 @@ export class JobControl {
 
   /** Deletes all ended jobs that match the filter. With `preview: true`, only counts those jobs. */
   async discardAll(filter: unknown, options: unknown, results: Results): Promise<BulkOutcome | BulkPreview> {
-    const given = requireSupported(this.store, 'discard', readActionFilter('discard', 'discard', filter));
+    const given = requireSupported(
+      this.store,
+      'discard',
+      readActionFilter('discard', 'discard', filter, this.route),
+    );
     const query = { statuses: TERMINAL_STATUSES, ...given };
     const { preview, signal } = readBulkOptions('discard', options);
     const discardChunk = this.#discarder(query, results);

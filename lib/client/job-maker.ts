@@ -108,7 +108,7 @@ export class JobMaker {
   /** Throws if the definition's jobs belong to another instance. */
   requireOwn(definition: JobDefinition, fix?: string): void {
     this.#requireDefinition(definition);
-    this.route?.requireOwn(`The job ${JSON.stringify(definition.name)}`, definition.instance, fix);
+    this.route?.requireOwnJob(definition, fix);
   }
 
   /**

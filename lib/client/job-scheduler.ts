@@ -113,8 +113,8 @@ export class JobScheduler {
 
   constructor(parts: JobSchedulerParts) {
     this.#parts = parts;
-    const { store, messages, events, steps } = parts;
-    this.#control = new JobControl(store, messages, events, (id) => steps?.waker.childEnded(id));
+    const { store, messages, events, steps, maker } = parts;
+    this.#control = new JobControl(store, messages, events, (id) => steps?.waker.childEnded(id), maker.route);
   }
 
   /**
@@ -297,7 +297,7 @@ export class JobScheduler {
   ): JobHandle<Result>;
   handle<Result = unknown>(...args: [id: string]): JobHandle<Result>;
   handle(...args: readonly unknown[]): JobHandle {
-    const { id, about } = readHandleTarget(args);
+    const { id, about } = readHandleTarget(args, this.#parts.maker.route);
     return handleTo(this.#parts.results, id, about);
   }
 
@@ -676,7 +676,7 @@ export class JobScheduler {
   }
 
   #query(call: string, filter: JobFilter | undefined): JobQuery {
-    return requireSupported(this.#parts.store, call, readFilter(call, filter));
+    return requireSupported(this.#parts.store, call, readFilter(call, filter, this.#parts.maker.route));
   }
 
   #steps(call: string): StepParts {

@@ -33,7 +33,7 @@ const STATUSES = [
 const HARMLESS_CODES = ['BULK_INTERRUPTED', 'STORE_UNSUPPORTED'];
 
 export class DashboardHandler {
-  readonly #throttle = new Throttle({ clock: realTime, gapMs: 60_000 });
+  readonly #failures = new FailureLog();
   readonly #api: Api;
   readonly #gate: Gate;
   #reads = 0;
@@ -161,11 +161,18 @@ export class DashboardHandler {
         redactedMessage(error),
       );
     }
+    return this.#failures.refusalOf(error);
+  }
+}
+
+/** Logs unexpected errors, whose messages no user may see. */
+export class FailureLog {
+  readonly #logger = loggerOf('RatchetDashboard');
+  readonly #throttle = new Throttle({ clock: realTime, gapMs: 60_000 });
+
+  refusalOf(error: unknown): Refusal {
     if (this.#throttle.allows(describeError(error).name)) {
-      loggerOf('RatchetDashboard').error(
-        `A dashboard request failed: ${redactedHeadline(error)}`,
-        errorText(error),
-      );
+      this.#logger.error(`A dashboard request failed: ${redactedHeadline(error)}`, errorText(error));
     }
     return new Refusal(500, "The request failed. See the app's log for the cause.");
   }

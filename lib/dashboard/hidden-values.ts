@@ -28,7 +28,10 @@ type Hiders = {
 export class HiddenValues {
   readonly #inquiry: GuardInquiry;
 
-  /** Every route is listed, so that a new route does not compile until it says how its values are hidden. */
+  /**
+   * Every route is listed, so that a new route does not compile until it says how its values are hidden. The route
+   * `instances` has no values of its own, because `InstanceRouter` builds its answer from the answers of these routes.
+   */
   readonly #hiders: Hiders = {
     job: (details) => this.#hideInJob(details),
     jobs: async (page) => ({ ...page, jobs: await this.#hideInEach(page.jobs, jobFacts) }),

@@ -5,12 +5,13 @@
  */
 import { DashboardWithoutEngineError } from '../errors/subpath-errors.js';
 import { showValue } from '../errors/wording.js';
-import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
+import { withInstanceLoggers } from '../support/logging/line-logger.js';
 import { realTime, within } from '../support/timing/clock.js';
 import type { InstanceSummary, Providers, ReadAnswers } from './api.js';
 import type { Gate } from './guard.js';
-import { DashboardHandler } from './handler.js';
+import { DashboardHandler, FailureLog } from './handler.js';
 import { type Call, Refusal, refuseOtherOrigins, type Reply, reply } from './http.js';
 
 /** The overview shows an instance as silent if its database has not replied within this time. */
@@ -20,8 +21,9 @@ const SILENT_AFTER_MS = 3_000;
 export type NamedProviders = Pick<RatchetInstance, 'name' | 'get'>;
 
 export class InstanceRouter {
+  readonly #failures = new FailureLog();
   readonly #handlers = new Map<string, DashboardHandler>();
-  /** The only handler of an app with one unnamed instance. Such an app has no parameter `instance`. */
+  /** The only handler of an app with one unnamed instance. Such an app needs no parameter `instance`. */
   readonly #only: DashboardHandler | undefined;
 
   /** @throws DashboardWithoutEngineError if the app does not import `RatchetModule`. */
@@ -32,26 +34,29 @@ export class InstanceRouter {
     const instances = 'get' in source ? instancesOf(source) : source;
     if ('get' in source && instances.every(({ name }) => name === DEFAULT_INSTANCE)) {
       this.#only = new DashboardHandler(source, gate);
+      this.#handlers.set(DEFAULT_INSTANCE, this.#only);
       return;
     }
     for (const instance of instances) {
       const own: Gate = (call, question, isIgnored) =>
         gate(call, { ...question, instance: instance.name }, isIgnored);
       const get = ((token: symbol) => instance.get(token)) as Providers['get'];
-      this.#handlers.set(instance.name, new DashboardHandler({ get }, own));
+      const create = () => new DashboardHandler({ get }, own);
+      this.#handlers.set(instance.name, withInstanceLoggers(instanceField(instance.name).instance, create));
     }
   }
 
   /** Returns the reply to a request. Never rejects: errors become replies. */
   async answer(call: Call): Promise<Reply> {
-    if (this.#only) return await this.#only.answer(call);
     const [, path = '', search] = /^([^?]*)(.*)$/s.exec(call.url) ?? [];
+    const query = new URLSearchParams(search);
+    // During a deploy, a page can name an instance that this process lacks. Its action must not reach the default instance.
+    if (this.#only && !query.has('instance')) return await this.#only.answer(call);
     const route = /^\/+api\/(.*?)\/?$/.exec(path)?.[1];
     try {
-      return await this.#route(call, path, route, new URLSearchParams(search));
+      return await this.#route(call, path, route, query);
     } catch (error) {
-      const { status, message, headers } =
-        error instanceof Refusal ? error : new Refusal(500, 'The request failed.');
+      const { status, message, headers } = error instanceof Refusal ? error : this.#failures.refusalOf(error);
       return route === undefined
         ? reply(status, 'text/plain', message, headers)
         : reply(status, 'application/json', JSON.stringify({ error: message }), headers);
@@ -90,7 +95,9 @@ export class InstanceRouter {
   async #readable(call: Call): Promise<string[]> {
     const names = [...this.#handlers.keys()];
     const verdicts = await Promise.allSettled(
-      names.map(async (instance) => await this.gate(call, { access: 'read', instance })),
+      names.map(
+        async (instance) => await this.gate(call, { access: 'read', ...(!this.#only && { instance }) }),
+      ),
     );
     const allowed = names.filter((_, index) => verdicts[index]?.status === 'fulfilled');
     if (allowed.length === 0) throw (verdicts[0] as PromiseRejectedResult).reason;

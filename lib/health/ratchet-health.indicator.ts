@@ -113,7 +113,7 @@ export class RatchetHealthIndicator {
     rule: (snapshot: RatchetSnapshot) => string | undefined,
     options: HealthCheckOptions = {},
   ): HealthResult<K> {
-    const { instance, requireAll = false } = checked(options);
+    const { instance, requireAll = false } = requireValidOptions(options);
     const session = this.#sessions.check(key ?? ('ratchet' as K));
     const results = this.#monitors(instance).map(([name, monitor]): InstanceResult => {
       const snapshot = monitor.snapshot();
@@ -135,7 +135,7 @@ export class RatchetHealthIndicator {
 const UNNAMED = 'default';
 
 /** A misspelled option must throw, because the check would otherwise report on the wrong instance. */
-function checked(options: HealthCheckOptions): HealthCheckOptions {
+function requireValidOptions(options: HealthCheckOptions): HealthCheckOptions {
   const given: unknown = options;
   const types: Partial<Record<string, string>> = { instance: 'string', requireAll: 'boolean' };
   const isValid =

@@ -86,6 +86,17 @@ export class InstanceRoute implements InstanceIdentity {
       `${subject} belongs to ${owner}, but the call was made on ${describeInstance(this.name)}. ${advice}`,
     );
   }
+
+  /** Works like `requireOwn`, for a job definition. */
+  requireOwnJob({ name, instance }: RoutedJob, fix?: string): void {
+    this.requireOwn(`The job ${JSON.stringify(name)}`, instance, fix);
+  }
+}
+
+/** The fields of a job definition that decide its instance. */
+export interface RoutedJob {
+  readonly name: string;
+  readonly instance?: string | undefined;
 }
 
 export function describeInstance(name: string): string {

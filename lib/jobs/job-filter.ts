@@ -32,7 +32,10 @@ export interface JobFilter {
    * `paused`, `succeeded`, `failed` (in the dead letter) or `canceled`.
    */
   readonly status?: OneOrMore<JobStatus> | undefined;
-  /** Matches jobs by their definition or its name. The jobs of failure handlers are named `<name>#failed`. */
+  /**
+   * Matches jobs by their definition or its name. The jobs of failure handlers are named `<name>#failed`. A definition
+   * that belongs to another instance is rejected with `WRONG_INSTANCE`.
+   */
   readonly name?: OneOrMore<string | JobDefinition> | undefined;
   readonly lane?: OneOrMore<string> | undefined;
   readonly priority?: OneOrMore<JobPriority> | undefined;

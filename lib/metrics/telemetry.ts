@@ -13,8 +13,8 @@ import { HttpAdapterHost, type ModuleRef } from '@nestjs/core';
 import type * as Api from '@opentelemetry/api';
 import { MetricsPackageMissingError } from '../errors/subpath-errors.js';
 import { HandlerRegistry } from '../jobs/handler-registry.js';
-import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
-import { loggerOf, withInstanceLoggers } from '../support/logging/line-logger.js';
+import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
+import { loggerOf } from '../support/logging/line-logger.js';
 import { PACKAGE_VERSION } from '../nest/boot-checks.js';
 import { OPEN_STORE, RESOLVED_OPTIONS } from '../nest/ports.js';
 import { type RatchetInstance, RatchetInstances } from '../nest/instances/ratchet-instances.js';
@@ -70,7 +70,7 @@ export async function loadPeers({ prometheus, openTelemetry }: MetricsSettings):
 }
 
 /** The metrics of one instance. */
-interface Measured {
+interface InstanceMetrics {
   readonly instance: RatchetInstance;
   readonly meter: EngineMeter;
   readonly reporter: BacklogReporter | undefined;
@@ -83,7 +83,7 @@ export class Telemetry
   override url: string | undefined = undefined;
   readonly #logger = loggerOf('RatchetMetrics');
   readonly #closers: (() => void)[] = [];
-  #measured: readonly Measured[] = [];
+  #measured: readonly InstanceMetrics[] = [];
   #refreshing: Promise<void> | undefined;
 
   constructor(
@@ -170,14 +170,14 @@ export class Telemetry
       tracer,
       links,
       redaction,
-      logger: this.#logger,
+      logger: loggerFor(instance),
       attributes: labelsOf(instance),
     });
   }
 
   #measure(instances: readonly RatchetInstance[]): void {
     const { registry, api } = this.peers;
-    this.#measured = instances.map((instance) => this.#measuredOf(instance));
+    this.#measured = instances.map((instance) => this.#createInstanceMetrics(instance));
     const collection = {
       instruments: this.#measured.flatMap(({ meter }) => Object.values(meter.instruments)),
       // Every metric calls `refresh` during a collection, so concurrent calls share one promise.
@@ -189,12 +189,10 @@ export class Telemetry
       meter.attachTo(instance.get(EngineEvents), instance.get<StoreConnection>(OPEN_STORE));
   }
 
-  #measuredOf(instance: RatchetInstance): Measured {
+  #createInstanceMetrics(instance: RatchetInstance): InstanceMetrics {
     const { backlogLeaseMs: leaseMs } = this.settings;
     const labels = labelsOf(instance);
-    const logger = labels
-      ? withInstanceLoggers(instance.name, () => loggerOf('RatchetMetrics'))
-      : this.#logger;
+    const logger = loggerFor(instance);
     const reporter =
       leaseMs === undefined
         ? undefined
@@ -270,6 +268,10 @@ export class Telemetry
       );
     }
   }
+}
+
+function loggerFor({ name }: RatchetInstance): ReturnType<typeof loggerOf> {
+  return loggerOf('RatchetMetrics', instanceField(name).instance);
 }
 
 /** The unnamed instance has no label, so its series keep their identity when an app adds a named instance. */

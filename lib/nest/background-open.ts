@@ -160,7 +160,7 @@ export class BackgroundOpen {
 
   /**
    * A normal boot fails if the database is encrypted and the option `encryption` is missing. This app is already
-   * running, and its enqueues would store plain values, so the store must stay shut instead.
+   * running, and its enqueues would store plain values, so the store must keep rejecting all calls instead.
    */
   async #checkEncryption({ dataKeys }: StoreConnection): Promise<void> {
     if (!dataKeys || this.options.encryption || this.options.mayLackKeys) return;

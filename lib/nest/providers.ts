@@ -99,7 +99,11 @@ export function engineProviders(ports: RatchetPorts, core: unknown): Provider[] 
     ...enqueueProviders(),
     ...spoolProviders(),
     // Statistics use real time instead of the replaceable clock, because the database uses real time too.
-    factoryProvider(RatchetStatistics, [StatisticsStore], (store) => new RatchetStatistics(store, realTime)),
+    factoryProvider(
+      RatchetStatistics,
+      [StatisticsStore, InstanceRoute],
+      (store, route) => new RatchetStatistics(store, realTime, route),
+    ),
     ...workerProviders(ports),
     operatorProvider(),
   ];
@@ -256,18 +260,20 @@ export function handlersProvider(Registry = DiscoveredHandlers): FactoryProvider
  * jobs, and wait for results.
  */
 function enqueueProviders(): Provider[] {
-  const logger = loggerOf('RatchetIntake');
+  // The logger gets the name of the instance only if a factory creates it.
+  const logger = () => loggerOf('RatchetIntake');
   return [
     providerWithServices(
       LaneWatch,
       ['store', 'options', 'handlers', 'clock'],
       ({ store, options, ...rest }) =>
-        new LaneWatch({ ...rest, store: store.nodes, settings: options.engine, logger }),
+        new LaneWatch({ ...rest, store: store.nodes, settings: options.engine, logger: logger() }),
     ),
     providerWithServices(
       Intake,
       [...INTAKE_SERVICES, 'lanes', 'spool'],
-      (given) => new Intake({ ...intakeOptions(given), lanes: given.lanes, spool: given.spool, logger }),
+      (given) =>
+        new Intake({ ...intakeOptions(given), lanes: given.lanes, spool: given.spool, logger: logger() }),
     ),
     providerWithServices(FeatureActivator, FEATURE_SERVICES, featureActivator),
     providerWithServices(

@@ -15,6 +15,7 @@ import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { type InstanceIdentity, InstanceRoute } from '../jobs/instance-route.js';
 import { AppBoot } from '../worker/node/app-boot.js';
 import { RatchetRuntime } from '../worker/runtime.js';
+import { noteConfiguredName } from './instances/configured-names.js';
 import { INSTANCE_IDENTITY, InstanceDirectory } from './instances/instance-directory.js';
 import { getRatchetToken, renameProviders, tokenOf } from './instances/instance-tokens.js';
 import { RatchetInstancesModule } from './instances/instances.module.js';
@@ -39,12 +40,6 @@ export const CORE_EXPORTS = [
 ];
 
 /**
- * The names that this process has passed to `forRoot`. `manualRatchet` needs them before Nest has scanned the app, to
- * override the providers of every instance.
- */
-export const CONFIGURED_NAMES = new Set<string>();
-
-/**
  * Holds all providers of one instance. Apps import `RatchetModule`, which imports and re-exports this module. This
  * module is not global, so Nest shuts it down according to its position in the module graph. Ratchet therefore stops
  * before a `TypeOrmModule` that was imported later closes the database.
@@ -62,7 +57,7 @@ export class RatchetCoreModule {
     extras: RatchetExtras,
     imports: NonNullable<ModuleMetadata['imports']>,
   ): DynamicModule {
-    CONFIGURED_NAMES.add(identity.name);
+    noteConfiguredName(identity.name);
     const engine = engineProviders(extras, RatchetCoreModule);
     const instance = instanceMetadata(identity, engine, extras.extraProviders);
     return {

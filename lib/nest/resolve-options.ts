@@ -16,7 +16,6 @@ import { accept, type InputRefusal, isPlainObject, readInput } from '../support/
 import { zoneName } from '../support/input/zone-name.js';
 import { readBackoff } from '../jobs/backoff.js';
 import type { JobContextHooks, JobErrorHook } from '../jobs/job-hooks.js';
-import { readInstanceName } from '../jobs/instance-route.js';
 import { JOB_LIMITS } from '../jobs/job-rules.js';
 import { readRetry } from '../jobs/retry-option.js';
 import { type Redact, redactSecrets } from '../support/logging/redact-secrets.js';
@@ -29,7 +28,7 @@ import { type ArchiveSettings, readArchive } from './archive-option.js';
 import type { RatchetOptionsInput } from './options.js';
 import { PORT_TOKENS } from './ports.js';
 import type { EnhancerSettings, WorkerSettings } from '../settings/worker-settings.js';
-import { DEFAULT_INSTANCE, instanceField } from '../jobs/instance-route.js';
+import { DEFAULT_INSTANCE, instanceField, readInstanceName } from '../jobs/instance-route.js';
 
 /** The validated options, with all defaults filled in and all durations in milliseconds. */
 export interface ResolvedOptions {

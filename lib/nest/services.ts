@@ -54,7 +54,7 @@ const TOKENS = {
   route: InstanceRoute,
   nodeId: NODE_ID as Token<string>,
   store: ENCRYPTED_STORE as Token<StoreConnection>,
-  /** The service is `null` unless `startup.onDatabaseDown` is `'continue'`. */
+  /** The service is `null` unless the store may open after the boot, as with `onDatabaseDown: 'continue'`. */
   background: BackgroundOpen as Token<BackgroundOpen | null>,
   locks: LockStore,
   schedules: ENCRYPTED_SCHEDULES as Token<ScheduleStore>,

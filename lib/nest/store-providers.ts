@@ -59,9 +59,7 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
       [RESOLVED_OPTIONS, NODE_ID, ModulesContainer, ModuleRef, EngineEvents, HandlerRegistry],
       storeContext,
     ),
-    factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS], (options: ResolvedOptions) =>
-      options.startup.onDatabaseDown === 'continue' ? new BackgroundOpen(options) : null,
-    ),
+    factoryProvider(BackgroundOpen, [RESOLVED_OPTIONS, InstanceDirectory], backgroundOpen),
     factoryProvider(
       CONNECTION,
       [BackgroundOpen, RESOLVED_OPTIONS, STORE_CONTEXT, InstanceDirectory],
@@ -87,6 +85,15 @@ export function storeProviders(ports: RatchetPorts): Provider[] {
     ),
     providerWithServices(LimitStore, ['store'], ({ store }) => store.limits ?? missingLimits()),
   ];
+}
+
+/**
+ * With `migrations: 'off'`, the boot must not depend on the database. But one of several instances must not use its
+ * tables before `exclusiveStore` has checked them. So such an instance opens its store in the background too.
+ */
+function backgroundOpen(options: ResolvedOptions, { entries }: InstanceDirectory): BackgroundOpen | null {
+  const checksLate = options.migrations === 'off' && entries.length > 1;
+  return checksLate || options.startup.onDatabaseDown === 'continue' ? new BackgroundOpen(options) : null;
 }
 
 /** Wraps the factory of a connection, so that `BackgroundOpen` guards the connection if the app has one. */

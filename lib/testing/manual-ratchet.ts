@@ -17,9 +17,8 @@ import { ManualRuntime } from './manual-runtime.js';
 import { SharedStore } from './shared-store.js';
 import { readScheduleFilter, type ScheduleFilter, type SchedulesOption } from './test-schedules.js';
 import { RecordingIntake, type Traces } from './traces.js';
-import { DEFAULT_INSTANCE } from '../jobs/instance-route.js';
+import { forEachConfiguredName } from '../nest/instances/configured-names.js';
 import { renameProviders } from '../nest/instances/instance-tokens.js';
-import { CONFIGURED_NAMES } from '../nest/ratchet-core.module.js';
 
 /** The part of `TestingModuleBuilder` from `@nestjs/testing` that {@link manualRatchet} uses. */
 export interface OverridableBuilder {
@@ -74,12 +73,13 @@ export function manualRatchet<Builder extends OverridableBuilder>(
   const ofDefault = overrides(jobs === 'own', fires);
   // The overrides inject only providers of their own instance. Nest ignores the override of a token that the app lacks.
   const tokens = new Set(ofDefault.flatMap(({ provide, inject = [] }) => [provide, ...inject]));
-  for (const name of new Set([DEFAULT_INSTANCE, ...CONFIGURED_NAMES])) {
+  // A module that is loaded lazily calls `forRoot` as late as during `compile()`.
+  forEachConfiguredName(builder, (name) => {
     for (const provider of renameProviders(name, ofDefault, tokens)) {
       const { provide, inject, useFactory: factory } = provider as FactoryProvider;
       builder.overrideProvider(provide).useFactory({ factory, inject });
     }
-  }
+  });
   return builder;
 }
 

@@ -146,6 +146,7 @@ export class RatchetTester {
   async enqueued<In = unknown, Out = unknown, Result = unknown>(
     definition?: JobDefinition<In, Out, Result>,
   ): Promise<EnqueuedJob<In>[]> {
+    this.#requireOwn(definition);
     await this.#parts.steps?.whenIdle();
     const jobs = await this.#parts.source.jobs();
     return jobs
@@ -166,6 +167,7 @@ export class RatchetTester {
   async runNext<In = unknown, Out = unknown, Result = unknown>(
     definition?: JobDefinition<In, Out, Result>,
   ): Promise<RanJob<In, Result>> {
+    this.#requireOwn(definition);
     const ran = await this.#executions.withChunks(
       async (chunks) => (await this.#start(chunks, 'at once', definition?.name)).ran,
     );
@@ -313,6 +315,11 @@ export class RatchetTester {
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
+  }
+
+  #requireOwn(definition: JobDefinition | undefined): void {
+    const fix = 'Use the tester of the right instance, which RatchetTester.of(app, name) returns.';
+    if (definition) this.#parts.route.requireOwnJob(definition, fix);
   }
 
   async #close(): Promise<void> {

@@ -48,6 +48,7 @@ import { JobStore } from '../store/job-store.js';
 import { LimitStore } from '../store/limit-store.js';
 import { LockStore } from '../store/lock-store.js';
 import { missingPart } from '../store/missing-part.js';
+import { InstanceRoute } from '../jobs/instance-route.js';
 import { StatisticsStore } from '../store/statistics-store.js';
 import { MemoryStore } from '../stores/memory/memory-store.js';
 import { readOption } from '../support/input/option-section.js';
@@ -267,8 +268,8 @@ function ownProviders(options: TestingOptionsInput): FactoryProvider[] {
     // Statistics are cached for a few seconds, and that cache must expire by the tester's clock.
     factoryProvider(
       RatchetStatistics,
-      [StatisticsStore, Clock],
-      (store, clock) => new RatchetStatistics(store, clock),
+      [StatisticsStore, Clock, InstanceRoute],
+      (store, clock, route) => new RatchetStatistics(store, clock, route),
     ),
     providerWithServices(RatchetTester, [...TESTER_SERVICES, 'debug'], (app) =>
       testerOf(app, { fires, transactionsOf: (source) => mockHandlerTransactions(app, source) }),

@@ -32,6 +32,7 @@ export interface SharedStoreParts extends Services<['store', 'schedules', 'handl
 }
 
 export class SharedStore {
+  readonly #logger = loggerOf('RatchetTester');
   readonly traces: Traces;
   /** The ids of the schedules that this application has created, changed or triggered. */
   readonly #usedSchedules = new Set<string>();
@@ -95,7 +96,7 @@ export class SharedStore {
     const other = await this.parts.store.testing?.holdSchedules?.(this.#holder, this.#rewoundIds);
     if (!other || this.#hasWarned) return;
     this.#hasWarned = true;
-    loggerOf('RatchetTester').warn(
+    this.#logger.warn(
       `Node ${showValue(other.nodeId)} also uses schedule ${showValue(other.scheduleId)}, ` +
         'so this test may miss occurrences. Close that application, or give this test its own schema.',
     );

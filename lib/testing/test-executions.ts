@@ -128,7 +128,10 @@ export class TestExecutions {
     private readonly runExclusive: <T>(work: () => Promise<T>) => Promise<T>,
   ) {
     const { limits, nodes } = parts.source.store;
-    this.#missingContext = new MissingContext(limits !== undefined && nodes.reservations !== undefined);
+    this.#missingContext = new MissingContext(
+      limits !== undefined && nodes.reservations !== undefined,
+      parts.events.instance,
+    );
   }
 
   get running(): number {

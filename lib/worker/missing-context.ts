@@ -20,14 +20,17 @@ export class MissingContext {
   readonly #warnedNames = new Throttle();
 
   /** @param canReserve - False if the store cannot reserve jobs. */
-  constructor(private readonly canReserve: boolean) {}
+  constructor(
+    private readonly canReserve: boolean,
+    private readonly instance: string | undefined,
+  ) {}
 
   /** Returns the settlement that leaves the job to other nodes, or undefined if the job has no context. */
   settlementOf(job: ClaimedJob, definition: JobDefinition | undefined): Settlement | undefined {
     if (extrasOf(job.metadata)?.context === undefined) return undefined;
     const { id, claimSeq, name, version, lane, priority, turns = [] } = job;
     if (this.#warnedNames.allows(name))
-      new ExecutionLog(job).warn(
+      new ExecutionLog(job, this.instance).warn(
         `${PROBLEM} Such jobs wait for a node that sets the option, and use no retries. This is normal during the ` +
           'deploy that adds the option. Otherwise set the option in every worker. To run the jobs without their ' +
           'context, use { capture: () => undefined, run: (saved, ctx, next) => next() }. ' +

@@ -129,6 +129,7 @@ export class NodeLimits {
     if (!parts.settings.context)
       this.#missingContext = new MissingContext(
         store !== undefined && parts.nodes.reservations !== undefined,
+        parts.events.instance,
       );
     this.#reservationNews = new Throttle({ clock, gapMs: RESERVATION_NEWS_MS });
     this.#offer = new Alarm(clock);

@@ -323,8 +323,9 @@ export function emitSettled(
   const failed = outcome === 'failed' || outcome === 'retried' || (beginsUndo && !settlement.byHandler);
   const failures = (advanced ? 0 : job.failures) + (failed ? 1 : 0);
   const begun = job.begun || beganMs !== undefined;
-  if (failed && inHandlersContext) inHandlersContext(() => logFailure(job, settlement, outcome, failures));
-  else if (failed) logFailure(job, settlement, outcome, failures);
+  if (failed && inHandlersContext)
+    inHandlersContext(() => logFailure(job, settlement, outcome, failures, events.instance));
+  else if (failed) logFailure(job, settlement, outcome, failures, events.instance);
   if (begun) events.meter?.settled(job, outcome, tookMs, settlement.outage);
   if (events.heard('settled')) {
     events.emit(

@@ -98,6 +98,7 @@ const STEP_LIMITS = {
 const BOOT_OVERTIME_MS = 1_500;
 /** A warning is logged if the app has not begun to close this long after the drain. */
 const NOT_CLOSED_MS = 5_000;
+/** The closing steps have little time after the drain's deadline, so a longer wait for other instances moves that deadline. */
 const LONG_WAIT_FOR_OTHERS_MS = 200;
 
 /**

@@ -7,6 +7,7 @@ import {
   type JobContext,
   JobScheduler,
   OnJobFailure,
+  RatchetModule,
   RatchetStatistics,
   RecurringScheduler,
   UnrecoverableError,
@@ -17,6 +18,7 @@ import {
   type DashboardGuardFunction,
   RatchetDashboardModule,
 } from 'nestjs-ratchet/dashboard';
+import { memoryStore } from 'nestjs-ratchet/memory';
 import { Operator } from '../../lib/admin/operator/operator.js';
 import { DatabaseUnavailableError } from '../../lib/errors/store-errors.js';
 import { until } from '../support/until.js';
@@ -37,7 +39,10 @@ async function open(setup: Parameters<WebApps['listen']>[0] = {}) {
     if (user === 'admin' || (user === 'support' && context.access === 'read' && !context.reveal)) return user;
     return Boolean(rule(context)) && user === 'support' && user;
   };
-  const { app, url } = await apps.listen({ ...setup, imports: [RatchetDashboardModule.forRoot({ guard })] });
+  const { app, url } = await apps.listen({
+    ...setup,
+    imports: [...(setup.imports ?? []), RatchetDashboardModule.forRoot({ guard })],
+  });
   const as = (user: string) => (route: string, body?: object) =>
     ask(`${url}/ratchet/api/${route}`, { 'x-user': user }, body);
   return {
@@ -151,6 +156,16 @@ describe('a guard that decides by action and job', () => {
     expect((await support('actions', { kind: 'run_schedule', id: 'none' })).status).toBe(404);
   });
 
+  it('runs no action that names an instance which an app with one unnamed instance lacks', async () => {
+    const { admin, stranger } = await open();
+    expect((await stranger('actions?instance=billing', PAUSE)).status).toBe(403);
+    expect(await admin('actions?instance=billing', PAUSE)).toMatchObject({
+      status: 400,
+      text: expect.stringContaining('must be one of default'),
+    });
+    expect((await admin('jobs?instance=default')).status).toBe(200);
+  });
+
   it('loads no job for a stranger, or for a rule that ignores the job', async () => {
     const { scheduler, support, stranger, allow } = await open();
     const { id } = await scheduler.enqueue(Mail, {});
@@ -221,6 +236,8 @@ describe('a guard that refuses to reveal values', () => {
 
   it('shows no value on any route, although an admin has filled the caches', async () => {
     const { app, scheduler, admin, support, allow } = await open({
+      // With a named instance, the dashboard also has the route `instances`.
+      imports: [RatchetModule.forRoot({ name: 'other', store: memoryStore() })],
       providers: [SecretJobs],
       ratchet: {
         worker: true,
@@ -274,7 +291,9 @@ describe('a guard that refuses to reveal values', () => {
     ]);
 
     const routes = /routes are: (.*)\./.exec((await admin('unknown')).text)![1]!.split(', ');
+    routes.push('instances');
     const queries: Record<string, string[]> = {
+      instances: ['', `id=${ids[0]}`],
       job: ids.map((id) => `id=${id}`),
       jobs: ['name=secret,secret%23failed'],
       occurrences: ['id=secret'],
@@ -294,6 +313,7 @@ describe('a guard that refuses to reveal values', () => {
     const all =
       'cancel compensation context error fault log metadata payload progress query result retry schedule signal step steperror undo';
     expect(marksIn(await sweep(admin)).join(' ')).toBe(all);
+    expect(marksIn((await admin('instances')).text)).toContain('query');
     const refusals: Rule[] = [
       () => false,
       ({ job }) => job?.name === 'mail.send',

@@ -1,10 +1,13 @@
 /** The boot, the outages and the shutdown of named instances, and their use in tests. */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from '@jest/globals';
 import { Inject, Injectable, Module, type ModuleMetadata } from '@nestjs/common';
+import { ModuleRef } from '@nestjs/core';
 import { Test, type TestingModule, type TestingModuleBuilder } from '@nestjs/testing';
 import { getDataSourceToken, TypeOrmModule } from '@nestjs/typeorm';
 import type { DataSource } from 'typeorm';
 import {
+  BrokerCoordinator,
+  type BrokerLink,
   defineJob,
   getJobSchedulerToken,
   getRatchetToken,
@@ -100,6 +103,68 @@ describe('the boot of named instances', () => {
     );
   });
 
+  it('fails if a custom part or an options factory depends on RatchetInstances, which ModuleRef avoids', async () => {
+    class Policy extends DefaultRetryPolicy {
+      @Inject(RatchetInstances) readonly instances!: RatchetInstances;
+    }
+    await expect(boot({ imports: [inMemory(), inMemory('a', { retryPolicy: Policy })] })).rejects.toThrow(
+      /cannot create the instance "a", because that instance depends on Policy, which injects RatchetInstances/,
+    );
+
+    @Injectable()
+    class Tenants {
+      constructor(readonly instances: RatchetInstances) {}
+    }
+    @Module({ providers: [Tenants], exports: [Tenants] })
+    class TenantModule {}
+    const useFactory = () => ({ store: memoryStore() });
+    const root = RatchetModule.forRootAsync({ imports: [TenantModule], inject: [Tenants], useFactory });
+    await expect(boot({ imports: [root] })).rejects.toThrow(/the default instance, .* depends on Tenants/);
+
+    class LatePolicy extends DefaultRetryPolicy {
+      instances: RatchetInstances | undefined;
+      @Inject(ModuleRef) readonly moduleRef!: ModuleRef;
+
+      onModuleInit(): void {
+        this.instances = this.moduleRef.get(RatchetInstances, { strict: false });
+      }
+    }
+    const booted = await boot({
+      imports: [inMemory('a', { retryPolicy: LatePolicy, imports: [TenantModule] })],
+    });
+    expect(booted.get<LatePolicy>(getRatchetToken(RetryPolicy, 'a')).instances).toBe(
+      booted.get(Tenants).instances,
+    );
+  });
+
+  it('adds the name of a named instance to the default channel of a broker', async () => {
+    const channels = new Set<string>();
+    class Bus extends BrokerCoordinator {
+      constructor() {
+        const open = async (link: BrokerLink) => {
+          channels.add(link.channel);
+          return async (text: string) => link.receive(text);
+        };
+        super({ name: 'Bus', open });
+      }
+    }
+    await boot({ imports: [inMemory(undefined, { coordinator: Bus }), inMemory('a', { coordinator: Bus })] });
+    await until(() => channels.size === 2, 2_000);
+    expect([...channels].sort()).toEqual(['ratchet.ratchet', 'ratchet.ratchet.a']);
+  });
+
+  it('names the instance in the log lines about failed jobs and about lanes that no node serves', async () => {
+    contexts.clear();
+    const booted = await boot({ imports: [inMemory('a', { maxRetries: 0 })] });
+    booted.get(Jobs).run = () => Promise.reject(new Error('declined'));
+    await expect(workOn(booted, 'a')).rejects.toThrow('declined');
+    await booted.get<JobScheduler>(getJobSchedulerToken('a')).enqueue(Work, undefined, { lane: 'nobody' });
+    await until(() => [...contexts].some((context) => String(context).startsWith('RatchetIntake')));
+    const own = [...contexts].map(String).filter((context) => context.startsWith('Ratchet'));
+    expect(own).toContain('RatchetExecutor:a');
+    expect(own.filter((context) => !context.endsWith(':a'))).toEqual([]);
+  });
+
   it('gives a custom part the providers of its own instance, also in a feature module that is not global', async () => {
     class Policy extends DefaultRetryPolicy {
       constructor(@Inject(NodeIdentityProvider) readonly identity: NodeIdentityProvider) {
@@ -130,23 +195,65 @@ describe('named instances on PostgreSQL', () => {
   const onPostgres = (name: string, connection: string, schema = name) =>
     RatchetModule.forRoot({ name, group: 'all', connection, schema });
 
-  it('boot while one database is down, and use that database when it is back, unless it is taken', async () => {
+  const snapshotOf = (booted: TestingModule, name: string) =>
+    booted.get(RatchetInstances).get(name).get(RatchetRuntime).snapshot();
+
+  it('boot while one database is down, use that database when it is back, and close all connections', async () => {
     const proxy = await createTcpProxy(database.url);
     proxy.refuse(true);
-    const imports = [
-      onPostgres('a', database.url),
-      onPostgres('b', proxy.url),
-      onPostgres('c', proxy.url, 'a'),
-    ];
-    const booted = await boot({ imports });
-    const snapshot = (name: string) => booted.get(RatchetInstances).get(name).get(RatchetRuntime).snapshot();
+    const booted = await boot({ imports: [onPostgres('a', database.url), onPostgres('b', proxy.url)] });
     expect(await workOn(booted, 'a')).toBe('a');
     proxy.refuse(false);
-    await until(() => snapshot('b').state === 'running' && snapshot('c').startFault !== undefined);
+    await until(() => snapshotOf(booted, 'b').state === 'running');
     expect(await workOn(booted, 'b')).toBe('b');
-    await expect(workOn(booted, 'c')).rejects.toThrow(/"a" and "c" use the same database/);
+    expect(proxy.connections()).toBeLessThanOrEqual(6);
+    await booted.close();
+    await until(() => proxy.connections() === 0, 2_000);
+    await proxy.close();
+  });
+
+  it('fail the boot if two instances use the same database and schema', async () => {
+    const store = memoryStore();
+    await expect(boot({ imports: [inMemory('a', { store }), inMemory('b', { store })] })).rejects.toThrow(
+      /INSTANCE_CONFLICT: The instances "a" and "b" use the same database/,
+    );
+  });
+
+  it.each<[string, { name?: string; migrations?: 'off' }]>([
+    ['a named instance', { name: 'c' }],
+    ["the default instance with migrations: 'off'", { migrations: 'off' }],
+  ])('%s that connects late rejects all calls if another instance uses its schema', async (_, options) => {
+    const proxy = await createTcpProxy(database.url);
+    proxy.refuse(true);
+    const late = RatchetModule.forRoot({ group: 'all', connection: proxy.url, schema: 'a', ...options });
+    const booted = await boot({ imports: [onPostgres('a', database.url), late] });
+    const { name = 'default' } = options;
+    proxy.refuse(false);
+    await until(() => snapshotOf(booted, name).startFault !== undefined);
+    await expect(workOn(booted, name)).rejects.toThrow(`"a" and "${name}" use the same database`);
     await booted.close();
     await proxy.close();
+  });
+
+  it("reject a transaction of another instance's database", async () => {
+    const other = await createTestDatabase();
+    const booted = await boot({
+      imports: [
+        RatchetModule.forRoot({ name: 'a', group: 'all', dataSource: 'billing', schema: 'a' }),
+        onPostgres('b', other.url, 'a'),
+        TypeOrmModule.forRoot({ name: 'billing', type: 'postgres', url: database.url }),
+      ],
+    });
+    const enqueueOn = (name: string) =>
+      booted
+        .get<DataSource>(getDataSourceToken('billing'))
+        .transaction((transaction) =>
+          booted.get(RatchetInstances).get(name).scheduler.enqueue(Work, undefined, { transaction }),
+        );
+    expect(await (await enqueueOn('a')).result()).toBe('a');
+    await expect(enqueueOn('b')).rejects.toMatchObject({ code: 'FOREIGN_TRANSACTION' });
+    await booted.close();
+    await other.drop();
   });
 
   it('drain together, while the DataSources and the other instances are still open', async () => {
@@ -193,6 +300,19 @@ describe('named instances in tests', () => {
       outcome: 'succeeded',
       result: 'a',
     });
+  });
+
+  it('manualRatchet controls an instance whose forRoot is evaluated during compile()', async () => {
+    const late = Promise.resolve().then(() => inMemory('late'));
+    const booted = await boot({ imports: [inMemory(), late] }, manualRatchet);
+    await booted.get<JobScheduler>(getJobSchedulerToken('late')).enqueue(Work);
+    expect(await RatchetTester.of(booted, 'late').runNext()).toMatchObject({ result: 'late' });
+  });
+
+  it("a tester rejects the definition of another instance's job", async () => {
+    const tester = RatchetTester.of(await boot({ imports: [RatchetTestingModule.forRoot(), testing('a')] }));
+    await expect(tester.enqueued(Work)).rejects.toThrow(/WRONG_INSTANCE.*RatchetTester.of\(app, name\)/);
+    await expect(tester.runNext(Work)).rejects.toMatchObject({ code: 'WRONG_INSTANCE' });
   });
 
   it('overrideProvider replaces the provider of one instance only', async () => {

@@ -15,6 +15,7 @@ import {
   RatchetInstances,
   RatchetModule,
   RatchetMonitor,
+  RatchetStatistics,
   Recurring,
   RecurringScheduler,
 } from '../../lib/index.js';
@@ -166,6 +167,38 @@ describe('an app with several instances', () => {
     ['schedule', () => app.get(RecurringScheduler).create({ id: 's', expression: '0 0 1 1 *', job: Charge })],
   ])('rejects a call on the wrong instance: %s', async (_, call) => {
     await expect(call()).rejects.toMatchObject({ code: 'WRONG_INSTANCE' });
+  });
+
+  it("rejects a query or an action with the definition of another instance's job, and accepts its name", async () => {
+    const { scheduler, billing } = jobs;
+    const statistics = app.get(RatchetStatistics);
+    const { id } = await billing.enqueue(Charge, undefined, { delay: '1h' });
+    const filter = { name: [Mail, Charge] };
+    const methods = [
+      'find',
+      'findAll',
+      'count',
+      'cancel',
+      'abandon',
+      'pause',
+      'resume',
+      'redrive',
+      'discard',
+    ] as const;
+    const calls: (() => unknown)[] = [
+      ...methods.map((method) => () => (scheduler[method] as (given: object) => unknown)(filter)),
+      () => scheduler.reschedule(filter, { delay: 0 }),
+      () => scheduler.handle(Charge, id),
+      () => statistics.search(filter),
+      () => statistics.count(filter),
+      () => statistics.count(filter, 'cancel'),
+    ];
+    for (const call of calls)
+      await expect(Promise.resolve().then(call)).rejects.toThrow(
+        /WRONG_INSTANCE: The job "charge" belongs to/,
+      );
+    expect(await scheduler.count({ name: 'charge' })).toBe(0);
+    expect(await billing.cancel({ name: Charge })).toMatchObject({ changed: 1 });
   });
 
   it.each(['the injected JobScheduler', 'ctx.enqueue', 'ctx.all', 'ctx.waitForSignal', 'ctx.waitForAny'])(

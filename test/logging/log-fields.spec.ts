@@ -14,7 +14,7 @@ function logEverything(): void {
   logger.log('sent');
   logger.log({ to: 'ada' });
   logger.error('refused', 'Error: refused\n    at send (mail.js:1:1)');
-  new ExecutionLog({ id: 'id-1', name: 'mail.send', executions: 2 }).warn('It is slow.');
+  new ExecutionLog({ id: 'id-1', name: 'mail.send', executions: 2 }, undefined).warn('It is slow.');
   new Logger('App').log('not a job');
 }
 

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from '@jest/globals';
-import { metrics } from '@opentelemetry/api';
+import { context, metrics, propagation, trace } from '@opentelemetry/api';
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics';
+import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node';
 import type { DashboardGuardFunction } from 'nestjs-ratchet/dashboard';
 import { RatchetHealthIndicator } from 'nestjs-ratchet/health';
 import { reaches, scrape } from '../metrics/scrape.js';
@@ -8,9 +9,11 @@ import { openInstancesApp } from '../support/instances-app.js';
 
 type Opened = Awaited<ReturnType<typeof openInstancesApp>>;
 
-/** The header `x-only` limits a user to one instance. */
-const guard: DashboardGuardFunction = ({ request, instance }) =>
-  [undefined, instance].includes(request.headers['x-only'] as string | undefined) && 'ops';
+/** The header `x-only` limits a user to one instance. Nobody may see the values of the instance `billing`. */
+const guard: DashboardGuardFunction = ({ request, instance, reveal }) =>
+  [undefined, instance].includes(request.headers['x-only'] as string | undefined) &&
+  !(reveal && instance === 'billing') &&
+  'ops';
 
 async function call({ url }: Opened, path: string, { only, body }: { only?: string; body?: object } = {}) {
   const response = await fetch(`${url}/api/${path}`, {
@@ -27,20 +30,22 @@ class Reader extends MetricReader {
 
 describe('an app with an unnamed instance, a named instance, and a named instance whose database is down', () => {
   const reader = new Reader();
+  const spans = new InMemorySpanExporter();
   let opened: Opened;
   let id: string;
   beforeAll(async () => {
     metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));
+    new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(spans)] }).register();
     opened = await openInstancesApp(['default', 'billing', 'away'], guard, {
-      openTelemetry: { traces: false },
+      openTelemetry: true,
     });
     const later = (name: string) =>
-      opened.instances.get(name).scheduler.enqueueNamed('later', null, { delay: '1h' });
+      opened.instances.get(name).scheduler.enqueueNamed('later', `note for ${name}`, { delay: '1h' });
     [{ id }] = await Promise.all([later('billing'), later('billing'), later('default')]);
   });
   afterAll(async () => {
     await opened.close();
-    metrics.disable();
+    for (const api of [metrics, trace, context, propagation]) api.disable();
   });
 
   it('stays live and ready, and lists the instance that is down as degraded', () => {
@@ -89,6 +94,20 @@ describe('an app with an unnamed instance, a named instance, and a named instanc
         ['billing', 2],
       ],
     ]);
+  });
+
+  it('names only a named instance in its spans', () => {
+    const sent = spans.getFinishedSpans().map(({ attributes }) => attributes['ratchet_instance']);
+    expect(sent.sort()).toEqual(['billing', 'billing', undefined]);
+  });
+
+  it('hides values in exactly the instances for which the guard refuses reveal', async () => {
+    const textOf = async (path: string) => JSON.stringify((await call(opened, path)).body);
+    expect(await textOf('jobs')).toContain('note for default');
+    for (const path of ['jobs?instance=billing', `job?instance=billing&id=${id}`]) {
+      expect(await textOf(path)).toContain('[hidden]');
+      expect(await textOf(path)).not.toContain('note for');
+    }
   });
 
   it('lists the backlog of each instance in the dashboard, and finds an id in any instance', async () => {

@@ -1,4 +1,7 @@
-/** An app with health, metrics and the dashboard, whose instance `away` has never reached its database. */
+/**
+ * An app with health, metrics and the dashboard. The database of the instance `away` refuses all connections, and the
+ * database of the instance `mute` accepts them and never replies.
+ */
 import { Module } from '@nestjs/common';
 import { NestFactory } from '@nestjs/core';
 import { RatchetInstances, RatchetModule } from 'nestjs-ratchet';
@@ -18,6 +21,7 @@ export async function openInstancesApp(
       const database = await createMigratedDatabase();
       const proxy = await createTcpProxy(database.url);
       proxy.refuse(name === 'away');
+      if (name === 'mute') proxy.freeze();
       return { name, database, proxy };
     }),
   );
@@ -27,7 +31,7 @@ export async function openInstancesApp(
         RatchetModule.forRoot({
           ...(name !== 'default' && { name }),
           connection: proxy.url,
-          startup: { onDatabaseDown: 'continue' },
+          drainTimeout: '1s',
         }),
       ),
       RatchetHealthModule,

@@ -45,6 +45,7 @@ const QUOTED_FAILURE = /JOB_FAILED: (.{1,250}?): job [\da-f-]{36} /g;
 const MAX_QUOTED_JOBS = 10;
 
 export class Redaction {
+  readonly #logger = loggerOf('RatchetOperator');
   readonly #warnOnce = new Throttle();
 
   constructor(private readonly hook: Redact) {}
@@ -137,7 +138,7 @@ export class Redaction {
 
   #reportHookFailure({ field }: RedactContext, how: string): string {
     if (this.#warnOnce.allows()) {
-      loggerOf('RatchetOperator').warn(
+      this.#logger.warn(
         `The redact hook ${how} for the field "${field}", so the whole field is hidden. ` +
           'The hook must return a JSON value synchronously for any input. This warning is logged only once.',
       );

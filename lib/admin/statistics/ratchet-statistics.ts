@@ -4,6 +4,7 @@
  */
 import { accept } from '../../support/input/reader.js';
 import type { Duration } from '../../support/input/values.js';
+import type { InstanceRoute } from '../../jobs/instance-route.js';
 import type { FindOptions, JobFilter } from '../../jobs/job-filter.js';
 import { JOB_RULES } from '../../jobs/job-rules.js';
 import { ACTS_ON, type JobAction } from '../../jobs/job-status.js';
@@ -93,8 +94,10 @@ const ACTIONS = Object.keys(ACTS_ON) as JobAction[];
 export class RatchetStatistics {
   readonly #store: StatisticsStore;
   readonly #cache: QueryCache;
+  readonly #route: InstanceRoute | undefined;
 
-  constructor(store: StatisticsStore, clock: Clock) {
+  constructor(store: StatisticsStore, clock: Clock, route?: InstanceRoute) {
+    this.#route = route;
     this.#store = store;
     this.#cache = new QueryCache(clock);
   }
@@ -142,7 +145,7 @@ export class RatchetStatistics {
    */
   async search(filter?: JobFilter, options?: FindOptions): Promise<SearchPage> {
     const { jobs, before, partial } = await this.#store.search(
-      readFilter('search', filter),
+      readFilter('search', filter, this.#route),
       readPage('search', options),
     );
     return { jobs: jobs.map(jobInfo), cursor: before && cursorAfter(before), partial };
@@ -155,9 +158,9 @@ export class RatchetStatistics {
    * @throws InvalidJobFilterError
    */
   async count(filter?: JobFilter, action?: JobAction): Promise<JobCount> {
-    if (action === undefined) return await this.#store.count(readFilter('count', filter));
+    if (action === undefined) return await this.#store.count(readFilter('count', filter, this.#route));
     readArgument('count', 'action', action, accept.oneOf(ACTIONS));
-    return await this.#store.count(readActionFilter(action, action, filter), action);
+    return await this.#store.count(readActionFilter(action, action, filter, this.#route), action);
   }
 
   /** @internal Returns the small payloads of these jobs, not yet redacted, for the dashboard's list. */

@@ -114,7 +114,7 @@ export function renameProviders(
   });
 }
 
-function isForwardReference(token: unknown): token is ForwardReference<() => unknown> {
+export function isForwardReference(token: unknown): token is ForwardReference<() => unknown> {
   return typeof token === 'object' && token !== null && 'forwardRef' in token;
 }
 
@@ -124,17 +124,28 @@ const INJECTED_PARAMETERS = 'self:paramtypes';
 const OPTIONAL_PARAMETERS = 'optional:paramtypes';
 const INJECTED_PROPERTIES = 'self:properties_metadata';
 
+function metadataOf<T>(Class: object, key: string): T[] {
+  return (Reflect.getMetadata(key, Class) as T[] | undefined) ?? [];
+}
+
+/** Returns the tokens that Nest injects into the constructor and the properties of a class. */
+export function dependenciesOfClass(Class: object): unknown[] {
+  const tokens = [...metadataOf(Class, PARAMETER_TYPES)];
+  for (const { index, param } of metadataOf<{ index: number; param: unknown }>(Class, INJECTED_PARAMETERS))
+    tokens[index] = param;
+  return [...tokens, ...metadataOf<{ type: unknown }>(Class, INJECTED_PROPERTIES).map(({ type }) => type)];
+}
+
 /**
  * Returns a subclass that injects the renamed tokens. Without this, a custom coordinator of a named instance that
  * injects `LockStore` would silently get the locks of the default instance.
  */
 function renameDependencies(Base: Type, rename: <T>(token: T) => T): Type {
-  const read = <T>(key: string): T[] => (Reflect.getMetadata(key, Base) as T[] | undefined) ?? [];
+  if (dependenciesOfClass(Base).every((token) => rename(token) === token)) return Base;
+  const read = <T>(key: string): T[] => metadataOf(Base, key);
   const types = read<unknown>(PARAMETER_TYPES);
   const parameters = read<{ param: unknown }>(INJECTED_PARAMETERS);
   const properties = read<{ type: unknown }>(INJECTED_PROPERTIES);
-  const tokens = [...types, ...parameters.map(({ param }) => param), ...properties.map(({ type }) => type)];
-  if (tokens.every((token) => rename(token) === token)) return Base;
   const Renamed = class extends (Base as Type<object>) {};
   Object.defineProperty(Renamed, 'name', { value: Base.name });
   const write = (key: string, value: unknown[]): void => Reflect.defineMetadata(key, value, Renamed);

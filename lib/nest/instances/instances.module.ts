@@ -6,6 +6,7 @@ import { Inject, Module, type OnApplicationBootstrap, type OnModuleDestroy } fro
 import { ModulesContainer } from '@nestjs/core';
 import { AppBoot } from '../../worker/node/app-boot.js';
 import { factoryProvider } from '../ports.js';
+import { refuseDependencyCycle } from './dependency-cycle.js';
 import { InstanceDirectory } from './instance-directory.js';
 import { drainTogether } from './joint-shutdown.js';
 import { RatchetInstances } from './ratchet-instances.js';
@@ -18,7 +19,7 @@ import { RatchetInstances } from './ratchet-instances.js';
 @Module({
   providers: [
     factoryProvider(InstanceDirectory, [ModulesContainer], (modules) => new InstanceDirectory(modules)),
-    factoryProvider(RatchetInstances, [InstanceDirectory], createInstances),
+    factoryProvider(RatchetInstances, [InstanceDirectory, ModulesContainer], createInstances),
   ],
   exports: [InstanceDirectory, RatchetInstances],
 })
@@ -47,7 +48,11 @@ export class RatchetInstancesModule implements OnApplicationBootstrap, OnModuleD
 }
 
 /** Waits for the providers of all instances, so that the app can use `RatchetInstances` in a constructor. */
-async function createInstances(directory: InstanceDirectory): Promise<RatchetInstances> {
+async function createInstances(
+  directory: InstanceDirectory,
+  modules: ModulesContainer,
+): Promise<RatchetInstances> {
+  refuseDependencyCycle(modules);
   await Promise.all(directory.entries.map(({ created }) => created));
   return new RatchetInstances(directory);
 }

@@ -144,8 +144,8 @@ const LATE_FAIL =
   'fail() has no effect, because it was called after the handler of the chunk had ended. ' +
   'Await everything that the handler starts.';
 
-function logOf({ jobId, name }: JobContext): ExecutionLog {
-  return new ExecutionLog({ id: jobId, name });
+function logOf({ jobId, name, instance }: JobContext): ExecutionLog {
+  return new ExecutionLog({ id: jobId, name }, instance);
 }
 
 /**

@@ -93,7 +93,8 @@ export class Executor {
    */
   prepare(job: ClaimedJob, listener: ExecutionListener, standIn?: RegisteredHandler): Execution {
     this.#started.add(job.name);
-    const handler = standIn ?? this.#parts.handlers.find(job.name) ?? missingHandler(job);
+    const handler =
+      standIn ?? this.#parts.handlers.find(job.name) ?? missingHandler(job, this.#parts.events.instance);
     return new Execution(this.#parts, job, handler, listener);
   }
 

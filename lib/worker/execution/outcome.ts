@@ -6,6 +6,7 @@
 import { describeError, errorText } from '../../errors/describe-error.js';
 import { cleanText, showValue } from '../../errors/wording.js';
 import { MAX_DURATION_MS } from '../../support/input/values.js';
+import { instanceField } from '../../jobs/instance-route.js';
 import type { ResolvedBackoff } from '../../jobs/backoff.js';
 import { cancelText } from '../../jobs/cancel-reason.js';
 import type { JobDefinition } from '../../jobs/job-definition.js';
@@ -268,8 +269,9 @@ export function logFailure(
   { error = '', delayMs, steps }: Settlement,
   outcome: string,
   failures: number,
+  instance: string | undefined,
 ): void {
-  const log = new ExecutionLog(job);
+  const log = new ExecutionLog(job, instance);
   const first = redactErrorText(error.split('\n', 1).join()).slice(0, 500);
   const which = `Failure ${failures}: ${first}`;
   if (steps === 'final') log.warn(`The job was moved to the dead letter. Cause: ${first}`);
@@ -291,10 +293,10 @@ export const logAbout = neverThrowing(({ id, name, executions }: LoggedJob, writ
 export class ExecutionLog {
   static readonly #logger = loggerOf('RatchetExecutor');
 
-  /** @param instance - The name of a named instance. */
+  /** @param instance - The name of the job's instance, or undefined for the default instance. */
   constructor(
     private readonly job: LoggedJob,
-    private readonly instance?: string,
+    private readonly instance: string | undefined,
   ) {}
 
   error(line: string, stack?: string): void {
@@ -310,7 +312,8 @@ export class ExecutionLog {
   }
 
   #write(level: keyof LineLogger, line: string, stack?: string): void {
-    const { job, instance } = this;
+    const { job } = this;
+    const { instance } = instanceField(this.instance);
     const logger = instance === undefined ? ExecutionLog.#logger : loggerOf('RatchetExecutor', instance);
     logAbout(job, () => logger[level](`Job "${job.name}" (${job.id}): ${line}`, stack));
   }

@@ -16,8 +16,8 @@ const NO_HANDLER_DELAY_MS = 30_000;
  * Returns a substitute handler that snoozes the job. A node claims only jobs that it has a handler for, so this should
  * not happen. Snoozing uses no retry, and keeps the job from being claimed in a tight loop.
  */
-export function missingHandler(job: ClaimedJob): RegisteredHandler {
-  new ExecutionLog(job).warn(
+export function missingHandler(job: ClaimedJob, instance: string | undefined): RegisteredHandler {
+  new ExecutionLog(job, instance).warn(
     `This node has no handler for the job. The job can be claimed again in ${NO_HANDLER_DELAY_MS / 1_000} s. ` +
       'This does not use a retry.',
   );

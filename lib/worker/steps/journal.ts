@@ -95,6 +95,7 @@ interface QueueOptions<Input> {
 class Queue<Input extends ClaimRef, Answer> {
   #waiting: Request<Input, Answer>[] = [];
   #sent: readonly Request<Input, Answer>[] = [];
+  readonly #logger = loggerOf('RatchetSteps');
   readonly #warnings = new Throttle({ clock: realTime, gapMs: WARN_EVERY_MS });
 
   constructor(
@@ -164,7 +165,7 @@ class Queue<Input extends ClaimRef, Answer> {
    */
   #warn(error: unknown): void {
     if (!this.#warnings.allows()) return;
-    loggerOf('RatchetSteps').warn(
+    this.#logger.warn(
       'The database cannot record steps at the moment, so jobs with steps wait until it can. ' +
         `This does not use a retry. The cause: ${redactedMessage(error)}`,
     );

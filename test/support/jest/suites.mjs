@@ -29,6 +29,7 @@ const SUITES = {
     'test/embedded/embedded-postgres',
     'test/encryption/(dump|kms|unreadable)',
     'test/handlers/chunks',
+    'test/instances/shutdown',
     'test/limits/(sharing|woken-jobs)',
     'test/module/refused-outcomes',
     'test/postgres/.*plan\\.spec',

@@ -16,7 +16,7 @@ import {
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
 import { Outstanding } from '../../../support/collections/renewed-map.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
+import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions.js';
 import { realTime, within } from '../../../support/timing/clock.js';
@@ -48,6 +48,7 @@ type Runner = Pick<QueryRunner, 'connect' | 'isTransactionActive' | 'manager'> &
 /** Begins transactions on the app's own TypeORM DataSource (0.3 or 1.x). */
 export class DataSourceTransactions implements TransactionSource {
   readonly option = 'dataSource';
+  readonly #logger = loggerOf('RatchetTransaction');
 
   /** @param guardMs - If a statement of Ratchet gets no reply within this time, the connection is closed. */
   constructor(
@@ -83,7 +84,7 @@ export class DataSourceTransactions implements TransactionSource {
         return undefined;
       }
       await guard(runner.startTransaction(isolation));
-      return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs);
+      return new DataSourceTransaction(runner as unknown as Runner, owner, this.guardMs, this.#logger);
     } catch (error) {
       await discardRunner(runner, error);
       throw toStoreError(error);
@@ -143,6 +144,7 @@ class DataSourceTransaction implements BegunTransaction {
     private readonly runner: Runner,
     private readonly owner: string,
     private readonly guardMs: number,
+    private readonly logger: LineLogger,
   ) {
     this.handle = this.manager = runner.manager;
     this.#whenEnding = new Promise((resolve) => (this.#notifyEnding = resolve));
@@ -201,7 +203,7 @@ class DataSourceTransaction implements BegunTransaction {
         return { inDoubt: error };
       }
       if (!this.#is('committed')) throw error;
-      loggerOf('RatchetTransaction').warn(
+      this.logger.warn(
         `${this.owner}: A TypeORM subscriber failed after the commit. The transaction is still committed. ` +
           `The cause: ${redactedMessage(error)}`,
       );
@@ -239,7 +241,7 @@ class DataSourceTransaction implements BegunTransaction {
       if (!committed && runner.isTransactionActive) await this.#rollBack();
       await this.#own.release();
     } catch (error) {
-      loggerOf('RatchetTransaction').warn(
+      this.logger.warn(
         `${this.owner}: The handler's transaction could not be rolled back, so Ratchet closes its connection. ` +
           `The cause: ${redactedMessage(error)}`,
       );

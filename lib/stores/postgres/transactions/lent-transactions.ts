@@ -15,7 +15,7 @@ import {
   TransactionOverError,
 } from '../../../errors/execution-errors.js';
 import { withFullStop } from '../../../errors/wording.js';
-import { loggerOf } from '../../../support/logging/line-logger.js';
+import { type LineLogger, loggerOf } from '../../../support/logging/line-logger.js';
 import { redactedMessage } from '../../../support/logging/redact-error.js';
 import type { CommitEnd } from '../../../store/transactions.js';
 import type { JobStore } from '../../../store/job-store.js';
@@ -57,6 +57,7 @@ export interface LentTransactionsParts {
 export class LentTransactions implements TransactionSource {
   readonly option = 'handlerTransactions';
   readonly #borrowers = new Set<{ readonly sinceMs: number }>();
+  readonly #logger = loggerOf('RatchetTransaction');
   readonly #readOnly = new ReadOnlyConnections();
   /** The process ids of the read-only sessions that were discarded since a transaction last began successfully. */
   readonly #discardedPids = new Set<unknown>();
@@ -82,7 +83,7 @@ export class LentTransactions implements TransactionSource {
     this.#borrowers.add(borrower);
     const loan = await borrow(this.parts.source, isolation).finally(() => this.#borrowers.delete(borrower));
     try {
-      const transaction = new LentTransaction(this.parts, loan, owner, isClaimHeld);
+      const transaction = new LentTransaction(this.parts, loan, owner, isClaimHeld, this.#logger);
       const backend = await transaction.findBackend();
       if (backend?.['readonly'] === 'on') {
         await this.#discard(transaction, backend['pid']);
@@ -190,6 +191,7 @@ class LentTransaction implements BegunTransaction {
     private readonly loan: Loan,
     private readonly owner: string,
     private readonly isClaimHeld: () => Promise<boolean>,
+    private readonly logger: LineLogger,
   ) {
     const own = clientOf(loan.handle)?.open(loan.handle);
     if (!own) {
@@ -287,7 +289,7 @@ class LentTransaction implements BegunTransaction {
     // run.
     while (!(await within(realTime, CANCEL_AFTER_MS, this.loan.ended))) {
       if (realTime.monotonicMs() > deadlineMs) {
-        loggerOf('RatchetTransaction').warn(
+        this.logger.warn(
           `${this.owner}: The handler's transaction has not ended within ${ROLLBACK_MS} ms. ` +
             `It keeps its connection and its locks until it ends. The cause: ${cause}`,
         );
