@@ -74,9 +74,9 @@ export function bufferedHandles(
   return jobs.map((job) => new AwaitableHandle(results, { id: job.id, created: true }, job, arrival, saved));
 }
 
-/** Returns the handle for a job in the spool. `restorer` waits for the job's restore, and then for its result. */
-export function spooledHandle(restorer: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
-  return new AwaitableHandle(restorer, { id: job.id, created: true, spooled: true }, job, undefined);
+/** Returns the handle for a job in the spool. `results` waits for the job's restore, and then for its result. */
+export function spooledHandle(results: Pick<Results, 'result'>, job: NewJob): JobHandle<never> {
+  return new AwaitableHandle(results, { id: job.id, created: true, spooled: true }, job, undefined);
 }
 
 /** Returns a handle for a job id. Pass `created: true` if the current call created the job. */

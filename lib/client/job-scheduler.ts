@@ -73,7 +73,7 @@ import {
 import type { JobWatch, WatchOptions } from './results/job-watch.js';
 import type { Results } from './results/result-waiter.js';
 import type { Restorer } from './spool/restorer.js';
-import type { Spool } from './spool/spool.js';
+import type { SpoolReasons } from './spool/spool-reasons.js';
 
 /** The dependencies of a {@link JobScheduler}. `RatchetModule` provides them. */
 export interface JobSchedulerParts {
@@ -84,8 +84,9 @@ export interface JobSchedulerParts {
   readonly events: EngineEvents;
   readonly results: Results;
   readonly reasons: ReasonStore;
-  readonly spool?: Pick<Spool, 'status'> | null;
-  readonly restorer: Pick<Restorer, 'restore' | 'result'>;
+  readonly spoolReasons?: Pick<SpoolReasons, 'explain' | 'findings'> | null;
+  readonly spooledResults: Pick<Results, 'result'>;
+  readonly restorer: Pick<Restorer, 'restore'>;
   /** The encryption of this process, for `diagnose`. Undefined if the process is a node. */
   readonly encryption?: EncryptionSource | undefined;
   readonly logs: { read(id: string): Promise<readonly JobLogLine[]> };
@@ -200,7 +201,7 @@ export class JobScheduler {
     if (buffered) return await this.#buffer(validating);
     const inserted = await submitTraced(events, validating, (jobs) => intake.submitMany(jobs, transaction));
     if (inserted[0]?.isSpooled)
-      return (await validating).map((job) => spooledHandle(this.#parts.restorer, job));
+      return (await validating).map((job) => spooledHandle(this.#parts.spooledResults, job));
     return handlesOf(this.#parts.results, await validating, inserted);
   }
 
@@ -242,7 +243,7 @@ export class JobScheduler {
    * Saves the jobs of an entry that `spool.put` received. Acknowledge the entry only afterwards. Safe to repeat for 30
    * days, also on several nodes at once.
    *
-   * @throws An error with `retryable: true` if the entry should be tried again later, as during an outage.
+   * @throws `SPOOL_ENTRY_INVALID` or `SPOOL_ENTRY_REFUSED` if an operator must look at the entry. Otherwise try again.
    */
   restore(entry: string | Uint8Array): Promise<void> {
     return this.#parts.restorer.restore(entry);
@@ -365,7 +366,8 @@ export class JobScheduler {
    * if (why.reason === 'no_handler') console.log(why.sentence, why.lastNode);
    */
   async explain(id: string): Promise<Explanation> {
-    return await explain(this.#parts.reasons, typeof id === 'string' ? id.trim() : readJobId('explain', id));
+    const text = typeof id === 'string' ? id.trim() : readJobId('explain', id);
+    return await explain(this.#parts.reasons, text, this.#parts.spoolReasons);
   }
 
   /**
@@ -377,7 +379,7 @@ export class JobScheduler {
    * for (const { severity, sentence, fix } of await scheduler.diagnose()) console.log(severity, sentence, fix);
    */
   diagnose(): Promise<readonly Finding[]> {
-    return diagnose(this.#parts.reasons, this.#parts.encryption?.status(), this.#parts.spool?.status());
+    return diagnose(this.#parts.reasons, this.#parts.encryption?.status(), this.#parts.spoolReasons);
   }
 
   /**
@@ -671,7 +673,7 @@ export class JobScheduler {
       return handle as JobHandle<never>;
     }
     const inserted = await submitOneTraced(events, validating, (job) => intake.submit(job, transaction));
-    if (inserted.isSpooled) return spooledHandle(this.#parts.restorer, await validating);
+    if (inserted.isSpooled) return spooledHandle(this.#parts.spooledResults, await validating);
     return handleOf(results, await validating, inserted);
   }
 

@@ -15,6 +15,10 @@ export class InvalidEntryError extends RatchetError {
   readonly code = 'SPOOL_ENTRY_INVALID';
 }
 
+export class EntryRefusedError extends RatchetError {
+  readonly code = 'SPOOL_ENTRY_REFUSED';
+}
+
 export class EntryTooNewError extends RatchetError {
   readonly code = 'SPOOL_ENTRY_TOO_NEW';
   override readonly retryable = true;

@@ -10,7 +10,7 @@ import type { LaneBlockedEvent } from './ratchet-event-map.js';
 export interface SpoolStatus {
   /** True while new jobs go to the spool, because the database is away. */
   readonly active: boolean;
-  /** The error of the last `put`, if that call failed. */
+  /** The error of the last `put`, if that call failed during this outage and within the last 30 seconds. */
   readonly problem?: string;
 }
 

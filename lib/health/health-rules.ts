@@ -44,9 +44,10 @@ export function whyNotLive({ state, startFault, eventLoop }: RatchetSnapshot): s
 export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
   const { state, startFault, worker, heartbeat, faults } = snapshot;
   if (startFault !== undefined) return `The node cannot start: ${startFault}`;
-  // A process with a working spool can still accept jobs, so an outage must not take it out of service.
-  const canSpool = snapshot.spool !== undefined && snapshot.spool.problem === undefined;
-  if (canSpool && state === 'starting' && snapshot.waitingForDatabaseMs !== undefined) return undefined;
+  // A process with a spool accepts jobs without its node. It stays ready even if the spool fails, because only a request
+  // would show that the spool works again.
+  const canSpool = snapshot.spool !== undefined;
+  if (canSpool && state === 'starting') return undefined;
   if (state === 'idle' || state === 'starting') {
     if (snapshot.waitingForDatabaseMs !== undefined) return describeWait(snapshot.waitingForDatabaseMs);
     return faults.standing.length > 0
@@ -69,8 +70,9 @@ export function whyNotReady(snapshot: RatchetSnapshot): string | undefined {
 export function degradations(snapshot: RatchetSnapshot): string[] {
   const { coordinator, partitions, faults, lanes, heartbeat, state, eventLoop } = snapshot;
   const found: string[] = [];
-  if (snapshot.spool && snapshot.waitingForDatabaseMs !== undefined)
-    found.push(describeWait(snapshot.waitingForDatabaseMs));
+  const { waitingForDatabaseMs: waitingMs, startFault } = snapshot;
+  if (waitingMs !== undefined && startFault === undefined && (snapshot.spool || state === 'running'))
+    found.push(describeWait(waitingMs));
   if (snapshot.spool?.active) {
     const { problem } = snapshot.spool;
     found.push(
@@ -79,10 +81,7 @@ export function degradations(snapshot: RatchetSnapshot): string[] {
         : `Enqueues fail, because neither the database nor the spool is available: ${problem}`,
     );
   }
-  if (state !== 'running') return found;
-  if (snapshot.waitingForDatabaseMs !== undefined) {
-    return snapshot.startFault === undefined ? [describeWait(snapshot.waitingForDatabaseMs)] : found;
-  }
+  if (state !== 'running' || waitingMs !== undefined) return found;
   if (coordinator.state === 'down') {
     const consequence = snapshot.worker
       ? 'This node does not receive wakeups from other nodes, so it finds new jobs only by polling.'

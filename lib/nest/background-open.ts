@@ -55,7 +55,9 @@ export class BackgroundOpen {
   /** The error of the last attempt, unless that error was an outage. */
   #fault: Error | undefined;
 
-  constructor(private readonly options: Pick<ResolvedOptions, 'startup' | 'encryption' | 'mayLackKeys'>) {}
+  constructor(
+    private readonly options: Pick<ResolvedOptions, 'startup' | 'encryption' | 'mayLackKeys' | 'spool'>,
+  ) {}
 
   /** Says how long the app has run without its store, and why. Undefined once the store is open. */
   get waiting(): { readonly sinceMs: number; readonly fault: string | undefined } | undefined {
@@ -143,7 +145,7 @@ export class BackgroundOpen {
     this.#waitingSinceMs = realTime.monotonicMs();
     this.#logger.warn(
       'The database is not available, so the app starts without it. Ratchet keeps trying to connect. ' +
-        `Until then, no jobs run and calls that need the database fail. ${cause}`,
+        `Until then, no jobs run and calls that need the database fail.${this.options.spool ? ' New jobs go to the spool.' : ''} ${cause}`,
     );
     this.#retryAfter(attempt, store, 1);
   }

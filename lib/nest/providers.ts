@@ -41,6 +41,7 @@ import { RatchetBuckets } from '../client/ratchet-buckets.js';
 import { RatchetLimits } from '../client/ratchet-limits.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
+import { SpooledResults } from '../client/spool/spooled-results.js';
 import { StepParts } from '../client/step-parts.js';
 import { RatchetStatistics } from '../admin/statistics/ratchet-statistics.js';
 import { BucketStore } from '../store/bucket-store.js';
@@ -320,7 +321,7 @@ function enqueueProviders(): Provider[] {
         'reasons',
         'logs',
         'restorer',
-        'spool',
+        'spoolReasons',
         'steps',
         'options',
         'encryption',
@@ -330,6 +331,7 @@ function enqueueProviders(): Provider[] {
         new JobScheduler({
           ...rest,
           store: store.jobs,
+          spooledResults: new SpooledResults(store.jobs, rest.results),
           encryption: options.engine.worker ? undefined : encryption,
         }),
     ),

@@ -48,7 +48,7 @@ export interface ResolvedOptions {
   readonly enhancers: EnhancerSettings;
   /** Exactly one of `put` and `instance` is set. */
   readonly spool?: Omit<SpoolSettings, 'put'> & {
-    readonly put: SpoolSettings['put'] | undefined;
+    readonly put: ((entry: string, id: string) => unknown) | undefined;
     readonly instance: string | undefined;
   };
   readonly redact: Redact;
@@ -410,7 +410,7 @@ function readSpool(spool: OptionSection): NonNullable<ResolvedOptions['spool']> 
       'must be a function that stores an entry durably, such as (entry, id) => publish(entry, id). Or set spool.instance.',
     );
   return {
-    put: put as SpoolSettings['put'] | undefined,
+    put: put as NonNullable<ResolvedOptions['spool']>['put'],
     instance: spool.get('instance', readInstanceName),
     afterMs: spool.duration('after', DEFAULTS.spool.after, '10ms', '1m'),
     timeoutMs: spool.duration('timeout', DEFAULTS.spool.timeout, '10ms', '1m'),

@@ -14,6 +14,7 @@ import { RatchetLimits } from '../client/ratchet-limits.js';
 import { ResultWaiter } from '../client/results/result-waiter.js';
 import { RecurringScheduler } from '../client/schedules/recurring-scheduler.js';
 import { Restorer } from '../client/spool/restorer.js';
+import { SpoolReasons } from '../client/spool/spool-reasons.js';
 import { Spool } from '../client/spool/spool.js';
 import { StepParts } from '../client/step-parts.js';
 import { ClusterMessages } from '../cluster/cluster-messages.js';
@@ -78,6 +79,8 @@ const TOKENS = {
   intake: Intake,
   /** The service is `null` without the option `spool`. */
   spool: Spool as Token<Spool | null>,
+  /** The service is `null` without the option `spool`. */
+  spoolReasons: SpoolReasons as Token<SpoolReasons | null>,
   restorer: Restorer,
   /** The service is `null` without the option `spool.instance`. */
   spare: SpareLink as Token<SpareLink | null>,

@@ -4,37 +4,49 @@
  */
 import type { OnModuleInit } from '@nestjs/common';
 import { Intake } from '../client/intake/intake.js';
-import { moverDefinition, moverHandler, moverJob } from '../client/spool/mover.js';
+import { moverDefinition, moverHandler } from '../client/spool/mover.js';
 import { Restorer } from '../client/spool/restorer.js';
+import { SpareEntries } from '../client/spool/spare-entries.js';
 import { InvalidOptionError } from '../errors/boot-errors.js';
-import type { JobDefinition } from '../jobs/job-definition.js';
+import type { StoreConnection } from '../store/store.js';
+import { loggerOf } from '../support/logging/line-logger.js';
 import type { InstanceEntry } from './instances/instance-directory.js';
-import { RESOLVED_OPTIONS } from './ports.js';
+import { ENCRYPTED_STORE, RESOLVED_OPTIONS } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
 
 export class SpareLink implements OnModuleInit {
-  readonly #definition: JobDefinition;
+  readonly entries: SpareEntries;
 
   constructor(
     private readonly main: InstanceEntry,
     private readonly spare: InstanceEntry,
   ) {
-    this.#definition = moverDefinition(main.name, spare.name);
-    spare.builtInHandlers.push(moverHandler(this.#definition, (entry) => main.get(Restorer).restore(entry)));
+    const definition = moverDefinition(main.name, spare.name);
+    this.entries = new SpareEntries(spare.name, definition, async () => {
+      await spare.created;
+      return { intake: spare.get(Intake), jobs: spare.get<StoreConnection>(ENCRYPTED_STORE).jobs };
+    });
+    const restore = (entry: unknown, entryId: string): Promise<void> =>
+      main.get(Restorer).restore(entry, (own) => this.entries.originOfWriter(entryId, own));
+    spare.builtInHandlers.push(moverHandler(definition, restore));
   }
 
   onModuleInit(): void {
     const { main, spare } = this;
+    if (spare === main) {
+      const problem = `must name another instance, but "${spare.name}" is this instance itself.`;
+      throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
+    }
     // Two instances that are each other's spool would pass an entry back and forth without end.
     if (spare.get<ResolvedOptions>(RESOLVED_OPTIONS).spool?.instance !== undefined) {
       const problem = `must name another instance that has no spool.instance of its own, but it is "${spare.name}".`;
       throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
     }
+    if (spare.get<StoreConnection>(ENCRYPTED_STORE).name === 'memory') {
+      loggerOf('RatchetSpool').warn(
+        `The spool is the instance "${spare.name}", which uses the memory store. Spooled jobs are lost when this process ends.`,
+      );
+    }
     spare.get(Intake).closeAfter(main.get(Intake));
   }
-
-  readonly put = async (entry: string, id: string): Promise<void> => {
-    await this.spare.created;
-    await this.spare.get(Intake).submit(moverJob(this.#definition, entry, id));
-  };
 }

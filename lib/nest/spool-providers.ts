@@ -1,12 +1,15 @@
 /** Lists the providers of the spool. `engineProviders` includes this list. */
 import type { Provider } from '@nestjs/common';
 import { Restorer } from '../client/spool/restorer.js';
+import { SpoolReasons } from '../client/spool/spool-reasons.js';
 import { Spool } from '../client/spool/spool.js';
 import { EntryCipher } from '../encryption/entry-cipher.js';
+import { describeError } from '../errors/describe-error.js';
+import { InvalidOptionError } from '../errors/boot-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { InstanceRoute } from '../jobs/instance-route.js';
 import { loggerOf } from '../support/logging/line-logger.js';
-import { InstanceDirectory } from './instances/instance-directory.js';
+import { InstanceDirectory, type InstanceEntry } from './instances/instance-directory.js';
 import { factoryProvider, RESOLVED_OPTIONS, type Token } from './ports.js';
 import type { ResolvedOptions } from './resolve-options.js';
 import { providerWithServices } from './services.js';
@@ -20,26 +23,56 @@ export function spoolProviders(): Provider[] {
       ({ spool }: ResolvedOptions, { name }, directory) =>
         spool?.instance === undefined
           ? null
-          : new SpareLink(directory.entry(name), directory.entry(spool.instance)),
+          : new SpareLink(directory.entry(name), spareOf(directory, spool.instance)),
     ),
     providerWithServices(
       Spool as Token<Spool | null>,
-      ['options', 'store', 'keys', 'events', 'spare'],
-      ({ options: { spool, encryption }, store, keys, events, spare }) => {
-        const put = spare?.put ?? spool?.put;
-        if (!spool || !put) return null;
+      ['options', 'store', 'keys', 'events', 'spare', 'route'],
+      ({ options: { spool, encryption }, store, keys, events, spare, route }) => {
+        if (!spool) return null;
+        const put = (entry: string, ids: readonly string[]): unknown =>
+          spare ? spare.entries.put(entry, ids) : spool.put?.(entry, ids[0] ?? '');
         const settings = { ...spool, put };
         if (!store.jobs.restore)
           throw new StoreCapabilityError(store.name, 'the module option spool', 'receipts for the spool');
         const cipher = new EntryCipher(encryption, keys);
-        return new Spool({ settings, store: store.jobs, cipher, events, logger: loggerOf('RatchetSpool') });
+        return new Spool({
+          instance: route.name,
+          settings,
+          store: store.jobs,
+          cipher,
+          events,
+          logger: loggerOf('RatchetSpool'),
+        });
       },
     ),
     providerWithServices(
+      SpoolReasons as Token<SpoolReasons | null>,
+      ['options', 'store', 'spool', 'spare'],
+      ({ options: { spool: settings }, store, spool, spare }) =>
+        settings && spool
+          ? new SpoolReasons({ settings, spool, store: store.jobs, spare: spare?.entries })
+          : null,
+    ),
+    providerWithServices(
       Restorer,
-      ['options', 'store', 'keys', 'messages', 'events', 'results', 'features'],
-      ({ options, keys, ...rest }) =>
-        new Restorer({ ...rest, cipher: new EntryCipher(options.encryption, keys) }),
+      ['options', 'store', 'keys', 'messages', 'events', 'features', 'route'],
+      ({ options, keys, route, ...rest }) =>
+        new Restorer({
+          ...rest,
+          instance: route.name,
+          cipher: new EntryCipher(options.encryption, keys),
+          logger: loggerOf('RatchetSpool'),
+        }),
     ),
   ];
+}
+
+function spareOf(directory: InstanceDirectory, name: string): InstanceEntry {
+  try {
+    return directory.entry(name);
+  } catch (error) {
+    const problem = `must name an instance of this app. ${describeError(error).message.replace(/^[A-Z_]+: /, '')}`;
+    throw new InvalidOptionError([{ option: 'spool.instance', problem }]);
+  }
 }

@@ -2,7 +2,7 @@
  * A node of the spare instance, which moves entries to the main database. With `killAt`, the process kills itself when it
  * has committed that many jobs, before the spare learns of the last commit.
  *
- * argv: as of worker.mjs. `sideUrl` is the database of the spare.
+ * The arguments are the same as those of worker.mjs. `sideUrl` is the database of the spare.
  */
 import 'reflect-metadata';
 import { Module } from '@nestjs/common';

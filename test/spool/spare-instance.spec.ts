@@ -1,6 +1,12 @@
+import { createHash } from 'node:crypto';
 import { afterEach, expect, it, jest } from '@jest/globals';
-import { defineJob, RatchetEvents, RatchetInstances, RatchetModule } from 'nestjs-ratchet';
+import { defineJob, RatchetEvents, RatchetInstances, RatchetModule, RatchetMonitor } from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
+import { Redaction } from '../../lib/admin/operator/redaction.js';
+import { REDACTED } from '../../lib/errors/credentials.js';
+import { whyNotReady } from '../../lib/health/health-rules.js';
+import { THIS_PROCESS } from '../../lib/client/spool/process-origin.js';
+import { SpareEntries } from '../../lib/client/spool/spare-entries.js';
 import { StoreError } from '../../lib/store/store-fault.js';
 import { connectionOf, type Options } from '../support/handler-app.js';
 import { PostgresApps } from '../support/postgres-apps.js';
@@ -28,28 +34,71 @@ async function stoppedProxy(): Promise<TcpProxy> {
   return proxy;
 }
 
-it('moves a job that was enqueued right after a boot in an outage, and uses no retry meanwhile', async () => {
+/** Makes the next entries look as if another process, whose clock is an hour behind, had written them. */
+function spoolAsSlowStranger(): void {
+  const put = Reflect.get(SpareEntries.prototype, 'put');
+  jest.spyOn(SpareEntries.prototype, 'put').mockImplementation(function (this: SpareEntries, entry, ids) {
+    const outer = JSON.parse(entry) as { body: string };
+    const body = outer.body
+      .replace(THIS_PROCESS, 'stranger')
+      .replaceAll(/(?<="(?:earliest|latest)Ms":)[\d.]+/g, (ms) => String(Number(ms) - 3_600_000));
+    const checksum = createHash('sha256').update(body).digest('base64url');
+    return put.call(this, JSON.stringify({ ...outer, body, checksum }), ids);
+  });
+}
+
+it('is ready after a boot in an outage, explains its spooled jobs, and moves them without using a retry', async () => {
   const proxy = await stoppedProxy();
-  const { scheduler, spare } = await boot({ connection: proxy.url, startup: { onDatabaseDown: 'continue' } });
+  const { app, scheduler, spare } = await boot({
+    connection: proxy.url,
+    startup: { onDatabaseDown: 'continue' },
+    spool: { instance: 'spare', after: 100 },
+  });
+  expect(whyNotReady(app.get(RatchetMonitor).snapshot())).toBeUndefined();
   const snoozed = new Promise((resolve) => spare.get(RatchetEvents).on('job.snoozed', resolve));
-  const handle = await scheduler.enqueue(Echo, 'a');
+  spoolAsSlowStranger();
+  const [handle, delayed] = await scheduler.enqueueMany(Echo, [
+    { payload: 'a' },
+    { payload: 'b', options: { delay: '10m' } },
+  ]);
+  const entryId = (await spare.scheduler.find()).jobs[0]!.id;
+  for (const { id } of [handle!, delayed!])
+    expect(await scheduler.explain(id)).toMatchObject({ id, reason: 'spooled', instance: 'spare', entryId });
+  await expect(scheduler.explain('ffffffff-ffff-7fff-bfff-ffffffffffff')).rejects.toThrow('STORE_FAULT');
+  expect(await scheduler.diagnose()).toContainEqual(
+    expect.objectContaining({ code: 'spool_waiting', data: { instance: 'spare', count: 1 } }),
+  );
+  expect(await spare.scheduler.explain(entryId)).toMatchObject({
+    sentence: expect.stringContaining('moves spooled jobs to the instance "default"'),
+  });
+  const shown = new Redaction((value) => value).of(await spare.scheduler.get(entryId));
+  expect(shown?.payload).toEqual({ ids: [handle!.id, delayed!.id], entry: REDACTED });
   await snoozed;
-  expect(await spare.scheduler.get(handle.id)).toMatchObject({ name: 'ratchet.spool.default', failures: 0 });
+  expect(await spare.scheduler.get(entryId)).toMatchObject({ name: 'ratchet.spool.default', failures: 0 });
   proxy.refuse(false);
-  expect([handle.spooled, await handle.result()]).toEqual([true, 'a']);
   await until(async () => (await spare.scheduler.count()) === 0);
+  expect([handle!.spooled, await handle!.result()]).toEqual([true, 'a']);
+  const why = await scheduler.explain(delayed!.id);
+  expect(why.reason === 'not_due' && Math.round(why.dueInMs / 60_000)).toBe(10);
 });
 
 it('puts an entry that the database refuses into the dead letter of the spare, from where it can be redriven', async () => {
-  const { app, scheduler, spare } = await boot({ worker: false });
+  const { app, scheduler, spare } = await boot({ worker: false, spool: { instance: 'spare', after: 100 } });
   await apps.database.query(`alter table ratchet.job add constraint no_echo check (name <> 'echo')`);
   jest
     .spyOn(connectionOf(app).jobs, 'insert')
     .mockRejectedValue(new StoreError('unavailable', 'down', undefined));
   const { id } = await scheduler.enqueue(Echo, 'a');
-  await expect(spare.scheduler.handle(id).result()).rejects.toThrow('no_echo');
+  const { entryId = '' } = (await scheduler.explain(id)) as { entryId?: string };
+  expect(await spare.scheduler.cancel(id)).toBe(false);
+  await expect(spare.scheduler.handle(entryId).result()).rejects.toThrow(/SPOOL_ENTRY_REFUSED.*no_echo/);
+  expect(await scheduler.explain(id)).toMatchObject({
+    reason: 'spooled',
+    error: expect.stringContaining('no_echo'),
+  });
+  expect((await scheduler.diagnose()).map(({ code }) => code)).toContain('spool_refused');
   await apps.database.query('alter table ratchet.job drop constraint no_echo');
-  await spare.scheduler.redrive(id);
+  await spare.scheduler.redrive(entryId);
   await until(async () => (await scheduler.get(id)) !== undefined);
 });
 
@@ -73,7 +122,9 @@ it.each(['25s', 0] as const)(
 
 it('does not boot if the spool names an unknown instance or its own instance', async () => {
   const options = { connection: undefined, store: memoryStore(), worker: false } as Options;
-  await expect(boot({ ...options, spool: { instance: 'spar' } })).rejects.toThrow('Did you mean "spare"?');
+  await expect(boot({ ...options, spool: { instance: 'spar' } })).rejects.toThrow(
+    /spool\.instance.*Did you mean "spare"\?/,
+  );
   await expect(boot({ ...options, spool: { instance: 'default' } })).rejects.toThrow(
     'must name another instance',
   );

@@ -1,6 +1,16 @@
 import { randomBytes } from 'node:crypto';
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
-import { defineJob, defineSignal, type JobContext, JobScheduler, RatchetMonitor } from 'nestjs-ratchet';
+import {
+  defineJob,
+  defineSignal,
+  type JobContext,
+  JobScheduler,
+  RatchetEvents,
+  RatchetInstances,
+  RatchetModule,
+  RatchetMonitor,
+  RatchetRuntime,
+} from 'nestjs-ratchet';
 import { memoryStore } from 'nestjs-ratchet/memory';
 import { postgresStore } from 'nestjs-ratchet/postgres';
 import { degradations, whyNotReady } from '../../lib/health/health-rules.js';
@@ -12,10 +22,38 @@ import { until } from '../support/until.js';
 
 const apps = new PostgresApps();
 const Echo = defineJob<string, string>('echo');
+const Dropped = defineJob<string>('dropped', { history: 'drop' });
+const Ordered = defineJob<string>('ordered', { concurrency: { limit: 1, ordered: true, key: (key) => key } });
+const Debounced = defineJob<string>('debounced', { debounce: { period: '1s', key: (key) => key } });
 const Wait = defineJob('wait');
 const Go = defineSignal<string>('go');
 const proxies: TcpProxy[] = [];
 afterEach(() => Promise.all(proxies.splice(0).map((proxy) => proxy.close())));
+
+const HOUR_MS = 3_600_000;
+function shiftClock(byMs: number) {
+  const now = Date.now.bind(Date);
+  return jest.spyOn(Date, 'now').mockImplementation(() => now() + byMs);
+}
+
+/** Boots an app on the memory store. Its inserts fail with errors of the given kind. */
+async function bootInMemory(kind: 'unavailable' | 'unknown', put?: (entry: string) => Promise<unknown>) {
+  const entries: string[] = [];
+  const spool = { put: put ?? (async (entry: string) => entries.push(entry)), after: 10 };
+  const { app, scheduler } = await apps.boot(
+    {},
+    { connection: undefined, store: memoryStore(), worker: false, spool },
+  );
+  const { jobs } = connectionOf(app);
+  const insert = jest.spyOn(jobs, 'insert').mockRejectedValue(new StoreError(kind, 'down', undefined));
+  return { app, scheduler, entries, insert, jobs };
+}
+
+const outcomeOf = (call: Promise<unknown>) =>
+  call.then(
+    (handle) => (handle as { spooled?: true } | undefined)?.spooled,
+    (error: unknown) => (error as { code: string }).code,
+  );
 
 /** Boots a worker, and a producer with a spool that reaches the database through a proxy. */
 async function boot(shared: Options = {}, own: Options = {}, startsDown = false) {
@@ -67,6 +105,7 @@ describe.each(['PostgreSQL', 'memory'])('the spool on the store %s', (name) => {
     const calledAt = Date.now();
     const handle = await scheduler.enqueue(Echo, 'a', { delay: 100 });
     const result = handle.result();
+    expect(await scheduler.explain(handle.id)).toMatchObject({ reason: 'spooled' });
     await Promise.all([1, 2, 3].map(() => scheduler.restore(entries[0]!)));
     expect([handle.spooled, await result]).toEqual([true, 'a']);
     await scheduler.restore(entries[0]!);
@@ -74,21 +113,29 @@ describe.each(['PostgreSQL', 'memory'])('the spool on the store %s', (name) => {
     await expect(insert(late)).rejects.toMatchObject({ kind: 'bad_row' });
     expect([runs, await scheduler.count()]).toEqual([['direct', 'a'], 2]);
     const job = (await scheduler.get(handle.id))!;
-    expect(job.scheduledAt.getTime() - job.createdAt.getTime()).toBe(100);
+    expect(job.scheduledAt.getTime() - job.createdAt.getTime()).toBeGreaterThanOrEqual(100);
+    expect(job.scheduledAt.getTime() - calledAt).toBeLessThan(500);
     expect(job.createdAt.getTime() - calledAt).toBeLessThan(400);
   });
 
-  it('counts signals and expiry from the original call', async () => {
+  it('counts signals, delays and expiry from the original call, although the clock of the process is wrong', async () => {
     const { entries, scheduler, fail } = await bootFailing();
     fail();
-    const waiting = await scheduler.enqueue(Wait);
+    const clock = shiftClock(HOUR_MS);
+    const [waiting, expiring] = await Promise.all([
+      scheduler.enqueue(Wait),
+      scheduler.enqueue(Echo, 'a', { expiresIn: 100 }),
+    ]);
+    clock.mockRestore();
     await scheduler.signal(Go, 'sent before the move', {});
-    const expiring = await scheduler.enqueue(Echo, 'a', { expiresIn: 500 });
-    const expiredAt = Date.now() + 600;
-    await until(() => Date.now() > expiredAt);
+    const slowClock = shiftClock(-HOUR_MS);
+    const delayed = await scheduler.enqueue(Echo, 'b', { delay: '10m' });
+    slowClock.mockRestore();
     for (const entry of entries) await scheduler.restore(entry);
-    expect(await waiting.result({ timeout: '20s' })).toBe('sent before the move');
+    expect(await waiting.result({ timeout: '5s' })).toBe('sent before the move');
     await expect(expiring.result()).rejects.toThrow('JOB_EXPIRED');
+    const { scheduledAt } = (await scheduler.get(delayed.id))!;
+    expect(Math.round((scheduledAt.getTime() - Date.now()) / 60_000)).toBe(10);
   });
 
   it('returns the result of the earlier job if the idempotency key was taken', async () => {
@@ -105,10 +152,20 @@ describe.each(['PostgreSQL', 'memory'])('the spool on the store %s', (name) => {
 
 it('skips a silent database after the first call, and uses the database again when it replies', async () => {
   const { app, scheduler, proxy, runs, restoreAll } = await boot();
+  const events: string[] = [];
+  app.get(RatchetEvents).on('job.spooled', ({ jobId }) => events.push(jobId));
   proxy.freeze();
   const first = await scheduler.enqueue(Echo, 'a');
   const insert = jest.spyOn(connectionOf(app).jobs, 'insert');
   const second = await scheduler.enqueue(Echo, 'b');
+  const unspoolable = [
+    scheduler.enqueue(Echo, 'c', { businessKey: 'key' }),
+    scheduler.enqueue(Ordered, 'key'),
+    scheduler.enqueue(Debounced, 'key'),
+    scheduler.signal(Go, 'go', {}),
+  ];
+  expect(await Promise.all(unspoolable.map(outcomeOf))).toEqual(Array(4).fill('ENQUEUE_NOT_SPOOLED'));
+  expect(events).toEqual([first.id, second.id]);
   expect([first.spooled, second.spooled, insert.mock.calls.length]).toEqual([true, true, 0]);
   const snapshot = app.get(RatchetMonitor).snapshot();
   expect([whyNotReady(snapshot), degradations(snapshot)]).toEqual([
@@ -137,10 +194,89 @@ it('does not run a job twice if its insert committed but the reply was lost', as
   expect([handle.spooled, runs, await mover.count()]).toEqual([true, ['a'], 1]);
 });
 
+it('does not spool a job without history whose insert may have committed, unless the job has an idempotency key', async () => {
+  const { scheduler, entries } = await bootInMemory('unknown');
+  const calls = [
+    scheduler.enqueue(Dropped, 'a'),
+    scheduler.enqueueNamed('unknown here'),
+    scheduler.enqueue(Dropped, 'b', { idempotencyKey: 'key' }),
+  ];
+  expect(await Promise.all(calls.map(outcomeOf))).toEqual(['ENQUEUE_IN_DOUBT', 'ENQUEUE_IN_DOUBT', true]);
+  expect(entries).toHaveLength(1);
+});
+
+it('spools a job without history once its insert has certainly failed', async () => {
+  const { scheduler } = await bootInMemory('unavailable');
+  expect(await outcomeOf(scheduler.enqueue(Dropped, 'a'))).toBe(true);
+});
+
+it('stays ready when put fails, and does not save a job twice if put stored the entry anyway', async () => {
+  let store: (entry: string) => Promise<void> = () => Promise.resolve();
+  const { app, scheduler, insert, jobs } = await bootInMemory('unavailable', (entry) => store(entry));
+  await scheduler.enqueue(Echo, 'starts the outage');
+  insert.mockRestore();
+  const probe = jest.spyOn(jobs, 'now').mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+  store = () => Promise.reject(new Error('no reply'));
+  expect(await outcomeOf(scheduler.enqueue(Dropped, 'a'))).toBe('SPOOL_UNAVAILABLE');
+  const snapshot = { ...app.get(RatchetMonitor).snapshot(), state: 'starting' } as const;
+  expect([whyNotReady(snapshot), degradations(snapshot)]).toEqual([
+    undefined,
+    [expect.stringContaining('no reply')],
+  ]);
+  probe.mockRestore();
+  store = (entry) => scheduler.restore(entry).then(() => Promise.reject(new Error('no reply')));
+  expect([await outcomeOf(scheduler.enqueue(Echo, 'b')), await scheduler.count()]).toEqual([true, 1]);
+});
+
+it('stops retrying the insert of a buffered job that a drain has spooled', async () => {
+  const { app, scheduler, insert, entries } = await bootInMemory('unavailable');
+  const { saved } = await scheduler.enqueue(Dropped, 'a', { durability: 'buffered' });
+  await Promise.all([app.get(RatchetRuntime).drain(), saved]);
+  insert.mockRestore();
+  await (
+    await scheduler.enqueue(Echo, 'waits for the retry', { durability: 'buffered' })
+  ).saved;
+  await until(() => apps.lines(/being saved again/).length > 0);
+  expect(await scheduler.count({ name: Dropped })).toBe(0);
+  await scheduler.restore(entries[0]!);
+  expect(await scheduler.count({ name: Dropped })).toBe(1);
+  expect(apps.lines(/runs a second time/)).toHaveLength(1);
+});
+
+it('refuses an entry of another instance, and asks for a retry after its own shutdown', async () => {
+  const { app, scheduler, entries } = await bootInMemory('unavailable');
+  await scheduler.enqueue(Echo, 'a');
+  const other = await apps.boot(
+    {},
+    { connection: undefined, store: memoryStore(), worker: false },
+    { imports: [RatchetModule.forRoot({ name: 'billing', store: memoryStore(), worker: false })] },
+  );
+  const billing = other.app.get(RatchetInstances).get('billing').scheduler;
+  await expect(billing.restore(entries[0]!)).rejects.toThrow(/SPOOL_ENTRY_REFUSED.*"default".*"billing"/);
+  await app.close();
+  await expect(scheduler.restore(entries[0]!)).rejects.toMatchObject({ retryable: true });
+});
+
+it('keeps the error of the store for a call in a handler that cannot be spooled', async () => {
+  const spool = { put: async () => undefined };
+  const { app, scheduler } = await apps.boot(
+    {
+      echo: [
+        Echo,
+        (key: string) => outcomeOf(app.get(JobScheduler).enqueue(Echo, 'b', { businessKey: key })),
+      ],
+    },
+    { connection: undefined, store: memoryStore(), spool },
+  );
+  const handle = await scheduler.enqueue(Echo, 'key', { delay: '1h' });
+  jest
+    .spyOn(connectionOf(app).jobs, 'insert')
+    .mockRejectedValue(new StoreError('unavailable', 'down', undefined));
+  await scheduler.reschedule(handle.id, { delay: 0 });
+  expect(await handle.result()).toBe('STORE_FAULT');
+});
+
 it('does not report a job as saved because another job of its lost insert was restored', async () => {
-  const Ordered = defineJob<string>('ordered', {
-    concurrency: { limit: 1, ordered: true, key: (key) => key },
-  });
   const entries: string[] = [];
   const spool = { put: async (entry: string) => entries.push(entry), after: 20 };
   const { app, scheduler } = await apps.boot({}, { worker: false, spool });
@@ -157,14 +293,16 @@ it('does not report a job as saved because another job of its lost insert was re
   expect([(await ordered).spooled, await scheduler.count()]).toEqual([undefined, 2]);
 });
 
-it('encrypts the entries of a process that booted during the outage', async () => {
+it('encrypts the entries of a process that booted during the outage, and corrects their times', async () => {
   const encryption = { keys: { first: randomBytes(32) } };
   const { scheduler, mover, entries, restoreAll } = await boot(
     { encryption },
     { startup: { onDatabaseDown: 'continue' } },
     true,
   );
+  const clock = shiftClock(-HOUR_MS);
   const { id } = await scheduler.enqueue(Echo, 'top secret');
+  clock.mockRestore();
   await expect(scheduler.enqueueBatch(Echo, ['a'])).rejects.toThrow('ENQUEUE_NOT_SPOOLED');
   const transaction = await apps.database.connect();
   await expect(scheduler.enqueue(Echo, 'a', { transaction })).rejects.toThrow('ENQUEUE_NOT_SPOOLED');
@@ -172,6 +310,7 @@ it('encrypts the entries of a process that booted during the outage', async () =
   expect(entries.map((entry) => entry.includes('top secret'))).toEqual([false]);
   await restoreAll();
   expect(await mover.handle(id).result()).toBe('top secret');
+  expect(Date.now() - (await mover.get(id))!.createdAt.getTime()).toBeLessThan(60_000);
   expect(JSON.stringify(await apps.database.query('select payload from ratchet.jobs'))).not.toContain(
     'top secret',
   );
@@ -200,9 +339,7 @@ it('rejects a business key, an enqueue while put hangs, and invalid entries', as
       app.get(JobScheduler).restore(entry as string),
     ),
   ];
-  expect(
-    await Promise.all(calls.map((call) => call.catch((error: unknown) => (error as { code: string }).code))),
-  ).toEqual([
+  expect(await Promise.all(calls.map(outcomeOf))).toEqual([
     'ENQUEUE_NOT_SPOOLED',
     'SPOOL_UNAVAILABLE',
     'SPOOL_ENTRY_TOO_NEW',

@@ -17,6 +17,7 @@ export function testScheduler(
 ): JobScheduler {
   return new JobScheduler({
     restorer: undefined as never,
+    spooledResults: noResults,
     events: new EngineEvents(),
     results: noResults,
     reasons: noReasons,

@@ -6,6 +6,7 @@ import { REDACTED, withoutUrlCredentials } from '../../errors/credentials.js';
 import { describeError } from '../../errors/describe-error.js';
 import { isDate, isPlainObject } from '../../support/input/reader.js';
 import { FAILURE_SUFFIX } from '../../jobs/define-job.js';
+import { ENTRY_JOB_PREFIX } from '../../store/spooled-job.js';
 import { loggerOf } from '../../support/logging/line-logger.js';
 import { redactErrorText } from '../../support/logging/redact-error.js';
 import { type Redact, type RedactContext, redactSecrets } from '../../support/logging/redact-secrets.js';
@@ -79,6 +80,9 @@ export class Redaction {
    * hook twice: first with the name of that other job, and then with `name`.
    */
   #redactField(value: unknown, field: RedactContext['field'], name: string | undefined): unknown {
+    // An entry of the spool holds the payloads of other jobs as text, where no `redact` hook would recognize them.
+    if (field === 'payload' && name?.startsWith(ENTRY_JOB_PREFIX) && isPlainObject(value))
+      return { ids: value['ids'], entry: REDACTED };
     const failedJob = name?.endsWith(FAILURE_SUFFIX) ? name.slice(0, -FAILURE_SUFFIX.length) : undefined;
     if (failedJob !== undefined && field === 'payload') return this.#redactFailurePayload(value, failedJob);
     const sources = new Set(field === 'error' || field === 'log' ? jobsQuotedIn(value) : []);

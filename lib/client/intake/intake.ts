@@ -111,7 +111,7 @@ export class Intake {
     this.#events = events;
     this.#lanes = options.lanes;
     this.#waiting = new Backlog(limits);
-    this.#inserts = new InsertRetry(store);
+    this.#inserts = new InsertRetry(options.spool?.withoutSpooledJobs(store) ?? store);
     const committed = this.#afterCommit.bind(this);
     this.#batcher = new InsertBatcher({ insert: (jobs) => this.#insertUnkeyed(jobs) }, committed);
     this.#report = new UnsavedReport(options.logger ?? SILENT, events);
@@ -172,10 +172,9 @@ export class Intake {
   ): Promise<T> {
     const joined = this.#joinTransaction(transaction);
     if (!joined) {
-      const reject = (error: unknown): never => {
-        throw this.#explained(error, 'a batch or a signal');
-      };
-      return await this.#outstanding.add(work(undefined)).catch(reject).finally(afterCommit);
+      const write = (): Promise<T> => work(undefined);
+      const writing = this.#spool?.withoutSpool('a batch or a signal', write) ?? write();
+      return await this.#outstanding.add(writing).finally(afterCommit);
     }
     return await joined.inTurn(async () => {
       try {

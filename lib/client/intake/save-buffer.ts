@@ -22,7 +22,7 @@ const UNBOUNDED: BacklogLimits = { jobs: Infinity, bytes: Infinity };
 
 /** The result of a call whose jobs were accepted into the buffer. */
 export interface Buffered {
-  /** Resolves when the jobs are committed. An ignored rejection does not cause an `unhandledRejection`. */
+  /** Resolves when the jobs are committed, or a drain has spooled them. An ignored rejection does not cause an `unhandledRejection`. */
   readonly saved: Promise<void>;
   /** True once a drain has put the jobs into the spool instead of the database. */
   readonly isSpooled?: boolean;

@@ -6,17 +6,16 @@ import { defined } from '../../support/collections/defined.js';
 import { describeError } from '../../errors/describe-error.js';
 import { counted } from '../../errors/wording.js';
 import type { EncryptionStatus } from '../../events/encryption-status.js';
-import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { isUuid } from '../../support/input/values.js';
 import type { Examination, ReasonStore } from '../../store/reason-store.js';
 import { isLockTimeout, isUnanswered } from '../../store/store-fault.js';
 import { type Explanation, type Finding, type FindingDraft, FINDING_CODES } from './explanation.js';
 import { keyFindings } from './encryption-reasons.js';
+import { withSpoolEntry } from './entry-reasons.js';
 import { withExpiry } from './expiry-reasons.js';
 import { jobFindings } from './job-findings.js';
 import { nodeFindings } from './node-findings.js';
 import { NOT_FOUND, reasonFor } from './reasons.js';
-import { spoolFindings } from './spool-findings.js';
 import { withCancelReason } from './step-reasons.js';
 import { firstLine } from '../../store/findings/words.js';
 
@@ -36,10 +35,21 @@ const NOT_EXAMINABLE: FindingDraft = {
   data: {},
 };
 
-export async function explain(store: ReasonStore, id: string): Promise<Explanation> {
+/** Knows about the jobs that are not in the database yet. `SpoolReasons` implements this. */
+interface SpoolSource {
+  explain(id: string, ask: () => Promise<Explanation>): Promise<Explanation>;
+  findings(): Promise<readonly FindingDraft[]>;
+}
+
+export async function explain(
+  store: ReasonStore,
+  id: string,
+  spool?: SpoolSource | null,
+): Promise<Explanation> {
+  if (spool) return await spool.explain(id, () => explain(store, id));
   const facts = isUuid(id) ? await store.job(id.toLowerCase()) : undefined;
   if (!facts) return { id, ...withMend(NOT_FOUND) };
-  const because = withExpiry(withCancelReason(reasonFor(facts), facts), facts);
+  const because = withExpiry(withCancelReason(withSpoolEntry(reasonFor(facts), facts), facts), facts);
   return defined({ id: facts.job.id, status: facts.job.status, ...withMend(because) });
 }
 
@@ -52,9 +62,12 @@ export async function explain(store: ReasonStore, id: string): Promise<Explanati
 export async function diagnose(
   { examination }: ReasonStore,
   encryption?: EncryptionStatus,
-  spool?: SpoolStatus,
+  spool?: SpoolSource | null,
 ): Promise<readonly Finding[]> {
-  const own = [...keyFindings('This process', encryption, 'client'), ...spoolFindings(spool)];
+  const own = [
+    ...keyFindings('This process', encryption, 'client'),
+    ...(spool ? await spool.findings() : []),
+  ];
   if (!examination) return [...own, NOT_EXAMINABLE].map(withMend);
   const findings: FindingDraft[] = [];
   const check = async (
@@ -79,7 +92,7 @@ export async function diagnose(
 }
 
 /** Copies `fix` to its deprecated name. */
-function withMend<T extends { readonly fix?: string | undefined }>(result: T): T & { mend: T['fix'] } {
+export function withMend<T extends { readonly fix?: string | undefined }>(result: T): T & { mend: T['fix'] } {
   return { ...result, mend: result.fix };
 }
 

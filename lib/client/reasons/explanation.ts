@@ -75,6 +75,11 @@ export interface ObstacleData {
  */
 export interface ReasonData extends ObstacleData {
   not_found: object;
+  /**
+   * The job is in the spool. With `spool.instance`, `entryId` is the id of the job in that instance that moves this job.
+   * `error` is set if the move has failed permanently.
+   */
+  spooled: { instance?: string; entryId?: string; since?: Date; error?: string };
   succeeded: End;
   failed: End & { error?: string | undefined; failures: number; crashes: number; undoFailed?: true };
   /** `error` is set if the handler called `ctx.cancel`, and holds the reason. */

@@ -1,25 +1,26 @@
 /**
  * Implements `spool: { instance }`: each entry is a job of the spare instance, whose handler restores the entry.
- * nest/spool-providers.ts connects the two instances. An outage must never use up the retries of that job.
+ * nest/spare-link.ts connects the two instances. An outage must never use up the retries of that job.
  */
 import { describeError, propertyOf } from '../../errors/describe-error.js';
 import { UnrecoverableError } from '../../errors/execution-errors.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
-import { rankOf } from '../../jobs/priority.js';
-import type { NewJob } from '../../store/new-job.js';
-import { mayBeOneRow } from '../../store/store-fault.js';
+import { ENTRY_JOB_PREFIX } from '../../store/spooled-job.js';
 import { realTime, sleep, within } from '../../support/timing/clock.js';
 
 /** A restore that takes longer is tried again later, so that a silent database does not hold the spare's drain. */
 const MAX_RESTORE_MS = 5_000;
 /** A failed move keeps its slot for this time. Otherwise an outage would cycle the whole backlog through the spare. */
-const PAUSE_MS = 2_000;
-const REFUSALS: readonly unknown[] = ['SPOOL_ENTRY_INVALID', 'PRIORITY_DISABLED'];
+const PAUSE_MS = 1_000;
+const SNOOZE_MS = 100;
+/** A restore that is overdue keeps further restores from starting for at most this time. */
+const MAX_HOLD_MS = 10_000;
+const PERMANENT_ERROR_CODES: readonly unknown[] = ['SPOOL_ENTRY_INVALID', 'SPOOL_ENTRY_REFUSED'];
 
 export function moverDefinition(main: string, spare: string): JobDefinition {
-  return makeDefinition(`ratchet.spool.${main}`, {
+  return makeDefinition(ENTRY_JOB_PREFIX + main, {
     instance: spare,
     lane: 'spool',
     history: 'drop',
@@ -29,38 +30,43 @@ export function moverDefinition(main: string, spare: string): JobDefinition {
   });
 }
 
-/** The job has the id of the first spooled job, so that an operator finds the entry by the id of the handle. */
-export function moverJob({ name, version, lane }: JobDefinition, entry: string, id: string): NewJob {
-  const payload = JSON.stringify({ entry });
-  return {
-    id,
-    name,
-    version,
-    lane,
-    payload,
-    priority: rankOf('normal'),
-    delayMs: 0,
-    tags: [],
-    mayDropHistory: true,
-  };
-}
-
 export function moverHandler(
   definition: JobDefinition,
-  restore: (entry: unknown) => Promise<void>,
+  restore: (entry: unknown, entryId: string) => Promise<void>,
 ): RegisteredHandler {
+  // Restores that wait for a silent database must not pile up in the app's connection pool.
+  let overdue: Promise<unknown> | undefined;
   const invoke = async (payload: unknown, context: JobContext): Promise<void> => {
-    const restoring = restore(propertyOf(payload, 'entry'));
+    if (overdue && !(await within(realTime, PAUSE_MS, overdue))) return tryLater(context);
+    const restoring = restore(propertyOf(payload, 'entry'), context.jobId);
     try {
       if (await within(realTime, MAX_RESTORE_MS, restoring)) return await restoring;
+      overdue ??= holdFor(restoring).then(() => (overdue = undefined));
     } catch (error) {
       const { code, message } = describeError(error);
-      if (REFUSALS.includes(code) || mayBeOneRow(error))
-        throw new UnrecoverableError(message, { cause: error });
-      if (propertyOf(error, 'retryable') !== true && code !== 'STORE_CLOSED') throw error;
+      if (PERMANENT_ERROR_CODES.includes(code)) throw new UnrecoverableError(message, { cause: error });
+      if (propertyOf(error, 'retryable') !== true) throw error;
       await sleep(realTime, PAUSE_MS, context.signal);
     }
-    context.snooze(100);
+    tryLater(context);
   };
   return { definition, owner: 'RatchetSpool.move', invoke };
+}
+
+/** A snooze after a cancel or a timeout would log a warning about this handler. */
+function tryLater(context: JobContext): void {
+  context.signal.throwIfAborted();
+  context.snooze(SNOOZE_MS);
+}
+
+/** Resolves when the restore has settled, or after `MAX_HOLD_MS`. The timer does not keep the process alive. */
+function holdFor(restoring: Promise<void>): Promise<void> {
+  return new Promise((resolve) => {
+    const cancel = realTime.timer(MAX_HOLD_MS, resolve, true);
+    const end = (): void => {
+      cancel();
+      resolve();
+    };
+    restoring.then(end, end);
+  });
 }

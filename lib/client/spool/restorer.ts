@@ -1,123 +1,121 @@
 /**
- * Implements `JobScheduler.restore`, and the `result()` of a job that is still in the spool. Every app has this class,
- * because the process that restores entries need not have the option `spool`.
+ * Implements `JobScheduler.restore`, which moves an entry of the spool to the database. Every app has this class, because
+ * the process that restores entries need not have the option `spool`.
  */
 import { performance } from 'node:perf_hooks';
 import type { ClusterMessages } from '../../cluster/cluster-messages.js';
 import type { EntryCipher } from '../../encryption/entry-cipher.js';
 import { describeError } from '../../errors/describe-error.js';
-import { ResultTimeoutError } from '../../errors/result-errors.js';
+import { EntryRefusedError } from '../../errors/spool-error.js';
 import { StoreCapabilityError } from '../../errors/store-capability-error.js';
 import type { EngineEvents } from '../../events/engine-events.js';
-import type { ResultOptions } from '../../jobs/enqueue-options.js';
 import { type Feature, type FeatureGate, reservedFor } from '../../jobs/features.js';
-import { faultKindOf, StoreError } from '../../store/store-fault.js';
+import { roundedDuration } from '../../store/findings/words.js';
+import { leavesTrace, MIN_TRACE_MS, RECEIPT_MS, type SpooledJob } from '../../store/spooled-job.js';
+import { faultKindOf, mayBeOneRow, StoreError } from '../../store/store-fault.js';
 import type { StoreConnection } from '../../store/store.js';
-import type { JobArrival } from '../../store/transaction-end.js';
-import { durationMs } from '../../support/input/values.js';
-import { Alarm, realTime } from '../../support/timing/clock.js';
+import type { LineLogger } from '../../support/logging/line-logger.js';
+import { Throttle } from '../../support/logging/throttle.js';
+import { realTime } from '../../support/timing/clock.js';
 import { requireAccepted } from '../intake/insert-batcher.js';
 import { emitEnqueued, wakeLanes } from '../intake/intake.js';
-import type { AwaitedJob, Results } from '../results/result-waiter.js';
-import { readEntry } from './spool-entry.js';
+import { measureOrigin, type ProcessOrigin, THIS_PROCESS } from './process-origin.js';
+import { datedJobs, type EntryContent, readEntry } from './spool-entry.js';
 
 export interface RestorerParts {
   readonly store: Pick<StoreConnection, 'name' | 'jobs'>;
   readonly cipher: EntryCipher;
   readonly messages: Pick<ClusterMessages, 'newWork'>;
   readonly events: EngineEvents;
-  readonly results: Results;
+  readonly instance: string;
   readonly features: FeatureGate | null;
+  readonly logger: LineLogger;
 }
 
-/** One call of `result()`. The receipt names the job to wait for, which differs if an idempotency key was taken. */
-class ReceiptWait implements JobArrival {
-  readonly reason = 'the job is still in the spool';
-  ownerId: string | undefined;
+/** Returns the origin of the process that wrote an entry, given the origin of this process. */
+type OriginOfWriter = (own: ProcessOrigin) => Promise<ProcessOrigin | undefined>;
 
-  constructor(readonly id: string) {}
-
-  get isOver(): boolean {
-    return this.ownerId !== undefined;
-  }
-
-  holds(): boolean {
-    return false;
-  }
-}
-
-const RECEIPT_POLL_MS = 250;
+const WARNING_GAP_MS = 10_000;
 
 export class Restorer {
-  readonly #waits = new Set<ReceiptWait>();
-  readonly #poll = new Alarm(realTime, { background: true });
-  #isPolling = false;
+  readonly #warnings = new Throttle({ clock: realTime, gapMs: WARNING_GAP_MS });
 
   constructor(private readonly parts: RestorerParts) {}
 
-  async restore(entry: unknown): Promise<void> {
-    const { store, cipher, messages, events, features } = this.parts;
+  async restore(entry: unknown, originOfWriter?: OriginOfWriter): Promise<void> {
+    try {
+      await this.#restore(entry, originOfWriter);
+    } catch (error) {
+      const { code, message } = describeError(error);
+      if (code === 'PRIORITY_DISABLED' || mayBeOneRow(error)) throw refused(message, error);
+      if (faultKindOf(error) !== 'unknown' && code !== 'STORE_CLOSED') throw error;
+      // The receipt makes a repeat safe, so a lost reply or a shutdown is reported as retryable.
+      throw new StoreError('unavailable', message, undefined, { cause: error });
+    }
+  }
+
+  async #restore(entry: unknown, originOfWriter: OriginOfWriter | undefined): Promise<void> {
+    const { instance, store, cipher, messages, events, features } = this.parts;
     if (!store.jobs.restore)
       throw new StoreCapabilityError(store.name, 'restore()', 'receipts for the spool');
-    const jobs = await readEntry(entry, cipher);
+    const content = await readEntry(entry, cipher);
+    if (content.instance !== instance) {
+      const problem = `It belongs to the instance "${content.instance}", but this scheduler belongs to "${instance}".`;
+      throw refused(
+        `${problem} Give each instance a stream of its own, and restore with that instance's scheduler.`,
+      );
+    }
+    const own = await measureOrigin(store.jobs);
+    const nowMs = own.latestMs + performance.now();
+    const { guessedBy } = content.origin;
+    const measured =
+      guessedBy === undefined
+        ? content.origin
+        : guessedBy === THIS_PROCESS
+          ? own
+          : await originOfWriter?.(own);
+    const origin = measured ?? content.origin;
+    // A call cannot have happened in the database's future, so such an origin is wrong by at least this much.
+    const aheadMs = Math.max(0, origin.earliestMs + (content.jobs[0]?.calledAtMs ?? 0) - nowMs);
+    const jobs = datedJobs(content.jobs, {
+      earliestMs: origin.earliestMs - aheadMs,
+      latestMs: origin.latestMs - aheadMs,
+    });
     // Asking for a feature notifies the nodes that reserved jobs are coming.
     for (const { limits } of jobs)
       for (const feature of reservedFor(limits?.turns)) features?.isActive(feature as Feature);
-    const results = await store.jobs.restore(jobs).catch((error: unknown) => {
-      if (faultKindOf(error) !== 'unknown') throw error;
-      // The receipt makes a repeat safe, so a lost reply is reported as retryable.
-      throw new StoreError('unavailable', describeError(error).message, undefined, { cause: error });
-    });
-    const inserted = requireAccepted(jobs, results);
+    const inserted = requireAccepted(jobs, await store.jobs.restore(jobs));
     wakeLanes(messages, jobs);
     emitEnqueued(events, jobs, inserted);
+    const created = jobs.find((_, index) => inserted[index]?.outcome === 'created');
+    if (created) this.#warnOfDoubts(content, created, nowMs, measured !== undefined);
   }
 
-  /** Works like `Results.result`, but waits for the restore first. */
-  result(job: AwaitedJob, options: unknown): Promise<unknown> {
-    const result = this.#result(job, options as ResultOptions | undefined);
-    // The caller may await the promise later, so a failed job must not cause an unhandled rejection.
-    result.catch(() => undefined);
-    return result;
-  }
-
-  async #result(job: AwaitedJob, options: ResultOptions | undefined): Promise<unknown> {
-    const { results } = this.parts;
-    const startedAtMs = performance.now();
-    const wait = new ReceiptWait(job.id);
-    this.#waits.add(wait);
-    this.#planPoll();
-    try {
-      return await results.result({ ...job, within: wait }, options);
-    } catch (error) {
-      if (describeError(error).code !== 'JOB_NOT_FOUND' || (wait.ownerId ?? job.id) === job.id) throw error;
-    } finally {
-      this.#waits.delete(wait);
-      if (this.#waits.size === 0) this.#poll.clear();
+  /** Logs what Ratchet could not verify about a restored job. Rejecting the entry instead would lose an accepted job. */
+  #warnOfDoubts(
+    { jobs, isInDoubt }: EntryContent,
+    job: SpooledJob,
+    nowMs: number,
+    isMeasured: boolean,
+  ): void {
+    const { logger } = this.parts;
+    const ageMs = Math.max(0, nowMs - job.acceptedAt.getTime());
+    const restored = `Job ${job.id} (${job.name}) was restored from the spool after ${roundedDuration(ageMs)}.`;
+    if (ageMs > RECEIPT_MS || (isInDoubt && (ageMs > MIN_TRACE_MS || !leavesTrace(jobs)))) {
+      if (this.#warnings.allows('repeat'))
+        logger.warn(
+          `${restored} If the database had already saved the job, and the job has ended and been deleted since, it runs a second time.`,
+        );
+    } else if (!isMeasured && this.#warnings.allows('clock')) {
+      logger.warn(
+        `${restored} The process that enqueued the job had never reached the database, so delays and signals count by ` +
+          "that process's clock. If that time is not plausible, synchronize the clocks with NTP.",
+      );
     }
-    const id = wait.ownerId ?? job.id;
-    const timeoutMs = durationMs(options?.timeout);
-    const timeout = timeoutMs && Math.max(1, Math.ceil(timeoutMs - (performance.now() - startedAtMs)));
-    return await results.result({ id, about: job.about }, { ...options, timeout }).catch((error: unknown) => {
-      throw timeoutMs && error instanceof ResultTimeoutError ? new ResultTimeoutError(id, timeoutMs) : error;
-    });
   }
+}
 
-  #planPoll(): void {
-    if (this.#isPolling || this.#poll.isSet || this.#waits.size === 0) return;
-    this.#poll.set(RECEIPT_POLL_MS, () => void this.#readReceipts());
-  }
-
-  async #readReceipts(): Promise<void> {
-    this.#isPolling = true;
-    const waits = [...this.#waits];
-    try {
-      const owners = await this.parts.store.jobs.restoredIds?.(waits.map(({ id }) => id));
-      for (const wait of waits) if ((wait.ownerId = owners?.get(wait.id))) this.#waits.delete(wait);
-    } catch {
-      // The poll for results reports the outage.
-    }
-    this.#isPolling = false;
-    this.#planPoll();
-  }
+function refused(problem: string, cause?: unknown): Error {
+  const message = `SPOOL_ENTRY_REFUSED: The entry cannot be restored until the cause is fixed. ${problem}`;
+  return new EntryRefusedError(message, cause === undefined ? undefined : { cause });
 }

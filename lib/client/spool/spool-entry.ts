@@ -3,6 +3,7 @@
  * older release cannot read needs a new `FORMAT`. No error shows the content of an entry.
  */
 import { createHash } from 'node:crypto';
+import { performance } from 'node:perf_hooks';
 import { types } from 'node:util';
 import type { EntryCipher, EntryKey } from '../../encryption/entry-cipher.js';
 import { EntryTooNewError, InvalidEntryError } from '../../errors/spool-error.js';
@@ -10,35 +11,38 @@ import type { NewJob } from '../../store/new-job.js';
 import type { SpooledJob } from '../../store/spooled-job.js';
 import { isPlainObject } from '../../support/input/reader.js';
 import { isUuid } from '../../support/input/values.js';
+import type { ProcessOrigin } from './process-origin.js';
 
 const FORMAT = 1;
 
-type StoredJob = Omit<NewJob, 'runAt'> & { readonly acceptedAtMs: number; readonly runAtMs: number };
+export interface EntryContent {
+  /** The instance that the jobs belong to. Receipts hold only within one database. */
+  readonly instance: string;
+  readonly jobs: readonly NewJob[];
+  /** Converts the jobs' `calledAtMs` to the database's clock. */
+  readonly origin: ProcessOrigin;
+  /** True if an insert of the jobs may have committed without a reply. */
+  readonly isInDoubt: boolean;
+}
 
-export async function writeEntry(
-  jobs: readonly NewJob[],
-  acceptedAtMs: (job: NewJob) => number,
-  cipher: EntryCipher,
-): Promise<string> {
-  const text = JSON.stringify(
-    jobs.map((job) => {
-      const atMs = acceptedAtMs(job);
-      const local = {
-        calledAtMs: undefined,
-        isBuffered: undefined,
-        mayBeSpooled: undefined,
-        runAt: undefined,
-      };
-      return { ...job, ...local, acceptedAtMs: atMs, runAtMs: job.runAt?.getTime() ?? atMs + job.delayMs };
+type StoredJob = Omit<NewJob, 'runAt'> & { readonly runAtMs?: number };
+
+export async function writeEntry({ jobs, ...content }: EntryContent, cipher: EntryCipher): Promise<string> {
+  const local = { isBuffered: undefined, mayBeSpooled: undefined, runAt: undefined };
+  const text = JSON.stringify({
+    ...content,
+    jobs: jobs.map((job) => {
+      const { calledAtMs = performance.now(), runAt } = job;
+      return { ...job, ...local, calledAtMs, runAtMs: runAt?.getTime() };
     }),
-  );
+  });
   const { key, body } = jobs.every(({ isPlain }) => isPlain)
     ? { key: undefined, body: text }
     : await cipher.encrypt(text);
   return JSON.stringify({ ratchetSpool: FORMAT, key, checksum: checksumOf(body), body });
 }
 
-export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<SpooledJob[]> {
+export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<EntryContent> {
   if (typeof entry !== 'string' && !types.isUint8Array(entry))
     throw invalid(`It must be a string or bytes, but its type is ${entry === null ? 'null' : typeof entry}.`);
   const outer = parse(typeof entry === 'string' ? entry : Buffer.from(entry).toString());
@@ -56,14 +60,41 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<Sp
   if (checksum !== checksumOf(body) || !(key === undefined || isKey(key))) throw invalid('It was changed.');
   const text = key ? await cipher.decrypt(key, body) : body;
   if (text === undefined) throw invalid('It cannot be decrypted, because it was changed.');
-  const jobs = parse(text);
-  if (!Array.isArray(jobs) || jobs.length === 0 || !jobs.every(isJob))
+  const content = parse(text);
+  const { instance, jobs, origin, isInDoubt } = isPlainObject(content)
+    ? content
+    : ({} as Record<string, unknown>);
+  if (
+    !Array.isArray(jobs) ||
+    jobs.length === 0 ||
+    !jobs.every(isJob) ||
+    !isOrigin(origin) ||
+    typeof instance !== 'string'
+  )
     throw invalid('It holds no valid jobs.');
-  return jobs.map(({ acceptedAtMs, runAtMs, ...job }) => ({
-    ...job,
-    acceptedAt: new Date(acceptedAtMs),
-    runAt: new Date(runAtMs),
-  }));
+  return {
+    jobs: jobs.map(({ runAtMs, ...job }) =>
+      runAtMs === undefined ? job : { ...job, runAt: new Date(runAtMs) },
+    ),
+    instance,
+    origin,
+    isInDoubt: isInDoubt === true,
+  };
+}
+
+/** Dates the jobs of an entry on the database's clock. An explicit `runAt` stays as it is. */
+export function datedJobs(jobs: readonly NewJob[], { earliestMs, latestMs }: ProcessOrigin): SpooledJob[] {
+  return jobs.map(({ calledAtMs = 0, ...job }) => {
+    const acceptedAt = new Date(Math.floor(earliestMs + calledAtMs));
+    const dueAt = job.delayMs > 0 ? new Date(Math.ceil(latestMs + calledAtMs + job.delayMs)) : acceptedAt;
+    return { ...job, acceptedAt, runAt: job.runAt ?? dueAt };
+  });
+}
+
+function isOrigin(origin: unknown): origin is ProcessOrigin {
+  return (
+    isPlainObject(origin) && Number.isFinite(origin['earliestMs']) && Number.isFinite(origin['latestMs'])
+  );
 }
 
 function isKey(key: unknown): key is EntryKey {
@@ -76,7 +107,7 @@ function isJob(job: unknown): job is StoredJob {
     isUuid(job['id']) &&
     Array.isArray(job['tags']) &&
     ['name', 'lane', 'payload'].every((field) => typeof job[field] === 'string') &&
-    ['version', 'priority', 'acceptedAtMs', 'runAtMs'].every((field) => Number.isFinite(job[field]))
+    ['version', 'priority', 'delayMs', 'calledAtMs'].every((field) => Number.isFinite(job[field]))
   );
 }
 

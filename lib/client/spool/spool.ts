@@ -2,7 +2,6 @@
  * Stores the jobs of an enqueue in the spool while the database is away. `Intake` calls this class if the app has the
  * option `spool`. An insert that was given up may still commit later. The store's receipts make that harmless.
  */
-import { performance } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers/promises';
 import type { EntryCipher } from '../../encryption/entry-cipher.js';
 import { describeError } from '../../errors/describe-error.js';
@@ -10,76 +9,147 @@ import { NotSpooledError, SpoolUnavailableError } from '../../errors/spool-error
 import type { EngineEvents } from '../../events/engine-events.js';
 import type { SpoolStatus } from '../../events/ratchet-monitor.js';
 import { currentJob } from '../../jobs/current-job.js';
+import { clockSkew } from '../../store/findings/finding.js';
 import type { JobRecords } from '../../store/job-records.js';
-import type { NewJob } from '../../store/new-job.js';
+import type { Inserted, NewJob } from '../../store/new-job.js';
+import { leavesTrace } from '../../store/spooled-job.js';
 import { faultKindOf, isLockTimeout, isUnanswered } from '../../store/store-fault.js';
+import { defined } from '../../support/collections/defined.js';
 import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Alarm, inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
 import { offeredToSpool } from '../intake/insert-retry.js';
+import { guessOrigin, measureOrigin, type ProcessOrigin, refineOrigin, skewMsOf } from './process-origin.js';
 import { writeEntry } from './spool-entry.js';
 
 export interface SpoolSettings {
-  readonly put: (entry: string, id: string) => unknown;
+  readonly put: (entry: string, ids: readonly string[]) => unknown;
   readonly afterMs: number;
   readonly timeoutMs: number;
 }
 
 export interface SpoolParts {
+  readonly instance: string;
   readonly settings: SpoolSettings;
-  readonly store: Pick<JobRecords, 'now'>;
+  readonly store: Pick<JobRecords, 'now' | 'restoredIds'>;
   readonly cipher: EntryCipher;
   readonly events: EngineEvents;
   readonly logger: LineLogger;
 }
 
 const PROBE_GAP_MS = 500;
-/** A large insert takes time even on a healthy database, so `after` is granted once more for this many jobs. */
+/** While the database is there, a probe only keeps the measurement of its clock fresh. */
+const IDLE_PROBE_GAP_MS = 60_000;
+/** A failed `put` is reported for this time. Only another `put` could show that the spool still fails. */
+const PROBLEM_MS = 30_000;
+/** `explain` knows this many of the jobs that this process has spooled. */
+const MAX_REMEMBERED_IDS = 10_000;
+/** The wait grows by `spool.after` for this many jobs, because a large insert is slow even on a healthy database. */
 const JOBS_PER_WAIT = 10_000;
 
 export class Spool {
   readonly #probe = new Alarm(realTime, { background: true });
   /** The buffered calls that are not saved yet. Each function starts the timeout of its call. */
   readonly #waitingForDrain = new Set<() => void>();
+  readonly #spooled = new WeakSet<NewJob>();
+  readonly #spooledIds = new Set<string>();
+  #origin: ProcessOrigin | undefined;
+  /** The origin that the entries carried while `#origin` was unknown. */
+  #guess: ProcessOrigin | undefined;
+  #checking: Promise<unknown> | undefined;
   #isActive = false;
   #isDraining = false;
   readonly #closing = new AbortController();
   #problem: string | undefined;
+  #problemAtMs = 0;
 
   constructor(private readonly parts: SpoolParts) {}
 
+  /** Measures the database's clock, which cannot be asked any more when it is needed. */
+  async onModuleInit(): Promise<void> {
+    await within(
+      realTime,
+      this.parts.settings.afterMs,
+      inOwnContext(() => this.#sendProbe()),
+    );
+  }
+
+  hasSpooled(id: string): boolean {
+    return this.#spooledIds.has(id);
+  }
+
+  /**
+   * Returns a store whose `insert` leaves out the jobs that are in the spool. Their inserts are still queued or retried,
+   * and a job that such an insert saves before its move could run twice if it drops its history.
+   */
+  withoutSpooledJobs(store: Pick<JobRecords, 'insert' | 'get'>): Pick<JobRecords, 'insert' | 'get'> {
+    return {
+      get: (id) => store.get(id),
+      insert: async (jobs) => {
+        const sent = jobs.filter((job) => !this.#spooled.has(job));
+        if (sent.length === jobs.length) return await store.insert(jobs);
+        const results = sent.length > 0 ? await store.insert(sent) : [];
+        const byJob = new Map(sent.map((job, index) => [job, results[index]]));
+        return jobs.map((job): Inserted => byJob.get(job) ?? { outcome: 'existing', id: job.id });
+      },
+    };
+  }
+
   status(): SpoolStatus {
-    return { active: this.#isActive, ...(this.#problem !== undefined && { problem: this.#problem }) };
+    const isFailing = this.#isActive && realTime.monotonicMs() - this.#problemAtMs < PROBLEM_MS;
+    return defined({ active: this.#isActive, problem: isFailing ? this.#problem : undefined });
   }
 
   /** Returns the result of `insert`, or undefined if the jobs are in the spool. */
   async save<T>(jobs: readonly NewJob[], insert: () => Promise<T>): Promise<T | undefined> {
-    const obstacle = obstacleOf(jobs);
-    if (obstacle !== undefined || jobs.length === 0 || this.#closing.signal.aborted) {
-      return await insert().catch((error: unknown) => {
-        throw obstacle ? explainNotSpooled(error, `a job with ${obstacle}`) : error;
-      });
-    }
+    const obstacle = whyNotSpoolable(jobs);
+    if (obstacle !== undefined) return await this.withoutSpool(obstacle, insert);
+    if (jobs.length === 0 || this.#closing.signal.aborted) return await insert();
     for (const job of jobs) Object.assign(job, { mayBeSpooled: true });
-    const wasActive = this.#isActive;
-    if (wasActive && (await this.#put(jobs))) return undefined;
+    const isTraceable = leavesTrace(jobs);
+    let wasOffered = this.#isActive;
+    if (wasOffered) {
+      if (await this.#put(jobs, false)) return undefined;
+      // The spool may have stored the entry anyway, and its move could not see a job that was inserted now.
+      if (!isTraceable) throw this.#unavailable(undefined);
+    }
     const inserting = insert();
-    const isSpooled = !wasActive && (await this.#isLost(jobs, inserting)) && (await this.#put(jobs));
-    if (isSpooled) return undefined;
-    // Without a working spool, the call waits for the database as it would without the option.
-    return await inserting.catch((error: unknown) => {
-      if (!isAway(error) || faultKindOf(error) === 'unknown') throw error;
-      throw new SpoolUnavailableError(
-        `SPOOL_UNAVAILABLE: Neither the database nor the spool has confirmed the enqueue. The spool's error was: ${this.#problem ?? 'unknown'} ` +
-          'The job runs only if the spool stored it anyway. With an idempotencyKey, you can repeat the call safely.',
-        { cause: error },
-      );
+    if (!wasOffered && (await this.#detectOutage(jobs, inserting))) {
+      const isInDoubt = !(await hasFailedCleanly(inserting, !isTraceable));
+      wasOffered = isTraceable || !isInDoubt;
+      if (wasOffered && (await this.#put(jobs, isInDoubt))) return undefined;
+    }
+    // Without the spool's help, the call waits for the database as it would without the option.
+    try {
+      return await inserting;
+    } catch (error) {
+      if (wasOffered && faultKindOf(error) === 'bad_row' && (await this.#wasRestored(jobs))) return undefined;
+      throw isCleanOutage(error) ? this.#unavailable(error) : error;
+    }
+  }
+
+  /**
+   * Runs a write that cannot be spooled. During a known outage, a probe goes first. So the caller does not wait for the
+   * timeout of a silent database, and is not rejected when the database has just come back.
+   */
+  async withoutSpool<T>(what: string, write: () => Promise<T>): Promise<T> {
+    if (this.#isActive && !currentJob()) {
+      this.#checking ??= within(
+        realTime,
+        this.parts.settings.afterMs,
+        inOwnContext(() => this.#sendProbe()),
+      ).finally(() => (this.#checking = undefined));
+      await this.#checking;
+      if (this.status().active) throw notSpooled(what);
+    }
+    return await write().catch((error: unknown) => {
+      throw explainNotSpooled(error, what);
     });
   }
 
   /** Waits for the insert of buffered jobs, and spools them if a drain cannot save them. Resolves to true if it did. */
   async saveBuffered(jobs: readonly NewJob[], insert: () => Promise<unknown>): Promise<boolean> {
-    if (obstacleOf(jobs) !== undefined) return await insert().then(() => false);
+    if (whyNotSpoolable(jobs) !== undefined) return await insert().then(() => false);
     for (const job of jobs) Object.assign(job, { mayBeSpooled: true });
     const inserting = insert();
     if (!this.#isDraining) {
@@ -90,7 +160,12 @@ export class Spool {
       });
       this.#waitingForDrain.delete(wake);
     }
-    if (this.#isDraining && (await this.#isLost(jobs, inserting, this.#isActive)) && (await this.#put(jobs)))
+    // No caller can repeat these jobs, so they are spooled even if their move could not find an earlier insert.
+    if (
+      this.#isDraining &&
+      (await this.#detectOutage(jobs, inserting, this.#isActive)) &&
+      (await this.#put(jobs, true))
+    )
       return true;
     await inserting;
     return false;
@@ -107,7 +182,11 @@ export class Spool {
   }
 
   /** True if the database is unreachable, or stays silent. Later calls then skip the database. */
-  async #isLost(jobs: readonly NewJob[], inserting: Promise<unknown>, skipsWait = false): Promise<boolean> {
+  async #detectOutage(
+    jobs: readonly NewJob[],
+    inserting: Promise<unknown>,
+    skipsWait = false,
+  ): Promise<boolean> {
     let isLost = true as boolean;
     const answered = inserting.then(
       () => (isLost = false),
@@ -128,30 +207,62 @@ export class Spool {
 
   #planProbe(): void {
     if (this.#closing.signal.aborted) return;
-    const succeeded = (): void => {
+    const gapMs = this.#isActive || !this.#origin ? PROBE_GAP_MS : IDLE_PROBE_GAP_MS;
+    this.#probe.set(gapMs, () => void this.#sendProbe());
+  }
+
+  /** Never rejects. */
+  async #sendProbe(): Promise<void> {
+    const { settings, store, logger } = this.parts;
+    // A reply says nothing about an outage that began after the probe was sent.
+    const wasActive = this.#isActive;
+    const timedOut = (): Error => new Error('The probe got no reply.');
+    const timeoutMs = Math.max(settings.afterMs, 5_000);
+    const measuring = inTime(realTime, timeoutMs, measureOrigin(store), timedOut, this.#closing.signal);
+    const measured = await measuring.catch(() => undefined);
+    if (measured) this.#noteOrigin(measured);
+    if (measured && wasActive && this.#isActive) {
       this.#isActive = false;
       this.#problem = undefined;
-      this.parts.logger.log('The database is available again, so new jobs skip the spool.');
-    };
-    const probe = async (): Promise<unknown> => await this.parts.store.now();
-    const timedOut = (): Error => new Error('The probe got no reply.');
-    const timeoutMs = Math.max(this.parts.settings.afterMs, 5_000);
-    this.#probe.set(PROBE_GAP_MS, () => {
-      inTime(realTime, timeoutMs, probe(), timedOut, this.#closing.signal).then(succeeded, () =>
-        this.#planProbe(),
-      );
-    });
+      logger.log('The database is available again, so new jobs skip the spool.');
+    }
+    this.#planProbe();
+  }
+
+  #noteOrigin(measured: ProcessOrigin): void {
+    this.#origin = refineOrigin(this.#origin, measured);
+    const [skew] = this.#guess ? clockSkew('This process', skewMsOf(this.#guess, measured)) : [];
+    this.#guess = undefined;
+    if (!skew) return;
+    this.parts.logger.warn(
+      `${skew.sentence} It also shifts the delays and signals of the jobs that this process has spooled since its ` +
+        `start, if another process restores those jobs from spool.put. ${skew.fix}`,
+    );
+  }
+
+  /** True if a `put` that failed has stored its entry anyway, and the entry has been moved. */
+  async #wasRestored([first]: readonly NewJob[]): Promise<boolean> {
+    const owners = await this.parts.store.restoredIds?.([first?.id ?? '']).catch(() => undefined);
+    return (owners?.size ?? 0) > 0;
+  }
+
+  #unavailable(cause: unknown): Error {
+    return new SpoolUnavailableError(
+      'SPOOL_UNAVAILABLE: Neither the database nor the spool has confirmed the enqueue. The job may still run, because ' +
+        'the spool may have stored it. With an idempotencyKey, you can repeat the call safely. ' +
+        `The spool's error was: ${this.#problem ?? 'unknown'}`,
+      cause === undefined ? undefined : { cause },
+    );
   }
 
   /** Resolves to true if the entry is stored. Never rejects. */
-  async #put(jobs: readonly NewJob[]): Promise<boolean> {
-    const { settings, cipher, events, logger } = this.parts;
+  async #put(jobs: readonly NewJob[], isInDoubt: boolean): Promise<boolean> {
+    const { instance, settings, cipher, events, logger } = this.parts;
     for (const job of jobs) offeredToSpool.add(job);
-    const originMs = Date.now() - performance.now();
-    const acceptedAtMs = ({ calledAtMs = performance.now() }: NewJob): number =>
-      Math.floor(originMs + calledAtMs);
+    const origin = this.#origin ?? (this.#guess = guessOrigin());
+    const ids = jobs.map(({ id }) => id);
     const put = async (): Promise<unknown> =>
-      await settings.put(await writeEntry(jobs, acceptedAtMs, cipher), jobs[0]?.id ?? '');
+      await settings.put(await writeEntry({ instance, jobs, origin, isInDoubt }, cipher), ids);
     const timedOut = (): Error => new Error(`spool.put did not finish within ${settings.timeoutMs} ms.`);
     try {
       await inOwnContext(() => inTime(realTime, settings.timeoutMs, put(), timedOut));
@@ -161,9 +272,16 @@ export class Spool {
           `The spool cannot store jobs, so enqueues depend on the database: ${redactedMessage(error)}`,
         );
       this.#problem = redactedMessage(error);
+      this.#problemAtMs = realTime.monotonicMs();
       return false;
     }
     this.#problem = undefined;
+    for (const job of jobs) this.#spooled.add(job);
+    for (const id of ids.slice(-MAX_REMEMBERED_IDS)) this.#spooledIds.add(id);
+    for (const oldest of this.#spooledIds) {
+      if (this.#spooledIds.size <= MAX_REMEMBERED_IDS) break;
+      this.#spooledIds.delete(oldest);
+    }
     for (const { id, name, lane } of jobs) events.emit('spooled', { jobId: id, name, lane });
     return true;
   }
@@ -171,12 +289,26 @@ export class Spool {
 
 /** Adds to an outage the reason why the spool did not help. Any other error is returned unchanged. */
 export function explainNotSpooled(error: unknown, what: string): unknown {
-  // Inside a handler the error must stay as it is, because the worker recognizes an outage by it.
-  if (currentJob() || !isAway(error) || faultKindOf(error) === 'unknown') return error;
+  // Inside a handler the error must stay as it is. A transactional handler that throws it uses up no retry.
+  if (currentJob() || !isCleanOutage(error)) return error;
+  return notSpooled(what, { cause: error });
+}
+
+function notSpooled(what: string, options?: { cause: unknown }): Error {
   return new NotSpooledError(
     `ENQUEUE_NOT_SPOOLED: The database is not available, and ${what} cannot be spooled. Try again later.`,
-    { cause: error },
+    options,
   );
+}
+
+/** True if the insert has failed, and has certainly saved nothing. Only with `waits` does this wait for the insert. */
+async function hasFailedCleanly(inserting: Promise<unknown>, waits: boolean): Promise<boolean> {
+  const failed = inserting.then(() => false, isCleanOutage);
+  return await (waits ? failed : Promise.race([failed, setImmediate(false)]));
+}
+
+function isCleanOutage(error: unknown): boolean {
+  return isAway(error) && faultKindOf(error) !== 'unknown';
 }
 
 function isAway(error: unknown): boolean {
@@ -184,13 +316,13 @@ function isAway(error: unknown): boolean {
 }
 
 /** Names what makes a call depend on the database's answer, or on its position among other calls. */
-function obstacleOf(jobs: readonly NewJob[]): string | undefined {
-  for (const { parent, batch, businessKey, debounce, limits } of jobs) {
-    if (parent) return 'a parent';
-    if (batch) return 'a batch';
-    if (businessKey !== undefined) return 'a businessKey';
-    if (debounce) return 'debounce';
-    if (limits && limits.order !== 'none') return 'an ordered limit';
+function whyNotSpoolable(jobs: readonly NewJob[]): string | undefined {
+  for (const { name, parent, batch, businessKey, debounce, limits } of jobs) {
+    if (parent) return `the child job "${name}"`;
+    if (batch) return `a batch of the job "${name}"`;
+    if (businessKey !== undefined) return `the job "${name}" with a businessKey`;
+    if (debounce) return `the debounced job "${name}"`;
+    if (limits && limits.order !== 'none') return `the job "${name}" with an ordered limit`;
   }
   return undefined;
 }

@@ -12,6 +12,8 @@ export const FINDING_CODES = [
   'database_unreachable',
   'database_read_only',
   'spool_active',
+  'spool_refused',
+  'spool_waiting',
   'schema_missing',
   'schema_behind',
   'schema_ahead',

@@ -73,13 +73,15 @@ export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now:
   const { idempotencyKeys } = data.jobs;
   const existing = ({ id }: NewJob): Inserted => ({ outcome: 'existing', id });
   if (given.some(({ id }) => idempotencyKeys.has(RECEIPT_PREFIX + id))) return given.map(existing);
-  const wasSaved = given.some(({ id }) => data.jobs.get(id));
-  const sent = given.filter((job) => !wasSaved || (job.idempotencyKey && !data.jobs.get(job.id)));
+  const isSaved = ({ id }: NewJob): boolean => data.jobs.get(id) !== undefined || data.discardedAt.has(id);
+  const ownerOf = (job: NewJob): Inserted => {
+    const owner =
+      job.idempotencyKey && !isSaved(job) ? idempotencyKeys.get(job.idempotencyKey.key) : undefined;
+    return { outcome: 'existing', id: owner?.id ?? job.id };
+  };
   const originMs = now.getTime() - performance.now();
-  const dated = sent.map((job) => ({ ...job, calledAtMs: job.acceptedAt.getTime() - originMs - 1 }));
-  const inserted = insertJobs(data, dated, now);
-  const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));
-  const results = given.map((job) => byId.get(job.id) ?? existing(job));
+  const dated = given.map((job) => ({ ...job, calledAtMs: job.acceptedAt.getTime() - originMs - 1 }));
+  const results = given.some(isSaved) ? given.map(ownerOf) : insertJobs(data, dated, now);
   if (!results.every((result) => 'id' in result)) return results;
   const expiresAtMs = now.getTime() + RECEIPT_MS;
   given.forEach(({ id }, at) =>

@@ -1,6 +1,6 @@
 /** Runs the recipe of docs/spool.md, which is the file jetstream-spool.ts. */
 import { readFileSync } from 'node:fs';
-import { expect, it } from '@jest/globals';
+import { expect, it, jest } from '@jest/globals';
 import { connect } from 'nats';
 import { defineJob } from 'nestjs-ratchet';
 import { PostgresApps } from '../../support/postgres-apps.js';
@@ -29,6 +29,7 @@ it('JetStream keeps jobs through an outage and its own restart, and each job run
   });
   const proxy = await createTcpProxy(apps.database.url);
   const runs: number[] = [];
+  const logged = jest.spyOn(console, 'error').mockImplementation(() => undefined);
   const spool = await jetStreamSpool(nats);
   const { app, scheduler } = await apps.boot(
     { echo: [Echo, (no: number) => (runs.push(no), no)] },
@@ -53,6 +54,7 @@ it('JetStream keeps jobs through an outage and its own restart, and each job run
     expect(await Promise.all(handles.map((handle) => handle.result()))).toEqual(numbers);
     await until(async () => (await countLeft()) === 1);
     expect(runs).toHaveLength(20);
+    expect(logged).toHaveBeenCalledWith(expect.objectContaining({ code: 'SPOOL_ENTRY_INVALID' }));
     await nats.close();
     await moving;
   } finally {

@@ -74,9 +74,7 @@ export class HotPath {
       bucket.epoch,
       ...(fenced ? parentParameters(jobs) : []),
     ];
-    const [make, parameters] = jobs.some(({ mayBeSpooled }) => mayBeSpooled)
-      ? withReceiptFence(jobs, plain, given)
-      : [plain, given];
+    const [make, parameters] = withReceiptFence(jobs, plain, given);
     const [row] = await session.engine.loops.claimAtOnce({ statement: session.statement(make), parameters });
     const claimed = decodeClaimedJobs(row?.['jobs'], bucket.lane);
     session.recentWrites.claimed(claimed);

@@ -73,15 +73,11 @@ export async function insertOne(
   // connection, so the current time is the send time there.
   const parameters = [encode(session, job), session.offsetMs, transaction ? performance.now() : SENT_AT];
   const { alone, inside, ifMarked } = job.debounce ? MERGE_OR_INSERT : INSERT;
-  if (job.mayBeSpooled && !transaction) {
-    const [fenced] = await session.app(...withReceiptFence([job], alone, parameters));
-    return decode(job, (fenced?.['result'] as string | null)?.split(' ') ?? []);
-  }
   const woken = transaction ? undefined : await insertWithWakeup(session, job, insertAndWake, parameters);
   const [row] =
     woken ??
     (await (transaction?.mark === undefined
-      ? session.app(transaction ? inside : alone, parameters, transaction)
+      ? session.app(...withReceiptFence([job], transaction ? inside : alone, parameters), transaction)
       : session.app(ifMarked, [...parameters, transaction.mark], transaction)));
   const result = row?.['result'] as string | null;
   if (result === 'ended') throw TransactionNotActiveError.ended();

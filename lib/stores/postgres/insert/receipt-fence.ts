@@ -14,8 +14,8 @@ export function withReceiptFence(
   make: MakeStatement,
   parameters: readonly unknown[],
 ): [MakeStatement, readonly unknown[]] {
+  if (!jobs.some((job) => job.mayBeSpooled)) return [make, parameters];
   const keys = jobs.filter((job) => job.mayBeSpooled).map(({ id }) => RECEIPT_PREFIX + id);
-  if (keys.length === 0) return [make, parameters];
   const variant = variants.get(make) ?? fenced(make, parameters.length + 1);
   variants.set(make, variant);
   return [variant, [...parameters, `{${keys.join()}}`]];
@@ -31,7 +31,8 @@ function fenced(make: MakeStatement, position: number): MakeStatement {
 )`;
     const rest = text.trimStart();
     return {
-      ...(name && { name: name.replace('ratchet-insert', 'ratchet-sp') }),
+      // The name must differ from the original's, and PostgreSQL reads only 63 characters of it.
+      ...(name && { name: `ratchet-sp-${name.replace(/^ratchet-(insert-)?/, '')}` }),
       text: rest.startsWith('with ') ? `${fence},${rest.slice('with'.length)}` : `${fence}\n${rest}`,
     };
   };

@@ -4,7 +4,9 @@
  */
 import type { Inserted } from '../../../store/new-job.js';
 import { RECEIPT_MS, RECEIPT_PREFIX, type SpooledJob } from '../../../store/spooled-job.js';
+import type { StoreTransaction } from '../../../store/sql-transaction.js';
 import { StoreError } from '../../../store/store-fault.js';
+import { discardedKey } from '../migrations/0018-discard.js';
 import { ownTransaction, type PostgresSession } from '../session.js';
 import { type MakeStatement, storeClock } from '../sql.js';
 import type { JobInserter } from './job-inserter.js';
@@ -18,9 +20,17 @@ select '${RECEIPT_PREFIX}' || id, id, ${storeClock('$1')} + interval '${RECEIPT_
     on conflict (key) do nothing returning job_id::text as id`,
 });
 
-const selectSaved: MakeStatement = (schema) => ({
-  text: `select id::text as id from ${schema}.jobs where id = any ($1::uuid[]) and (ended_at is not null or not $2::boolean)`,
-});
+/** Selects those of the jobs `$1` that meet the condition or were recently discarded. */
+const selectWhere =
+  (condition: string): MakeStatement =>
+  (schema) => ({
+    text: `
+select id::text as id from ${schema}.jobs where id = any ($1::uuid[]) and ${condition}
+ union all
+select a.id::text from unnest($1::uuid[]) a (id) where (select true from ${schema}.discarded_job x where x.key = ${discardedKey('a.id')})`,
+  });
+const selectSaved = selectWhere('true');
+const selectEnded = selectWhere('ended_at is not null');
 
 const backdate: MakeStatement = (schema) => ({
   text: `
@@ -39,26 +49,46 @@ export function restoreJobs(
     const receipts = await session.app(insertReceipts, [session.offsetMs, ids], inside);
     if (receipts.length < jobs.length) return existing;
     // The enqueue's own insert may have committed without a reply. That insert is atomic, so one saved job proves it.
-    // Jobs with an idempotency key are sent anyway, because the receipt must name the job that owns the key.
-    const wasSaved = (await session.app(selectSaved, [ids, false], inside)).length > 0;
-    const sent = wasSaved ? jobs.filter((job) => job.idempotencyKey) : jobs;
-    const results = await inserter.insert(sent, inside).catch((error: unknown) => {
-      throw (error as Partial<StoreError>).sourceCode === '23505' ? overtaken(error) : error;
+    const saved = await session.app(selectSaved, [ids], inside);
+    if (saved.length > 0) {
+      const savedIds = new Set(saved.map(({ id }) => id));
+      await pointToKeyOwners(
+        session,
+        jobs.filter(({ id, idempotencyKey }) => idempotencyKey && !savedIds.has(id)),
+        inside,
+      );
+      return existing;
+    }
+    const results = await inserter.insert(jobs, inside).catch((error: unknown) => {
+      throw (error as Partial<StoreError>).sourceCode === '23505' ? concurrentSaveError(error) : error;
     });
-    if (!results.every((result) => 'id' in result)) throw new Refusal(results);
-    const created = sent.filter((_, index) => results[index]?.outcome === 'created');
+    if (!results.every((result) => 'id' in result)) throw new RejectedRestore(results);
+    const created = jobs.filter((_, index) => results[index]?.outcome === 'created');
     const createdIds = created.map(({ id }) => id);
-    if ((await session.app(selectSaved, [createdIds, true], inside)).length > 0) throw overtaken();
+    // The enqueue's own insert may have committed since the check above, and its job may have ended already.
+    if ((await session.app(selectEnded, [createdIds], inside)).length > 0) throw concurrentSaveError();
     await session.app(backdate, [createdIds, created.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
     const owners = results.map(({ id }) => id);
-    if (created.length < sent.length)
-      await session.write(pointKeys, [sent.map(({ id }) => RECEIPT_PREFIX + id), owners], inside);
-    const byId = new Map(sent.map(({ id }, index) => [id, results[index]]));
-    return ids.map((id): Inserted => byId.get(id) ?? { outcome: 'existing', id });
+    if (created.length < jobs.length)
+      await session.write(pointKeys, [ids.map((id) => RECEIPT_PREFIX + id), owners], inside);
+    return results;
   }).catch((error: unknown) => {
-    if (error instanceof Refusal) return error.results;
+    if (error instanceof RejectedRestore) return error.results;
     throw error;
   });
+}
+
+/** A saved insert has skipped the jobs whose idempotency key was taken, so their receipts must name the keys' owners. */
+async function pointToKeyOwners(
+  session: PostgresSession,
+  jobs: readonly SpooledJob[],
+  inside: StoreTransaction,
+): Promise<void> {
+  if (jobs.length === 0) return;
+  const rows = await session.app(selectKeyOwners, [jobs.map((job) => job.idempotencyKey?.key)], inside);
+  const ownerByKey = new Map(rows.map((row) => [row['key'], row['id']]));
+  const owners = jobs.map(({ id, idempotencyKey }) => ownerByKey.get(idempotencyKey?.key) ?? id);
+  await session.write(pointKeys, [jobs.map(({ id }) => RECEIPT_PREFIX + id), owners], inside);
 }
 
 export async function restoredIds(
@@ -70,13 +100,13 @@ export async function restoredIds(
 }
 
 /** The transaction is repeated after this error, and then finds the saved jobs. */
-function overtaken(cause?: unknown): StoreError {
+function concurrentSaveError(cause?: unknown): StoreError {
   const message = 'STORE_FAULT: The spooled jobs were saved by another request at the same time. Try again.';
   return new StoreError('rolled_back', message, undefined, { cause });
 }
 
 /** Rolls the receipts back, so that a rejected entry can be restored later. */
-class Refusal extends StoreError {
+class RejectedRestore extends StoreError {
   constructor(readonly results: readonly Inserted[]) {
     super('bad_row', 'STORE_FAULT: The spooled jobs were rejected.', undefined);
   }

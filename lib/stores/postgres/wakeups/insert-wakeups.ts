@@ -8,6 +8,7 @@
  */
 import { isDueAtOnce, type NewJob } from '../../../store/new-job.js';
 import { StoreError } from '../../../store/store-fault.js';
+import { withReceiptFence } from '../insert/receipt-fence.js';
 import type { PostgresSession } from '../session.js';
 import type { MakeStatement, Row } from '../sql.js';
 
@@ -42,7 +43,7 @@ export async function insertWithWakeup(
   const wakeup = isDueAtOnce(job) ? session.wakeupOf?.(job) : undefined;
   if (!wakeup) return undefined;
   try {
-    return await session.app(statement, [...parameters, ...wakeup]);
+    return await session.app(...withReceiptFence([job], statement, [...parameters, ...wakeup]));
   } catch (error) {
     if (!(error instanceof StoreError && NOTIFY_ERRORS.has(error.sourceCode ?? ''))) throw error;
     session.wakeupOf = undefined;

@@ -37,6 +37,33 @@ export function describeSpool({ it, expect }: Cases): void {
     expect([await restore(scene, job), await scene.jobs.count({})]).toEqual([['existing'], 1]);
   });
 
+  it('does not restore a job that was inserted and has been discarded', async (scene) => {
+    const job = await spooledJob(scene);
+    await scene.jobs.insert([job]);
+    await scene.node.settle(await scene.claimNext(), { outcome: 'succeeded' });
+    await scene.jobs.discard?.({ ids: [job.id] });
+    expect([await restore(scene, job), await scene.jobs.count({ statuses: ['pending'] })]).toEqual([
+      ['existing'],
+      0,
+    ]);
+  });
+
+  it('does not restore a saved job whose idempotency key has expired, and names the owners of its other keys', async (scene) => {
+    const keyed = (key: string, expiresInMs: number) =>
+      spooledJob(scene, { idempotencyKey: { key, expiresInMs } });
+    const [owner, saved, skipped] = [
+      await keyed('a', 2 * HOUR_MS),
+      await keyed('b', 1_000),
+      await keyed('a', HOUR_MS),
+    ];
+    await scene.jobs.insert([owner]);
+    await scene.jobs.insert([saved, skipped]);
+    scene.travel(HOUR_MS);
+    expect(await restore(scene, saved, skipped)).toEqual(['existing', 'existing']);
+    const owners = await required(scene.jobs.restoredIds?.([saved.id, skipped.id]), 'restoredIds');
+    expect([owners.get(saved.id), owners.get(skipped.id)]).toEqual([saved.id, owner.id]);
+  });
+
   it('names the owner of a taken idempotency key in the receipt', async (scene) => {
     const keyed = { idempotencyKey: { key: 'key', expiresInMs: HOUR_MS } };
     const [first, second] = [await spooledJob(scene, keyed), await spooledJob(scene, keyed)];

@@ -1,0 +1,108 @@
+/**
+ * Writes and reads the entries in a spare instance, for `spool: { instance }`. Each entry is a job of that instance,
+ * whose handler is in mover.ts. nest/spare-link.ts creates this class.
+ */
+import { performance } from 'node:perf_hooks';
+import { uuidv7 } from 'uuidv7';
+import type { JobDefinition } from '../../jobs/job-definition.js';
+import { LIVE_STATUSES } from '../../jobs/job-status.js';
+import { rankOf } from '../../jobs/priority.js';
+import type { FoundJobs, JobView } from '../../store/job-control.js';
+import type { JobRecords } from '../../store/job-records.js';
+import { defined } from '../../support/collections/defined.js';
+import type { Intake } from '../intake/intake.js';
+import { measureOrigin, type ProcessOrigin } from './process-origin.js';
+
+export interface SpareParts {
+  readonly intake: Pick<Intake, 'submit'>;
+  readonly jobs: Pick<JobRecords, 'get' | 'find' | 'count' | 'now'>;
+}
+
+interface EntryPayload {
+  readonly entry: string;
+  /** The ids of the spooled jobs, which `entry` may hold only in encrypted form. */
+  readonly ids: readonly string[];
+  /** The `performance.now()` of the spooling process that corresponds to the creation time of the entry's job. */
+  readonly putAtMs: number;
+}
+
+export class SpareEntries {
+  /** @param parts - Resolves when the providers of the spare exist. */
+  constructor(
+    readonly instance: string,
+    private readonly definition: JobDefinition,
+    private readonly parts: () => Promise<SpareParts>,
+  ) {}
+
+  /** The entry's job has an id of its own. Otherwise an action on the first spooled job could hit the whole entry. */
+  async put(entry: string, ids: readonly string[]): Promise<void> {
+    const { intake } = await this.parts();
+    const { name, version, lane } = this.definition;
+    const putAtMs = performance.now();
+    await intake.submit({
+      id: uuidv7(),
+      name,
+      version,
+      lane,
+      payload: JSON.stringify({ entry, ids, putAtMs } satisfies EntryPayload),
+      priority: rankOf('normal'),
+      delayMs: 0,
+      tags: ids.length > 1 ? [...new Set(ids.map(timeTagOf))] : ids,
+      calledAtMs: putAtMs,
+      mayDropHistory: true,
+    });
+  }
+
+  /** Returns the job of the entry that holds the spooled job `id`, unless that entry was moved or canceled. */
+  async find(id: string): Promise<JobView | undefined> {
+    const { jobs } = await this.parts();
+    const query = { names: [this.definition.name], statuses: [...LIVE_STATUSES, 'failed'] } as const;
+    for (const tag of [id, timeTagOf(id)]) {
+      let page: FoundJobs | undefined;
+      do {
+        const before = page?.jobs.at(-1)?.id;
+        page = await jobs.find({ ...query, tags: [tag] }, defined({ before, limit: 10 }));
+        const found = page.jobs.find((job) => payloadOf(job).ids?.includes(id));
+        if (found) return found;
+      } while (page.more);
+    }
+    return undefined;
+  }
+
+  async count(): Promise<{ readonly waiting: number; readonly failed: number }> {
+    const { jobs } = await this.parts();
+    const names = [this.definition.name];
+    return {
+      waiting: await jobs.count({ names, statuses: LIVE_STATUSES }),
+      failed: await jobs.count({ names, statuses: ['failed'] }),
+    };
+  }
+
+  /**
+   * Finds the origin of the process that wrote an entry, without that process's wall clock. The spare has dated the
+   * entry, and this process can compare the clocks of the two databases.
+   *
+   * @param own - The origin of this process on the clock of the main database.
+   */
+  async originOfWriter(entryId: string, own: ProcessOrigin): Promise<ProcessOrigin | undefined> {
+    const { jobs } = await this.parts();
+    const job = await jobs.get(entryId);
+    const putAtMs = job && payloadOf(job).putAtMs;
+    if (!job || putAtMs === undefined) return undefined;
+    const writerMs = job.createdAt.getTime() - putAtMs;
+    const onSpare = await measureOrigin(jobs);
+    return {
+      earliestMs: writerMs + own.earliestMs - onSpare.latestMs,
+      latestMs: writerMs + 1 + own.latestMs - onSpare.earliestMs,
+    };
+  }
+}
+
+/** The ids of one call share a few timestamps, so a large entry needs only a few of these tags instead of one for each job. */
+function timeTagOf(id: string): string {
+  return id.slice(0, '01234567-890'.length);
+}
+
+function payloadOf({ payload }: JobView): Partial<EntryPayload> {
+  return payload ?? {};
+}

@@ -1,0 +1,135 @@
+/**
+ * Adds the spool to `explain` and `diagnose` of an app with the option `spool`. `JobScheduler` calls this class. It must
+ * answer while the database is away, and a spare that is away must not hide what the database says.
+ */
+import { describeError } from '../../errors/describe-error.js';
+import { counted } from '../../errors/wording.js';
+import type { SpoolStatus } from '../../events/ratchet-monitor.js';
+import { firstLine, quoted } from '../../store/findings/words.js';
+import type { JobView } from '../../store/job-control.js';
+import type { JobRecords } from '../../store/job-records.js';
+import { defined } from '../../support/collections/defined.js';
+import { isUuid } from '../../support/input/values.js';
+import { inTime, realTime, within } from '../../support/timing/clock.js';
+import { withMend } from '../reasons/examiner.js';
+import type { Because, Explanation, FindingDraft } from '../reasons/explanation.js';
+import type { SpareEntries } from './spare-entries.js';
+import type { Spool, SpoolSettings } from './spool.js';
+
+export interface SpoolReasonParts {
+  readonly settings: Pick<SpoolSettings, 'afterMs' | 'timeoutMs'>;
+  readonly spool: Pick<Spool, 'status' | 'hasSpooled'>;
+  readonly store: Pick<JobRecords, 'restoredIds'>;
+  /** Undefined with `spool.put`, whose entries Ratchet cannot read. */
+  readonly spare: Pick<SpareEntries, 'instance' | 'find' | 'count'> | undefined;
+}
+
+const WAITING = 'The job is in the spool, because the database was not available when the job was enqueued.';
+
+export class SpoolReasons {
+  constructor(private readonly parts: SpoolReasonParts) {}
+
+  /** @param ask - Explains the job from the database. */
+  async explain(id: string, ask: () => Promise<Explanation>): Promise<Explanation> {
+    const asking = ask();
+    if (!isUuid(id)) return await asking;
+    const isSettled = await within(realTime, this.parts.settings.afterMs, asking);
+    const answer = isSettled ? await asking.catch(() => undefined) : undefined;
+    if (answer && answer.reason !== 'not_found') return answer;
+    const lookUp = this.#lookUp(id.toLowerCase(), answer !== undefined);
+    const because = await this.#inTime(lookUp).catch(() => undefined);
+    if (because) return { id: id.toLowerCase(), ...withMend(because) };
+    // The job may have been moved between the two lookups.
+    return await (answer ? ask() : asking);
+  }
+
+  /** Never rejects. */
+  async findings(): Promise<FindingDraft[]> {
+    const { spool, spare } = this.parts;
+    const own = [...activeFindings(spool.status())];
+    if (!spare) return own;
+    const { instance } = spare;
+    try {
+      return [...own, ...entryFindings(instance, await this.#inTime(spare.count()))];
+    } catch (error) {
+      const { message } = describeError(error);
+      const sentence = `The spool in the instance ${quoted(instance)} could not be checked (${firstLine(message)}).`;
+      const fix = 'Check the database of that instance. Without it, enqueues fail during an outage.';
+      const data = { check: 'spool', instance, error: message };
+      return [...own, { code: 'check_failed', severity: 'warning', sentence, fix, data }];
+    }
+  }
+
+  async #lookUp(id: string, isDatabaseUp: boolean): Promise<Because | undefined> {
+    const { spool, spare, store } = this.parts;
+    if (spare) {
+      const entry = await spare.find(id);
+      return entry && inSpare(spare.instance, entry);
+    }
+    if (!spool.hasSpooled(id) || (isDatabaseUp && (await store.restoredIds?.([id]))?.has(id)))
+      return undefined;
+    return {
+      reason: 'spooled',
+      sentence: isDatabaseUp
+        ? `${WAITING} It has not been restored yet.`
+        : `${WAITING} This process cannot reach the database, so it cannot tell whether the job has been restored since.`,
+      fix: 'Check that the database is up, and that a consumer passes the entries of the spool to `scheduler.restore`.',
+    };
+  }
+
+  #inTime<T>(work: Promise<T>): Promise<T> {
+    const { timeoutMs } = this.parts.settings;
+    return inTime(realTime, timeoutMs, work, () => new Error(`There was no reply within ${timeoutMs} ms.`));
+  }
+}
+
+function inSpare(instance: string, { id: entryId, status, createdAt, error }: JobView): Because {
+  const data = { reason: 'spooled', instance, entryId, since: createdAt } as const;
+  const entry = `the job ${entryId} of the instance ${quoted(instance)}`;
+  if (status === 'failed') {
+    const sentence = `${WAITING} Its move has failed permanently (${firstLine(error ?? 'no error is stored')}).`;
+    return { ...data, ...defined({ error }), sentence, fix: `Fix the cause, and then redrive ${entry}.` };
+  }
+  const fix = `Bring the database back. If it is up, explain ${entry}, which moves this job.`;
+  return { ...data, sentence: `${WAITING} It waits in the instance ${quoted(instance)}.`, fix };
+}
+
+function* activeFindings(status: SpoolStatus): Iterable<FindingDraft> {
+  if (!status.active) return;
+  const { problem } = status;
+  yield {
+    code: 'spool_active',
+    severity: problem === undefined ? 'warning' : 'critical',
+    sentence:
+      problem === undefined
+        ? 'This process stores new jobs in the spool, because the database is not available.'
+        : `Enqueues of this process fail, because neither the database nor the spool is available (${firstLine(problem)}).`,
+    fix: 'Bring the database back. The jobs in the spool run after they have been restored.',
+    data: { ...status },
+  };
+}
+
+function* entryFindings(
+  instance: string,
+  { waiting, failed }: { readonly waiting: number; readonly failed: number },
+): Iterable<FindingDraft> {
+  const place = `the instance ${quoted(instance)}`;
+  if (failed > 0) {
+    yield {
+      code: 'spool_refused',
+      severity: 'critical',
+      sentence: `${counted(failed, 'entry', 'entries')} of the spool could not be moved to the database.`,
+      fix: `See the errors in the dead letter of ${place}. Fix the cause, and then redrive the entries there.`,
+      data: { instance, count: failed },
+    };
+  }
+  if (waiting > 0) {
+    yield {
+      code: 'spool_waiting',
+      severity: 'warning',
+      sentence: `${counted(waiting, 'entry waits', 'entries wait')} in the spool, which is ${place}.`,
+      fix: `Bring the database back. If it is up, check that a process with the option \`spool\` runs a worker for ${place}.`,
+      data: { instance, count: waiting },
+    };
+  }
+}
