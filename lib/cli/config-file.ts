@@ -2,7 +2,7 @@
  * Loads the file that the `--config` flag names. `Session` calls this. The command line runs no other code of the
  * user's app.
  */
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { InvalidOptionError } from '../errors/boot-errors.js';
@@ -79,6 +79,7 @@ function findExport(levels: readonly Record<string, unknown>[], name: string): u
  * Returns the entries of the export `instances`, or `undefined` if there is no such export.
  *
  * @param options - Without `isNeeded`, a file that cannot be loaded is left to `loadConfig`. Some commands never need it.
+ * A file that mentions instances is always needed, because it may name another database than `DATABASE_URL`.
  */
 export async function loadInstances(
   file: string | undefined,
@@ -87,7 +88,7 @@ export async function loadInstances(
   if (file === undefined) return undefined;
   const refuse = refusalFor(file);
   const levels = await importLevels(file).catch((error: unknown) => {
-    if (isNeeded) throw error;
+    if (isNeeded || mentionsInstances(file)) throw error;
     return [];
   });
   const given = await resolveExport(findExport(levels, 'instances')).catch((error: unknown) =>
@@ -108,6 +109,14 @@ export async function loadInstances(
       'usage',
       ...error.problems.map(({ option, problem }) => `--config: ${option} ${problem}`),
     );
+  }
+}
+
+function mentionsInstances(file: string): boolean {
+  try {
+    return /\binstances\b/.test(readFileSync(file, 'utf8'));
+  } catch {
+    return false;
   }
 }
 

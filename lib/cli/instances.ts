@@ -16,24 +16,26 @@ import { findLooseMatch, instanceTitle, notFoundMessage, paragraphs, section } f
 const WORST_FIRST: readonly Exit[] = ['crash', 'usage', 'database', 'critical', 'refused', 'behind'];
 
 export async function runOnInstances(command: Command, call: CommandContext): Promise<CommandResult> {
-  const { flags, session, throwUsageError: misused } = call;
-  const choice = flags.has('all') ? '--all' : flags.has('instance') ? '--instance' : undefined;
-  if (flags.has('all') && flags.has('instance')) misused('--all cannot be combined with --instance.');
+  const { flags, session, throwUsageError } = call;
+  const instanceFlag = flags.has('all') ? '--all' : flags.has('instance') ? '--instance' : undefined;
+  if (flags.has('all') && flags.has('instance')) throwUsageError('--all cannot be combined with --instance.');
   if (flags.has('all') && flags.has('cursor'))
-    misused(
+    throwUsageError(
       '--all cannot be combined with --cursor. Replace --all with --instance and the name of the instance.',
     );
   if (flags.has('url') || flags.has('schema')) {
-    if (choice)
-      misused(`${choice} cannot be combined with --url or --schema, because the --config file gives both.`);
+    if (instanceFlag)
+      throwUsageError(
+        `${instanceFlag} cannot be combined with --url or --schema, because the --config file gives both.`,
+      );
     if (flags.has('url')) return command.run(call);
   }
   // Without `DATABASE_URL`, only the file can name a database. Its error then says more than "no URL was given".
   // The command with raw output, `sql`, needs no database.
-  const isNeeded = choice !== undefined || (!session.hasUrl && !command.hasRawOutput);
+  const isNeeded = instanceFlag !== undefined || (!session.hasUrl && !command.hasRawOutput);
   const configs = await loadInstances(flags.text('config'), { isNeeded });
   if (!configs) {
-    if (choice) misused(`${choice} needs --config with a file that exports "instances".`);
+    if (instanceFlag) throwUsageError(`${instanceFlag} needs --config with a file that exports "instances".`);
     return command.run(call);
   }
   const instances = withDefault(configs, session).map((config) => ({
@@ -48,13 +50,13 @@ export async function runOnInstances(command: Command, call: CommandContext): Pr
   if (lookup) return findAndRun(command, call, instances, lookup);
   const isSearch = command.searchesAll?.(call) ?? false;
   if (isSearch && !flags.has('cursor')) return runOnAll(command, call, instances);
-  const choices =
+  const flagHint =
     command.flags?.includes('all') && !isSearch ? '--instance NAME or --all' : '--instance NAME';
   const fallback =
     command.usesDefaultInstance && !isSearch && instances.find(({ name }) => name === DEFAULT_INSTANCE);
-  if (!fallback) throw new Failure('usage', `Choose an instance with ${choices}.`, namesLine(instances));
+  if (!fallback) throw new Failure('usage', `Choose an instance with ${flagHint}.`, namesLine(instances));
   const result = await runOn(command, call, fallback);
-  const hint = `This was only the default instance. For others, pass ${choices}. ${namesLine(instances)}`;
+  const hint = `This was only the default instance. For others, pass ${flagHint}. ${namesLine(instances)}`;
   return { ...result, hints: [...(result.hints ?? []), hint] };
 }
 
@@ -88,10 +90,13 @@ function quotedNames(instances: readonly Instance[]): string {
 async function runOn(command: Command, call: CommandContext, instance: Instance): Promise<CommandResult> {
   try {
     const result = await command.run({ ...call, session: instance.session });
+    const titled = section(instanceTitle(instance.name), result.lines).map((line) =>
+      line.trim() ? line : '',
+    );
     return {
       ...result,
       json: { instance: instance.name, ...(result.json as object) },
-      lines: command.hasRawOutput ? result.lines : section(instanceTitle(instance.name), result.lines),
+      lines: command.hasRawOutput ? result.lines : titled,
     };
   } catch (error) {
     throw Object.assign(failureOf(error), { instance: instance.name });
@@ -110,7 +115,7 @@ async function runOnAll(
       const result = await runOn(command, call, instance).catch((error: unknown): CommandResult => {
         const { exit, message, lines } = failureOf(error);
         const json = { instance: instance.name, error: { kind: exit, message } };
-        return { json, lines: section(title, ['The command failed on this instance.']), hints: lines, exit };
+        return { json, lines: section(title, lines), hints: ['The command failed on this instance.'], exit };
       });
       return { ...result, title };
     }),

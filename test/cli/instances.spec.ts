@@ -83,6 +83,7 @@ describe('the command line with several instances', () => {
         { instance: 'billing', jobs: [{ id: jobId }] },
       ],
     });
+    expect((await ratchet('diagnose --all', withDown)).out).toMatch(/Instance "down":\n.*ECONNREFUSED/);
   });
 
   it('migrates each instance in its own schema, and suggests commands for the same instance', async () => {
@@ -180,10 +181,13 @@ describe('the command line with several instances', () => {
 
   it('does not guess the instance of a change, and rejects flags and entries that are unclear', async () => {
     const unset = configWith({ billing: {} });
+    const broken = join(folder, 'broken.cjs');
+    writeFileSync(broken, 'exports.instances = { default: missing };');
     for (const [line, words, config] of [
       ['cancel --name charge --yes', 'Choose an instance'],
       ['signal paid', 'Choose an instance'],
       ['migrate', '--instance NAME or --all'],
+      ['migrate', 'cannot be loaded', broken],
       ['status', 'Each key of "instances" must be a name', configWith({ 'a b': billing.url })],
       ['cancel --name charge --yes --all', 'one instance at a time'],
       ['pause schedule nightly', '"default" and "billing" have the schedule'],
