@@ -147,6 +147,14 @@ groups:
           summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}New values are still stored unencrypted, because some nodes cannot decrypt.'
           description: 'Run `npx nestjs-ratchet diagnose` to see those nodes, and finish the deploy.'
 
+      # A node that keeps failing tries only once an hour, so the window must be long.
+      - alert: RatchetArchiveFailing
+        expr: sum by (ratchet_instance) (increase(ratchet_archive_failures_total[4h])) > 2.5
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}Archiving keeps failing, so retention keeps the expired jobs and the database grows.'
+          description: 'Run `npx nestjs-ratchet diagnose` to see the error and the node.'
+
       - alert: RatchetBacklogUnreported
         expr: max by (ratchet_instance) (ratchet_backlog_reporter) == 0 or absent(ratchet_backlog_reporter)
         for: 5m

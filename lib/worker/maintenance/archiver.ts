@@ -106,7 +106,7 @@ export class Archiver {
       history: trustedPosition(history, now),
       busySinceMs,
     };
-    // Failed jobs expire continuously, so their spans never run out. One span before each day of history is enough.
+    // Failed jobs expire continuously, so waiting for their last span would never end. Each round archives one span of them.
     for (;;) {
       await this.#archiveNextSpan(run, 'deadLetter');
       const span = await this.#archiveNextSpan(run, 'history');

@@ -89,7 +89,10 @@ export class PostgresArchive implements ArchiveStore {
     const last = rows.at(-1);
     const isLast = rows.length < limit && Number(last?.['found'] ?? 0) === rows.length;
     return {
-      jobs: rows.map((row) => ({ ...decodeJob(row), ...(row['lost'] !== null && { payload: undefined }) })),
+      jobs: rows.map((row) => ({
+        ...decodeJob(row),
+        ...(row['missing_field'] !== null && { payload: undefined }),
+      })),
       cursor: isLast ? undefined : (last?.['cursor'] as string),
     };
   }
@@ -175,14 +178,14 @@ whole as materialized (
          coalesce(g.payload, (select p.payload from ${schema}.job_payload p where p.job_id = g.id)) as payload
     from page g
 ),
-weighed as materialized (
-  select w.*, row_number() over earlier as place, count(*) over () as found,
+with_sizes as materialized (
+  select w.*, row_number() over earlier as row_no, count(*) over () as found,
          sum(${LARGE.map((column) => estimatedBytes(`w.${column}`)).join(' + ')}) over earlier as bytes
     from whole w window earlier as (order by ${order} rows unbounded preceding)
 )
-select to_json(v)::text as row, v.found::text as found, case when v.payload is null then 'payload' end as lost,
+select to_json(v)::text as row, v.found::text as found, case when v.payload is null then 'payload' end as missing_field,
        v.id || ' ' || (to_json(v.ended_at) #>> '{}') as cursor
-  from weighed v where v.bytes <= ${MAX_PAGE_BYTES} or v.place = 1 order by v.place`,
+  from with_sizes v where v.bytes <= ${MAX_PAGE_BYTES} or v.row_no = 1 order by v.row_no`,
     };
   };
 
