@@ -65,14 +65,24 @@ describe('StompCoordinator', () => {
     return { received, sockets, address: `127.0.0.1:${(server.address() as AddressInfo).port}` };
   }
 
-  it('sends the login and the virtual host unescaped, does not subscribe with worker: false, and says goodbye', async () => {
+  /** Connects a coordinator with `worker: false`, closes it, and returns the frames that the server has received. */
+  async function framesSentBy(urlOf: (address: string) => string): Promise<string[]> {
     const { address, received } = await serverSaying(CONNECTED);
-    const coordinator = new StompCoordinator(`stomp://me:a%3Ab%5C@${address}/shop%2Feu`);
+    const coordinator = new StompCoordinator(urlOf(address));
     coordinator.serve({ schema: 'ratchet', worker: false });
     await parties.add(coordinator).is('connected');
     await coordinator.close();
-    expect(received.map((frame) => frame.split('\n')[0])).toEqual(['CONNECT', 'SEND', 'DISCONNECT']);
-    expect(received[0]).toContain('\nhost:shop/eu\nlogin:me\npasscode:a:b\\\n');
+    return received;
+  }
+
+  it('sends the login and the virtual host unescaped', async () => {
+    const [login] = await framesSentBy((address) => `stomp://me:a%3Ab%5C@${address}/shop%2Feu`);
+    expect(login).toContain('\nhost:shop/eu\nlogin:me\npasscode:a:b\\\n');
+  });
+
+  it('does not subscribe with worker: false, and sends DISCONNECT before it closes', async () => {
+    const frames = await framesSentBy((address) => `stomp://${address}`);
+    expect(frames.map((frame) => frame.split('\n')[0])).toEqual(['CONNECT', 'SEND', 'DISCONNECT']);
   });
 
   it.each([

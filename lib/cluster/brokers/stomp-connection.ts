@@ -38,7 +38,7 @@ export class StompConnection {
     this.#socket.setNoDelay();
     this.#socket
       .on('data', (chunk: Buffer) => this.#read(chunk))
-      .on('error', (error) => this.destroy(readable(error)));
+      .on('error', (error) => this.destroy(withReadableTlsMessage(error)));
     this.ended = new Promise((resolve) => this.#socket.on('close', () => resolve(this.destroy())));
   }
 
@@ -97,7 +97,7 @@ export class StompConnection {
 }
 
 /** The message of an OpenSSL error is a line of codes and source paths. Its `reason` is the part that helps. */
-function readable(error: Error & { reason?: unknown; code?: string }): Error {
+function withReadableTlsMessage(error: Error & { reason?: unknown; code?: string }): Error {
   const { reason, code } = error;
   if (typeof reason !== 'string' || !code?.startsWith('ERR_SSL_')) return error;
   return new Error(`TLS failed: ${reason} (${code})`);

@@ -48,7 +48,7 @@ const MAX_PENDING_MESSAGES = 1_000;
 function brokerOf(servers: readonly StompServer[]): Broker {
   return {
     name: `STOMP at ${servers.map(addressOf).join()}`,
-    open: async (link) => join(await connectToFirst(servers, link), link),
+    open: async (link) => subscribeToTopic(await connectToFirst(servers, link), link),
   };
 }
 
@@ -83,7 +83,7 @@ async function connectToFirst(servers: readonly StompServer[], link: BrokerLink)
   throw new Error(failures.join('; '));
 }
 
-async function join(connection: StompConnection, link: BrokerLink): Promise<BrokerSend> {
+async function subscribeToTopic(connection: StompConnection, link: BrokerLink): Promise<BrokerSend> {
   const destination = `/topic/${link.channel}`;
   connection.onMessage = link.receive;
   void connection.ended.then(link.lose);
