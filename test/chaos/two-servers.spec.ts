@@ -84,7 +84,9 @@ it('the default instance keeps working while the server of a named instance is d
   const first = await boot();
   const troubles: string[] = [];
   for (const name of ['job.lost', 'job.failed', 'job.released'] as const)
-    first.on(name, (event) => void (event.instance === undefined && troubles.push(name)));
+    first.on(name, (event) => {
+      if (event.instance === undefined) troubles.push(name);
+    });
   const charges = await Promise.all(
     upTo(CHARGES).map((n) => first.get('billing').scheduler.enqueue(Charge, n)),
   );
