@@ -206,7 +206,8 @@ export class ForeignTransactionError extends RatchetError {
     super(
       `FOREIGN_TRANSACTION: options.transaction: The transaction belongs to the ${database}, but Ratchet stores ` +
         'its jobs in another database. Pass the manager of the DataSource that RatchetModule uses, or a transaction ' +
-        "of another client on Ratchet's database. Otherwise, make the call after the commit.",
+        "of another client on Ratchet's database. With several instances, use the scheduler of the instance on that " +
+        'database. Otherwise, make the call after the commit.',
     );
   }
 }

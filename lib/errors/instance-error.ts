@@ -1,5 +1,6 @@
 /** The errors of named instances. The package does not export the classes, so users recognize the errors by their codes. */
 import { RatchetError } from './ratchet-error.js';
+import { withFullStop } from './wording.js';
 
 export class InstanceConflictError extends RatchetError {
   readonly code = 'INSTANCE_CONFLICT';
@@ -23,4 +24,17 @@ export class WrongInstanceError extends RatchetError {
   constructor(message: string) {
     super(`WRONG_INSTANCE: ${message}`);
   }
+}
+
+/**
+ * Adds the name of a named instance to the message of a boot error, and returns the same error. Shards often have
+ * databases of the same name, so the error would not say which one failed.
+ */
+export function withInstanceName(error: unknown, instance: string | undefined): unknown {
+  if (instance === undefined || !(error instanceof RatchetError) || error instanceof InstanceConflictError)
+    return error;
+  const { message, stack } = error;
+  error.message = `${withFullStop(message)} This error is from the instance "${instance}".`;
+  if (stack) error.stack = stack.replace(message, () => error.message);
+  return error;
 }

@@ -5,6 +5,7 @@
 import type { Provider } from '@nestjs/common';
 import { ModuleRef, ModulesContainer } from '@nestjs/core';
 import { InvalidOptionError } from '../errors/boot-errors.js';
+import { withInstanceName } from '../errors/instance-error.js';
 import { LimitsUnsupportedError } from '../errors/limit-errors.js';
 import { StoreCapabilityError } from '../errors/store-capability-error.js';
 import { EngineEvents } from '../events/engine-events.js';
@@ -147,7 +148,10 @@ async function connect(
 ): Promise<StoreConnection | null> {
   const { store } = options;
   if (!store) return null;
-  const connection = (await store.connect(context)) as Partial<StoreConnection> | undefined;
+  const connecting = async (): Promise<Partial<StoreConnection> | undefined> => await store.connect(context);
+  const connection = await connecting().catch((error: unknown) => {
+    throw withInstanceName(error, options.engine.instance);
+  });
   const lacking: string[] = REQUIRED_PARTS.filter((part) => !connection?.[part]);
   if (connection?.steps && !connection.waitGraph) lacking.push('waitGraph');
   if (lacking.length === 0) return exclusiveStore(connection as StoreConnection, options, directory);
@@ -187,7 +191,7 @@ async function open(store: StoreConnection, options: ResolvedOptions): Promise<S
       await Promise.resolve()
         .then(() => store[end]?.())
         .catch(() => undefined);
-    throw error;
+    throw withInstanceName(error, options.engine.instance);
   }
 }
 

@@ -20,6 +20,7 @@ import {
 import { type ScheduleFilter, TestSchedules } from './test-schedules.js';
 import { EndlessDrainError, InvalidTravelError, NoTesterError } from './testing-errors.js';
 import { getRatchetToken } from '../nest/instances/instance-tokens.js';
+import { RatchetInstances } from '../nest/instances/ratchet-instances.js';
 
 /**
  * While the test clock moves forward, it stops each time a recurring schedule is due, at most this many times per move.
@@ -117,6 +118,7 @@ export class RatchetTester {
    * @param app - The result of `Test.createTestingModule(…).compile()` or of `createNestApplication()`.
    * @param instance - The name of the instance. Each instance has its own tester, with its own clock.
    * @throws NoTesterError if the application uses neither `RatchetTestingModule` nor `manualRatchet`.
+   * @throws An error with the code `UNKNOWN_INSTANCE` if the application has no such instance.
    */
   static of(app: AppUnderTest, instance?: string): RatchetTester {
     const token = getRatchetToken(RatchetRuntime, instance) as typeof RatchetRuntime;
@@ -127,6 +129,8 @@ export class RatchetTester {
     } catch {
       // `app.get` throws if the app has no Ratchet module. That case also ends in `NoTesterError`.
     }
+    // If the name is wrong, `get` throws an error that lists the app's instances.
+    instancesOf(app)?.get(instance);
     throw new NoTesterError();
   }
 
@@ -423,6 +427,14 @@ export class RatchetTester {
     const turn = this.#tail.then(watched, watched);
     this.#tail = turn;
     return turn;
+  }
+}
+
+function instancesOf(app: AppUnderTest): RatchetInstances | undefined {
+  try {
+    return app.get(RatchetInstances, { strict: false });
+  } catch {
+    return undefined;
   }
 }
 

@@ -212,6 +212,18 @@ describe('named instances on PostgreSQL', () => {
     await proxy.close();
   });
 
+  it('name the instance whose database fails the boot', async () => {
+    const missing = Object.assign(new URL(database.url), { pathname: '/missing' }).href;
+    const named = expect.stringMatching(/"missing" does not exist.* from the instance "a"/);
+    await expect(boot({ imports: [onPostgres('a', missing)] })).rejects.toMatchObject({
+      code: 'STORE_FAULT',
+      message: named,
+      stack: named,
+    });
+    const imports = [RatchetModule.forRoot({ name: 'b', group: 'all', dataSource: 'none' })];
+    await expect(boot({ imports })).rejects.toThrow(/DATA_SOURCE_NOT_FOUND.* from the instance "b"/);
+  });
+
   it('fail the boot if two instances use the same database and schema', async () => {
     const store = memoryStore();
     await expect(boot({ imports: [inMemory('a', { store }), inMemory('b', { store })] })).rejects.toThrow(
@@ -313,6 +325,12 @@ describe('named instances in tests', () => {
     const tester = RatchetTester.of(await boot({ imports: [RatchetTestingModule.forRoot(), testing('a')] }));
     await expect(tester.enqueued(Work)).rejects.toThrow(/WRONG_INSTANCE.*RatchetTester.of\(app, name\)/);
     await expect(tester.runNext(Work)).rejects.toMatchObject({ code: 'WRONG_INSTANCE' });
+  });
+
+  it("RatchetTester.of lists the app's instances if it is given an unknown name or a group", async () => {
+    const booted = await boot({ imports: [testing('a')] });
+    expect(() => RatchetTester.of(booted, 'all')).toThrow(/UNKNOWN_INSTANCE: "all" is a group/);
+    expect(() => RatchetTester.of(booted)).toThrow(/only named instances.*the instance "a"/);
   });
 
   it('overrideProvider replaces the provider of one instance only', async () => {

@@ -115,7 +115,7 @@ function readUrl(reader: OptionSection, key: string): string {
 }
 
 export function missingUrlProblem(how: string): string {
-  return `is ${how}, but it must be ${POSTGRES_URL}. Check that the environment variable DATABASE_URL is set.`;
+  return `is ${how}, but it must be ${POSTGRES_URL}. Check that the environment variable DATABASE_URL is set, or the variable that you use instead.`;
 }
 
 /** Returns a hint for a common mistake in a URL, with a leading space. Returns an empty string if no hint applies. */
