@@ -20,8 +20,9 @@ export class SpareLink implements OnModuleInit {
   constructor(
     private readonly main: InstanceEntry,
     private readonly spare: InstanceEntry,
+    schema: string,
   ) {
-    const definition = moverDefinition(main.name, spare.name);
+    const definition = moverDefinition(main.name, schema, spare.name);
     this.entries = new SpareEntries(spare.name, definition, async () => {
       await spare.created;
       return { intake: spare.get(Intake), jobs: spare.get<StoreConnection>(ENCRYPTED_STORE).jobs };
@@ -45,6 +46,12 @@ export class SpareLink implements OnModuleInit {
     if (spare.get<StoreConnection>(ENCRYPTED_STORE).name === 'memory') {
       loggerOf('RatchetSpool').warn(
         `The spool is the instance "${spare.name}", which uses the memory store. Spooled jobs are lost when this process ends.`,
+      );
+    }
+    const { worker, serveLanes } = spare.get<ResolvedOptions>(RESOLVED_OPTIONS).engine;
+    if (worker === true && serveLanes?.includes('spool') === false) {
+      loggerOf('RatchetSpool').warn(
+        `The option serveLanes of the instance "${spare.name}" lacks the lane "spool", so this process does not move spooled jobs. Add the lane, unless another process serves it.`,
       );
     }
     spare.get(Intake).closeAfter(main.get(Intake));

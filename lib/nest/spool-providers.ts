@@ -20,10 +20,10 @@ export function spoolProviders(): Provider[] {
     factoryProvider(
       SpareLink as Token<SpareLink | null>,
       [RESOLVED_OPTIONS, InstanceRoute, InstanceDirectory],
-      ({ spool }: ResolvedOptions, { name }, directory) =>
+      ({ spool, schema }: ResolvedOptions, { name }, directory) =>
         spool?.instance === undefined
           ? null
-          : new SpareLink(directory.entry(name), spareOf(directory, spool.instance)),
+          : new SpareLink(directory.entry(name), spareOf(directory, spool.instance), schema),
     ),
     providerWithServices(
       Spool as Token<Spool | null>,

@@ -8,6 +8,11 @@ import type { NewJob } from './new-job.js';
 export interface SpooledJob extends NewJob {
   /** The time of the `enqueue` call, which becomes the job's creation time unless it is in the future. */
   readonly acceptedAt: Date;
+  /**
+   * Tells the enqueue calls of an entry apart, if it has several. The insert of a call is atomic, so one saved job proves
+   * that its call was saved, but says nothing about the other calls.
+   */
+  readonly call?: number;
 }
 
 /**

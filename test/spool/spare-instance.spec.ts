@@ -120,6 +120,20 @@ it.each(['25s', 0] as const)(
   },
 );
 
+it('leaves the entries of an app with another schema in a shared spare', async () => {
+  const [proxy, store] = [await stoppedProxy(), memoryStore()];
+  const spool = { instance: 'spare', after: 10 };
+  const shop = await boot(
+    { connection: proxy.url, schema: 'shop', startup: { onDatabaseDown: 'continue' }, spool },
+    store,
+  );
+  const { id } = await shop.scheduler.enqueue(Echo, 'a');
+  await shop.app.close();
+  const { spare } = await boot({ connection: undefined, store: memoryStore() }, store);
+  const [entry] = (await spare.scheduler.find({ tag: id })).jobs;
+  expect(await spare.scheduler.explain(entry!.id)).toMatchObject({ reason: 'no_handler' });
+});
+
 it('does not boot if the spool names an unknown instance or its own instance', async () => {
   const options = { connection: undefined, store: memoryStore(), worker: false } as Options;
   await expect(boot({ ...options, spool: { instance: 'spar' } })).rejects.toThrow(

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { setImmediate } from 'node:timers/promises';
 import { afterEach, describe, expect, it, jest } from '@jest/globals';
 import {
   defineJob,
@@ -241,6 +242,34 @@ it('stops retrying the insert of a buffered job that a drain has spooled', async
   await scheduler.restore(entries[0]!);
   expect(await scheduler.count({ name: Dropped })).toBe(1);
   expect(apps.lines(/runs a second time/)).toHaveLength(1);
+});
+
+it('spools thousands of buffered calls as a few entries at a time', async () => {
+  const entries: string[] = [];
+  let [running, maxRunning] = [0, 0];
+  const { app, scheduler } = await bootInMemory('unavailable', async (entry) => {
+    maxRunning = Math.max(maxRunning, (running += 1));
+    await setImmediate();
+    running -= 1;
+    entries.push(entry);
+  });
+  const handles = await Promise.all(
+    Array.from({ length: 2_000 }, () => scheduler.enqueue(Echo, 'a', { durability: 'buffered' })),
+  );
+  await app.close();
+  await Promise.all(handles.map(({ saved }) => saved));
+  expect(maxRunning).toBeLessThanOrEqual(4);
+  expect(entries.length).toBeLessThan(100);
+  const next = await bootInMemory('unavailable');
+  for (const entry of entries) await next.scheduler.restore(entry);
+  expect(await next.scheduler.count()).toBe(2_000);
+});
+
+it('does not tell the caller to enqueue a buffered job again if put may have stored it', async () => {
+  const { app, scheduler } = await bootInMemory('unavailable', () => Promise.reject(new Error('no reply')));
+  const { saved } = await scheduler.enqueue(Echo, 'a', { durability: 'buffered' });
+  await app.get(RatchetRuntime).drain({ timeout: 50 });
+  expect(await outcomeOf(saved)).toBe('SPOOL_UNAVAILABLE');
 });
 
 it('refuses an entry of another instance, and asks for a retry after its own shutdown', async () => {

@@ -30,7 +30,9 @@ export function entryBacklog({ name, count, exampleId }: WaitingJobs): FindingDr
 }
 
 function mainInstanceOf(jobName: string): string | undefined {
-  return jobName.startsWith(ENTRY_JOB_PREFIX) ? jobName.slice(ENTRY_JOB_PREFIX.length) : undefined;
+  return jobName.startsWith(ENTRY_JOB_PREFIX)
+    ? jobName.slice(ENTRY_JOB_PREFIX.length).split(':')[0]
+    : undefined;
 }
 
 function bringBack(main: string): string {

@@ -7,6 +7,7 @@ import { UnrecoverableError } from '../../errors/execution-errors.js';
 import { makeDefinition } from '../../jobs/define-job.js';
 import type { RegisteredHandler } from '../../jobs/handler-registry.js';
 import type { JobContext, JobDefinition } from '../../jobs/job-definition.js';
+import { DEFAULTS } from '../../settings/defaults.js';
 import { ENTRY_JOB_PREFIX } from '../../store/spooled-job.js';
 import { realTime, sleep, within } from '../../support/timing/clock.js';
 
@@ -19,8 +20,10 @@ const SNOOZE_MS = 100;
 const MAX_HOLD_MS = 10_000;
 const PERMANENT_ERROR_CODES: readonly unknown[] = ['SPOOL_ENTRY_INVALID', 'SPOOL_ENTRY_REFUSED'];
 
-export function moverDefinition(main: string, spare: string): JobDefinition {
-  return makeDefinition(ENTRY_JOB_PREFIX + main, {
+/** The name includes a schema other than the default, so that apps with their own schemas cannot take each other's entries. */
+export function moverDefinition(main: string, schema: string, spare: string): JobDefinition {
+  const suffix = schema === DEFAULTS.schema ? '' : `:${schema}`;
+  return makeDefinition(ENTRY_JOB_PREFIX + main + suffix, {
     instance: spare,
     lane: 'spool',
     history: 'drop',

@@ -87,21 +87,17 @@ export class Restorer {
     const inserted = requireAccepted(jobs, await store.jobs.restore(jobs));
     wakeLanes(messages, jobs);
     emitEnqueued(events, jobs, inserted);
-    const created = jobs.find((_, index) => inserted[index]?.outcome === 'created');
-    if (created) this.#warnOfDoubts(content, created, nowMs, measured !== undefined);
+    const created = jobs.filter((_, index) => inserted[index]?.outcome === 'created');
+    const example = created.find((job) => !leavesTrace([job])) ?? created[0];
+    if (example) this.#warnOfDoubts(content, example, nowMs, measured !== undefined);
   }
 
   /** Logs what Ratchet could not verify about a restored job. Rejecting the entry instead would lose an accepted job. */
-  #warnOfDoubts(
-    { jobs, isInDoubt }: EntryContent,
-    job: SpooledJob,
-    nowMs: number,
-    isMeasured: boolean,
-  ): void {
+  #warnOfDoubts({ isInDoubt }: EntryContent, job: SpooledJob, nowMs: number, isMeasured: boolean): void {
     const { logger } = this.parts;
     const ageMs = Math.max(0, nowMs - job.acceptedAt.getTime());
     const restored = `Job ${job.id} (${job.name}) was restored from the spool after ${roundedDuration(ageMs)}.`;
-    if (ageMs > RECEIPT_MS || (isInDoubt && (ageMs > MIN_TRACE_MS || !leavesTrace(jobs)))) {
+    if (ageMs > RECEIPT_MS || (isInDoubt && (ageMs > MIN_TRACE_MS || !leavesTrace([job])))) {
       if (this.#warnings.allows('repeat'))
         logger.warn(
           `${restored} If the database had already saved the job, and the job has ended and been deleted since, it runs a second time.`,

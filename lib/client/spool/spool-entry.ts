@@ -1,5 +1,5 @@
 /**
- * Converts the jobs of one enqueue call to an entry of the spool, and back. Entries outlive a deploy, so a change that an
+ * Converts the jobs of enqueue calls to an entry of the spool, and back. Entries outlive a deploy, so a change that an
  * older release cannot read needs a new `FORMAT`. No error shows the content of an entry.
  */
 import { createHash } from 'node:crypto';
@@ -18,7 +18,7 @@ const FORMAT = 1;
 export interface EntryContent {
   /** The instance that the jobs belong to. Receipts hold only within one database. */
   readonly instance: string;
-  readonly jobs: readonly NewJob[];
+  readonly jobs: readonly (NewJob & Pick<SpooledJob, 'call'>)[];
   /** Converts the jobs' `calledAtMs` to the database's clock. */
   readonly origin: ProcessOrigin;
   /** True if an insert of the jobs may have committed without a reply. */
@@ -83,7 +83,7 @@ export async function readEntry(entry: unknown, cipher: EntryCipher): Promise<En
 }
 
 /** Dates the jobs of an entry on the database's clock. An explicit `runAt` stays as it is. */
-export function datedJobs(jobs: readonly NewJob[], { earliestMs, latestMs }: ProcessOrigin): SpooledJob[] {
+export function datedJobs(jobs: EntryContent['jobs'], { earliestMs, latestMs }: ProcessOrigin): SpooledJob[] {
   return jobs.map(({ calledAtMs = 0, ...job }) => {
     const acceptedAt = new Date(Math.floor(earliestMs + calledAtMs));
     const dueAt = job.delayMs > 0 ? new Date(Math.ceil(latestMs + calledAtMs + job.delayMs)) : acceptedAt;

@@ -19,6 +19,7 @@ import type { LineLogger } from '../../support/logging/line-logger.js';
 import { redactedMessage } from '../../support/logging/redact-error.js';
 import { Alarm, inOwnContext, inTime, realTime, within } from '../../support/timing/clock.js';
 import { offeredToSpool } from '../intake/insert-retry.js';
+import { DrainQueue, type PutOutcome } from './drain-queue.js';
 import { guessOrigin, measureOrigin, type ProcessOrigin, refineOrigin, skewMsOf } from './process-origin.js';
 import { writeEntry } from './spool-entry.js';
 
@@ -51,6 +52,7 @@ export class Spool {
   readonly #probe = new Alarm(realTime, { background: true });
   /** The buffered calls that are not saved yet. Each function starts the timeout of its call. */
   readonly #waitingForDrain = new Set<() => void>();
+  readonly #drainQueue = new DrainQueue((calls) => this.#put(calls, true));
   readonly #spooled = new WeakSet<NewJob>();
   readonly #spooledIds = new Set<string>();
   #origin: ProcessOrigin | undefined;
@@ -109,7 +111,7 @@ export class Spool {
     const isTraceable = leavesTrace(jobs);
     let wasOffered = this.#isActive;
     if (wasOffered) {
-      if (await this.#put(jobs, false)) return undefined;
+      if ((await this.#put([jobs], false)) === 'stored') return undefined;
       // The spool may have stored the entry anyway, and its move could not see a job that was inserted now.
       if (!isTraceable) throw this.#unavailable(undefined);
     }
@@ -117,7 +119,7 @@ export class Spool {
     if (!wasOffered && (await this.#detectOutage(jobs, inserting))) {
       const isInDoubt = !(await hasFailedCleanly(inserting, !isTraceable));
       wasOffered = isTraceable || !isInDoubt;
-      if (wasOffered && (await this.#put(jobs, isInDoubt))) return undefined;
+      if (wasOffered && (await this.#put([jobs], isInDoubt)) === 'stored') return undefined;
     }
     // Without the spool's help, the call waits for the database as it would without the option.
     try {
@@ -160,14 +162,21 @@ export class Spool {
       });
       this.#waitingForDrain.delete(wake);
     }
+    let isSaved = false;
+    inserting.then(
+      () => (isSaved = true),
+      () => undefined,
+    );
+    const isLost = this.#isDraining && (await this.#detectOutage(jobs, inserting, this.#isActive));
     // No caller can repeat these jobs, so they are spooled even if their move could not find an earlier insert.
-    if (
-      this.#isDraining &&
-      (await this.#detectOutage(jobs, inserting, this.#isActive)) &&
-      (await this.#put(jobs, true))
-    )
-      return true;
-    await inserting;
+    const outcome = isLost ? await this.#drainQueue.add({ jobs, isSaved: () => isSaved }) : 'skipped';
+    if (outcome === 'stored') return true;
+    await inserting.catch((error: unknown) => {
+      // That error says that the jobs do not exist, but a `put` that failed may have stored them.
+      throw outcome !== 'skipped' && describeError(error).code === 'ENQUEUE_ABANDONED'
+        ? this.#unavailable(error)
+        : error;
+    });
     return false;
   }
 
@@ -198,7 +207,7 @@ export class Spool {
     if (isLost && !this.#isActive) {
       this.#isActive = true;
       this.parts.logger.warn(
-        'The database is not available, so new jobs go to the spool. They run after they have been restored.',
+        'The database is not available or has not replied in time, so new jobs go to the spool. They run after they have been restored.',
       );
       this.#planProbe();
     }
@@ -255,15 +264,20 @@ export class Spool {
     );
   }
 
-  /** Resolves to true if the entry is stored. Never rejects. */
-  async #put(jobs: readonly NewJob[], isInDoubt: boolean): Promise<boolean> {
+  /** Writes the jobs of the calls as one entry. Never rejects. */
+  async #put(calls: readonly (readonly NewJob[])[], isInDoubt: boolean): Promise<PutOutcome> {
+    const jobs = calls.flat();
     const { instance, settings, cipher, events, logger } = this.parts;
     for (const job of jobs) offeredToSpool.add(job);
     const origin = this.#origin ?? (this.#guess = guessOrigin());
     const ids = jobs.map(({ id }) => id);
+    const numbered =
+      calls.length > 1 ? calls.flatMap((call, index) => call.map((job) => ({ ...job, call: index }))) : jobs;
     const put = async (): Promise<unknown> =>
-      await settings.put(await writeEntry({ instance, jobs, origin, isInDoubt }, cipher), ids);
-    const timedOut = (): Error => new Error(`spool.put did not finish within ${settings.timeoutMs} ms.`);
+      await settings.put(await writeEntry({ instance, jobs: numbered, origin, isInDoubt }, cipher), ids);
+    let timeout: Error | undefined;
+    const timedOut = (): Error =>
+      (timeout = new Error(`spool.put did not finish within ${settings.timeoutMs} ms.`));
     try {
       await inOwnContext(() => inTime(realTime, settings.timeoutMs, put(), timedOut));
     } catch (error) {
@@ -273,7 +287,7 @@ export class Spool {
         );
       this.#problem = redactedMessage(error);
       this.#problemAtMs = realTime.monotonicMs();
-      return false;
+      return timeout ? 'timed_out' : 'failed';
     }
     this.#problem = undefined;
     for (const job of jobs) this.#spooled.add(job);
@@ -283,7 +297,7 @@ export class Spool {
       this.#spooledIds.delete(oldest);
     }
     for (const { id, name, lane } of jobs) events.emit('spooled', { jobId: id, name, lane });
-    return true;
+    return 'stored';
   }
 }
 

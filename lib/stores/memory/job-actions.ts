@@ -80,8 +80,12 @@ export function restoreJobs(data: MemoryData, given: readonly SpooledJob[], now:
     return { outcome: 'existing', id: owner?.id ?? job.id };
   };
   const originMs = now.getTime() - performance.now();
-  const dated = given.map((job) => ({ ...job, calledAtMs: job.acceptedAt.getTime() - originMs - 1 }));
-  const results = given.some(isSaved) ? given.map(ownerOf) : insertJobs(data, dated, now);
+  const savedCalls = new Set(given.filter(isSaved).map(({ call }) => call));
+  const sent = given.filter(({ call }) => !savedCalls.has(call));
+  const dated = sent.map((job) => ({ ...job, calledAtMs: job.acceptedAt.getTime() - originMs - 1 }));
+  const inserted = insertJobs(data, dated, now);
+  const byId = new Map(sent.map(({ id }, index) => [id, inserted[index]]));
+  const results = given.map((job) => byId.get(job.id) ?? ownerOf(job));
   if (!results.every((result) => 'id' in result)) return results;
   const expiresAtMs = now.getTime() + RECEIPT_MS;
   given.forEach(({ id }, at) =>

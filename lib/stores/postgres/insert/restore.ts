@@ -49,29 +49,29 @@ export function restoreJobs(
     const receipts = await session.app(insertReceipts, [session.offsetMs, ids], inside);
     if (receipts.length < jobs.length) return existing;
     // The enqueue's own insert may have committed without a reply. That insert is atomic, so one saved job proves it.
-    const saved = await session.app(selectSaved, [ids], inside);
-    if (saved.length > 0) {
-      const savedIds = new Set(saved.map(({ id }) => id));
-      await pointToKeyOwners(
-        session,
-        jobs.filter(({ id, idempotencyKey }) => idempotencyKey && !savedIds.has(id)),
-        inside,
-      );
-      return existing;
-    }
-    const results = await inserter.insert(jobs, inside).catch((error: unknown) => {
+    const savedIds = new Set((await session.app(selectSaved, [ids], inside)).map(({ id }) => id));
+    const savedCalls = new Set(jobs.filter(({ id }) => savedIds.has(id)).map(({ call }) => call));
+    const skipped = jobs.filter(
+      ({ id, call, idempotencyKey }) => idempotencyKey && savedCalls.has(call) && !savedIds.has(id),
+    );
+    await pointToKeyOwners(session, skipped, inside);
+    const sent = jobs.filter(({ call }) => !savedCalls.has(call));
+    if (sent.length === 0) return existing;
+    const results = await inserter.insert(sent, inside).catch((error: unknown) => {
       throw (error as Partial<StoreError>).sourceCode === '23505' ? concurrentSaveError(error) : error;
     });
-    if (!results.every((result) => 'id' in result)) throw new RejectedRestore(results);
-    const created = jobs.filter((_, index) => results[index]?.outcome === 'created');
+    const byId = new Map(sent.map(({ id }, index) => [id, results[index]]));
+    const all = ids.map((id): Inserted => byId.get(id) ?? { outcome: 'existing', id });
+    if (!results.every((result) => 'id' in result)) throw new RejectedRestore(all);
+    const created = sent.filter((_, index) => results[index]?.outcome === 'created');
     const createdIds = created.map(({ id }) => id);
     // The enqueue's own insert may have committed since the check above, and its job may have ended already.
     if ((await session.app(selectEnded, [createdIds], inside)).length > 0) throw concurrentSaveError();
     await session.app(backdate, [createdIds, created.map(({ acceptedAt }) => acceptedAt.getTime())], inside);
     const owners = results.map(({ id }) => id);
-    if (created.length < jobs.length)
-      await session.write(pointKeys, [ids.map((id) => RECEIPT_PREFIX + id), owners], inside);
-    return results;
+    if (created.length < sent.length)
+      await session.write(pointKeys, [sent.map(({ id }) => RECEIPT_PREFIX + id), owners], inside);
+    return all;
   }).catch((error: unknown) => {
     if (error instanceof RejectedRestore) return error.results;
     throw error;

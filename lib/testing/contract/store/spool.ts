@@ -48,6 +48,13 @@ export function describeSpool({ it, expect }: Cases): void {
     ]);
   });
 
+  it('skips only the calls of an entry that have a saved job', async (scene) => {
+    const [saved, deleted, other] = await Promise.all([0, 0, 1].map((call) => spooledJob(scene, { call })));
+    await scene.jobs.insert([saved as SpooledJob]);
+    const outcomes = await restore(scene, ...([saved, deleted, other] as SpooledJob[]));
+    expect([outcomes, await scene.jobs.count({})]).toEqual([['existing', 'existing', 'created'], 2]);
+  });
+
   it('does not restore a saved job whose idempotency key has expired, and names the owners of its other keys', async (scene) => {
     const keyed = (key: string, expiresInMs: number) =>
       spooledJob(scene, { idempotencyKey: { key, expiresInMs } });
