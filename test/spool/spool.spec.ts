@@ -111,7 +111,9 @@ describe.each(['PostgreSQL', 'memory'])('the spool on the store %s', (name) => {
     expect([handle.spooled, await result]).toEqual([true, 'a']);
     await scheduler.restore(entries[0]!);
     const [late] = failing.mock.calls[0]!;
-    await expect(insert(late)).rejects.toMatchObject({ kind: 'bad_row' });
+    // A job that is due at once is inserted by another statement, which also sends the wakeup.
+    for (const delayMs of [100, 0])
+      await expect(insert([{ ...late[0]!, delayMs }])).rejects.toMatchObject({ kind: 'bad_row' });
     expect([runs, await scheduler.count()]).toEqual([['direct', 'a'], 2]);
     const job = (await scheduler.get(handle.id))!;
     expect(job.scheduledAt.getTime() - job.createdAt.getTime()).toBeGreaterThanOrEqual(100);
