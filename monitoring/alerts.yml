@@ -147,6 +147,14 @@ groups:
           summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}New values are still stored unencrypted, because some nodes cannot decrypt.'
           description: 'Run `npx nestjs-ratchet diagnose` to see those nodes, and finish the deploy.'
 
+      - alert: RatchetSpoolActive
+        expr: max by (ratchet_instance) (ratchet_spool_active) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ with $labels.ratchet_instance }}Ratchet instance {{ . }}: {{ end }}New jobs go to the spool, and do not run until the database is back.'
+          description: 'Bring the database back. Enqueues fail if the spool fails too.'
+
       # A node that keeps failing tries only once an hour, so the window must be long.
       - alert: RatchetArchiveFailing
         expr: sum by (ratchet_instance) (increase(ratchet_archive_failures_total[4h])) > 2.5

@@ -103,15 +103,23 @@ export function describeInstance(name: string): string {
   return name === DEFAULT_INSTANCE ? 'the default instance' : `the instance "${name}"`;
 }
 
-/** Returns the sentences that list the app's instances and groups, for an error about the unknown name `asked`. */
-export function knownNames(all: readonly InstanceIdentity[], asked: unknown): string {
+/**
+ * Returns the sentences that list the app's instances and groups, for an error about the unknown name `asked`.
+ *
+ * @param only - Suggests only names of this kind, for a caller that would reject the other kind too.
+ */
+export function knownNames(
+  all: readonly InstanceIdentity[],
+  asked: unknown,
+  only?: 'names' | 'groups',
+): string {
   const names = all.map(({ name }) => name);
   const groups = [...new Set(all.flatMap(({ group }) => group ?? []))];
   const listed = (noun: string, words: readonly string[]): string => {
     const quoted = words.map((word) => `"${word}"`);
     return `the ${noun}${words.length === 1 ? '' : 's'} ${listOf(quoted, 'and')}`;
   };
-  const near = nearest(asked, [...names, ...groups]);
+  const near = nearest(asked, only ? { names, groups }[only] : [...names, ...groups]);
   return (
     `The app has ${listed('instance', names)}${groups.length > 0 ? `, and ${listed('group', groups)}` : ''}.` +
     (near && near !== asked ? ` Did you mean "${near}"?` : '')

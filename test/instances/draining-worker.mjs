@@ -18,6 +18,8 @@ class Jobs {
     while (stateOf('a') === 'running' || stateOf('b') === 'running') await sleep(5);
     if (instance === 'b') {
       while (stateOf('a') === 'draining') await sleep(5);
+      // This is enough time for a to close its connections, if a does not wait for b.
+      await sleep(300);
       await instances.get('a').scheduler.enqueueNamed('work', null, { delay: '1h' });
     }
   }

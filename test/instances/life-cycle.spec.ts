@@ -165,6 +165,19 @@ describe('the boot of named instances', () => {
     expect(own.filter((context) => !context.endsWith(':a'))).toEqual([]);
   });
 
+  it('starts all drains before the shutdown hooks of any custom part, which may be slow', async () => {
+    const states: string[] = [];
+    const hook = { onModuleDestroy: () => void states.push(...runtimes.map(({ state }) => state)) };
+    const extraProviders = [{ provide: 'hook', useValue: hook }];
+    const booted = await boot({ imports: ['a', 'b'].map((name) => inMemory(name, { extraProviders })) });
+    const runtimes = booted
+      .get(RatchetInstances)
+      .list()
+      .map((each) => each.get(RatchetRuntime));
+    await booted.close();
+    expect(states.slice(0, 2)).toEqual(['draining', 'draining']);
+  });
+
   it('gives a custom part the providers of its own instance, also in a feature module that is not global', async () => {
     class Policy extends DefaultRetryPolicy {
       constructor(@Inject(NodeIdentityProvider) readonly identity: NodeIdentityProvider) {

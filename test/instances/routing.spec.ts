@@ -230,6 +230,7 @@ describe('an app with several instances', () => {
     expect(() => instances.get('biling')).toThrow(/UNKNOWN_INSTANCE.*Did you mean "billing"/);
     expect(() => instances.get('shards')).toThrow(/is a group/);
     expect(() => instances.pick('billing', 1)).toThrow(/no group named "billing"/);
+    expect(() => instances.pick('biling', 1)).toThrow(/the group "shards"\.$/);
     expect(() => instances.pick(undefined as never, 1)).toThrow(/no group named/);
     const Lost = defineJob('lost', { instance: 'archive' });
     await expect(jobs.scheduler.enqueue(Lost)).rejects.toMatchObject({ code: 'UNKNOWN_INSTANCE' });

@@ -42,7 +42,10 @@ export async function workedApp(apps: HandlerApps, options?: RatchetMetricsOptio
       limited: [defineJob('limited', { concurrency: 2 }), () => undefined],
       never: (_, ctx) => ctx.step('no', () => Promise.reject(new UnrecoverableError('no'))),
     },
-    { encryption: { keys: { first: Buffer.alloc(32, 1) } } },
+    {
+      spool: { put: () => Promise.resolve(), after: '10s' },
+      encryption: { keys: { first: Buffer.alloc(32, 1) } },
+    },
     measured(options),
   );
   await scheduler.enqueueNamed('later', null, { lane: ODD_LANE, delay: '1h' });

@@ -74,7 +74,7 @@ export class InstanceDirectory {
       : name === DEFAULT_INSTANCE
         ? 'This app has only named instances, so pass a name.'
         : `This app has no instance named ${showValue(name)}.`;
-    throw new UnknownInstanceError(`${problem} ${knownNames(this.entries, name)}`);
+    throw new UnknownInstanceError(`${problem} ${knownNames(this.entries, name, 'names')}`);
   }
 
   routeOf(name: string): InstanceRoute {

@@ -105,7 +105,7 @@ export class RatchetInstances {
     if (members.length > 0) return members;
     throw new UnknownInstanceError(
       `This app has no group named ${showValue(group)}. Set the option group in RatchetModule.forRoot(). ` +
-        knownNames(this.#directory.entries, group),
+        knownNames(this.#directory.entries, group, 'groups'),
     );
   }
 }
