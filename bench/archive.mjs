@@ -27,7 +27,7 @@ insert into ratchet.job_payload select id, ${PAYLOAD} from ratchet.job_history w
 
 const server = await startServer();
 try {
-  const url = await freshDatabase(server.url, 'archive');
+  const { url } = await freshDatabase(server.url, 'archive');
   await (await startApp(url, { worker: false })).app.close();
   await withClient(url, (client) => client.query(FILL));
 
