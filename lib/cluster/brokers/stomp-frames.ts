@@ -54,6 +54,11 @@ export class FrameReader {
   /** Yields the frames that `chunk` completes. After this method has thrown, the connection must be closed. */
   *read(chunk: Buffer): Generator<Frame> {
     for (let start = 0; start < chunk.length;) {
+      // Heartbeats are skipped without allocating, so that a flood of them does not block the event loop.
+      if (chunk[start] === LINE_FEED && this.#command === undefined && this.#pieces.length === 0) {
+        start += 1;
+        continue;
+      }
       const announced = Math.min(this.#missingBodyBytes, chunk.length - start);
       this.#missingBodyBytes -= announced;
       const end = chunk.indexOf(this.#isInBody ? NUL : LINE_FEED, start + announced);
